@@ -9,12 +9,14 @@ import shutil
 import subprocess
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Protocol
 
 from launcher import LISTENERS, ScriptCluster, address, serve_command
 
 from .interruption import held_back
+from .tools import SHORT_LIVED, run
 
 NODES = (1, 2, 3)
 SCRIPT_LIMIT_S = 120
@@ -152,13 +154,23 @@ class DefaultFloe(Children):
     def start(self) -> None:
         """Waits only for a new cluster, so that the caller can observe the recovery of a restarted node."""
         is_new = not self.nodes
-        seeds = ",".join(f"{node}@{address(self.base_port, node, 'peer')}" for node in NODES)
         for node in set(NODES) - set(self.processes()):
-            settings = [f"node.id={node}", f"cluster.seeds={seeds}", f"storage.data_dir={self._home(node)}/data"]
-            settings += [f"listeners.{name}={address(self.base_port, node, name)}" for name in LISTENERS]
-            self._launch(node, serve_command(self.binary, settings))
+            self._launch(node, serve_command(self.binary, self._settings(node)))
         if is_new:
             wait_until(lambda: bool(running_nodes(self)) and all(map(self._is_ready, NODES)), "the nodes are ready")
+
+    def _peer_address(self, node: int) -> str:
+        return address(self.base_port, node, "peer")
+
+    def _settings(self, node: int) -> list[str]:
+        seeds = ",".join(f"{seed}@{self._peer_address(seed)}" for seed in NODES)
+        return [
+            f"node.id={node}",
+            f"cluster.seeds={seeds}",
+            f"storage.data_dir={self._home(node)}/data",
+            f"listeners.peer_advertised={self._peer_address(node)}",
+            *(f"listeners.{name}={address(self.base_port, node, name)}" for name in LISTENERS),
+        ]
 
     def _is_ready(self, node: int) -> bool:
         with contextlib.closing(http.client.HTTPConnection(address(self.base_port, node, "http"), timeout=5)) as link:
@@ -178,7 +190,7 @@ class Kafka(Children):
 
     name = "kafka"
     # As kafka-server-start.sh has it.
-    JVM = (
+    JVM: Sequence[str] = (
         "-Xms1g",
         "-Xmx1g",
         "-server",
@@ -210,17 +222,24 @@ group.share.min.heartbeat.interval.ms=1000
         self.classpath = classpath
 
     def prepare(self) -> None:
-        voters = ",".join(f"{node}@127.0.0.1:{port + 1}" for node, port in self.ports.items())
-        for node, port in self.ports.items():
-            home = self._home(node)
-            home.mkdir(parents=True, exist_ok=True)
-            settings = home / "server.properties"
-            settings.write_text(
-                self.SETTINGS.format(node=node, voters=voters, port=port, controller_port=port + 1, home=home)
-            )
-            storage_tool = ["java", "-cp", self.classpath, "kafka.tools.StorageTool"]
-            command = [*storage_tool, "format", "-t", self.CLUSTER_ID, "-c", str(settings)]
-            subprocess.run(command, check=True, capture_output=True, text=True, timeout=60)
+        self._format()
+
+    def _settings(self, node: int) -> str:
+        voters = ",".join(f"{voter}@127.0.0.1:{port + 1}" for voter, port in self.ports.items())
+        port = self.ports[node]
+        return self.SETTINGS.format(node=node, voters=voters, port=port, controller_port=port + 1, home=self._home(node))
+
+    def _format(self, *options: str) -> None:
+        storage_tool = ["java", *SHORT_LIVED, "-cp", self.classpath, "kafka.tools.StorageTool"]
+        commands = []
+        for node in NODES:
+            self._home(node).mkdir(parents=True, exist_ok=True)
+            settings = self._home(node) / "server.properties"
+            settings.write_text(self._settings(node))
+            commands.append([*storage_tool, "format", "-t", self.CLUSTER_ID, "-c", str(settings), *options])
+
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(run, commands))
 
     def start(self) -> None:
         for node in set(NODES) - set(self.processes()):

@@ -6,18 +6,25 @@ host steals is reported, and does not cause a repetition.
 """
 
 import time
+from collections.abc import Sequence
 
 from . import machine
 from .clusters import DefaultFloe, Kafka, running_nodes, wait_until
 from .load_report import Figure
 from .load_turn import Attempt
 from .load_workloads import LARGE_BATCHES, REPLICAS, SMALL_BATCHES, LoadWorkload, Measure
-from .systems import BROKERS
+from .systems import BROKERS, FLOES
 from .volumes import MB_PER_S
 
 RECOVERING_NODE, RECOVERY_LIMIT_S = 3, 600
 # The clock starts when the volume has received this share of the backlog, which excludes the start of the process.
 UNTIMED_SHARE = 0.25
+# About as many batches are in flight as in the even load on 1,000 partitions.
+SKEWED = "-conns 36 -records 15 -spread 5 -partitions 1000 -hot 20"
+# Together, these connections keep more than two seconds of a volume's writes in flight.
+DEEP_FLOOD = "-conns 9 -records 500 -window 16"
+SMALL_BATCHES_PER_S = 17
+SMALL_PRODUCER = f"-conns 1 -idempotent -size 14700 -rate {SMALL_BATCHES_PER_S}"
 
 
 def _figures(mb_per_s: float, written_mb_per_s: float) -> list[Figure]:
@@ -47,6 +54,17 @@ def flood(options: str) -> Measure:
         ]
 
     return measure
+
+
+def small_producer(attempt: Attempt) -> list[Figure]:
+    """It shares its partition with the flood, and has at most five requests in flight, so long waits make it fall behind."""
+    small, large = attempt.load_together([SMALL_PRODUCER, DEEP_FLOOD], is_timed=False)
+    return [
+        Figure("its throughput", "% of what it offers", 100 * small["records_per_s"] / SMALL_BATCHES_PER_S),
+        Figure("its longest wait", "s", small["longest_wait_s"]),
+        Figure("the flood's share of the volume's rate", "%", 100 * large["mb_per_s"] / MB_PER_S),
+        _stolen(small["stolen_share"]),
+    ]
 
 
 def recovery(attempt: Attempt) -> list[Figure]:
@@ -82,12 +100,15 @@ def recovery(attempt: Attempt) -> list[Figure]:
     return [*_figures(mb_per_s, written_mb_per_s), _stolen(machine.stolen_share(stolen_s, seconds))]
 
 
-DISK_WORKLOADS = tuple(
-    LoadWorkload(f"disk-{key}", title, measure, BROKERS, needs_new_cluster=True, needs_volumes=True)
-    for key, title, measure in (
-        ("500k-12", "500 KiB batches, 12 partitions", flood(LARGE_BATCHES)),
-        ("15k-12", "15 KiB batches, 12 partitions", flood(f"{SMALL_BATCHES} -spread 4")),
-        ("15k-1000", "15 KiB batches, 1,000 partitions", flood(f"{SMALL_BATCHES} -spread 16 -partitions 1000")),
-        ("recovery", "recovery of a replica", recovery),
-    )
+def _workload(key: str, title: str, measure: Measure, systems: Sequence[str] = BROKERS) -> LoadWorkload:
+    return LoadWorkload(f"disk-{key}", title, measure, systems, needs_new_cluster=True, needs_volumes=True)
+
+
+DISK_WORKLOADS = (
+    _workload("500k-12", "500 KiB batches, 12 partitions", flood(LARGE_BATCHES)),
+    _workload("15k-12", "15 KiB batches, 12 partitions", flood(f"{SMALL_BATCHES} -spread 4")),
+    _workload("15k-1000", "15 KiB batches, 1,000 partitions", flood(f"{SMALL_BATCHES} -spread 16 -partitions 1000")),
+    _workload("skewed-1000", "15 KiB batches, four fifths in 20 of 1,000 partitions", flood(SKEWED)),
+    _workload("small-producer", "a producer of 0.25 MB/s beside a flood", small_producer, FLOES),
+    _workload("recovery", "recovery of a replica", recovery),
 )

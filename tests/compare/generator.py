@@ -1,11 +1,15 @@
 """Runs the load generator (load/) and reads its result."""
 
+import contextlib
 import json
+import signal
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
+from subprocess import PIPE
 from typing import TypedDict
 
+from . import tools
 from .tools import ToolFailed
 
 LIMIT_S = 900
@@ -20,6 +24,9 @@ class ThreadGroup(TypedDict):
 class Result(TypedDict):
     """The fields in use. load/result.go describes all of them."""
 
+    topic: str
+    was_ended: bool
+    node_cores: float
     records_per_s: float
     mb_per_s: float
     requests_per_s: float
@@ -41,6 +48,9 @@ class Result(TypedDict):
     unanswered: int
     lost_connections: int
     errors: dict[str, int]
+    records_appended: int
+    records_acknowledged: int
+    records_in_doubt: int
     records_missing: int
     records_surplus: int
     memory_at_start: int
@@ -49,10 +59,68 @@ class Result(TypedDict):
 
 
 def run(binary: Path, arguments: Sequence[str]) -> Result:
-    done = subprocess.run(
-        [str(binary), *arguments], check=False, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=LIMIT_S
-    )
-    if done.returncode != 0:
-        raise ToolFailed(done.stderr.strip()[-600:] or f"the load generator exited with {done.returncode}")
-    result: Result = json.loads(done.stdout)
+    result: Result = json.loads(tools.run([str(binary), *arguments], LIMIT_S))
     return result
+
+
+class Stepped:
+    """A generator that pauses after each of its steps (load/steps.go), which all have their own time limits."""
+
+    def __init__(self, process: subprocess.Popen[str]) -> None:
+        self.process = process
+
+    def await_step(self) -> str:
+        assert self.process.stdout and self.process.stderr
+        line: str = self.process.stdout.readline()
+        if not line:
+            raise ToolFailed(self.process.stderr.read().strip()[-600:] or "the load generator was killed")
+        return line
+
+    def proceed(self) -> None:
+        print(file=self.process.stdin, flush=True)
+
+    def end_load(self) -> None:
+        self.process.send_signal(signal.SIGUSR1)
+
+
+@contextlib.contextmanager
+def started(binary: Path, runs: Sequence[Sequence[str]]) -> Iterator[list[Stepped]]:
+    """Starts a generator for each list of arguments. Their loads begin together, when all are connected."""
+    with contextlib.ExitStack() as cleanup:
+        generators = []
+        for arguments in runs:
+            command = [str(binary), "-stepped", *arguments]
+            process = cleanup.enter_context(subprocess.Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE, text=True))
+            cleanup.callback(process.kill)
+            generators.append(Stepped(process))
+
+        for _step in ("create the topic", "connect"):
+            _finish_step(generators)
+        yield generators
+
+
+def results(generators: Sequence[Stepped]) -> list[Result]:
+    """Waits for the end of all loads."""
+    _finish_step(generators)
+    return [json.loads(one.await_step()) for one in generators]
+
+
+def _finish_step(generators: Sequence[Stepped]) -> None:
+    for one in generators:
+        one.await_step()
+    for one in generators:
+        one.proceed()
+
+
+def missing_or_double(found: Sequence[Result]) -> int:
+    """Checks the log end offsets after loads that ran together. Of a shared topic, only the total can be checked."""
+    wrong = 0
+    for topic in {one["topic"] for one in found}:
+        first, *others = writers = [one for one in found if one["topic"] == topic]
+        if others:
+            unexplained = first["records_appended"] - sum(one["records_acknowledged"] for one in writers)
+            wrong += max(0, -unexplained, unexplained - sum(one["records_in_doubt"] for one in writers))
+        else:
+            wrong += first["records_missing"] + first["records_surplus"]
+
+    return wrong

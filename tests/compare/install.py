@@ -4,10 +4,12 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 POM = Path(__file__).with_name("pom.xml")
+REQUIREMENTS = Path(__file__).parents[1] / "clients" / "python" / "requirements.txt"
 NATS_MODULE, NATS_VERSION = "github.com/nats-io/nats-server/v2", "2.15.3"
 JAVA_MIN = 17
 REMEDIES = {"go": "install Go 1.26 or later", "cc": "install a C compiler: apt-get install build-essential"}
@@ -79,6 +81,22 @@ def load_generator(directory: Path) -> Path:
 def floor(directory: Path) -> Path:
     output = directory / "floor"
     return _build("the floor", ["cc", "-O2", "-o", str(output), "floor.c"], POM.with_name("floor"), output)
+
+
+def relay(directory: Path) -> Path:
+    output = directory / "relay"
+    return _build("the relay", ["cc", "-O2", "-pthread", "-o", str(output), "relay.c"], POM.with_name("relay"), output)
+
+
+def librdkafka(directory: Path) -> Path:
+    """Installs the client tests' version of confluent-kafka once, and returns the directory for PYTHONPATH."""
+    requirement = next(line for line in REQUIREMENTS.read_text().splitlines() if line.startswith("confluent-kafka=="))
+    output = directory / requirement.replace("==", "-")
+    if output.exists():
+        return output
+
+    command = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(output), requirement]
+    return _build("confluent-kafka", command, directory, output)
 
 
 def nats_server(directory: Path) -> Path:

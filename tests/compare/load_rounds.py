@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from . import cells, threads
-from .clusters import Cluster
+from .clusters import NODES, Cluster
 from .load_report import LoadReport, Measurement, rows
 from .load_turn import Attempt
 from .load_workloads import LoadWorkload, schedule, warm_up_kafka
@@ -28,6 +28,8 @@ class LoadRounds:
         self.testbed, self.workloads, self.seconds, self.findings = testbed, workloads, seconds, findings
         self.warm = warm
         self.systems = [system for system in testbed.systems if any(system in one.systems for one in workloads)]
+        # Kafka is first, because the production workload depends on its result.
+        self.order = sorted(self.systems, key=lambda system: system != "kafka")
         self.measurements: list[Measurement] = []
         self.discards = Discards()
         self.rounds = 0
@@ -35,7 +37,7 @@ class LoadRounds:
     def run(self, rounds: int, save: Callable[[], None]) -> None:
         for number in range(1, rounds + 1):
             self.rounds = number
-            for system in in_turns(self.systems, number):
+            for system in in_turns(self.order, number):
                 try:
                     self._turn(system, f"round {number}, {system}")
                 finally:
@@ -43,21 +45,30 @@ class LoadRounds:
 
     def _turn(self, system: str, title: str) -> None:
         shared, separate = schedule(self.workloads, system)
-        if shared:
-            say(f"{title}: start")
-            try:
-                with self.testbed.started(system) as cluster:
-                    if system == "kafka":
-                        warm_up_kafka(self._attempt(cluster))
-                    for workload in shared:
-                        self._record(f"{title}, {workload.key}", partial(self._measure, workload, cluster))
-            except FAILURES as error:
-                self._fail(f"{title}, start", error)
+        try:
+            while shared:
+                self._share_cluster(shared, system, title)
+        except FAILURES as error:
+            self._fail(f"{title}, start", error)
+
         for workload in separate:
             self._record(f"{title}, {workload.key}", partial(self._measure_on_new_cluster, workload, system))
 
+    def _share_cluster(self, pending: list[LoadWorkload], system: str, title: str) -> None:
+        """Takes workloads from the list and measures them on one new cluster, until it loses a node."""
+        say(f"{title}: start")
+        with self.testbed.started(system) as cluster:
+            if system == "kafka":
+                warm_up_kafka(self._attempt(cluster))
+
+            while pending:
+                workload = pending.pop(0)
+                self._record(f"{title}, {workload.key}", partial(self._measure, workload, cluster))
+                if len(cluster.processes()) < len(NODES):
+                    return
+
     def _attempt(self, cluster: Cluster) -> Attempt:
-        return Attempt(cluster, self.testbed.load, self.seconds, self.findings.records_missing_or_double, self.warm)
+        return Attempt(cluster, self.testbed, self.seconds, self.findings, self.warm)
 
     def _measure(
         self, workload: LoadWorkload, cluster: Cluster, volumes: dict[int, Volume] | None = None
@@ -69,6 +80,9 @@ class LoadRounds:
         return found, attempt.stolen_share
 
     def _measure_on_new_cluster(self, workload: LoadWorkload, system: str) -> tuple[Measurement, float]:
+        if workload.network:
+            with self.testbed.started_apart(system, workload.network) as cluster:
+                return self._measure(workload, cluster)
         if workload.needs_volumes:
             with self.testbed.started_on_volumes(system) as (cluster, volumes):
                 return self._measure(workload, cluster, volumes)

@@ -1,15 +1,19 @@
 """One system's turn under the load generator."""
 
-from collections import Counter
+import contextlib
+import time
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 
 from . import generator, machine
 from .clusters import Cluster, running_nodes
 from .generator import Result
 from .load_report import Requests
 from .systems import NATS
+from .testbed import Testbed
 from .threads import Costs
+from .tools import ToolFailed
+from .turn import Findings
 from .volumes import Volume
 
 WARM_S = 2.0
@@ -22,10 +26,10 @@ class Attempt:
     """One attempt at a workload, which may run the load generator several times."""
 
     cluster: Cluster
-    binary: Path
+    testbed: Testbed
     seconds: float
-    # By system. It is shared by all attempts, because a lost record counts even if its measurement is discarded.
-    records_missing_or_double: Counter[str]
+    # They are shared by all attempts, because a lost record counts even if its measurement is discarded.
+    findings: Findings
     # The length of the warm-up, if it is not the usual one.
     warm: float | None = None
     volumes: dict[int, Volume] = field(default_factory=dict)
@@ -43,17 +47,54 @@ class Attempt:
         stopped: int = 0,
     ) -> Result:
         """Runs the load generator on a quiet cluster. Stolen CPU time is relevant only if the run `is_timed`."""
-        system, nodes = self.cluster.name, running_nodes(self.cluster, stopped)
+        result = generator.run(self.testbed.load, [*self._prepare(warm, seconds, stopped), *options.split()])
+        self._count([result], is_timed)
+        return result
+
+    def create_topic(self, options: str) -> None:
+        """Creates a topic in a separate run, so that the nodes can finish that work before the measurement."""
+        self.load(f"{options} -conns 1 -rate 1", warm=0, seconds=0.1, is_timed=False)
+
+    def load_together(self, loads: Sequence[str], *, is_timed: bool = True) -> list[Result]:
+        """Runs several load generators, and measures them in the same interval."""
+        shared = self._prepare()
+        with generator.started(self.testbed.load, [[*shared, *options.split()] for options in loads]) as generators:
+            results = generator.results(generators)
+
+        self._count(results, is_timed)
+        return results
+
+    @contextlib.contextmanager
+    def background(self, options: str, limit_s: float) -> Iterator[None]:
+        """Keeps the cluster under a load that has warmed up."""
+        arguments = [*self._prepare(warm=0, seconds=limit_s), *options.split()]
+        with generator.started(self.testbed.load, [arguments]) as generators:
+            time.sleep(WARM_S)
+            yield
+            generators[0].end_load()
+            results = generator.results(generators)
+
+        self._count(results, is_timed=True)
+        if not results[0]["was_ended"]:
+            raise ToolFailed("the background load reached its limit before the measurement had ended")
+
+    def _prepare(self, warm: float | None = None, seconds: float | None = None, stopped: int = 0) -> list[str]:
+        """Waits until the cluster is quiet, and returns the arguments that all runs have."""
+        system = self.cluster.name
+        nodes = running_nodes(self.cluster, stopped)
         machine.await_quiet(nodes)
         machine.settle(self.cluster.directory)
+
         share = FLOOR_TIME_SHARE if system == "floor" else 1
         warm = (self.warm or min(WARM_S, self.seconds)) * share if warm is None else warm
         seconds = self.seconds * share if seconds is None else seconds
         protocol = ["-floor"] if system == "floor" else ["-nats"] if system in NATS else []
         where = ["-boot", self.cluster.bootstrap, "-pids", ",".join(map(str, nodes)), *protocol]
-        result = generator.run(self.binary, [*where, "-warm", str(warm), "-seconds", str(seconds), *options.split()])
-        self.requests.add(result)
-        self.records_missing_or_double[system] += result["records_missing"] + result["records_surplus"]
-        if is_timed:
-            self.stolen_share = max(self.stolen_share, result["stolen_share"])
-        return result
+        return [*where, "-warm", str(warm), "-seconds", str(seconds)]
+
+    def _count(self, results: Sequence[Result], is_timed: bool) -> None:
+        self.findings.records_missing_or_double[self.cluster.name] += generator.missing_or_double(results)
+        for result in results:
+            self.requests.add(result)
+            if is_timed:
+                self.stolen_share = max(self.stolen_share, result["stolen_share"])

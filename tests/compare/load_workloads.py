@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from . import machine, threads
+from .distant import Network
 from .load_report import Figure
 from .load_turn import Attempt
 from .systems import BROKERS, FLOES, NATS
@@ -34,6 +35,10 @@ class LoadWorkload:
     writes_gigabytes: bool = False
     # Each node of its new cluster has a slow volume.
     needs_volumes: bool = False
+    # The nodes of its new cluster are apart.
+    network: Network | None = None
+    # What it needs from the testbed, besides the servers.
+    programs: Sequence[str] = ("load",)
 
     def has_own_cluster(self, system: str) -> bool:
         """Kafka keeps its cluster, because it does not wait for the disk and would lose its JIT compiler's work."""
@@ -48,8 +53,7 @@ def _topic(partitions: int) -> str:
 def flood(key: str, title: str, partitions: int, options: str, systems: Sequence[str] = KAFKA_PROTOCOL) -> LoadWorkload:
     def measure(attempt: Attempt) -> list[Figure]:
         if partitions > 12:
-            # Creates the topic in a separate run, so that the nodes can finish that work before the measurement.
-            attempt.load(f"{_topic(partitions)} -conns 1 -rate 1", warm=0, seconds=0.1, is_timed=False)
+            attempt.create_topic(_topic(partitions))
         result = attempt.load(f"{_topic(partitions)} {options}")
         attempt.threads = threads.costs(result)
         return [

@@ -5,23 +5,45 @@ import json
 import os
 import textwrap
 from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NoReturn
 
 from .disk_workloads import DISK_WORKLOADS
 from .install import Unavailable, floe_version
 from .load_workloads import LOAD_WORKLOADS, LoadWorkload
-from .report import Report, markdown
-from .systems import FLOES, LABELS
+from .production import PRODUCTION_WORKLOADS
+from .report import LoadTable, Report, markdown
+from .systems import FLOES, KAFKA_WARM_UP_FACTOR, LABELS
+from .traffic import TRAFFIC_WORKLOADS
 from .turn import QUEUE_SECONDS
 from .volumes import MB_PER_S
 from .workloads import ON_REQUEST, QUEUE_WORKLOADS, QUICK, WORKLOADS, Workload
 
 NAME = "scripts/compare"
-LOAD_ROUNDS, JAVA_ROUNDS, DISK_ROUNDS = 3, 2, 1
-SECONDS = 4
-# The warm-up must fill the page cache and outlast the creation of Floe's journal. A measurement spans two checkpoints.
-DISK_WARM_S, DISK_SECONDS = 90, 60
+JAVA_ROUNDS = 2
+
+
+@dataclass(frozen=True)
+class Plan:
+    """The workloads of a table with one column for each system, and its defaults."""
+
+    workloads: Sequence[LoadWorkload]
+    rounds: int
+    seconds: int
+    # The free space that the largest workload needs, with three replicas of each record and Floe's journals.
+    disk_gb: int
+    # Without it, the workloads choose their warm-up, and --warm-up does not apply.
+    warm_s: int | None = None
+
+
+PLANS: dict[LoadTable, Plan] = {
+    "production": Plan(PRODUCTION_WORKLOADS, rounds=2, seconds=10, disk_gb=20, warm_s=60),
+    "traffic": Plan(TRAFFIC_WORKLOADS, rounds=3, seconds=4, disk_gb=25),
+    "load": Plan(LOAD_WORKLOADS, rounds=3, seconds=4, disk_gb=25),
+    # The warm-up must fill the page cache and outlast the creation of Floe's journal. A measurement spans two checkpoints.
+    "disk": Plan(DISK_WORKLOADS, rounds=1, seconds=60, disk_gb=20, warm_s=90),
+}
 
 
 class Parser(argparse.ArgumentParser):
@@ -53,6 +75,10 @@ def _listed(title: str, keys: Sequence[str]) -> str:
     return textwrap.fill(f"{title}: {' '.join(keys)}", 100, subsequent_indent="  ", break_on_hyphens=False)
 
 
+def _defaults(field: str) -> str:
+    return ", ".join(f"{getattr(plan, field)} for {table}" for table, plan in PLANS.items() if getattr(plan, field))
+
+
 def saved_report(path: str) -> Report:
     try:
         report: Report = json.loads(Path(path).read_text())
@@ -65,22 +91,26 @@ def saved_report(path: str) -> Report:
 
 
 def parse(arguments: Sequence[str]) -> argparse.Namespace:
-    load_keys, java_keys = [one.key for one in LOAD_WORKLOADS], [one.key for one in WORKLOADS]
-    disk_keys, queue_keys = [one.key for one in DISK_WORKLOADS], [one.key for one in QUEUE_WORKLOADS]
-    keys = load_keys + java_keys + disk_keys + queue_keys
+    tables: dict[str, list[str]] = {table: [one.key for one in plan.workloads] for table, plan in PLANS.items()}
+    tables["java"] = [one.key for one in WORKLOADS]
+    tables["queues"] = [one.key for one in QUEUE_WORKLOADS]
+    keys = [key for own in tables.values() for key in own]
+    listing = "\n".join(_listed(f"workloads of the table {table}", own) for table, own in tables.items())
+
     parser = Parser(
         prog=NAME,
         allow_abbrev=False,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         description="Measures Floe and other systems in turns, each with three nodes on loopback and replication factor 3.\n"
-        "The table 'load' uses a cheap load generator and compares Floe with Apache Kafka, NATS JetStream and\n"
-        "the floor, a minimal replicated log. The table 'java' uses Kafka's Java client. The table 'disk' gives\n"
-        f"each node of Floe and Kafka its own volume of {MB_PER_S} MB/s, and needs root. The table 'queues'\n"
-        "measures share groups with the Java client.",
-        epilog=f"{_listed('workloads of the table load', load_keys)}\n{_listed('workloads of the table java', java_keys)}\n"
-        f"{_listed('workloads of the table disk', disk_keys)}\n{_listed('workloads of the table queues', queue_keys)}\n\n"
-        "The tables 'load' and 'disk' take about 25 minutes each.\n"
-        "docs/benchmarks.md lists the required tools and disk space.\n"
+        "\ntables:\n"
+        "  production  Kafka's Java client with LZ4, TLS, SCRAM, two consumer groups and 2 ms between nodes\n"
+        "  traffic     what wide consumers, compression, a backfill and distant nodes cost Floe, as ratios\n"
+        "  load        a cheap load generator, also on NATS JetStream and the floor, a minimal replicated log\n"
+        f"  disk        each node has its own volume of {MB_PER_S} MB/s; needs root\n"
+        "  java        Kafka's Java client without compression or encryption\n"
+        "  queues      share groups with the Java client",
+        epilog=f"{listing}\n\n"
+        "docs/benchmarks.md lists the required tools, time and disk space.\n"
         "The other systems are downloaded or built into target/compare, which also keeps the last results\n"
         "(results.json, compare.svg) and logs. Exit codes: 0 measured, 1 a workload failed or records were\n"
         "missing or duplicated, 2 invalid usage. Failed requests are reported in the table.",
@@ -90,7 +120,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         "--quick", action="store_true", help=f"measure only {', '.join(QUICK)}, without synced Kafka"
     )
     what.add_argument(
-        "--table", choices=("load", "java", "disk", "queues"), help="measure only this (default: load and java)"
+        "--table", choices=list(tables), help="measure only this (default: load and java)"
     )
     what.add_argument("--only", nargs="+", metavar="WORKLOAD", choices=keys, help="measure only these workloads")
     what.add_argument(
@@ -108,22 +138,21 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         "--rounds",
         type=positive,
         metavar="N",
-        help=f"rounds per system (default: {LOAD_ROUNDS} for load, {JAVA_ROUNDS} for java and queues, "
-        f"{DISK_ROUNDS} for disk, 1 with --quick)",
+        help=f"rounds per system (default: {_defaults('rounds')}, {JAVA_ROUNDS} for java and queues, 1 with --quick)",
     )
     parser.add_argument(
         "--seconds",
         type=positive,
         metavar="N",
-        help=f"the length of a measurement (default: {SECONDS} for load, {DISK_SECONDS} for disk, "
+        help=f"the length of a measurement (default: {_defaults('seconds')}, "
         f"{QUEUE_SECONDS} for queues, where it also scales the backlogs and the slow records)",
     )
     parser.add_argument(
         "--warm-up",
         type=positive,
-        default=DISK_WARM_S,
         metavar="N",
-        help=f"seconds of load before a measurement in the table disk (default: {DISK_WARM_S})",
+        help=f"seconds of load before a measurement (default: {_defaults('warm_s')}); "
+        f"in the table production, Kafka gets {KAFKA_WARM_UP_FACTOR} times as many",
     )
     parser.add_argument(
         "--threads",
@@ -135,6 +164,9 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     )
     parser.add_argument("--baseline-bin", metavar="FILE", help="also measure this binary of Floe, as the system baseline")
     parser.add_argument(
+        "--baseline-skip", nargs="+", metavar="WORKLOAD", choices=keys, default=[], help="omit these for the baseline"
+    )
+    parser.add_argument(
         "--floe-bin",
         metavar="FILE",
         default=os.environ.get("FLOE_BIN"),
@@ -143,7 +175,9 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "-o", "--output", choices=("table", "json"), default="table", help="default: table, in Markdown"
     )
-    parser.add_argument("--write", action="store_true", help="also write the measured tables to docs/benchmarks.md")
+    parser.add_argument(
+        "--write", action="store_true", help="also write the measured tables, without the baseline, to docs/benchmarks.md"
+    )
     options = parser.parse_args(arguments)
     for binary in (options.floe_bin, options.baseline_bin):
         if binary and not options.saved:
@@ -158,7 +192,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         parser.error("the system baseline needs --baseline-bin")
     options.systems = [name for name in LABELS if name in names]
     options.rounds = options.rounds or (1 if options.quick else None)
-    if not options.saved and not (chosen(options) or chosen_load(options) or chosen_disk(options)):
+    if not options.saved and not (chosen(options) or any(chosen_load(options, table) for table in PLANS)):
         parser.error("none of the chosen workloads runs on the chosen systems")
     return options
 
@@ -170,7 +204,7 @@ def java_systems(options: argparse.Namespace) -> list[str]:
 
 def chosen(options: argparse.Namespace) -> list[Workload]:
     """The workloads of the Java client."""
-    if options.table in ("load", "disk") or not java_systems(options):
+    if options.table in PLANS or not java_systems(options):
         return []
     table = QUEUE_WORKLOADS if options.table == "queues" else WORKLOADS
     usual = [workload.key for workload in table if workload.key not in ON_REQUEST]
@@ -181,18 +215,22 @@ def chosen(options: argparse.Namespace) -> list[Workload]:
     return [workload for workload in (*WORKLOADS, *QUEUE_WORKLOADS) if workload.key in keys]
 
 
-def chosen_load(options: argparse.Namespace) -> list[LoadWorkload]:
-    """The workloads of the load generator."""
-    if options.table in ("java", "disk", "queues") or options.quick:
+def chosen_load(options: argparse.Namespace, table: LoadTable = "load") -> list[LoadWorkload]:
+    """The workloads of one of the PLANS, of which only the table load runs by default."""
+    if options.quick or not (options.only or table == (options.table or "load")):
         return []
-    return _among(LOAD_WORKLOADS, options)
+
+    found = []
+    for workload in PLANS[table].workloads:
+        if workload.key in options.skip or (options.only and workload.key not in options.only):
+            continue
+
+        own = [system for system in workload.systems if runs_on(options, workload.key, system)]
+        if own:
+            found.append(replace(workload, systems=own))
+
+    return found
 
 
-def chosen_disk(options: argparse.Namespace) -> list[LoadWorkload]:
-    """The workloads on slow volumes. They need root, so they run only on request."""
-    return _among(DISK_WORKLOADS, options) if options.table == "disk" or options.only else []
-
-
-def _among(workloads: Sequence[LoadWorkload], options: argparse.Namespace) -> list[LoadWorkload]:
-    keys = set(options.only or (one.key for one in workloads)) - set(options.skip)
-    return [one for one in workloads if one.key in keys and set(one.systems) & set(options.systems)]
+def runs_on(options: argparse.Namespace, key: str, system: str) -> bool:
+    return system in options.systems and not (system == "baseline" and key in options.baseline_skip)

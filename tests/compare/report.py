@@ -3,20 +3,26 @@
 In that table, a ratio above 1 means that Floe is better, whatever the unit.
 """
 
+import re
 from collections.abc import Iterable, Sequence
+from copy import deepcopy
 from dataclasses import dataclass
 from statistics import median
 from typing import Literal, NotRequired, TypedDict
 
 from . import cells, load_report, steal, volumes
 from .load_report import LoadReport
+from .systems import KAFKA_WARM_UP_FACTOR
 
 PRODUCTS = {"floe": "Floe", "baseline": "baseline Floe", "kafka": "Apache Kafka", "nats": "NATS", "nats_synced": "NATS"}
 # Of all other units less is better.
 MORE_IS_BETTER = ("records/s", "transactions/s", "% of their rate")
-# The tables that the load generator measures, and what their nodes run on.
-LoadTable = Literal["load", "disk"]
+# The tables with one column for each system, and what their nodes run on.
+LoadTable = Literal["production", "traffic", "load", "disk"]
 HARDWARE: dict[LoadTable, str] = {
+    "production": f"Kafka warms up {KAFKA_WARM_UP_FACTOR} times as long. "
+    "All nodes, the clients and the relay share these processors and one disk.",
+    "traffic": "All nodes and the clients share these processors and one disk.",
     "load": "All nodes and the load generator share these processors and one disk.",
     "disk": "All nodes and the load generator share these processors. "
     f"Each node has its own volume of {volumes.MB_PER_S} MB/s, with {volumes.WRITE_DELAY_MS} ms per write.",
@@ -76,6 +82,8 @@ class Report(TypedDict):
     versions: NotRequired[dict[str, str]]
     discarded: NotRequired[int]
     abandoned: NotRequired[int]
+    production: NotRequired[LoadReport]
+    traffic: NotRequired[LoadReport]
     load: NotRequired[LoadReport]
     disk: NotRequired[LoadReport]
 
@@ -196,11 +204,12 @@ def load_markdown(report: Report, table: LoadTable) -> str:
     load = report[table]
     warm_up = f" after a warm-up of {warm:g} s" if (warm := load.get("warm_seconds")) else ""
     times = "1 round" if load["rounds"] == 1 else f"median of {load['rounds']} rounds ± half of their range"
+    has_factors = any(cell["ratio"] for row in load["rows"] for cell in row["systems"].values())
     sentences = [
         _setting(report, load["versions"], f"{times}; {load['seconds']:g} s per measurement{warm_up}"),
         HARDWARE[table],
-        "A factor in parentheses is Floe's figure divided by that column's.",
-        *([steal.sentence()] if table == "load" else []),
+        *(["A factor in parentheses is Floe's figure divided by that column's."] if has_factors else []),
+        *([steal.sentence()] if table in ("traffic", "load") else []),
         *_problems(report),
     ]
     return f"{load_report.table(load)}\n\n{' '.join(sentences)}\n"
@@ -212,6 +221,25 @@ def markdown(report: Report) -> str:
     if report["rows"] or not tables:
         tables.append(java_markdown(report))
     return "\n".join(tables)
+
+
+def without_baseline(report: Report) -> Report:
+    """Returns a copy for publication, in which nothing refers to the baseline."""
+    report = deepcopy(report)
+    report.get("versions", {}).pop("baseline", None)
+    report["records_missing_or_double"].pop("baseline", None)
+    report["failures"] = [one for one in report["failures"] if not re.match(r"round \d+, baseline,", one)]
+
+    for row in report["rows"]:
+        if "baseline" in row:
+            del row["baseline"], row["baseline_range"], row["ratio_baseline"]
+
+    for load in (report[table] for table in HARDWARE if table in report):
+        load["versions"].pop("baseline", None)
+        for load_row in load["rows"]:
+            load_row["systems"].pop("baseline", None)
+
+    return report
 
 
 def _setting(report: Report, versions: dict[str, str], times: str) -> str:

@@ -13,19 +13,8 @@ from pathlib import Path
 from . import install, interruption, machine, plot, volumes
 from .load_rounds import LoadRounds
 from .load_workloads import COURIERS
-from .options import (
-    DISK_ROUNDS,
-    DISK_SECONDS,
-    JAVA_ROUNDS,
-    LOAD_ROUNDS,
-    NAME,
-    SECONDS,
-    chosen,
-    chosen_disk,
-    chosen_load,
-    java_systems,
-)
-from .report import Report, Sample, rows
+from .options import JAVA_ROUNDS, NAME, PLANS, chosen, chosen_load, java_systems, runs_on
+from .report import LoadTable, Report, Sample, rows
 from .systems import in_turns
 from .testbed import FAILURES, Testbed, say
 from .tools import Tools
@@ -33,7 +22,7 @@ from .turn import QUEUE_SECONDS, WARM_RECORDS, Findings, Turn
 from .workloads import QUEUE_WORKLOADS, Workload
 
 # For one turn with all workloads: three replicas of each record, and Floe's journals.
-JAVA_DISK_GB, LOAD_DISK_GB = 20, 40
+JAVA_DISK_GB = 20
 OPEN_FILES = COURIERS + 1000
 RESULTS, PLOT = "results.json", "compare.svg"
 
@@ -96,42 +85,57 @@ class Comparison:
     def __init__(self, root: Path, home: Path, options: Namespace) -> None:
         self.home, self.options, self.findings = home, options, Findings()
         self.testbed = Testbed(root, home, options)
-        self.load = LoadRounds(self.testbed, chosen_load(options), options.seconds or SECONDS, self.findings)
-        self.disk = LoadRounds(
-            self.testbed, chosen_disk(options), options.seconds or DISK_SECONDS, self.findings, options.warm_up
-        )
         self.rounds = 0
 
+        self.tables: dict[LoadTable, LoadRounds] = {}
+        for table, plan in PLANS.items():
+            if workloads := chosen_load(options, table):
+                seconds = options.seconds or plan.seconds
+                warm_s = (options.warm_up or plan.warm_s) if plan.warm_s else None
+                self.tables[table] = LoadRounds(self.testbed, workloads, seconds, self.findings, warm_s)
+
     def run(self) -> None:
-        workloads = chosen(self.options)
-        disk_gb = LOAD_DISK_GB if self.load.workloads else JAVA_DISK_GB
+        self._check_requirements()
+        (self.home / RESULTS).unlink(missing_ok=True)
+
+        for table, rounds in self.tables.items():
+            rounds.run(self.options.rounds or PLANS[table].rounds, self.save)
+
+        if chosen(self.options):
+            for number in range(1, (self.options.rounds or JAVA_ROUNDS) + 1):
+                self.rounds = number
+                for system in in_turns(java_systems(self.options), number):
+                    self._java_turn(system, f"round {number}, {system}")
+
+    def _check_requirements(self) -> None:
+        disk_gb = max([JAVA_DISK_GB, *(PLANS[table].disk_gb for table in self.tables)])
         if machine.free_gb(self.home) < disk_gb:
             raise install.Unavailable(f"{self.home} needs {disk_gb} GB of free space")
-        if machine.raise_open_files_limit() < OPEN_FILES and self.load.workloads:
+        if machine.raise_open_files_limit() < OPEN_FILES and "load" in self.tables:
             raise install.Unavailable(f"the hard limit of open files (ulimit -Hn) must be at least {OPEN_FILES}")
-        if self.disk.workloads:
+        if "disk" in self.tables:
             volumes.check_requirements()
-            self.testbed.install(self.disk.systems, with_load=True, with_java=False)
-        self.testbed.install(self.load.systems, with_load=bool(self.load.workloads), with_java=bool(workloads))
-        (self.home / RESULTS).unlink(missing_ok=True)
-        if self.load.workloads:
-            self.load.run(self.options.rounds or LOAD_ROUNDS, self.save)
-        if self.disk.workloads:
-            self.disk.run(self.options.rounds or DISK_ROUNDS, self.save)
-        if workloads:
-            self._run_java(workloads)
 
-    def _run_java(self, workloads: Sequence[Workload]) -> None:
-        for number in range(1, (self.options.rounds or JAVA_ROUNDS) + 1):
-            self.rounds = number
-            for name in in_turns(java_systems(self.options), number):
-                todo, title = steps(workloads, name == "kafka", not self.options.quick), f"round {number}, {name}"
-                try:
-                    with self.testbed.cluster(name) as cluster:
-                        tools = Tools(self.testbed.classpath, cluster.bootstrap)
-                        measure(Turn(cluster, tools, self.findings, self.options.seconds or QUEUE_SECONDS), todo, title)
-                finally:
-                    self.save()
+        for rounds in self.tables.values():
+            self.testbed.install(rounds.systems, [program for one in rounds.workloads for program in one.programs])
+        if chosen(self.options):
+            self.testbed.install([], ["classpath"])
+
+    def _java_turn(self, system: str, title: str) -> None:
+        workloads = [one for one in chosen(self.options) if runs_on(self.options, one.key, system)]
+        if not workloads:
+            return
+
+        todo = steps(workloads, system == "kafka", not self.options.quick)
+        try:
+            with self.testbed.cluster(system) as cluster:
+                tools = Tools(self.testbed.classpath, cluster.bootstrap)
+                measure(Turn(cluster, tools, self.findings, self.options.seconds or QUEUE_SECONDS), todo, title)
+        except FAILURES as error:
+            self.findings.failures.append(f"{title}, start: {error}")
+            say(self.findings.failures[-1])
+        finally:
+            self.save()
 
     def report(self) -> Report:
         versions = self.testbed.versions(self.options.systems)
@@ -149,10 +153,8 @@ class Comparison:
             "discarded": self.findings.discards.discarded,
             "abandoned": self.findings.discards.abandoned,
         }
-        if self.load.workloads:
-            report["load"] = self.load.report()
-        if self.disk.workloads:
-            report["disk"] = self.disk.report()
+        for table, rounds in self.tables.items():
+            report[table] = rounds.report()
         return report
 
     def save(self) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from . import install, interruption, plot, queues, threads
 from .options import NAME, parse
-from .report import Report, java_markdown, load_markdown, markdown
+from .report import LoadTable, Report, java_markdown, load_markdown, markdown, without_baseline
 from .rounds import PLOT, RESULTS, Comparison, alone
 from .testbed import FAILURES, say
 
@@ -16,6 +16,12 @@ JAVA_MARKS = ("<!-- scripts/compare --write fills this in -->", "<!-- end of scr
 LOAD_MARKS = ("<!-- scripts/compare --table load --write fills this in -->", "<!-- end of the load generator's table -->")
 DISK_MARKS = ("<!-- scripts/compare --table disk --write fills this in -->", "<!-- end of the slow volumes' table -->")
 QUEUE_MARKS = ("<!-- scripts/compare --table queues --write fills this in -->", "<!-- end of the queues' table -->")
+MARKS: dict[LoadTable, tuple[str, str]] = {
+    "production": ("<!-- scripts/compare --table production --write fills this in -->", "<!-- end of the production table -->"),
+    "traffic": ("<!-- scripts/compare --table traffic --write fills this in -->", "<!-- end of the traffic table -->"),
+    "load": LOAD_MARKS,
+    "disk": DISK_MARKS,
+}
 
 
 def _replace(text: str, marks: tuple[str, str], content: str) -> str:
@@ -31,10 +37,12 @@ def write_docs(root: Path, report: Report) -> None:
     """Replaces the tables for which the report has rows, and keeps the others."""
     page = root / "docs" / "benchmarks.md"
     text = page.read_text()
-    if "load" in report and report["load"]["rows"]:
-        text = _replace(text, LOAD_MARKS, load_markdown(report, "load"))
-    if "disk" in report and report["disk"]["rows"]:
-        text = _replace(text, DISK_MARKS, load_markdown(report, "disk"))
+    report = without_baseline(report)
+
+    for table, marks in MARKS.items():
+        if table in report and report[table]["rows"]:
+            text = _replace(text, marks, load_markdown(report, table))
+
     java, shared = report.copy(), report.copy()
     shared["rows"] = [row for row in report["rows"] if row["workload"].startswith(queues.ROW)]
     java["rows"] = [row for row in report["rows"] if row not in shared["rows"]]

@@ -15,6 +15,8 @@ FLOES = ("floe", "baseline")
 # These implement Kafka's protocol.
 BROKERS = (*FLOES, "kafka")
 NATS = ("nats", "nats_synced")
+# Beside Floe, only the clients' JVM has to compile its code. Beside Kafka, four JVMs do so on the same processors.
+KAFKA_WARM_UP_FACTOR = 3
 
 
 def in_turns(systems: Sequence[str], round_number: int) -> list[str]:

@@ -10,7 +10,7 @@ from unittest import mock
 from . import disk_workloads, load_report, run, threads, volumes
 from .clusters import Kafka
 from .load_report import Figure, Measurement, Requests
-from .options import chosen, chosen_disk, chosen_load, parse
+from .options import chosen, chosen_load, parse
 from .test_load import load, measured, result
 from .test_report import report as java_report
 from .tools import ToolFailed
@@ -19,10 +19,10 @@ from .tools import ToolFailed
 class Table(unittest.TestCase):
     def test_it_runs_only_on_request(self) -> None:
         for words in ("", "--quick", "--table load", "--table java", "--only 15k-12"):
-            self.assertEqual(chosen_disk(parse(words.split())), [], words)
-        for words, count in (("--table disk", 4), ("--table disk --skip disk-15k-12", 3), ("--only disk-recovery", 1)):
+            self.assertEqual(chosen_load(parse(words.split()), "disk"), [], words)
+        for words, count in (("--table disk", 6), ("--table disk --skip disk-15k-12", 5), ("--only disk-recovery", 1)):
             options = parse(words.split())
-            self.assertEqual((len(chosen_disk(options)), chosen_load(options), chosen(options)), (count, [], []))
+            self.assertEqual((len(chosen_load(options, "disk")), chosen_load(options), chosen(options)), (count, [], []))
 
     def test_written_bytes_are_those_of_one_replica(self) -> None:
         for mb_per_s, slowest, expected in (

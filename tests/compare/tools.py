@@ -6,9 +6,11 @@ import subprocess
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 LIMIT_S = 300
+PROGRAM_LIMIT_S = 900
 QUIET = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"
 # A tool that only asks is quicker without the JVM's second compiler.
 SHORT_LIVED = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
@@ -37,6 +39,31 @@ class Transacted:
     p99_ms: float
     written: int
     read: int
+
+
+def run(command: Sequence[str], limit_s: float = LIMIT_S) -> str:
+    """Returns the command's output."""
+    done = subprocess.run(command, check=False, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=limit_s)
+    if done.returncode != 0:
+        raise ToolFailed((done.stderr or done.stdout).strip()[-600:] or f"{command[0]} exited with {done.returncode}")
+    return done.stdout
+
+
+@cache
+def _compiled(source: Path, classpath: str) -> Path:
+    """Compiles the file once per run, into a directory beside the jars, and returns that directory."""
+    classes = Path(classpath).with_name("classes")
+    jvm = [f"-J{option}" for option in SHORT_LIVED]
+    run(["javac", *jvm, "-proc:none", "-cp", classpath, "-d", str(classes), str(source)])
+    return classes
+
+
+def parse_figures(text: str) -> dict[str, float]:
+    """Reads the JSON object of numbers in the last line of a program's output."""
+    try:
+        return {name: float(value) for name, value in json.loads(text.strip().splitlines()[-1]).items()}
+    except (AttributeError, IndexError, TypeError, ValueError) as error:
+        raise ToolFailed(f"the program ended with: {text.strip()[-600:]}") from error
 
 
 def parse_transacted(text: str) -> Transacted:
@@ -91,29 +118,21 @@ class Tools:
     def _command(self, name: str, arguments: Sequence[object], jvm: Sequence[str] = ()) -> list[str]:
         return ["java", *jvm, QUIET, "-cp", self.classpath, f"org.apache.kafka.tools.{name}", *map(str, arguments)]
 
-    def _run(self, command: list[str]) -> str:
-        done = subprocess.run(
-            command, check=False, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=LIMIT_S
-        )
-        if done.returncode != 0:
-            raise ToolFailed((done.stderr or done.stdout).strip()[-600:])
-        return done.stdout
-
     def _topic_command(self, *arguments: object) -> list[str]:
         return self._command("TopicCommand", ["--bootstrap-server", self.bootstrap, *arguments], SHORT_LIVED)
 
     def create_topic(self, topic: str, partitions: int, settings: Sequence[str] = ()) -> None:
         what = ["--topic", topic, "--partitions", partitions, "--replication-factor", 3]
         configs = [word for setting in settings for word in ("--config", setting)]
-        self._run(self._topic_command("--create", "--if-not-exists", *what, *configs))
+        run(self._topic_command("--create", "--if-not-exists", *what, *configs))
 
     def leader(self, topic: str) -> int:
         """Of the only partition of a topic."""
-        return parse_leader(self._run(self._topic_command("--describe", "--topic", topic)))
+        return parse_leader(run(self._topic_command("--describe", "--topic", topic)))
 
     def lagging_partitions(self) -> int:
         """How many lack a replica that is in sync."""
-        return self._run(self._topic_command("--describe", "--under-replicated-partitions")).count("Partition: ")
+        return run(self._topic_command("--describe", "--under-replicated-partitions")).count("Partition: ")
 
     def led_partitions(self, topic: str) -> int:
         """How many have a leader that knows of it."""
@@ -123,7 +142,7 @@ class Tools:
         return parse_offsets(self._offsets())
 
     def _offsets(self, *arguments: object) -> str:
-        return self._run(
+        return run(
             self._command("GetOffsetShell", ["--bootstrap-server", self.bootstrap, *arguments], SHORT_LIVED)
         )
 
@@ -159,17 +178,19 @@ class Tools:
         return self._command("ProducerPerformance", arguments)
 
     def produce(self, command: list[str]) -> Produced:
-        return parse_produced(self._run(command))
+        return parse_produced(run(command))
 
     def transact(self, topic: str, producers: int, warm_up_s: int, seconds: int) -> Transacted:
         """Kafka's tools report no latency of transactions, so this runs a program of its own, which needs a JDK."""
         source = Path(__file__).with_name("TransactionLoad.java")
         return parse_transacted(self.program(source, topic, producers, warm_up_s, seconds))
 
-    def program(self, source: Path, *arguments: object) -> str:
+    def program(self, source: Path, *arguments: object, jvm: Sequence[str] = ()) -> str:
         """Runs a Java source file, whose first argument is the cluster's address, and returns its output."""
-        return self._run(["java", QUIET, "-cp", self.classpath, str(source), self.bootstrap, *map(str, arguments)])
+        classpath = f"{_compiled(source, self.classpath)}:{self.classpath}"
+        command = ["java", *jvm, QUIET, "-cp", classpath, source.stem, self.bootstrap, *map(str, arguments)]
+        return run(command, PROGRAM_LIMIT_S)
 
     def consume(self, topic: str, records: int) -> tuple[int, float]:
         arguments = ["--bootstrap-server", self.bootstrap, "--topic", topic, "--num-records", records, "--hide-header"]
-        return parse_consumed(self._run(self._command("ConsumerPerformance", arguments)))
+        return parse_consumed(run(self._command("ConsumerPerformance", arguments)))

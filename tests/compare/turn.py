@@ -37,6 +37,8 @@ class Findings:
     failures: list[str] = field(default_factory=list)
     discards: Discards = field(default_factory=Discards)
     half_rate: int = 0
+    # The records a second at which the production workload measures latency, once it is known.
+    production_rate: int = 0
 
     def half_of_kafkas_maximum(self) -> int:
         """Records a second; the same for both systems and all rounds, so Kafka's turn is the first."""

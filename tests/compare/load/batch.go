@@ -3,12 +3,15 @@
 package main
 
 import (
+	"bytes"
 	"encoding/binary"
+	"fmt"
 	"hash/crc32"
 	"math/rand"
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -18,6 +21,7 @@ const (
 	lengthEnd         = 12
 	crcAt             = 17
 	crcEnd            = 21
+	attributesAt      = 21
 	lastOffsetDeltaAt = 23
 	producerIDAt      = 43
 	producerEpochAt   = 51
@@ -26,6 +30,13 @@ const (
 	// The value of a batch's last record ends with the time at which the batch was due, or with zeros.
 	stampBytes = 8
 )
+
+const positionBytes = 150
+
+var codecs = map[string]kgo.CompressionCodec{
+	"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
+	"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
+}
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -49,13 +60,39 @@ func randomValue(size int) []byte {
 // newBatch encodes a batch without a producer id.
 func newBatch(count, size int) batch {
 	value := randomValue(size)
-	var body []byte
+	return sealedBatch(count, encodeRecords(count, func() []byte { return value }), kgo.CodecNone)
+}
+
+// newJSONBatch encodes distinct records, and compresses them as franz-go's producer does.
+func newJSONBatch(count int, codec string) batch {
+	body := encodeRecords(count, randomPosition)
+	if codec == "none" {
+		return sealedBatch(count, body, kgo.CodecNone)
+	}
+
+	compressed, kind := must(kgo.DefaultCompressor(codecs[codec])).Compress(new(bytes.Buffer), body)
+	return sealedBatch(count, compressed, kind)
+}
+
+// randomPosition returns a value of positionBytes that compresses as real events do.
+func randomPosition() []byte {
+	const format = `{"courier":"courier-%05d","order":"%09x","latitude":60.%06d,"longitude":24.%06d,"speed":%d,"status":"delivering","time_us":%d}`
+	return fmt.Appendf(nil, format, rand.Intn(1e5), rand.Uint32(), rand.Intn(1e6), rand.Intn(1e6), 10+rand.Intn(40), time.Now().UnixMicro())
+}
+
+func encodeRecords(count int, nextValue func() []byte) (body []byte) {
 	for i := range count {
-		record := kmsg.Record{OffsetDelta: int32(i), Value: value}
+		record := kmsg.Record{OffsetDelta: int32(i), Value: nextValue()}
 		record.Length = int32(len(record.AppendTo(nil)) - 1)
 		body = record.AppendTo(body)
 	}
+	return body
+}
+
+func sealedBatch(count int, body []byte, compression kgo.CompressionCodecType) batch {
 	b := batch{header: newHeader(count, len(body)), records: body, crcFlips: new([32]uint32)}
+	binary.BigEndian.PutUint16(b.header[attributesAt:], uint16(compression))
+
 	crc := b.seal()
 	for bit := range b.crcFlips {
 		flipped := b

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"encoding/binary"
 	"io"
+	"maps"
 	"math"
 	"net"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -22,6 +24,34 @@ func TestPatchedCRCEqualsComputedCRC(t *testing.T) {
 		if patched := binary.BigEndian.Uint32(b.header[crcAt:]); patched != b.seal() {
 			t.Errorf("wrong CRC for sequence %d", sequence)
 		}
+	}
+}
+
+func TestJSONBatchesDecodeWithTheirCodec(t *testing.T) {
+	for kind, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
+		b := newJSONBatch(5, codec)
+		response := kmsg.FetchResponseTopicPartition{RecordBatches: append(b.header[:], b.records...)}
+		read, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{}, &response, kgo.DefaultDecompressor(), nil)
+		if len(read.Records) != 5 {
+			t.Fatalf("%s: %d records, error %v", codec, len(read.Records), read.Err)
+		}
+		if last := read.Records[4]; len(last.Value) != positionBytes || int(last.Attrs.CompressionType()) != kind {
+			t.Errorf("%s: %d bytes with codec %d", codec, len(last.Value), last.Attrs.CompressionType())
+		}
+	}
+}
+
+func TestSkewedOrderGivesHotPartitionsFourFifthsAndRepeatsNoneInARequest(t *testing.T) {
+	order := must(skewedOrder([]int32{0, 3, 6, 9, 12, 21, 24, 27}, 20))
+	batches := map[int32]int{}
+	for index, partition := range order {
+		batches[partition]++
+		if slices.Contains(slices.Concat(order, order)[index+1:][:hotPerCold], partition) {
+			t.Errorf("partition %d is repeated after position %d", partition, index)
+		}
+	}
+	if !maps.Equal(batches, map[int32]int{0: 12, 3: 12, 6: 12, 9: 12, 12: 12, 21: 5, 24: 5, 27: 5}) {
+		t.Errorf("wrong shares: %v", batches)
 	}
 }
 

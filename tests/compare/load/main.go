@@ -76,7 +76,8 @@ func main() {
 		runKeyed()
 		return
 	}
-	var out result
+	listenForEnd()
+	out := result{Topic: *topic}
 	var to target
 	var kafka *kafkaTopic
 	counts := newLedger(*partitions)
@@ -87,12 +88,15 @@ func main() {
 		kafka = createTopic(counts)
 		to = kafka
 	}
+	finishStep("created")
+
 	before := to.endOffsets()
 	measured := &interval{}
 	acks, reads := &latencies{interval: measured}, &latencies{interval: measured}
 	groups := startGroups(reads)
 	out.MemoryBeforeConnecting = residentBytes()
 	producers := connectAll(to)
+	finishStep("connected")
 
 	begin := now() + 50*time.Millisecond
 	measured.set(begin+duration(*warm), duration(*seconds))
@@ -108,14 +112,15 @@ func main() {
 	case *catchUp:
 		readBytes = kafka.readBacklog(before, measured.until())
 	case *fill > 0:
-		awaitFill(counts, measured)
+		out.WasEnded = awaitFill(counts, measured)
 	default:
-		time.Sleep(measured.until() - now())
+		out.WasEnded = isEndedWithin(measured.until() - now())
 	}
 	measured.end()
 	last := readUsage()
 	done.Wait()
 	out.MemoryAtEnd = residentBytes()
+	finishStep("drained")
 
 	out.addMeasurements(acks, first, last)
 	out.SlowestShare, out.SlowestShareOfALeader = slowestShare(shares), slowestShareOfALeader(shares)
@@ -131,11 +136,14 @@ func main() {
 	check(json.NewEncoder(os.Stdout).Encode(out))
 }
 
-func awaitFill(counts *ledger, measured *interval) {
+func awaitFill(counts *ledger, measured *interval) (wasEnded bool) {
 	for float64(counts.acknowledged())*float64(*records**size) < *fill*1e9 {
 		if now() > measured.until() {
 			check(errors.New("the topic was not filled within -seconds"))
 		}
-		time.Sleep(20 * time.Millisecond)
+		if isEndedWithin(20 * time.Millisecond) {
+			return true
+		}
 	}
+	return false
 }

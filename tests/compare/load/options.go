@@ -31,14 +31,17 @@ var (
 	conns      = flag.Int("conns", 12, "connections")
 	window     = flag.Int("window", 5, "requests in flight on each connection of a flood")
 	spread     = flag.Int("spread", 1, "partitions in each request of a flood")
+	hot        = flag.Int("hot", 0, "send four fifths of a flood's batches to this many of the partitions")
 	records    = flag.Int("records", 1, "records in a batch")
 	size       = flag.Int("size", 1024, "bytes in a record's value, at least 8")
+	codec      = flag.String("codec", "", "none, gzip, snappy, lz4 or zstd: send JSON records of 150 bytes with this compression")
 	rate       = flag.Int("rate", 0, "requests a second over all connections; 0 floods")
 	readers    = flag.Int("readers", 0, "consumer groups that read the new records")
 	fill       = flag.Float64("fill", 0, "end the run when this many GB are acknowledged")
 	catchUp    = flag.Bool("catch-up", false, "read the topic's existing records, and end the run when all are read")
 	warm       = flag.Float64("warm", 3, "seconds of load before the measurement")
 	seconds    = flag.Float64("seconds", 10, "seconds of measurement; the time limit with -fill or -catch-up")
+	stepped    = flag.Bool("stepped", false, "print a line after each step of the run, and wait for an empty line")
 	pids       = flag.String("pids", "", "comma-separated ids of the processes whose CPU time and memory are reported")
 	devices    = flag.String("devices", "", "comma-separated names of the block devices whose writes are reported")
 
@@ -57,9 +60,13 @@ func parseOptions() {
 		fmt.Fprintf(os.Stderr, "load: %s; see -help\n", problem)
 		os.Exit(2)
 	}
+	if *codec != "" {
+		*size = positionBytes
+	}
 }
 
 func invalidOption() string {
+	_, isKnownCodec := codecs[*codec]
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Sprintf("unexpected argument %q", flag.Arg(0))
@@ -77,6 +84,10 @@ func invalidOption() string {
 		return "-nats excludes -floor, -idempotent, -synced, -records and -spread"
 	case (*isNats || *isFloor) && (*readers > 0 || *catchUp):
 		return "-readers and -catch-up need a Kafka broker"
+	case *codec != "" && (!isKnownCodec || *readers > 0 || *isNats || *keys > 0):
+		return "-codec must be none, gzip, snappy, lz4 or zstd, and excludes -readers, -nats and -keys"
+	case *hot < 0 || *hot > 0 && (*rate > 0 || *idempotent || *isNats || *spread > hotPerCold+1):
+		return "-hot must not be negative, excludes -rate, -idempotent and -nats, and allows a -spread of at most 5"
 	case *catchUp && *fill > 0:
 		return "-catch-up excludes -fill"
 	case min(*keys, *writes, *from, *watchers) < 0:

@@ -4,6 +4,10 @@ package main
 
 // A result has null for a figure that was not measured.
 type result struct {
+	Topic string `json:"topic"`
+	// Whether SIGUSR1 ended the load.
+	WasEnded bool `json:"was_ended"`
+
 	// These cover the measured interval.
 	Seconds       float64  `json:"seconds"`
 	RecordsPerS   float64  `json:"records_per_s"`
@@ -40,6 +44,10 @@ type result struct {
 	Missing         int64            `json:"records_missing"`
 	Surplus         int64            `json:"records_surplus"`
 	AcknowledgedMB  float64          `json:"acknowledged_mb"`
+	// With these, the caller can verify a topic that several generators share. A record in doubt may be in the log.
+	Appended     int64 `json:"records_appended"`
+	Acknowledged int64 `json:"records_acknowledged"`
+	InDoubt      int64 `json:"records_in_doubt"`
 	// The growth of the partitions' leader epochs, which includes transfers of leadership.
 	Elections int `json:"elections"`
 
@@ -74,4 +82,11 @@ func (r *result) addCounts(counts *ledger, before, after []int64) {
 	r.AcknowledgedMB = float64(counts.acknowledged()) * float64(*records**size) / 1e6
 	r.Verified = after != nil
 	r.Missing, r.Surplus = counts.verify(before, after, int64(*records))
+
+	r.Acknowledged = counts.acknowledged() * int64(*records)
+	for i := range after {
+		own := &counts.partitions[i]
+		r.Appended += after[i] - before[i]
+		r.InDoubt += (own.sent.Load() - own.acknowledged.Load() - own.refused.Load()) * int64(*records)
+	}
 }

@@ -35,6 +35,9 @@ func newClient(options ...kgo.Opt) *kgo.Client {
 // createTopic returns when every partition accepts writes.
 func createTopic(counts *ledger) *kafkaTopic {
 	t := &kafkaTopic{batch: newBatch(*records, *size), counts: counts}
+	if *codec != "" {
+		t.batch = newJSONBatch(*records, *codec)
+	}
 	if *isFloor {
 		t.setLeaders(slices.Repeat([]string{*boot}, *partitions))
 		return t
@@ -130,6 +133,9 @@ func (t *kafkaTopic) connect(index int) producer {
 	to := t.led[address]
 	if *rate > 0 {
 		to = []int32{int32(partition)}
+	}
+	if *hot > 0 {
+		to = must(skewedOrder(to, *hot))
 	}
 	one := newKafkaProducer(dialKafka(address), to, min(*spread, len(to)), t.batch, t.counts)
 	if *idempotent {

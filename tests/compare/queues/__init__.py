@@ -1,23 +1,15 @@
 """The workloads of share groups. QueueLoad.java describes and runs them; each one warms up by itself."""
 
-import json
 from pathlib import Path
 
 from ..machine import settle
-from ..tools import ToolFailed
+from ..tools import parse_figures
 from ..turn import Turn
 
 SOURCE = Path(__file__).with_name("QueueLoad.java")
 PARTITIONS = 12
 # It begins the name of each row, and separates them from the rows of the table 'java'.
 ROW = "queue: "
-
-
-def parse_figures(text: str) -> dict[str, float]:
-    try:
-        return {name: float(value) for name, value in json.loads(text.strip().splitlines()[-1]).items()}
-    except (AttributeError, IndexError, TypeError, ValueError) as error:
-        raise ToolFailed(f"QueueLoad ended with: {text.strip()[-600:]}") from error
 
 
 def _run(turn: Turn, workload: str) -> dict[str, float]:
