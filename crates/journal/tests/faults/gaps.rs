@@ -9,7 +9,7 @@ use floe_journal::{Journal, LogKind};
 use floe_model::{Level, LogIndex, NodeId, Offset};
 
 use crate::damage::sealed_segments;
-use crate::{GROUP, append, applied, config, create, disk, id, life, open};
+use crate::{GROUP, append, applied, config, create, disk, id, life, open, until};
 
 const DIR: &str = "/data/p/00000000000003e8";
 /// The number of records that `sealed_segments` writes, one per entry.
@@ -196,4 +196,59 @@ fn a_log_without_records_keeps_what_follows_its_snapshot_and_gets_no_gap() {
             assert_eq!(journal.level(), Level::FIRST);
         });
     }
+}
+
+#[test]
+fn a_bad_sector_in_a_partly_purged_segment_does_not_fail_the_repair() {
+    // The first block holds only purged entries, and the second one all that follow them.
+    for (unreadable, last) in [(4200..4300, 3), (0..100, 5)] {
+        let vfs = disk();
+        life(&vfs, async |env| {
+            let journal = open(env).await;
+            let log = journal.create_group(GROUP, LogKind::State, bytes::Bytes::new());
+            let log = log.await.unwrap();
+            for index in 0..6 {
+                append(&log, index, 1000).await.unwrap();
+                applied(&log, index);
+            }
+            until(|| journal.metrics().unwritten_bytes == 0).await;
+
+            log.save_state(id(3), "state".into()).await.unwrap();
+            log.purge(id(3)).unwrap();
+            journal.shutdown().await.unwrap();
+        });
+        assert!(vfs.set_unreadable(&segments(&vfs)[0].0, unreadable));
+
+        life(&vfs, async |env| {
+            assert!(!repair(env).await.unwrap()[0].is_beyond_repair);
+        });
+        vfs.crash(CrashPlan::LoseUnsynced);
+
+        life(&vfs, async |env| {
+            let journal = open(env).await;
+            let log = journal.group(GROUP).unwrap();
+            assert_eq!(log.log_start(), Some(id(3)));
+            assert_eq!(log.last_log_id(), Some(id(last)));
+            append(&log, last + 1, 10).await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_bad_sector_after_the_end_of_a_truncated_log_does_not_fail_the_repair() {
+    let vfs = disk();
+    sealed_segments(&vfs);
+    let files = segments(&vfs);
+    assert!(vfs.flip_bit(&files[0].0, 1500, 1));
+    assert!(vfs.set_unreadable(&files[1].0, 4200..4300));
+
+    life(&vfs, async |env| {
+        let given_up = floe_journal::repair::repair(Path::new("/data"), env).await;
+        assert_eq!(given_up.unwrap()[0].lost_from, Some(Offset(1)));
+    });
+
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        append(&journal.group(GROUP).unwrap(), 1, 10).await.unwrap();
+    });
 }

@@ -123,6 +123,15 @@ impl Outline {
         Ok(entries)
     }
 
+    /// The segment files that are not among `planned`: they are purged, or follow the end of the repaired log.
+    pub(super) fn unplanned_logs(&self, planned: &[PlannedSegment]) -> BTreeSet<LogIndex> {
+        let mut logs = self.logs.clone();
+        for segment in planned {
+            logs.remove(&segment.first.next_index());
+        }
+        logs
+    }
+
     fn take(
         &mut self,
         mut file: DiskReader,
@@ -222,10 +231,14 @@ impl<'a> Planner<'a> {
         }
         let known = self.outline.boundaries.get(&index).copied();
         known.or(is_next.then_some(self.end)).or_else(|| {
+            let Some(previous) = index.0.checked_sub(1) else {
+                return Some(LogPosition::ORIGIN);
+            };
+
             let mut first = LogPosition {
                 id: Some(LogId {
                     term: self.end.id.unwrap_or_default().term,
-                    index: LogIndex(index.0.checked_sub(1)?),
+                    index: LogIndex(previous),
                 }),
                 ..self.end
             };
@@ -266,7 +279,9 @@ impl<'a> Planner<'a> {
                 Piece::Entry(..) => break,
             }
         }
+
         // Crash recovery reads the whole file, and stops at a read error.
+        pieces.by_ref().for_each(drop);
         if pieces.reader.has_failed() {
             self.last().is_changed = true;
         }

@@ -1,8 +1,10 @@
 //! Rewrites the files of one damaged log, so that crash recovery can read as much of it as possible. The functions
 //! block.
 //!
-//! Invariant: a segment is replaced atomically, and only by one that has all of its readable entries, unless the log
-//! has to end within it.
+//! Invariants:
+//! - A segment is replaced atomically, and only by one that has all of its readable entries, unless the log has to end
+//!   within it.
+//! - Only the planned segments remain, so crash recovery meets no bad sector.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -181,6 +183,12 @@ impl Mending {
                 self.rewrite(vfs, dir, segment, plan)?;
             }
         }
+
+        for index in self.outline.unplanned_logs(&self.segments) {
+            remove_index_file(vfs, dir, index)?;
+            vfs.remove_file(&dir.join(file_name(index, FileKind::Log)))?;
+        }
+
         vfs.sync_dir(dir)?;
         dir.parent().map_or(Ok(()), |groups| vfs.sync_dir(groups))
     }
@@ -210,10 +218,7 @@ impl Mending {
             }
         }
         // The positions in the index file no longer hold. The first read builds it again.
-        match vfs.remove_file(&dir.join(file_name(first_index, FileKind::Index))) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
+        remove_index_file(vfs, dir, first_index)?;
         if has_gaps && self.image.kind == LogKind::Data {
             // This file makes the node ask its peers for the lost entries.
             vfs.open(&path.with_extension("gaps"), OpenMode::CREATE)?
@@ -230,6 +235,13 @@ impl Mending {
                 "more data became unreadable; run the repair again",
             )),
         }
+    }
+}
+
+fn remove_index_file(vfs: &dyn Vfs, dir: &Path, first_index: LogIndex) -> io::Result<()> {
+    match vfs.remove_file(&dir.join(file_name(first_index, FileKind::Index))) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }
 
