@@ -29,12 +29,15 @@ pub(crate) struct TailSlot {
     pub(crate) journaled: Journaled,
     /// Encoded length and overhead.
     pub(crate) charge_bytes: u64,
+    /// That of the entry. A search would otherwise follow two pointers into cold memory at each step.
+    next_offset: Offset,
 }
 
 impl TailSlot {
     pub(crate) fn new(entry: Arc<Entry>, generation: u64) -> Self {
         Self {
             charge_bytes: charge_bytes(&entry),
+            next_offset: entry.next_offset(),
             entry,
             generation,
             frame_at: None,
@@ -124,7 +127,7 @@ impl Tail {
 
     /// Iterates over the entries in memory, starting with the first entry that ends after `offset`.
     pub(crate) fn reaching_beyond(&self, offset: Offset) -> impl Iterator<Item = &TailSlot> {
-        let below = |slot: &TailSlot| slot.entry.next_offset() <= offset;
+        let below = |slot: &TailSlot| slot.next_offset <= offset;
         self.slots.range(self.slots.partition_point(below)..)
     }
 
@@ -179,7 +182,7 @@ impl Tail {
 fn position_after(slot: &TailSlot) -> LogPosition {
     LogPosition {
         id: Some(slot.entry.log_id()),
-        next_offset: slot.entry.next_offset(),
+        next_offset: slot.next_offset,
         appended_at_ms: slot.entry.appended_at_ms,
     }
 }
