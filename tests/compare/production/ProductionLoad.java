@@ -44,8 +44,8 @@ public final class ProductionLoad {
   private static final int KEYS = 20_000;
   /** The producer waits while it is this many records ahead of a group. */
   private static final int LEAD_MAX = 60_000;
-  private static final int WARM_UP_PHASE_S = 5;
-  private static final int FLOOD_INTERVALS = 3;
+  private static final int WARM_UP_PHASE_S = 4;
+  private static final int FLOOD_INTERVALS = 5;
   private static final long MS = 1_000_000;
   private static final long SECOND = 1000 * MS;
   /** The unit of CPU time in /proc. */
@@ -61,7 +61,7 @@ public final class ProductionLoad {
   private final Map<String, Number> figures = new LinkedHashMap<>();
   private KafkaProducer<byte[], byte[]> producer;
   private long sent;
-  /** The latencies of the records from this number on are kept. */
+  /** The latencies of the records from this number on are kept, and a new value discards the earlier ones. */
   private volatile long firstTimed = Long.MAX_VALUE;
   private volatile boolean isStopping;
   private volatile Exception failure;
@@ -123,7 +123,8 @@ public final class ProductionLoad {
   /** A consumer group with one member, which commits automatically. Other threads read plain fields after its end. */
   private final class Group extends Thread {
     private final long[] nextNumberOfKey = LongStream.range(0, KEYS).toArray();
-    final LongStream.Builder latenciesUs = LongStream.builder();
+    private long timedFrom;
+    LongStream.Builder latenciesUs = LongStream.builder();
     long inOrder;
     volatile long received;
     volatile boolean isReady;
@@ -154,6 +155,11 @@ public final class ProductionLoad {
     }
 
     private void check(ConsumerRecords<byte[], byte[]> records) {
+      if (timedFrom != firstTimed) {
+        timedFrom = firstTimed;
+        latenciesUs = LongStream.builder();
+      }
+
       long nowUs = nowNs() / 1000;
       for (ConsumerRecord<byte[], byte[]> record : records) {
         long number = Order.read(record.value(), Order.NUMBER_AT);
@@ -163,7 +169,7 @@ public final class ProductionLoad {
           inOrder++;
         }
 
-        if (number >= firstTimed) {
+        if (number >= timedFrom) {
           latenciesUs.add(nowUs - Order.read(record.value(), Order.DUE_AT));
         }
       }
@@ -238,16 +244,18 @@ public final class ProductionLoad {
     }
   }
 
-  /** Alternates between both kinds of load, so that neither makes the JIT compilers start over later. */
+  /** Rehearses both measurements, so that no new branch makes the JIT compilers start over later. */
   private void warmUp(int seconds) throws Exception {
     long endNs = nowNs() + seconds * SECOND;
     while (nowNs() < endNs) {
       long rate = Math.round(flood(WARM_UP_PHASE_S).recordsPerS() / 2);
-      pace(rate, rate * WARM_UP_PHASE_S, nowNs());
+      drain();
+      measureLatency(rate, WARM_UP_PHASE_S);
+      firstTimed = Long.MAX_VALUE;
     }
   }
 
-  /** Returns the rate of the best interval, which a compilation or a long garbage collection has disturbed least. */
+  /** Returns the rate of the best interval, which the JIT compilers and the host have disturbed least. */
   private double measureHighestRate(int seconds) throws Exception {
     Usage best = flood(seconds);
     for (int interval = 1; interval < FLOOD_INTERVALS; interval++) {
