@@ -156,6 +156,14 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
             at_ms,
         } => restores::step(state, topic_id, step, at_ms),
         Command::ExpireBackups { before_ms } => Ok(restores::expire_backups(state, before_ms)),
+        Command::MarkUnreadable { group, offsets } => {
+            state.mark_unreadable(group, offsets);
+            Ok((MetadataEffect::Done, Reach::Facts))
+        }
+        Command::MarkReadable { group, offsets } => {
+            state.mark_readable(group, offsets);
+            Ok((MetadataEffect::Done, Reach::Facts))
+        }
         Command::RecordBucket { marker } => {
             state.record_bucket(marker);
             Ok((MetadataEffect::Done, Reach::Facts))

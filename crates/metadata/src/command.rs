@@ -7,13 +7,14 @@
 //!   addresses) and puts it into the command.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use floe_access::{AccessChange, AccessEdit, Credential, Fingerprint, UserName};
 use floe_model::limits::ENTRY_BYTES_MAX;
 use floe_model::{
     ClusterId, Generation, GroupName, Incarnation, LeaderEpoch, Level, MemberId, MemberRecord,
-    MembershipKind, NodeId, NodeUuid, RaftGroupId, ReplicaId, RequestId, TopicId, TopicIdPartition,
-    TopicName,
+    MembershipKind, NodeId, NodeUuid, Offset, RaftGroupId, ReplicaId, RequestId, TopicId,
+    TopicIdPartition, TopicName,
 };
 use serde::{Deserialize, Serialize};
 
@@ -376,6 +377,20 @@ pub enum Command {
         /// The time of the oldest backup that the sweep keeps.
         before_ms: i64,
     },
+    /// Records that objects of a tiered partition are missing or damaged.
+    MarkUnreadable {
+        /// The partition.
+        group: RaftGroupId,
+        /// The offsets of the objects.
+        offsets: Range<Offset>,
+    },
+    /// Records that objects that were unreadable have been read, or are no longer needed.
+    MarkReadable {
+        /// The partition.
+        group: RaftGroupId,
+        /// The offsets of the objects.
+        offsets: Range<Offset>,
+    },
 }
 
 impl Command {
@@ -383,7 +398,10 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
-            Self::RestoreTopic { .. } | Self::ExpireBackups { .. } => Level::INTEGRITY,
+            Self::RestoreTopic { .. }
+            | Self::ExpireBackups { .. }
+            | Self::MarkUnreadable { .. }
+            | Self::MarkReadable { .. } => Level::INTEGRITY,
             Self::EditSchemas(_) => Level::SCHEMAS,
             Self::EditMirror { .. } => Level::MIRRORS,
             Self::EditShareGroup { .. }

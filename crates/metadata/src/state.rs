@@ -29,6 +29,7 @@ mod snapshot;
 pub(crate) mod token_keys;
 pub(crate) mod topic;
 mod topic_defaults;
+mod unreadable;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_model::{Offset, RaftGroupId};
+use floe_model::{GroupName, Offset, RaftGroupId};
 use serde::{Deserialize, Serialize};
 
 use crate::{Backup, GroupBackup, Stamp};
@@ -35,6 +35,8 @@ pub struct Cut {
     pub ends: BTreeMap<RaftGroupId, Offset>,
     /// The partitions of which retention has deleted records since the offsets were read.
     pub expired: BTreeSet<RaftGroupId>,
+    /// Groups that have committed their first offset in such a partition since then.
+    pub new_readers: BTreeSet<GroupName>,
 }
 
 impl Cut {
@@ -154,6 +156,7 @@ mod tests {
                 next_group: RaftGroupId(8),
                 ends: [(GROUP, Offset(2))].into(),
                 expired: [RaftGroupId(5)].into(),
+                new_readers: [GroupName::new("g").unwrap()].into(),
             }),
         };
         let backup = Backup {
@@ -165,7 +168,7 @@ mod tests {
 
         assert_eq!(
             bytes[..bytes.len() - 4],
-            [1, 0, 0, 0, 0, 1, 1, 1, 6, 1, 8, 1, 7, 4, 1, 5]
+            [1, 0, 0, 0, 0, 1, 1, 1, 6, 1, 8, 1, 7, 4, 1, 5, 1, 1, b'g']
         );
         assert_eq!(Backup::decode(&bytes), Ok(backup));
     }

@@ -5,6 +5,7 @@
 //! - No restore begins from a backup that a sweep has expired.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use floe_model::{
@@ -60,6 +61,8 @@ pub struct NewRestore {
     pub offsets_partitions: BTreeSet<u32>,
     /// The first unfinished offset of each share group, by partition.
     pub queues: BTreeMap<GroupName, Vec<Offset>>,
+    /// The offsets whose objects cannot be read.
+    pub unreadable: BTreeMap<RaftGroupId, Range<Offset>>,
 }
 
 pub(super) fn step(state: &mut State, topic_id: TopicId, step: RestoreStep, at_ms: i64) -> Change {
@@ -158,6 +161,10 @@ fn begin(state: &mut State, topic_id: TopicId, new: NewRestore, at_ms: i64) -> C
             state.confirm_deleted(node, group);
         }
         state.log_group(group);
+    }
+
+    for (group, offsets) in new.unreadable {
+        state.mark_unreadable(group, offsets);
     }
 
     let restore = RunningRestore {

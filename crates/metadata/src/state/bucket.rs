@@ -55,6 +55,7 @@ impl State {
     pub(crate) fn descend_from(&mut self, former: ClusterId) {
         self.restores = crate::Restores {
             restored: self.restores.restored.clone(),
+            unreadable: self.restores.unreadable.clone(),
             ..crate::Restores::default()
         };
         self.bucket = Arc::new(BucketRecord {

@@ -5,6 +5,7 @@
 //! - A restore is remembered until the oldest kept backup is newer than its end.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use floe_model::{GroupName, NodeUuid, Offset, RaftGroupId, Term, TopicId, TopicName};
@@ -64,6 +65,8 @@ pub struct Restores {
     /// The existing topics that a restore has created.
     pub(crate) restored: RedBlackTreeSetSync<TopicId>,
     pub(crate) expired_before_ms: i64,
+    /// The offsets that no restore can bring back, because their objects cannot be read.
+    pub(crate) unreadable: RedBlackTreeMapSync<RaftGroupId, Range<Offset>>,
 }
 
 impl Restores {
@@ -109,7 +112,8 @@ impl Restores {
     }
 
     /// The replicas of a Raft group that is being restored.
-    pub(crate) fn replica_set(&self, group: RaftGroupId) -> Option<&ReplicaSet> {
+    #[must_use]
+    pub fn replica_set(&self, group: RaftGroupId) -> Option<&ReplicaSet> {
         self.all_running().find_map(|restore| {
             let partitions = &restore.topic.partitions;
             let index = partitions.binary_search_by_key(&group, |it| it.replica_set.raft_group);

@@ -21,7 +21,7 @@ use floe_remote::{Footer, Manifest, RemoteObject, Row, batches_in};
 
 pub(crate) use self::cache::{Load, NotLoaded};
 use self::cache::{Part, Urgency};
-pub(crate) use self::loads::{RemoteReads, request_timeout};
+pub(crate) use self::loads::{FailedLoad, RemoteReads, request_timeout};
 use super::Core;
 use crate::error::Error;
 use crate::partition::{AbortedList, Partition, read_failure};

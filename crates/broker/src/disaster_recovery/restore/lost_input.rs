@@ -20,13 +20,15 @@ impl Restore<'_> {
     pub(super) async fn lost_input(&self) -> Result<Option<String>, RestoreError> {
         let details = self.backup.details.as_ref();
         let is_current = details.is_some_and(|details| details.is_current);
-        let starts = match self.backup.cut() {
-            Some(cut) if !is_current => self.moved_starts(cut),
+        let cut = match self.backup.cut() {
+            Some(cut) if !is_current => cut,
             Some(_) | None => return Ok(None),
         };
 
+        let starts = self.moved_starts(cut);
         let mut groups = self.groups_behind(&starts).await?;
         groups.extend(self.queues_behind(&starts));
+        groups.extend(cut.new_readers.iter().cloned());
         if groups.is_empty() {
             return Ok(None);
         }

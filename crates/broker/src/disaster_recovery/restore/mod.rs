@@ -24,14 +24,13 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
 pub use self::report::{Descent, RestoredPartition};
 use super::{ResetOffset, generations, offsets};
-use crate::core::remote::restore::salvage::{ChunkCheck, first_gap, salvage};
+use crate::core::remote::restore::salvage::{ChunkCheck, describe_gap, evident_gaps, salvage};
 use crate::core::remote::restore::verification::verify;
 use crate::core::remote::restore::{LoadError, partitions};
 use crate::core::remote::store::{BackupError, BackupStore, list};
 use crate::features::backup::coverage::is_covered;
 use crate::metadata::terms::newest_term;
 use crate::offsets_partition::OffsetsPartitionState;
-use crate::report::wording::name_of;
 
 /// How many partitions are restored at a time. Each waits for the bucket and for syncs.
 const CONCURRENT_PARTITIONS: usize = 32;
@@ -205,7 +204,8 @@ impl<'a> Restore<'a> {
         let check = async |(&group, saved): (&RaftGroupId, &mut GroupBackup)| {
             let partition = state.partition_of(group);
             let lost = Box::pin(salvage(store, group, saved, partition.is_some(), chunks)).await?;
-            let gap = Box::pin(first_gap(store, &clusters, group, saved)).await?;
+            let marked = state.unreadable(group);
+            let gaps = Box::pin(evident_gaps(store, &clusters, group, saved, marked)).await?;
             let lost = lost.map(|error| match partition {
                 Some((topic, it)) if saved.has_content() => format!(
                     "{}/{} ends at offset {}: {error}",
@@ -214,7 +214,7 @@ impl<'a> Restore<'a> {
                 Some((topic, it)) => format!("{}/{} is empty: {error}", topic.name, it.index),
                 None => format!("some groups lose their committed offsets: {error}"),
             });
-            Ok::<_, RestoreError>((group, lost, gap))
+            Ok::<_, RestoreError>((group, lost, gaps))
         };
         let groups = self
             .backup
@@ -230,15 +230,17 @@ impl<'a> Restore<'a> {
             .await?;
         checked.sort_by_key(|(group, ..)| *group);
 
-        for (group, lost, gap) in checked {
+        for (group, lost, gaps) in checked {
             losses.extend(lost);
 
-            if let Some((gap, (topic, partition))) = gap.zip(self.state.partition_of(group)) {
-                self.gaps.insert(group, gap.end.0.abs_diff(gap.start.0));
-                losses.push(format!(
-                    "{}/{} has no object for the offsets {} to {}; its consumers must seek past them",
-                    topic.name, partition.index, gap.start, gap.end.0 - 1
-                ));
+            self.state
+                .mark_readable(group, Offset::ZERO..Offset(i64::MAX));
+            for gap in gaps {
+                self.gaps
+                    .entry(group)
+                    .or_insert(gap.end.0.abs_diff(gap.start.0));
+                losses.push(describe_gap(&self.partition_name(group), &gap));
+                self.state.mark_unreadable(group, gap);
             }
         }
 
@@ -268,9 +270,15 @@ impl<'a> Restore<'a> {
         let mut finished = 0;
         while let Some((group, unreadable)) = checks.try_next().await? {
             if !unreadable.is_empty() {
+                // A gap that the cluster had marked may include intact objects.
                 let known = self.gaps.entry(group).or_default();
-                *known = unreadable.offset_count.max(*known);
-                losses.extend(unreadable.losses(&name_of(&self.state, group)));
+                if unreadable.offset_count > 0 {
+                    *known = unreadable.offset_count;
+                }
+                losses.extend(unreadable.losses(&self.partition_name(group)));
+            }
+            for offsets in unreadable.offsets {
+                self.state.mark_unreadable(group, offsets);
             }
 
             finished += 1;

@@ -12,7 +12,8 @@ use floe_rpc::BackupSummary;
 
 use super::{Restore, RestoreError};
 use crate::features::backup::coverage::{
-    behind_offsets, groups_of, is_covered, restored_after_offsets, summarize,
+    behind_offsets, groups_of, has_deletion_after_offsets, is_covered, needing,
+    restored_after_offsets, summarize,
 };
 use crate::report::wording::{Names, name_of};
 
@@ -69,12 +70,17 @@ impl Restore<'_> {
     /// What the backup says of itself.
     #[must_use]
     pub fn summary(&self) -> BackupSummary {
-        summarize(
-            self.stamp,
-            &self.backup,
-            &self.state,
-            &self.gaps.keys().copied().collect(),
-        )
+        let mut with_gaps: BTreeSet<_> = self.gaps.keys().copied().collect();
+        with_gaps.extend(needing(&self.backup, self.state.all_unreadable()));
+
+        summarize(self.stamp, &self.backup, &self.state, &with_gaps)
+    }
+
+    pub(super) fn partition_name(&self, group: RaftGroupId) -> String {
+        match self.state.partition_of(group) {
+            Some((topic, partition)) => format!("{}/{}", topic.name, partition.index),
+            None => name_of(&self.state, group),
+        }
     }
 
     /// Returns `None` unless the backup's cluster was itself restored, for example in a drill.
@@ -110,10 +116,14 @@ impl Restore<'_> {
     /// The committed offsets cannot be read.
     pub async fn groups_at_risk(&self) -> Result<BTreeSet<GroupName>, RestoreError> {
         let shares = self.state.shares();
+        let has_deletion = has_deletion_after_offsets(&self.backup, &self.state);
         let queues = shares
             .names()
-            .filter(|name| shares.topics_of(name).next().is_some());
+            .filter(|name| has_deletion || shares.topics_of(name).next().is_some());
         let mut groups: BTreeSet<_> = queues.cloned().collect();
+        if let Some(cut) = self.backup.cut() {
+            groups.extend(cut.new_readers.iter().cloned());
+        }
 
         for stored in self.committed_offsets().await?.values() {
             let offsets = stored.groups.lock();
@@ -122,7 +132,8 @@ impl Restore<'_> {
         }
 
         // A group that has lost its offsets starts where its consumers choose, which may be the end.
-        if !self.backup.offsets.values().all(GroupBackup::has_content)
+        if has_deletion
+            || !self.backup.offsets.values().all(GroupBackup::has_content)
             || restored_after_offsets(&self.backup, &self.state)
                 .next()
                 .is_some()
@@ -160,6 +171,9 @@ impl Restore<'_> {
         }
         for topic in restored_after_offsets(&self.backup, &self.state) {
             omissions.push(format!("the backup's committed offsets are from before the restore of the topic {}, so they lack it", topic.name));
+        }
+        if has_deletion_after_offsets(&self.backup, &self.state) {
+            omissions.push("a topic was deleted after the backup's offsets were read, so its readers cannot repeat their work".to_owned());
         }
 
         omissions

@@ -19,7 +19,9 @@ use super::Failure;
 use super::collection::{Collector, Reports, positions};
 use super::coverage::{covered_groups, groups_of};
 use super::draft::{ConsumerProgress, Draft};
+use super::new_readers::note_new_readers;
 use super::protocol::Request;
+use crate::core::remote::store::BackupStore;
 use crate::error::Error;
 use crate::features::queues::{ShareStarts, saved_share_starts, with_share_starts};
 use crate::metadata::METADATA_TIMEOUT;
@@ -46,6 +48,7 @@ pub(super) struct Assembled {
 /// Waits for the leaders' uploads and copies for about `patience`.
 pub(super) async fn assemble(
     collector: &Collector<'_>,
+    store: BackupStore<'_>,
     mut pending: Option<Pending>,
     patience: Duration,
 ) -> Result<Assembled, Failure> {
@@ -73,6 +76,7 @@ pub(super) async fn assemble(
     }
 
     let lacking = newest.lacking(&covered);
+    let newest_offsets = newest.offsets.clone();
     let newest = Pending {
         draft: newest,
         begun_at_ms: collector.round.stamp.at_ms,
@@ -95,6 +99,14 @@ pub(super) async fn assemble(
             )
         }
     };
+
+    Box::pin(note_new_readers(
+        store,
+        &state,
+        &mut chosen,
+        &newest_offsets,
+    ))
+    .await?;
 
     let mut unanswered = partition_groups(&state);
     unanswered.retain(|group| reports.get(group).is_none_or(|report| report.end.is_none()));

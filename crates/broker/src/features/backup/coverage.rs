@@ -3,9 +3,10 @@
 //! Invariant: what a backup does not know is `None`, never zero.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use floe_metadata::{State, Topic, TopicConfig};
-use floe_model::RaftGroupId;
+use floe_model::{Offset, RaftGroupId};
 use floe_remote::{Backup, Stamp};
 use floe_rpc::{BackupMethod, BackupState, BackupSummary, TopicBackup};
 
@@ -67,11 +68,26 @@ pub(crate) fn restored_after_offsets<'a>(
     })
 }
 
+/// Whether a topic was deleted after the offsets that a lagging backup keeps. Its readers are deleted with it, so it is
+/// unknown whether anyone would have to process it again.
+pub(crate) fn has_deletion_after_offsets(backup: &Backup, state: &State) -> bool {
+    let is_current = backup.details.as_ref().is_some_and(|it| it.is_current);
+    let Some(cut) = backup.cut() else {
+        return false;
+    };
+
+    let created_since = (cut.next_group.0..backup.next_group.0).map(RaftGroupId);
+    let mut groups = cut.ends.keys().copied().chain(created_since);
+
+    !is_current && groups.any(|group| state.owner_of(group).is_none())
+}
+
 /// Judges a backup by what it says of itself, without reading the objects that it refers to.
 pub(crate) fn state_of(backup: &Backup, state: &State) -> BackupState {
     if backup.unreported().next().is_some()
         || behind_offsets(backup, state).next().is_some()
         || restored_after_offsets(backup, state).next().is_some()
+        || has_deletion_after_offsets(backup, state)
     {
         return BackupState::Incomplete;
     }
@@ -81,6 +97,19 @@ pub(crate) fn state_of(backup: &Backup, state: &State) -> BackupState {
         Some(details) if details.cut.is_some() => BackupState::Lagging,
         Some(_) | None => BackupState::Unverified,
     }
+}
+
+/// The partitions of which the backup refers to some of the `unreadable` offsets.
+pub(crate) fn needing(
+    backup: &Backup,
+    unreadable: impl IntoIterator<Item = (RaftGroupId, Range<Offset>)>,
+) -> BTreeSet<RaftGroupId> {
+    let needed = unreadable.into_iter().filter_map(|(group, gap)| {
+        let restored = backup.partitions.get(&group)?.restored_offsets();
+        (gap.start.max(restored.start) < gap.end.min(restored.end)).then_some(group)
+    });
+
+    needed.collect()
 }
 
 /// `state` is the metadata in the backup. The partitions `with_gaps` are known to lack objects that it refers to.

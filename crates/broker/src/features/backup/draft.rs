@@ -89,6 +89,8 @@ impl Draft {
             return;
         };
 
+        // A partition that is newer than the progress has lost all records before its first reported start.
+        let earlier_start = self.starts.get(&group).copied().unwrap_or(Offset::ZERO);
         let start = self.starts.entry(group).or_insert(saved.log_start_offset);
         if is_covered && saved.log_start_offset > report.expired_before.max(*start) {
             self.trimmed.insert(group);
@@ -96,7 +98,7 @@ impl Draft {
         }
 
         if let Some(cut) = &mut self.cut
-            && saved.log_start_offset > *start
+            && saved.log_start_offset > earlier_start
         {
             cut.expired.insert(group);
         }
@@ -198,6 +200,15 @@ mod tests {
         draft.absorb(&reports(6..10, 10, 4), &covered());
         assert_eq!(draft.partitions[&GROUP].log_start_offset, Offset(4));
         assert!(!draft.can_complete(&covered()));
+    }
+
+    #[test]
+    fn a_partition_that_is_created_and_expires_between_two_backups_counts_as_expired() {
+        let mut draft = Draft::default().advanced(ConsumerProgress::default(), GROUP);
+
+        draft.absorb(&reports(4..4, 4, 4), &covered());
+
+        assert_eq!(draft.cut.unwrap().expired, covered());
     }
 
     #[test]

@@ -1,11 +1,14 @@
 //! Reports backups that fail or are incomplete, and a sweeper that has stopped. Only the controller knows of these.
 
+use std::collections::BTreeMap;
+
 use floe_metadata::State;
 use floe_rpc::FindingReport;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::Backups;
+use super::rounds::Progress;
 use crate::report::message::Message;
 use crate::report::wording::{Names, name_of, span};
 
@@ -41,20 +44,7 @@ pub(super) fn check(backups: &Backups, state: &State) -> Vec<FindingReport> {
         let advice = "look for long transactions, and for partitions without a leader that can use the bucket; the first upload of a large topic takes time";
         found.push(Message::new(what, advice).warning("backup_incomplete", None));
     }
-    let mut missing = progress
-        .missing_objects
-        .iter()
-        .filter(|(group, _)| state.owner_of(**group).is_some());
-    if let Some((group, objects)) = missing.next() {
-        let others = match missing.count() {
-            0 => String::new(),
-            count => format!(", and objects of {count} more partitions"),
-        };
-        let what = format!(
-            "the bucket lacks the object {} of {}{others}",
-            objects.first_name,
-            name_of(state, *group)
-        );
+    if let Some(what) = missing_objects(&progress, state) {
         let advice = "restore the objects from the bucket's versions, or trim the partitions beyond them; make sure that no lifecycle rule expires or archives objects";
         found.push(Message::new(what, advice).error("remote_objects_missing", None));
     }
@@ -64,6 +54,36 @@ pub(super) fn check(backups: &Backups, state: &State) -> Vec<FindingReport> {
         found.push(Message::new(what, advice).warning("remote_sweep_failing", None));
     }
     found
+}
+
+/// Prefers what the last sweep has found, because that has the name of an object.
+fn missing_objects(progress: &Progress, state: &State) -> Option<String> {
+    progress.stored?;
+
+    let mut gaps: BTreeMap<_, _> = state.all_unreadable().collect();
+    for (group, objects) in &progress.missing_objects {
+        gaps.insert(*group, objects.offsets.clone());
+    }
+    gaps.retain(|group, _| state.owner_of(*group).is_some());
+
+    let (group, offsets) = gaps.pop_first()?;
+    let lacking = match progress.missing_objects.get(&group) {
+        Some(objects) => format!("the object {}", objects.first_name),
+        None => format!(
+            "intact objects for the offsets {} to {}",
+            offsets.start,
+            offsets.end.0 - 1
+        ),
+    };
+    let others = match gaps.len() {
+        0 => String::new(),
+        count => format!(", and objects of {count} more partitions"),
+    };
+
+    Some(format!(
+        "the bucket lacks {lacking} of {}{others}",
+        name_of(state, group)
+    ))
 }
 
 pub(super) fn add_metrics(backups: &Backups, to: &mut Registry) {

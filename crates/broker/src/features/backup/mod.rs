@@ -17,6 +17,7 @@ pub(crate) mod coverage;
 mod draft;
 mod findings;
 mod garbage;
+mod new_readers;
 mod ownership;
 mod protocol;
 mod reports;
@@ -24,10 +25,12 @@ mod requests;
 mod rounds;
 mod status;
 mod sweeper;
+mod unreadable;
 mod untiering;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use floe_env::Bucket;
 use floe_journal::ReadError;
@@ -87,6 +90,8 @@ pub(crate) struct Backups {
     requests: Requests,
     describing: tokio::sync::Mutex<()>,
     progress: Mutex<Progress>,
+    /// The time of the latest failed read that this node has recorded in the metadata.
+    marked_failure_at: Mutex<Option<Duration>>,
     summary: tokio::sync::Mutex<status::Summary>,
 }
 
@@ -107,6 +112,7 @@ impl Backups {
             requests: Requests::default(),
             describing: tokio::sync::Mutex::default(),
             progress: Mutex::default(),
+            marked_failure_at: Mutex::default(),
             summary: tokio::sync::Mutex::default(),
         })
     }
@@ -125,6 +131,10 @@ impl Feature for Backups {
             self.core.spawn_until_stop(rounds::run(Arc::clone(&self)));
             self.core.spawn_until_stop(sweeper::run(Arc::clone(&self)));
             self.core.spawn_until_stop(copies::run(Arc::clone(&self)));
+            self.core
+                .spawn_until_stop(unreadable::mark_failed_reads(Arc::clone(&self)));
+            self.core
+                .spawn_until_stop(unreadable::recheck_after_backups(Arc::clone(&self)));
         }
     }
 

@@ -11,12 +11,12 @@ use std::collections::VecDeque;
 
 use floe_metadata::State;
 use floe_model::{Level, RequestId};
-use floe_remote::{BACKUPS_FOLDER, GroupBackup, Stamp};
+use floe_remote::{BACKUPS_FOLDER, Stamp};
 use floe_rpc::{BackupState, BackupSummary};
 use parking_lot::Mutex;
 
 use super::Backups;
-use super::coverage::summarize;
+use super::coverage::{needing, summarize};
 use super::protocol::Request;
 use crate::core::remote::store::{BackupError, BackupStore};
 use crate::error::Error;
@@ -148,7 +148,7 @@ impl Backups {
         stamp: Stamp,
     ) -> Result<BackupSummary, Error> {
         let damaged = BackupSummary::new(stamp.at_ms, BackupState::Unreadable);
-        let mut gaps = Box::pin(self.unreadable_anywhere()).await;
+        let gaps = Box::pin(self.unreadable_anywhere()).await;
 
         // Requests take turns, because a backup can be as large as the metadata.
         let _turn = self.describing.lock().await;
@@ -158,17 +158,8 @@ impl Backups {
             Err(error) => return Err(unreadable(&error)),
         };
 
-        gaps.retain(|group, gap| {
-            let restored = backup
-                .partitions
-                .get(group)
-                .map(GroupBackup::restored_offsets);
-            restored
-                .is_some_and(|restored| gap.start.max(restored.start) < gap.end.min(restored.end))
-        });
-
         let describe = move || match State::from_snapshot(&backup.metadata) {
-            Ok(state) => summarize(stamp, &backup, &state, &gaps.into_keys().collect()),
+            Ok(state) => summarize(stamp, &backup, &state, &needing(&backup, gaps)),
             Err(_) => damaged,
         };
         self.core

@@ -101,6 +101,10 @@ struct Writer<'a> {
     pending: Option<Pending>,
     /// The newest backup at the time when the pending draft was last extended.
     pending_after: Option<Stamp>,
+    /// The partitions that the newest backup has recorded as having unreadable objects.
+    unreadable: BTreeSet<RaftGroupId>,
+    /// A further such partition makes a backup due from this time on, which allows one extra backup per interval.
+    extra_backup_at: Duration,
 }
 
 impl<'a> Writer<'a> {
@@ -111,6 +115,8 @@ impl<'a> Writer<'a> {
             retry_at: None,
             pending: None,
             pending_after: None,
+            unreadable: BTreeSet::new(),
+            extra_backup_at: Duration::ZERO,
         }
     }
 
@@ -121,6 +127,10 @@ impl<'a> Writer<'a> {
         }
 
         let state = core.metadata.state();
+        if core.env.clock.now() >= self.extra_backup_at && self.has_new_damage(&state) {
+            return true;
+        }
+
         let formed_at_ms = state
             .formation()
             .map_or(0, |formation| formation.formed_at_ms);
@@ -129,6 +139,13 @@ impl<'a> Writer<'a> {
             .map_or(formed_at_ms, |last| last.at_ms);
 
         last_ms.abs_diff(core.clock.wall_ms()) >= millis(self.interval).unsigned_abs()
+    }
+
+    /// Whether the cluster knows of unreadable objects that a restore would not learn of from the newest backup.
+    fn has_new_damage(&self, state: &State) -> bool {
+        state
+            .all_unreadable()
+            .any(|(group, _)| state.owner_of(group).is_some() && !self.unreadable.contains(&group))
     }
 
     async fn back_up(
@@ -171,7 +188,7 @@ impl<'a> Writer<'a> {
             supports_cuts: state.level() >= Level::INTEGRITY,
             grace: GRACE_MAX.min(patience / 2),
         };
-        let mut assembled = Box::pin(assemble(&collector, pending, patience)).await?;
+        let mut assembled = Box::pin(assemble(&collector, store, pending, patience)).await?;
         self.pending = assembled.pending.take();
         self.pending_after = previous_stamp;
 
@@ -232,6 +249,14 @@ impl<'a> Writer<'a> {
     fn record_success(&mut self, stamp: Stamp, assembled: &Assembled, collector: &Collector<'_>) {
         self.retry_at = None;
         self.pending_after = Some(stamp);
+
+        if self.has_new_damage(&assembled.state) {
+            self.extra_backup_at = self.backups.core.env.clock.now() + self.interval;
+        }
+        let unreadable = assembled.state.all_unreadable().map(|(group, _)| group);
+        self.unreadable = unreadable
+            .filter(|group| assembled.backup.partitions.contains_key(group))
+            .collect();
 
         let backup = &assembled.backup;
         let previous = collector.previous;

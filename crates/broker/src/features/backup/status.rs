@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use floe_metadata::{State, Topic};
@@ -94,10 +93,7 @@ fn length(offsets: &Range<Offset>) -> u64 {
 impl Backups {
     /// The offsets whose objects this node's sweeper or consumers have found to be missing or damaged.
     pub(super) fn unreadable(&self) -> Vec<(RaftGroupId, Range<Offset>)> {
-        let failed = self.core.remote.latest_failure();
-        let read = failed.filter(|it| {
-            it.error.is_of_object() && !self.core.cluster.lacks_bucket.load(Ordering::Relaxed)
-        });
+        let read = self.unmarked_failure();
         let read = read.map(|it| (it.group, it.object.base_offset..it.object.next_offset));
         let progress = self.progress.lock();
         let swept = progress.missing_objects.iter();
@@ -111,11 +107,14 @@ impl Backups {
 
     /// For each partition, the smallest range that covers what any node cannot read.
     pub(super) async fn unreadable_anywhere(&self) -> BTreeMap<RaftGroupId, Range<Offset>> {
-        let (core, mut all) = (&*self.core, BTreeMap::<_, Range<Offset>>::new());
+        let core = &*self.core;
         let peers = core.peers().into_iter().filter(|&node| core.is_alive(node));
         let ask = |node| self.call::<Vec<_>>(node, Request::Unreadable(Vec::new()));
         let theirs = join_all(peers.map(ask)).await.into_iter().flatten();
-        for (group, offsets) in self.unreadable().into_iter().chain(theirs.flatten()) {
+        let ours = self.unreadable();
+
+        let mut all: BTreeMap<_, _> = core.metadata.state().all_unreadable().collect();
+        for (group, offsets) in ours.into_iter().chain(theirs.flatten()) {
             let known = all.entry(group).or_insert(offsets.clone());
             *known = known.start.min(offsets.start)..known.end.max(offsets.end);
         }

@@ -17,7 +17,7 @@ use floe_remote::{BACKUPS_FOLDER, Stamp};
 use super::garbage::{Garbage, Missing};
 use super::ownership::check_owner;
 use super::rounds::recorded;
-use super::{Backups, Failure};
+use super::{Backups, Failure, unreadable};
 use crate::core::remote::store::BackupStore;
 use crate::features::remote::millis;
 use crate::features::topic_restore::plan;
@@ -55,12 +55,27 @@ pub(super) async fn run(backups: Arc<Backups>) {
         let is_sound = outcome.is_ok() && missing.objects.is_empty();
         let pause = INTERVAL_MAX.min(config.delete_delay) / if is_sound { 1 } else { RETRY_FACTOR };
         (next_at, seen_takeover) = (core.env.clock.now() + pause, takeover);
-        let mut progress = backups.progress.lock();
-        progress.lost_copies.extend(missing.copies);
-        if outcome.is_ok() || !missing.objects.is_empty() {
-            progress.missing_objects = missing.objects;
+
+        let gaps: Vec<_> = missing
+            .objects
+            .iter()
+            .map(|(group, objects)| (*group, objects.offsets.clone()))
+            .collect();
+        {
+            let mut progress = backups.progress.lock();
+            progress.lost_copies.extend(missing.copies);
+            if outcome.is_ok() || !missing.objects.is_empty() {
+                progress.missing_objects = missing.objects;
+            }
+            progress.sweep_failure = outcome.err().map(|failure| failure.to_string());
         }
-        progress.sweep_failure = outcome.err().map(|failure| failure.to_string());
+
+        // After a failure, the next sweep marks the rest.
+        for (group, offsets) in gaps {
+            if unreadable::mark(core, group, offsets).await.is_err() {
+                break;
+            }
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariant: whatever the backup should have and lacks is listed as a loss, and what it does not know is never 0.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use floe_group::offsets::{CommittedOffset, OffsetCommit, OffsetsState};
 use floe_metadata::{PartitionStart, State, Topic};
@@ -13,7 +14,7 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use super::plan::Plan;
 use crate::core::Core;
-use crate::core::remote::restore::salvage::{ChunkCheck, first_gap, salvage};
+use crate::core::remote::restore::salvage::{ChunkCheck, describe_gap, evident_gaps, salvage};
 use crate::core::remote::restore::verification::verify;
 use crate::core::remote::restore::{LoadError, unusable};
 use crate::core::remote::store::{BackupError, BackupStore};
@@ -30,6 +31,7 @@ pub(super) struct Draft {
     pub(super) topic: Topic,
     pub(super) newest_term: Term,
     pub(super) queues: BTreeMap<GroupName, Vec<Offset>>,
+    pub(super) unreadable: BTreeMap<RaftGroupId, Range<Offset>>,
 }
 
 /// A backup that has the topic.
@@ -47,6 +49,7 @@ struct Checked {
     group: RaftGroupId,
     saved: GroupBackup,
     report: PartitionRestore,
+    gaps: Vec<Range<Offset>>,
     losses: Vec<String>,
 }
 
@@ -68,6 +71,11 @@ pub(super) async fn draft(
         draft.plan.partitions.insert(checked.group, checked.saved);
         draft.plan.report.partitions.push(checked.report);
         draft.plan.report.losses.extend(checked.losses);
+
+        for gap in checked.gaps {
+            let known = draft.unreadable.entry(checked.group).or_insert(gap.clone());
+            *known = known.start.min(gap.start)..known.end.max(gap.end);
+        }
     }
 
     let live = core.metadata.state();
@@ -200,7 +208,8 @@ async fn check_partition(
 
     let clusters = [source.state.ancestors(), &[store.cluster]].concat();
     let unreadable = salvage(store, group, &mut saved, true, chunks).await?;
-    let gap = first_gap(store, &clusters, group, &saved).await?;
+    let marked = source.state.unreadable(group);
+    let gaps = evident_gaps(store, &clusters, group, &saved, marked).await?;
 
     let offsets = saved.restored_offsets();
     let lost =
@@ -221,13 +230,7 @@ async fn check_partition(
         )),
         None => None,
     });
-    if let Some(gap) = &gap {
-        losses.push(format!(
-            "{place} has no object for the offsets {} to {}; its consumers must seek past them",
-            gap.start,
-            gap.end.0 - 1
-        ));
-    }
+    losses.extend(gaps.iter().map(|gap| describe_gap(&place, gap)));
 
     let report = PartitionRestore {
         partition: partition.index,
@@ -235,12 +238,13 @@ async fn check_partition(
         end_offset: offsets.end,
         saved_at_ms: is_reported.then_some(saved.at_ms),
         // More gaps may follow the first one.
-        lost_offsets: (is_end_known && gap.is_none()).then_some(lost.max(0).unsigned_abs()),
+        lost_offsets: (is_end_known && gaps.is_empty()).then_some(lost.max(0).unsigned_abs()),
     };
     Ok(Checked {
         group,
         saved,
         report,
+        gaps,
         losses,
     })
 }
@@ -256,6 +260,7 @@ async fn verify_records(
         let partition = format!("{}/{}", topic.name, checked.report.partition);
         checked.losses.extend(unreadable.losses(&partition));
         checked.report.lost_offsets = None;
+        checked.gaps.extend(unreadable.offsets);
     }
     Ok(())
 }
@@ -282,6 +287,7 @@ impl Draft {
             topic: source.topic.clone(),
             newest_term: Term(0),
             queues: BTreeMap::new(),
+            unreadable: BTreeMap::new(),
         }
     }
 

@@ -131,6 +131,7 @@ impl TopicRestores {
                 .map(offsets_partition_of)
                 .collect(),
             queues: std::mem::take(&mut draft.queues),
+            unreadable: std::mem::take(&mut draft.unreadable),
         })
     }
 

@@ -466,7 +466,7 @@ async fn a_restore_gives_up_only_what_depends_on_a_lost_object() {
     std::fs::remove_file(objects(&cluster).into_iter().find(is_first).unwrap()).unwrap();
     let losses = load().await.unwrap().salvage(false).await.unwrap();
     assert!(
-        losses[1].starts_with("orders/0 has no object for the offsets 0 to"),
+        losses[1].starts_with("orders/0 lacks intact objects for the offsets 0 to"),
         "{losses:?}"
     );
 }

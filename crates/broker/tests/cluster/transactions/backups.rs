@@ -240,8 +240,8 @@ async fn a_first_backup_that_lacks_output_needs_consent_and_names_the_groups() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_verification_finds_a_flipped_bit_in_a_tiered_record() {
-    let cluster = Cluster::start_with(1, ON_REQUEST).await;
+async fn a_flipped_bit_that_a_verification_finds_is_reported_until_it_is_repaired() {
+    let mut cluster = Cluster::start_with(1, ON_REQUEST).await;
     let key = key_of(&create(&cluster.broker(1), "orders", &TIERED).await, 0);
     append(&cluster, key, 3).await;
     let (backup, _) = back_up(&cluster).await;
@@ -255,9 +255,12 @@ async fn a_verification_finds_a_flipped_bit_in_a_tiered_record() {
         .iter()
         .find(|file| file.to_str().unwrap().contains(&format!("/{:020}-", 0)))
         .unwrap();
-    let mut bytes = std::fs::read(object).unwrap();
-    bytes[70] ^= 1;
-    std::fs::write(object, bytes).unwrap();
+    let flip_bit = || {
+        let mut bytes = std::fs::read(object).unwrap();
+        bytes[70] ^= 1;
+        std::fs::write(object, bytes).unwrap();
+    };
+    flip_bit();
 
     assert_eq!(restore.verify(|_, _| {}).await.unwrap().len(), 1);
     let partition = restore.partitions().remove(0);
@@ -277,6 +280,38 @@ async fn a_verification_finds_a_flipped_bit_in_a_tiered_record() {
 
     let accepted = Box::pin(request.accept_loss().send()).await.unwrap();
     assert_eq!(accepted.partitions[0].lost_offsets, None);
+    eventually("a backup that records the damage", async || {
+        list_backups(&bucket).await.unwrap().len() == 2
+    })
+    .await;
+
+    cluster.stop_node(NodeId(1)).await;
+    cluster.start_node(NodeId(1)).await;
+    cluster.ready().await;
+    let (backup, summary) = back_up(&cluster).await;
+    assert_eq!(summary.state, BackupState::Incomplete);
+    assert_eq!(losses(&summary), [("orders", None)]);
+
+    // This restore does not verify, so it relies on what the backup knows.
+    let copy = restored(&cluster, backup, 1, ON_REQUEST).await;
+    assert_eq!(back_up(&copy).await.1.state, BackupState::Incomplete);
+    self::admin(&copy)
+        .await
+        .delete_topic("orders")
+        .await
+        .unwrap();
+    back_up(&copy).await;
+    eventually("the deleted topic to be forgotten", async || {
+        copy.broker(1).metadata_state().all_unreadable().count() == 0
+    })
+    .await;
+    copy.stop().await;
+
+    flip_bit();
+    eventually("a complete backup", async || {
+        back_up(&cluster).await.1.state == BackupState::Current
+    })
+    .await;
     cluster.stop().await;
 }
 
@@ -389,8 +424,45 @@ async fn a_lagging_backup_reports_a_deleted_input_topic_and_a_group_without_offs
     let (backup, _) = back_up(&cluster).await;
     let mut restore = Restore::load(&bucket, backup).await.unwrap();
     let reasons = restore.salvage(false).await.unwrap();
+    assert!(reasons[0].starts_with("a topic was deleted"), "{reasons:?}");
     for name in [group().as_str(), "newcomer"] {
-        assert!(reasons[0].contains(&format!("{name:?}")), "{reasons:?}");
+        assert!(reasons[1].contains(&format!("{name:?}")), "{reasons:?}");
     }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lagging_backup_reports_a_group_that_began_a_further_topic_which_has_expired() {
+    let cluster = Cluster::start_with(1, ON_REQUEST).await;
+    let broker = cluster.broker(1);
+    let output = create(&broker, "out", &TIERED).await;
+    let further = create(&broker, "in", &[TIERED[0], ("retention.ms", "1")]).await;
+    commit(&cluster, &output, Claimant::Standalone, 0)
+        .await
+        .unwrap();
+    back_up(&cluster).await;
+
+    let mut blocker = Producer::start(&cluster, "blocker", Version::Two).await;
+    blocker
+        .write(&cluster, key_of(&output, 0), "open")
+        .await
+        .unwrap();
+    append(&cluster, key_of(&further, 0), 5).await;
+    commit(&cluster, &further, Claimant::Standalone, 5)
+        .await
+        .unwrap();
+    eventually("retention", async || {
+        offset(&cluster, key_of(&further, 0), OffsetSought::Start).await == Some(5)
+    })
+    .await;
+
+    let bucket = bucket_of(&cluster);
+    let (backup, _) = back_up(&cluster).await;
+    let mut restore = Restore::load(&bucket, backup).await.unwrap();
+    let reasons = restore.salvage(false).await.unwrap();
+    assert!(
+        matches!(&reasons[..], [one] if one.contains(group().as_str())),
+        "{reasons:?}"
+    );
     cluster.stop().await;
 }

@@ -1,6 +1,6 @@
 //! Restores of deleted topics.
 
-use floe_model::{Level, Term};
+use floe_model::{Level, Offset, Term};
 
 use super::*;
 use crate::{NewRestore, RestoreStep};
@@ -47,6 +47,7 @@ fn step(state: &mut State, step: RestoreStep) -> Outcome {
 
 fn begin(state: &mut State) -> Outcome {
     let new = NewRestore {
+        unreadable: [].into(),
         name: new_topic(1, 1).name,
         configs: BTreeMap::new(),
         raft_groups: vec![GROUP],
@@ -138,4 +139,20 @@ fn a_disaster_recovery_drops_a_running_restore() {
 
     state.skip_lost_ids();
     create(&mut state, 1, 1).unwrap();
+}
+
+#[test]
+fn a_check_of_unreadable_offsets_clears_nothing_that_was_marked_meanwhile() {
+    let mut state = after_deletion();
+    let group = RaftGroupId(7);
+    state.mark_unreadable(group, Offset(10)..Offset(20));
+    state.mark_unreadable(group, Offset(30)..Offset(40));
+
+    state.mark_readable(group, Offset(30)..Offset(40));
+    state.mark_readable(group, Offset(10)..Offset(20));
+    let mut state = State::from_snapshot(&state.snapshot()).unwrap();
+    assert_eq!(state.unreadable(group), Some(Offset(20)..Offset(40)));
+
+    state.mark_readable(group, Offset(20)..Offset(40));
+    assert_eq!(state.all_unreadable().count(), 0);
 }

@@ -9,6 +9,7 @@ use std::ops::Range;
 use floe_model::{ClusterId, Offset, RaftGroupId};
 use floe_remote::{GroupBackup, ManifestEnd, ObjectName, Stamp, group_folder};
 
+use super::verification::first_unreadable;
 use crate::core::remote::store::{BackupError, BackupStore};
 
 /// How thoroughly the chunks of a copy are checked.
@@ -68,9 +69,37 @@ async fn check(
     Ok(())
 }
 
+/// The unreadable offsets of a tiered partition that show without reading all objects: the first that a listing lacks,
+/// and those that the cluster had `marked`, unless they are readable again.
+pub(crate) async fn evident_gaps(
+    store: BackupStore<'_>,
+    clusters: &[ClusterId],
+    group: RaftGroupId,
+    saved: &GroupBackup,
+    marked: Option<Range<Offset>>,
+) -> Result<Vec<Range<Offset>>, BackupError> {
+    let mut gaps = Vec::from_iter(first_unlisted(store, clusters, group, saved).await?);
+
+    if let Some(suspected) = marked {
+        gaps.extend(first_unreadable(store, group, saved, suspected).await?);
+    }
+
+    gaps.dedup();
+    Ok(gaps)
+}
+
+/// Describes a gap for the operator.
+pub(crate) fn describe_gap(partition: &str, gap: &Range<Offset>) -> String {
+    format!(
+        "{partition} lacks intact objects for the offsets {} to {}; its consumers must seek past them",
+        gap.start,
+        gap.end.0 - 1
+    )
+}
+
 /// The first offsets of a tiered partition that no object in the folders of `clusters` holds. A restore reads only the
 /// newest object, so it would not notice them otherwise.
-pub(crate) async fn first_gap(
+async fn first_unlisted(
     store: BackupStore<'_>,
     clusters: &[ClusterId],
     group: RaftGroupId,

@@ -4,7 +4,9 @@
 //!
 //! Invariant: only an error of an object counts as a loss. Any other failure of the bucket ends the verification.
 
-use floe_model::RaftGroupId;
+use std::ops::Range;
+
+use floe_model::{Offset, RaftGroupId};
 use floe_remote::{GroupBackup, RemoteObject};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
@@ -19,6 +21,8 @@ pub(crate) struct Unreadable {
     errors: Vec<BackupError>,
     /// How many offsets are known to lie in the unreadable objects.
     pub(crate) offset_count: u64,
+    /// The offsets of each unreadable object, or all offsets if the objects cannot be listed.
+    pub(crate) offsets: Vec<Range<Offset>>,
 }
 
 impl Unreadable {
@@ -48,6 +52,7 @@ pub(crate) async fn verify(
             return Ok(Unreadable {
                 errors: vec![error],
                 offset_count: 0,
+                offsets: vec![saved.restored_offsets()],
             });
         }
         objects => objects?,
@@ -68,8 +73,39 @@ pub(crate) async fn verify(
         if let Some((object, error)) = outcome {
             let start = object.base_offset.max(saved.log_start_offset);
             unreadable.offset_count += object.next_offset.0.abs_diff(start.0);
+            unreadable.offsets.push(start..object.next_offset);
             unreadable.errors.push(error);
         }
     }
     Ok(unreadable)
+}
+
+/// Reads the objects of the `suspected` offsets in order, and returns those offsets from the first unreadable one on.
+pub(crate) async fn first_unreadable(
+    store: BackupStore<'_>,
+    group: RaftGroupId,
+    saved: &GroupBackup,
+    suspected: Range<Offset>,
+) -> Result<Option<Range<Offset>>, BackupError> {
+    let restored = saved.restored_offsets();
+    let offsets = suspected.start.max(restored.start)..suspected.end.min(restored.end);
+    if offsets.is_empty() || !saved.file.is_empty() {
+        return Ok(None);
+    }
+
+    let mut objects = match store.objects(group, saved, offsets.clone()).await {
+        Err(error) if error.is_of_object() => return Ok(Some(offsets)),
+        objects => objects?,
+    };
+    objects.retain(|it| it.base_offset < offsets.end && it.next_offset > offsets.start);
+
+    for object in objects {
+        match store.verify_object(group, &object).await {
+            Err(error) if error.is_of_object() => {
+                return Ok(Some(object.base_offset.max(offsets.start)..offsets.end));
+            }
+            outcome => outcome?,
+        }
+    }
+    Ok(None)
 }
