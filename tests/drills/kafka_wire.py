@@ -8,6 +8,7 @@ import socket
 import struct
 import time
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from .cluster import DrillFailure, check
 
@@ -38,6 +39,13 @@ def array(items: Sequence[bytes]) -> bytes:
 def compact(data: bytes) -> bytes:
     """A string or bytes field of a flexible version. One length byte is enough below 127 bytes."""
     return bytes([len(data) + 1]) + data
+
+
+@dataclass(frozen=True)
+class Member:
+    id: str
+    # The encoded group, generation and member id, with which the member's requests begin.
+    identity: bytes
 
 
 class Response:
@@ -138,8 +146,8 @@ class Connection:
         added.check(f"add a partition for {transactional_id}")
         self.retried(END_TXN, 0, producer + b"\1", 4).check(f"commit for {transactional_id}")
 
-    def create_group(self, group: str, topic: str) -> str:
-        """Joins a new group and commits an offset. Returns the member, which stays until its session expires."""
+    def join_group(self, group: str, topic: str) -> Member:
+        """Joins a new group. The member stays until its session expires."""
         subscription = blob(struct.pack(">h", 0) + array([string(topic)]) + blob(b""))
         protocols = string("consumer") + array([string("range") + subscription])
         joined = self.call(JOIN_GROUP, 0, string(group) + struct.pack(">i", SESSION_MS) + string("") + protocols)
@@ -147,11 +155,16 @@ class Connection:
         generation, _protocol, _leader, member = joined.take(4), joined.string(), joined.string(), joined.string()
         identity = string(group) + generation + string(member)
         self.call(SYNC_GROUP, 0, identity + array([string(member) + blob(b"")])).check(f"sync {group}")
+        return Member(member, identity)
+
+    def create_group(self, group: str, topic: str) -> str:
+        """Joins a new group and commits an offset. Returns the member's id."""
+        member = self.join_group(group, topic)
         offsets = array([string(topic) + array([struct.pack(">iq", 0, 0) + string("")])])
-        committed = self.call(OFFSET_COMMIT, 2, identity + struct.pack(">q", -1) + offsets)
+        committed = self.call(OFFSET_COMMIT, 2, member.identity + struct.pack(">q", -1) + offsets)
         committed.take(4 + len(string(topic)) + 8)
         committed.check(f"commit for {group}")
-        return member
+        return member.id
 
     def create_user(self, name: str) -> None:
         credential = struct.pack(">bi", SCRAM_SHA_256, ITERATIONS) + compact(SALT) + compact(SALTED_PASSWORD)

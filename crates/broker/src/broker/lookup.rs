@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use floe_metadata::{ClientListener, NodeRecord, Topic};
-use floe_model::{ClusterId, LeaderEpoch, NodeId, Offset, TopicId, TopicName};
-use floe_rpc::{PartitionKey, TopicInfo};
+use floe_model::{ClusterId, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicName};
+use floe_rpc::{PartitionInfo, PartitionKey, TopicInfo};
 
 use crate::broker::Broker;
 use crate::config::listeners::ListenerId;
@@ -133,7 +133,7 @@ impl Broker {
         topics.collect()
     }
 
-    /// The topic with this name.
+    /// Describes the topic with this name, which examines each of its partitions.
     #[must_use]
     pub fn topic_named(&self, name: &TopicName) -> Option<TopicInfo> {
         let state = self.core().metadata.state();
@@ -142,13 +142,47 @@ impl Broker {
             .map(|topic| self.topic_info(&state, topic))
     }
 
-    /// The topic with this id.
+    /// Describes the topic with this id, which examines each of its partitions.
     #[must_use]
     pub fn topic_with_id(&self, topic_id: &TopicId) -> Option<TopicInfo> {
         let state = self.core().metadata.state();
         state
             .topic(topic_id)
             .map(|topic| self.topic_info(&state, topic))
+    }
+
+    /// The names of all topics, in ascending order.
+    #[must_use]
+    pub fn topic_names(&self) -> Vec<TopicName> {
+        let state = self.core().metadata.state();
+        state.topics_by_name().map(|it| it.name.clone()).collect()
+    }
+
+    /// The name of the topic with this id.
+    #[must_use]
+    pub fn topic_name(&self, topic_id: &TopicId) -> Option<TopicName> {
+        Some(self.core().metadata.state().topic(topic_id)?.name.clone())
+    }
+
+    /// The number of partitions of the topic with this id.
+    #[must_use]
+    pub fn partition_count(&self, topic_id: &TopicId) -> Option<usize> {
+        Some(
+            self.core()
+                .metadata
+                .state()
+                .topic(topic_id)?
+                .partitions
+                .len(),
+        )
+    }
+
+    /// One partition of the topic with this name.
+    #[must_use]
+    pub fn partition_of(&self, name: &TopicName, index: PartitionIndex) -> Option<PartitionInfo> {
+        let state = self.core().metadata.state();
+        let partition = state.topic_named(name)?.partition(index)?;
+        Some(self.features.topics.kafka_partition_info(&state, partition))
     }
 
     /// Whether there is a topic with this id.

@@ -85,7 +85,11 @@ async fn a_new_coordinator_answers_with_nothing_older_than_the_last_commit() {
     let others = cluster.ids().into_iter().filter(|&id| id != coordinator);
     let first_answer = |broker: Broker| async move {
         loop {
-            match broker.stored_offsets(&group()).await {
+            match broker
+                .stable_offsets(&group(), None)
+                .await
+                .map(|it| it.committed)
+            {
                 Ok(stored) => return stored,
                 Err(failure) => assert!(failure.is_retriable(), "{failure}"),
             }

@@ -142,7 +142,12 @@ pub(crate) async fn commit(
 pub(crate) type StoredOffsets = Vec<(TopicIdPartition, CommittedOffset)>;
 
 pub(crate) async fn stored_by(cluster: &Cluster, group: &GroupName) -> StoredOffsets {
-    let ask = |broker: Broker| async move { broker.stored_offsets(group).await };
+    let ask = |broker: Broker| async move {
+        broker
+            .stable_offsets(group, None)
+            .await
+            .map(|it| it.committed)
+    };
     let stored = somewhere(cluster, ask).await.unwrap();
     stored.into_iter().collect()
 }

@@ -95,12 +95,8 @@ fn check_count(
     index: PartitionIndex,
     count: usize,
 ) -> Result<(), AdminError> {
-    let found = cx.broker().topic_named(topic);
-    let partitions = found.iter().flat_map(|topic| &topic.partitions);
-    let mut counts = partitions
-        .filter(|partition| partition.partition == index)
-        .map(|partition| partition.replicas.len());
-    match counts.next() {
+    let found = cx.broker().partition_of(topic, index);
+    match found.map(|partition| partition.replicas.len()) {
         Some(now) if now != count => {
             let text = format!(
                 "the reassignment would change the replication factor from {now} to {count}"

@@ -168,7 +168,7 @@ pub(super) fn assignment(
     let topics = topics.into_iter().filter_map(|(topic_id, partitions)| {
         Some(DescribedTopicPartitions {
             topic_id,
-            topic_name: cx.broker().topic_with_id(&topic_id)?.name.into(),
+            topic_name: cx.broker().topic_name(&topic_id)?.into(),
             partitions,
         })
     });

@@ -39,9 +39,9 @@ pub(crate) async fn handle(
         None => ("", 0),
     };
     let names: BTreeSet<String> = if request.topics.is_empty() {
-        let all = cx.broker().all_topics();
-        let seen = all.iter().filter(|info| cx.sees_topic(info.name.as_str()));
-        seen.map(|info| info.name.to_string()).collect()
+        let all = cx.broker().topic_names();
+        let seen = all.iter().filter(|name| cx.sees_topic(name.as_str()));
+        seen.map(TopicName::to_string).collect()
     } else {
         request.topics.into_iter().map(|topic| topic.name).collect()
     };

@@ -159,15 +159,10 @@ async fn elect(cx: &RequestContext, topic: &str, index: i32, kind: i8) -> Result
 }
 
 fn refuse_unclean(cx: &RequestContext, topic: &TopicName, partition: PartitionIndex) -> AdminError {
-    let info = cx.broker().topic_named(topic);
-    let partitions = info.map(|info| info.partitions).unwrap_or_default();
-    let leader = partitions
-        .iter()
-        .find(|one| one.partition == partition)
-        .and_then(|one| {
-            one.leader
-                .filter(|leader| one.alive_replicas.contains(leader))
-        });
+    let leader = cx.broker().partition_of(topic, partition).and_then(|one| {
+        one.leader
+            .filter(|leader| one.alive_replicas.contains(leader))
+    });
     match leader {
         Some(leader) => AdminError::new(
             KafkaError::ELECTION_NOT_NEEDED,

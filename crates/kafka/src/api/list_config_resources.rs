@@ -54,8 +54,8 @@ pub(crate) async fn handle(
 fn names(cx: &RequestContext, kind: ConfigResourceKind) -> Vec<String> {
     match kind {
         ConfigResourceKind::Topic => {
-            let topics = cx.broker().all_topics();
-            topics.iter().map(|topic| topic.name.to_string()).collect()
+            let topics = cx.broker().topic_names();
+            topics.into_iter().map(String::from).collect()
         }
         ConfigResourceKind::Broker | ConfigResourceKind::BrokerLogger => {
             let nodes = cx.broker().node_ids();

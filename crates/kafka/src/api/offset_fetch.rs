@@ -15,7 +15,7 @@ use floe_kafka_codec::messages::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
-use floe_model::{Generation, TopicIdPartition, TopicName};
+use floe_model::{Generation, GroupName, TopicIdPartition, TopicName};
 
 use crate::context::RequestContext;
 use crate::errors::group::{group_error, group_name, member_id};
@@ -100,20 +100,24 @@ async fn of_group(
     require_stable: bool,
 ) -> Result<Vec<OffsetFetchResponseTopic>, KafkaError> {
     let group = group_name(group_id)?;
-    let stored = if require_stable {
-        cx.broker().stable_offsets(&group).await
-    } else {
-        let committed = cx.broker().stored_offsets(&group).await;
-        committed.map(|committed| StableOffsets {
-            committed,
-            staged: BTreeSet::new(),
-        })
-    };
-    let stored = stored.map_err(|failure| kafka_error(&failure, RequestFamily::Group))?;
     match topics {
-        None => Ok(all(cx, &stored)),
-        Some(topics) => some(cx, topics, stored).await,
+        None => Ok(all(cx, &read(cx, &group, None, require_stable).await?)),
+        Some(topics) => some(cx, &group, topics, require_stable).await,
     }
+}
+
+async fn read(
+    cx: &RequestContext,
+    group: &GroupName,
+    wanted: Option<&BTreeSet<TopicIdPartition>>,
+    require_stable: bool,
+) -> Result<StableOffsets, KafkaError> {
+    let stored = cx.broker().stable_offsets(group, wanted).await;
+    let mut stored = stored.map_err(|failure| kafka_error(&failure, RequestFamily::Group))?;
+    if !require_stable {
+        stored.staged.clear();
+    }
+    Ok(stored)
 }
 
 fn all(cx: &RequestContext, stored: &StableOffsets) -> Vec<OffsetFetchResponseTopic> {
@@ -143,21 +147,38 @@ fn all(cx: &RequestContext, stored: &StableOffsets) -> Vec<OffsetFetchResponseTo
 /// confirms that the topic does not exist, because a client that receives no offset resets its position.
 async fn some(
     cx: &RequestContext,
+    group: &GroupName,
     topics: Vec<OffsetFetchRequestTopic>,
-    stored: StableOffsets,
+    require_stable: bool,
 ) -> Result<Vec<OffsetFetchResponseTopic>, KafkaError> {
     let names = || topics.iter().map(|topic| topic.name.as_str());
     let allowed = cx.may_use_topics(ApiKey::OffsetFetch, names()).await;
     let mut topic_ids = BTreeMap::new();
+    let mut has_failed_lookup = false;
     let known = names().filter(|name| allowed.check(name).is_ok());
     for (name, found) in topic_lookup::by_names(cx, known.collect::<Vec<_>>()).await {
         match found {
             Ok(topic_id) => drop(topic_ids.insert(name.to_owned(), topic_id)),
             Err(KafkaError::UNKNOWN_TOPIC_OR_PARTITION | KafkaError::INVALID_TOPIC_EXCEPTION) => {}
-            // This is the only code that all clients retry for this API.
-            Err(_) => return Err(KafkaError::COORDINATOR_LOAD_IN_PROGRESS),
+            Err(_) => has_failed_lookup = true,
         }
     }
+
+    let mut wanted = BTreeSet::new();
+    for topic in &topics {
+        if let Some(&topic_id) = topic_ids.get(&topic.name) {
+            let indexes = topic.partition_indexes.iter();
+            wanted.extend(indexes.flat_map(|&index| topic_lookup::partition_key(topic_id, index)));
+        }
+    }
+
+    // The coordinator's error comes first, because it sends the client away from an isolated node.
+    let stored = read(cx, group, Some(&wanted), require_stable).await?;
+    if has_failed_lookup {
+        // This is the only code that all clients retry for this API.
+        return Err(KafkaError::COORDINATOR_LOAD_IN_PROGRESS);
+    }
+
     let answer = |topic: OffsetFetchRequestTopic| {
         let topic_id = topic_ids.get(&topic.name).copied();
         let id_of = |index| topic_lookup::partition_key(topic_id?, index).ok();

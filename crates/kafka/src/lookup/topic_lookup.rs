@@ -83,7 +83,7 @@ impl<'a> TopicNames<'a> {
 
     /// `None` for a topic that is deleted.
     pub(crate) fn of(&mut self, topic_id: TopicId) -> Option<&TopicName> {
-        let look_up = || Some(self.cx.broker().topic_with_id(&topic_id)?.name);
+        let look_up = || self.cx.broker().topic_name(&topic_id);
         self.known.entry(topic_id).or_insert_with(look_up).as_ref()
     }
 }
@@ -104,11 +104,10 @@ pub(crate) struct TopicExtent {
 
 impl TopicExtent {
     pub(crate) fn of(cx: &RequestContext, topic_id: TopicId) -> Result<Self, KafkaError> {
-        let layout = cx.broker().topic_with_id(&topic_id);
-        let layout = layout.ok_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)?;
+        let count = cx.broker().partition_count(&topic_id);
         Ok(Self {
             topic_id,
-            partitions: layout.partitions.len(),
+            partitions: count.ok_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)?,
         })
     }
 

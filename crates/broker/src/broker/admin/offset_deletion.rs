@@ -92,7 +92,7 @@ impl Admin<'_> {
             topic_id = found.topics.first().map(|topic| topic.topic_id);
         }
         topic_id
-            .and_then(|id| Some((id, self.broker.topic_with_id(&id)?.partitions.len())))
+            .and_then(|id| Some((id, self.broker.partition_count(&id)?)))
             .ok_or(OffsetRefusal::UnknownPartition)
     }
 }

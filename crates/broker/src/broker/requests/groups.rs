@@ -1,6 +1,6 @@
 //! The methods of [`Broker`] that `features/groups/` implements.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use floe_group::classic::Sync as SyncRequest;
 use floe_group::classic::{Join, SyncReply};
@@ -177,20 +177,13 @@ impl Broker {
         self.features.groups.fetch_offsets(request)
     }
 
-    /// Reads all committed offsets of a group.
-    pub fn stored_offsets(
-        &self,
-        group: &GroupName,
-    ) -> impl Future<Output = Result<BTreeMap<TopicIdPartition, CommittedOffset>, Error>> {
-        self.features.groups.stored_offsets(group)
-    }
-
-    /// Like [`Broker::stored_offsets`], but also reports which partitions have staged offsets (`require_stable`).
+    /// Reads the committed and staged offsets of a group, for the `wanted` partitions or for all.
     pub fn stable_offsets(
         &self,
         group: &GroupName,
+        wanted: Option<&BTreeSet<TopicIdPartition>>,
     ) -> impl Future<Output = Result<StableOffsets, Error>> {
-        self.features.groups.stable_offsets(group)
+        self.features.groups.stable_offsets(group, wanted)
     }
 
     /// Checks that a member may read its group's offsets.

@@ -92,18 +92,21 @@ impl Core {
         let (elected, epoch) = self.newest_leader(set);
         let serves = |&leader: &NodeId| {
             let is_claimed = self.claimant(group) == Some((leader, epoch));
+            // A leader withdraws its claim when it cannot reach a majority of the voters' nodes. It does not know
+            // whether the replicas on those nodes are intact.
+            if is_claimed && self.intact_voters(state, set).count() == voter_count(set) {
+                return true;
+            }
+
             let is_intact = |replica| self.is_intact(state, set, replica);
             let may_serve = leader != self.config.node_id
                 && is_running(leader)
                 && set.kept_on(leader).is_some_and(is_intact)
                 && !self.health.has_resigned(leader, group, epoch);
             let is_reached = |node| is_running(node) && !self.is_link_down(leader, node);
-            let intact: Vec<_> = self.intact_voters(state, set).collect();
-            let reached = intact.iter().filter(|&&node| is_reached(node)).count();
-            // A leader withdraws its claim when it cannot reach a majority of the voters' nodes. It does not know
-            // whether the replicas on those nodes are intact.
-            (is_claimed && intact.len() == voter_count(set))
-                || ((is_claimed || may_serve) && 2 * reached > voter_count(set))
+            let intact = self.intact_voters(state, set);
+            let reached = intact.filter(|&node| is_reached(node)).count();
+            (is_claimed || may_serve) && 2 * reached > voter_count(set)
         };
         Availability {
             leader: elected.filter(serves),

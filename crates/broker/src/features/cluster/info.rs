@@ -51,7 +51,7 @@ impl Cluster {
     pub(crate) async fn node_stats(&self) -> Result<NodeStats, Error> {
         let core = &self.core;
         let journal = core.journal.metrics();
-        let replicas = core.partitions.all().len();
+        let replicas = core.partitions.count();
         let usage = core.env.spawn.process_usage().unwrap_or_default();
         Ok(NodeStats {
             node: core.config.node_id,

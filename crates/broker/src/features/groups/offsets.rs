@@ -209,32 +209,23 @@ impl Groups {
         if wanted.as_ref().is_some_and(is_staged) {
             return Err(TransactionError::UnstableOffsets.into());
         }
-        let mut committed = committed_in(&state, &request.group);
-        committed.retain(|one| wanted.as_ref().is_none_or(|ids| ids.contains(&one.key)));
-        Ok(committed)
+        Ok(committed_in(&state, &request.group, wanted.as_ref()))
     }
 
-    /// Reads all committed offsets of a group. The read is linearizable.
+    /// Reads the committed and staged offsets of a group, for the `wanted` partitions or for all. The read is linearizable.
     ///
     /// # Errors
     /// This node is not the group's coordinator.
-    pub(crate) async fn stored_offsets(
+    pub(crate) async fn stable_offsets(
         &self,
         group: &GroupName,
-    ) -> Result<BTreeMap<TopicIdPartition, CommittedOffset>, Error> {
-        Ok(self.stable_offsets(group).await?.committed)
-    }
-
-    /// Like `stored_offsets`, but also reports which partitions have staged offsets (`require_stable`).
-    ///
-    /// # Errors
-    /// This node is not the group's coordinator.
-    pub(crate) async fn stable_offsets(&self, group: &GroupName) -> Result<StableOffsets, Error> {
+        wanted: Option<&BTreeSet<TopicIdPartition>>,
+    ) -> Result<StableOffsets, Error> {
         self.core.check_serving()?;
         let (coordinator, _) = self.coordinator_for(group)?;
         coordinator.replica.read_index().await?;
         let state = coordinator.state.lock();
-        let stored = state.committed_by(group);
+        let stored = select(&state, group, wanted);
         Ok(StableOffsets {
             committed: stored.map(|(id, stored)| (*id, stored.clone())).collect(),
             staged: state.staged_by(group),
@@ -395,12 +386,29 @@ pub(crate) fn committed(
     coordinator: &Coordinator,
     group: &GroupName,
 ) -> Vec<floe_rpc::CommittedOffset> {
-    committed_in(&coordinator.state.lock(), group)
+    committed_in(&coordinator.state.lock(), group, None)
 }
 
-fn committed_in(state: &OffsetsState, group: &GroupName) -> Vec<floe_rpc::CommittedOffset> {
+/// The committed offsets of the `wanted` partitions, or of all.
+fn select<'a>(
+    state: &'a OffsetsState,
+    group: &'a GroupName,
+    wanted: Option<&'a BTreeSet<TopicIdPartition>>,
+) -> Box<dyn Iterator<Item = (&'a TopicIdPartition, &'a CommittedOffset)> + 'a> {
+    let look_up = move |id| Some((id, state.committed(group, id)?));
+    match wanted {
+        Some(ids) => Box::new(ids.iter().filter_map(look_up)),
+        None => Box::new(state.committed_by(group)),
+    }
+}
+
+fn committed_in(
+    state: &OffsetsState,
+    group: &GroupName,
+    wanted: Option<&BTreeSet<TopicIdPartition>>,
+) -> Vec<floe_rpc::CommittedOffset> {
     // Kafka clients store negative offsets to start over. Those are not positions in a log, so leave them out.
-    let places = state.committed_by(group);
+    let places = select(state, group, wanted);
     let places = places.filter(|(_, stored)| stored.offset >= Offset::ZERO);
     let listed = places.map(|(id, stored)| floe_rpc::CommittedOffset {
         key: *id,

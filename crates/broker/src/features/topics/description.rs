@@ -1,6 +1,6 @@
 //! Describes topics and their partitions to clients.
 
-use floe_metadata::{State, Topic};
+use floe_metadata::{Partition, State, Topic};
 use floe_model::{NodeId, TopicId};
 use floe_rpc::{PartitionInfo, TopicInfo, Topics, TopicsRequest};
 
@@ -65,48 +65,45 @@ impl TopicCatalog {
     /// Kafka clients do receive the added replicas, because Kafka's tools expect them in the metadata and subtract
     /// them.
     fn native_topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
-        let mut info = self.available_topic_info(state, topic);
-        for (partition, info) in topic.partitions.iter().zip(&mut info.partitions) {
+        describe(state, topic, |partition| {
+            let mut info = self.partition_info(state, partition);
             let set = &partition.replica_set;
+            if let Some(here) = self.core.partitions.by_group(set.raft_group) {
+                info.log_start_offset = Some(here.log_start_offset());
+                info.high_watermark = Some(here.log().high_watermark());
+            }
+
             if set.moving.is_some() {
                 let current = self.core.current_replicas(set, info.leader);
                 info.replicas = current.map(|replica| replica.node_id).collect();
                 info.alive_replicas
                     .retain(|node| info.replicas.contains(node));
             }
-        }
-        info
+            info
+        })
     }
 
-    /// Describes a topic for Kafka clients. Unlike native clients, they do not ask a second node, so a node that may be
-    /// isolated names the leaders that they can try.
+    /// Describes a topic for Kafka clients, whose metadata has no offsets.
     pub(crate) fn topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
-        let mut info = self.available_topic_info(state, topic);
-        for (partition, info) in topic.partitions.iter().zip(&mut info.partitions) {
-            let presumed = || self.core.presumed_leader(state, &partition.replica_set);
-            info.leader = info.leader.or_else(presumed);
-        }
+        describe(state, topic, |it| self.kafka_partition_info(state, it))
+    }
+
+    /// Unlike native clients, Kafka clients do not ask a second node, so a node that may be isolated names the leader
+    /// that they can try.
+    pub(crate) fn kafka_partition_info(
+        &self,
+        state: &State,
+        partition: &Partition,
+    ) -> PartitionInfo {
+        let mut info = self.partition_info(state, partition);
+        let presumed = || self.core.presumed_leader(state, &partition.replica_set);
+        info.leader = info.leader.or_else(presumed);
         info
     }
 
-    fn available_topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
-        TopicInfo {
-            name: topic.name.clone(),
-            topic_id: topic.topic_id,
-            metadata_version: state.version(),
-            configs: topic.config.for_clients(),
-            partitions: topic
-                .partitions
-                .iter()
-                .map(|one| self.partition_info(state, one))
-                .collect(),
-        }
-    }
-
-    fn partition_info(&self, state: &State, partition: &floe_metadata::Partition) -> PartitionInfo {
+    fn partition_info(&self, state: &State, partition: &Partition) -> PartitionInfo {
         let core = &self.core;
         let set = &partition.replica_set;
-        let here = core.partitions.by_group(set.raft_group);
         let Availability {
             leader,
             elected,
@@ -126,8 +123,22 @@ impl TopicCatalog {
             leader_epoch,
             replicas,
             alive_replicas: alive,
-            log_start_offset: here.as_ref().map(|partition| partition.log_start_offset()),
-            high_watermark: here.map(|partition| partition.log().high_watermark()),
+            log_start_offset: None,
+            high_watermark: None,
         }
+    }
+}
+
+fn describe(
+    state: &State,
+    topic: &Topic,
+    info_of: impl Fn(&Partition) -> PartitionInfo,
+) -> TopicInfo {
+    TopicInfo {
+        name: topic.name.clone(),
+        topic_id: topic.topic_id,
+        metadata_version: state.version(),
+        configs: topic.config.for_clients(),
+        partitions: topic.partitions.iter().map(|it| info_of(it)).collect(),
     }
 }

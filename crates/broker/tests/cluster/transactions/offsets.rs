@@ -14,7 +14,7 @@ use crate::members::{claim, group, join, joined, somewhere};
 
 /// The committed offset of a partition, and whether a transaction has staged another one.
 async fn seen(cluster: &Cluster, key: PartitionKey) -> (Option<i64>, bool) {
-    let ask = |broker: Broker| async move { broker.stable_offsets(&group()).await };
+    let ask = |broker: Broker| async move { broker.stable_offsets(&group(), None).await };
     let read = somewhere(cluster, ask).await.unwrap();
     let committed = read.committed.get(&key).map(|one| one.offset.0);
     (committed, read.staged.contains(&key))

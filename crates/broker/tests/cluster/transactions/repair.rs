@@ -273,7 +273,7 @@ async fn commits_are_stored_after_the_coordinator_was_shortened(nodes: &[NodeId]
     transact(&cluster, &mut producer, key, "third").await;
     assert_eq!(values(&cluster, key).await, ["first", "second", "third"]);
     eventually("the staged offset to end", async || {
-        let ask = |broker: Broker| async move { broker.stable_offsets(&group()).await };
+        let ask = |broker: Broker| async move { broker.stable_offsets(&group(), None).await };
         let offsets = somewhere(&cluster, ask).await.unwrap();
         offsets.staged.is_empty() && offsets.committed.is_empty()
     })
