@@ -85,6 +85,7 @@ impl Console {
         let node = broker.clone();
         let pages = Pages {
             viewers: Viewers::new(broker.clone(), options, env, &stop, &tasks),
+            scrapes: health::Scrapes::new(env),
             broker,
         };
         let (assets, descriptors) = (Assets::new(files), node.config().client_descriptors.clone());
@@ -116,6 +117,7 @@ impl Console {
 struct Pages {
     broker: Broker,
     viewers: Viewers,
+    scrapes: health::Scrapes,
 }
 
 impl Pages {
@@ -142,6 +144,7 @@ impl Pages {
             method,
             path,
             &self.broker,
+            &self.scrapes,
             tells_reasons,
             principal.as_ref(),
         )
