@@ -173,6 +173,26 @@ impl RaftGroup {
         self.core.liveness.lock().disk_patience(self.id())
     }
 
+    /// The network's round-trip time to the nearest majority of the voters, or zero if it is unknown. During joint
+    /// consensus, this is only an approximation.
+    #[must_use]
+    pub fn quorum_round_trip(&self) -> Duration {
+        let metrics = self.replica.raft.server_metrics();
+        let membership = metrics.borrow_watched().membership_config.clone();
+        let round_trip_to = |voter: u64| {
+            if voter == self.replica_id().0 {
+                return Some(Duration::ZERO);
+            }
+            let node = membership.get_node(&voter)?.node_id;
+            self.core.links.get(node)?.round_trip()
+        };
+
+        let mut round_trips: Vec<_> = membership.voter_ids().map(round_trip_to).collect();
+        round_trips.sort_unstable_by_key(|round_trip| round_trip.unwrap_or(Duration::MAX));
+        let median = round_trips.get(round_trips.len() / 2);
+        median.copied().flatten().unwrap_or_default()
+    }
+
     // -- proposals
 
     /// Appends an entry and resolves when it is committed and applied locally. The proposal is

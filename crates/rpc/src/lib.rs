@@ -16,6 +16,7 @@ mod cluster_api;
 mod entry_form;
 mod limits;
 mod link;
+mod pace;
 mod payload;
 mod peer_api;
 #[cfg(test)]
@@ -41,6 +42,7 @@ pub use limits::{LinkLimits, ServerLimits};
 pub use link::health_report::HealthReport;
 pub use link::node_facts::{DiskSpeed, NodeFacts, PartitionStateUsage, PeerGuard, TokenFacts};
 pub use link::{LinkError, LinkState, PeerCalls, PeerLink, PeerTarget};
+pub use pace::Pace;
 pub use payload::Payload;
 pub use peer_api::*;
 pub use server::frame_budget::FrameBudget;

@@ -62,9 +62,9 @@ pub struct LinkLimits {
     /// Time for an append call to be answered.
     pub append_timeout: Duration,
     /// Once this many append calls are in flight, another call is sent only if it is full, meaning that it has
-    /// reached `call_bytes` or `call_appends`.
+    /// reached `call_bytes` or `call_appends`, or if the link's [`Pace`](crate::Pace) allows it.
     pub append_calls: usize,
-    /// The maximum number of append calls in flight, including calls that have reached their size limit. This
+    /// The most append calls in flight up to which a call that has reached its size limit is sent at once. This
     /// number times `call_bytes` is the amount of data that the link can have in flight.
     pub full_calls: usize,
     /// Appends in one call.

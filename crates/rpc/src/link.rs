@@ -13,6 +13,7 @@ pub(crate) mod connection;
 pub(crate) mod health_report;
 pub(crate) mod node_facts;
 pub(crate) mod pump;
+mod timing;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -32,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::link::connection::LinkConnection;
 use crate::link::pump::{AppendQueues, Pump, QueuedAppend, Waiter};
+use crate::link::timing::LinkTiming;
 use crate::{
     AppendEntries, AppendReply, CallError, CallStub, Channel, Context, LinkLimits, PeerApiClient,
     PeerApiRequest, PeerApiResponse, PeerIdentity, Refusal,
@@ -119,6 +121,7 @@ struct LinkCore {
     appends: mpsc::Sender<QueuedAppend>,
     saturated_at: watch::Receiver<Option<Duration>>,
     has_slow_disk: Arc<AtomicBool>,
+    timing: Arc<Mutex<LinkTiming>>,
     /// The remaining memory budget for appends, with one permit per byte.
     budget: Arc<Semaphore>,
     budget_bytes: usize,
@@ -160,6 +163,7 @@ impl PeerLink {
             });
         }
         let has_slow_disk = Arc::<AtomicBool>::default();
+        let timing = Arc::<Mutex<LinkTiming>>::default();
         let pump = Pump::new(
             Arc::clone(&data),
             limits,
@@ -167,6 +171,7 @@ impl PeerLink {
             queues,
             saturation,
             Arc::clone(&has_slow_disk),
+            Arc::clone(&timing),
         );
         let pump_stop = stop.clone();
         tasks.spawn(async move { pump.run(&pump_stop).await });
@@ -179,6 +184,7 @@ impl PeerLink {
             appends,
             saturated_at,
             has_slow_disk,
+            timing,
             budget: Arc::new(Semaphore::new(budget_bytes)),
             budget_bytes,
             stop,
@@ -239,6 +245,34 @@ impl PeerLink {
     /// Declares whether the peer's disk is so slow that appends need more than the usual timeout.
     pub fn set_slow_disk(&self, is_slow: bool) {
         self.shared.has_slow_disk.store(is_slow, Ordering::Relaxed);
+    }
+
+    /// Reports how long a call took that the peer answers without using its disk.
+    pub fn note_round_trip(&self, sample: Duration) {
+        self.shared.timing.lock().note_round_trip(sample);
+    }
+
+    /// Whether the link's traffic calls for another [`note_round_trip`](Self::note_round_trip).
+    #[must_use]
+    pub fn needs_round_trip(&self) -> bool {
+        self.shared.timing.lock().is_sample_due()
+    }
+
+    /// Discards the measurements, because the connection was lost or replaced.
+    pub fn forget_round_trips(&self) {
+        *self.shared.timing.lock() = LinkTiming::default();
+    }
+
+    /// The network's round-trip time to the peer, if it is known.
+    #[must_use]
+    pub fn round_trip(&self) -> Option<Duration> {
+        self.shared.timing.lock().round_trip()
+    }
+
+    /// Whether the network accounts for most of the latency of appends.
+    #[must_use]
+    pub fn is_pipelining(&self) -> bool {
+        self.shared.timing.lock().pace.is_pipelining()
     }
 
     /// The last time at which the link was saturated: it delivered appends, but more slowly than

@@ -12,7 +12,7 @@ use std::time::Duration;
 use floe_env::yield_to_ready_tasks;
 use floe_model::LeaderEpoch;
 use floe_raft::{AppliedEntry, LocallyDurableEntry, Proposal, ProposeError};
-use futures::future::{BoxFuture, Either, select};
+use futures::future::{BoxFuture, Either, OptionFuture, select};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::oneshot;
@@ -44,9 +44,9 @@ enum Attempt {
 }
 
 impl Partition {
-    /// If the queued batches are ready to be proposed as a Raft entry, starts or wakes the task that proposes them.
+    /// If the queued batches can be proposed now or at a known time, starts or wakes the task that proposes them.
     pub(super) fn propose_soon(self: &Arc<Self>, sequencer: &mut Sequencer) {
-        if !sequencer.has_next_entry() {
+        if sequencer.next_entry_at().is_none() {
             return;
         }
         if sequencer.has_proposer {
@@ -77,10 +77,11 @@ impl Partition {
         let mut in_flight = FuturesUnordered::new();
         loop {
             let mut lacks_bytes = None;
-            {
+            let delay = {
                 let mut sequencer = self.sequencer.lock();
-                while let Some(entry) = sequencer.next_entry() {
-                    match self.propose(&mut sequencer, entry) {
+                let now = self.env.clock.now();
+                while let Some(entry) = sequencer.next_entry(now) {
+                    match self.propose(&mut sequencer, entry, now) {
                         Attempt::InFlight(entry) => in_flight.push(self.settle_on_outcome(entry)),
                         Attempt::Settled => {}
                         Attempt::JournalFull { size_bytes } => {
@@ -93,7 +94,9 @@ impl Partition {
                     sequencer.has_proposer = false;
                     return;
                 }
-            }
+                sequencer.next_entry_at().map(|at| at.saturating_sub(now))
+            };
+
             match lacks_bytes {
                 Some(size_bytes) if in_flight.is_empty() => {
                     self.raft.wait_for_capacity(size_bytes).await
@@ -105,16 +108,21 @@ impl Partition {
                     biased;
                     _ = in_flight.next() => {}
                     () = self.queued.notified() => {}
+                    Some(()) = OptionFuture::from(delay.map(tokio::time::sleep)) => {}
                 },
             }
         }
     }
 
-    fn propose(&self, sequencer: &mut Sequencer, entry: NextEntry) -> Attempt {
+    fn propose(
+        &self,
+        sequencer: &mut Sequencer,
+        entry: NextEntry,
+        proposed_at: Duration,
+    ) -> Attempt {
         let (epoch, wants_local) = (entry.epoch, entry.wants_local);
         let proposal = Proposal::Data(entry.batches.clone());
         let size_bytes = proposal.size_bytes();
-        let proposed_at = self.env.clock.now();
         // With one replica, durable means committed. Wait for the commit so that ListOffsets sees the record.
         let wants_local = wants_local && self.raft.voters().len() > 1;
         let proposed = if wants_local {
@@ -179,6 +187,12 @@ impl Partition {
             let took = now.saturating_sub(proposed_at);
             self.append_seconds.observe(took.as_secs_f64());
             self.raft.note_commit_latency(took);
+            sequencer.pace.note_latency(took);
+
+            // Only a partition whose batches overlap has a use for the round-trip time.
+            if sequencer.batches_waiting() > ids.len() {
+                sequencer.pace.set_round_trip(self.raft.quorum_round_trip());
+            }
         }
         settle(&mut sequencer, &ids, epoch, outcome, now);
     }

@@ -5,7 +5,7 @@
 //! original offset. Accepted batches wait in one queue, from which several go into each Raft entry.
 //!
 //! Invariants:
-//! - Batches are proposed in the order in which they were accepted, with at most [`ENTRIES_IN_FLIGHT_MAX`]
+//! - Batches are proposed in the order in which they were accepted, with at most [`Pace::DEPTH_MAX`]
 //!   entries in flight.
 //! - The unapplied batches of a producer were accepted in the current leader epoch and continue its applied
 //!   batches.
@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use floe_model::{Acks, LeaderEpoch, Offset, ProducerId, Term};
 use floe_record::StampedBatch;
+use floe_rpc::Pace;
 use tokio::sync::oneshot;
 
 use self::transactions::PendingMarker;
@@ -36,11 +37,11 @@ use super::produce_memory::ProduceMemory;
 use super::producer::{BatchIdentity, Producers, UnappliedBatch, Verdict, check_sequence};
 use crate::error::Error;
 
-/// The maximum number of Raft entries that are proposed but have no outcome yet. Several are allowed, so that under
-/// load the disk does not wait for the network.
+/// An entry that has gathered enough is proposed at once unless this many have no outcome yet. Several are allowed, so
+/// that under load the disk does not wait for the network.
 pub(crate) const ENTRIES_IN_FLIGHT_MAX: usize = 3;
-/// While an entry is in flight, the next one is proposed only when this many bytes are queued. An entry has
-/// the same overhead for one batch as for a hundred.
+/// A smaller entry waits for the one in flight, or for its turn in the [`Pace`]. An entry has the same overhead for one
+/// batch as for a hundred.
 pub(crate) const GATHERED_BYTES_MIN: usize = 128 << 10;
 
 /// Identifies an accepted batch within this sequencer.
@@ -133,6 +134,8 @@ pub(crate) struct Sequencer {
     /// An empty charge against the producer budget, from which reservations are derived.
     reservations: Charge,
     entries_in_flight: usize,
+    /// Lets entries follow each other without waiting for outcomes while the followers are distant.
+    pub(super) pace: Pace,
     /// While producers are slowed down for the log cleaner, the bytes that may still be proposed. An entry is never
     /// split, so the value can become negative.
     allowance_bytes: Option<i32>,

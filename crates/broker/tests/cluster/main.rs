@@ -11,6 +11,7 @@ mod coordinators;
 mod damage;
 mod deaf;
 mod degraded;
+mod distance;
 mod findings;
 mod follower_reads;
 mod groups;

@@ -3,7 +3,8 @@
 //! One task per peer sends a beat every interval over the control connection. The beat lists the
 //! groups that this node leads, and the reply proves that the peer is reachable. While nothing
 //! changes, only the node with the lower id sends beats; each beat also proves that the previous
-//! reply arrived. After a restart, the same task asks the peer to check the local log ends.
+//! reply arrived. After a restart, the same task asks the peer to check the local log ends. Beats also measure the
+//! round-trip time, so a link that carries entries gets them in both directions.
 //!
 //! Wake-ups are nearly the whole CPU cost of an idle node. A single timer per node therefore drives
 //! the failure detector, the groups with timers and the per-peer tasks.
@@ -117,6 +118,7 @@ pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
                 // On a new connection, send a liveness message at once, because the peer counts as reachable only after
                 // it has answered such a message.
                 told = PeerKnowledge::default();
+                link.forget_round_trips();
                 note_link(&core, node, &state);
             }
             _ = turns.changed() => {
@@ -125,7 +127,8 @@ pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
                 for refusal in link.lazy_refusals() {
                     core.links.note_refusal(&refusal);
                 }
-                if !core.liveness.lock().must_beat(node, told, core.now()) {
+                let must_beat = core.liveness.lock().must_beat(node, told, core.now());
+                if !must_beat && !link.needs_round_trip() {
                     continue;
                 }
             }
@@ -180,6 +183,7 @@ async fn beat(
         Ok(BeatReply::Restart) | Err(_) => return PeerKnowledge::default(),
     };
     let now = core.now();
+    link.note_round_trip(now.saturating_sub(sent));
     let effects = core.liveness.lock().reached(node, sent, now);
     core.carry_out(&effects);
     for Claim { group, epoch } in successors {

@@ -1,9 +1,10 @@
 //! Batches the appends of all Raft groups for one peer into few RPC calls.
 //!
-//! Batching needs no timer. A call starts after the tasks that are ready have run and queued their appends. While the allowed number of calls is in flight, appends accumulate, and the next call
-//! carries them all. A call that has reached its size limit (a full call) gains nothing by waiting, so full calls
-//! have a higher in-flight limit, which keeps a link with a long round-trip time busy. That limit increases while
-//! full calls complete quickly, and decreases otherwise.
+//! A call starts after the tasks that are ready have run and queued their appends. While the allowed number of calls is
+//! in flight, appends accumulate, and the next call carries them all. Two kinds of call need not wait for a reply:
+//! - A call that has reached its size limit (a full call) gains nothing by waiting, so it has a higher in-flight limit.
+//!   That limit increases while full calls complete quickly, and decreases otherwise.
+//! - Calls to a distant peer follow the link's [`Pace`](crate::Pace), within the bytes that full calls may have in flight.
 //!
 //! Appends of the metadata and of committed offsets overtake queued records, so that the cluster
 //! stays manageable while producers saturate the link.
@@ -21,10 +22,12 @@ use std::time::Duration;
 use floe_env::{Clock, yield_to_ready_tasks};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::link::connection::{LinkConnection, PeerStub};
+use crate::link::timing::LinkTiming;
 use crate::{
     AppendEntries, AppendOutcome, AppendReply, CallError, LinkError, LinkLimits, PeerCalls,
 };
@@ -85,6 +88,14 @@ impl AppendQueues {
     }
 }
 
+/// A call in flight.
+struct SentCall {
+    sent_at: Duration,
+    size_bytes: usize,
+    is_full: bool,
+    has_entries: bool,
+}
+
 /// The sending end of the data connection.
 pub(crate) struct Pump {
     connection: Arc<LinkConnection>,
@@ -97,6 +108,8 @@ pub(crate) struct Pump {
     saturated_at: watch::Sender<Option<Duration>>,
     /// Whether the peer's disk needs more than the usual timeout.
     has_slow_disk: Arc<AtomicBool>,
+    timing: Arc<Mutex<LinkTiming>>,
+    in_flight_bytes: usize,
     queue: AppendQueues,
     /// The appends collected for the next call. Their total size can exceed the call's size limit, but only because
     /// of the last append in the list.
@@ -112,6 +125,7 @@ impl Pump {
         queue: AppendQueues,
         saturated_at: watch::Sender<Option<Duration>>,
         has_slow_disk: Arc<AtomicBool>,
+        timing: Arc<Mutex<LinkTiming>>,
     ) -> Self {
         Self {
             connection,
@@ -120,6 +134,8 @@ impl Pump {
             full_calls: limits.append_calls,
             saturated_at,
             has_slow_disk,
+            timing,
+            in_flight_bytes: 0,
             queue,
             gathered: Vec::new(),
             gathered_bytes: 0,
@@ -140,42 +156,94 @@ impl Pump {
     async fn pump(&mut self) {
         let mut calls = FuturesUnordered::new();
         loop {
-            let calls_max = match self.is_call_full() {
-                true => self.full_calls,
-                false => self.limits.append_calls,
-            };
-            let may_send = calls.len() < calls_max.max(1) && !self.gathered.is_empty();
+            let delay = self.next_call_delay(calls.len());
             let may_gather = !self.is_call_full();
             let ready = async {
-                yield_to_ready_tasks().await;
+                match delay {
+                    Some(delay) if !delay.is_zero() => tokio::time::sleep(delay).await,
+                    _ => yield_to_ready_tasks().await,
+                }
                 self.connection.ready().await
             };
+
             tokio::select! {
                 // The calls in flight are polled before the other branches. This also ensures that the calls start
                 // in the order in which they were created.
                 biased;
-                Some((full_call_sent_at, has_appended)) = calls.next(), if !calls.is_empty() => {
-                    if let Some(sent_at) = full_call_sent_at {
-                        self.adjust_window(sent_at, has_appended);
-                    }
+                Some((call, has_appended)) = calls.next(), if !calls.is_empty() => {
+                    self.finish_call(&call, has_appended);
                 }
-                ready = ready, if may_send => match ready {
-                    Ok(stub) => {
-                        self.gather_queued();
-                        let is_full = self.is_call_full();
-                        let timeout = self.call_timeout();
-                        let (requests, waiters) = self.batch();
-                        let sent_at = is_full.then(|| self.clock.now());
-                        let call = send(stub.with_timeout(timeout), requests, waiters);
-                        calls.push(async move { (sent_at, call.await) });
-                    }
+                ready = ready, if delay.is_some() => match ready {
+                    Ok(stub) => calls.push(self.start_call(&stub)),
                     Err(error) => self.fail_queued(&error),
                 },
                 queued = self.queue.recv(), if may_gather => match queued {
-                    Some(queued) => self.gather(queued),
+                    Some(queued) => {
+                        self.gather(queued);
+                        self.gather_queued();
+                    }
                     None => return,
                 },
             }
+        }
+    }
+
+    /// The time until the next call may start, or `None` if it has to wait for a reply or for appends.
+    fn next_call_delay(&self, in_flight: usize) -> Option<Duration> {
+        if self.gathered.is_empty() {
+            return None;
+        }
+
+        let lanes = self.limits.append_calls;
+        let calls_max = match self.is_call_full() {
+            true => self.full_calls,
+            false => lanes,
+        };
+        if in_flight < calls_max.max(1) {
+            return Some(Duration::ZERO);
+        }
+
+        // A short latency says nothing about the bandwidth, so a burst must not exceed what the link has proved to carry.
+        let window_bytes = self.full_calls.saturating_mul(self.limits.call_bytes);
+        if self.in_flight_bytes + self.gathered_bytes > window_bytes {
+            return None;
+        }
+
+        let next_at = self.timing.lock().pace.next_at(lanes, in_flight)?;
+        Some(next_at.saturating_sub(self.clock.now()))
+    }
+
+    /// Turns the gathered appends into a call, which also returns whether the peer stored any of them.
+    fn start_call(&mut self, stub: &PeerStub) -> impl Future<Output = (SentCall, bool)> + use<> {
+        self.gather_queued();
+        let is_full = self.is_call_full();
+        let available_bytes = self.gathered_bytes;
+        let (requests, waiters) = self.batch();
+
+        let call = SentCall {
+            sent_at: self.clock.now(),
+            size_bytes: available_bytes - self.gathered_bytes,
+            is_full,
+            has_entries: requests.iter().any(|request| !request.entries.is_empty()),
+        };
+        let lanes = self.limits.append_calls;
+        self.timing.lock().pace.note_sent(lanes, call.sent_at);
+        self.in_flight_bytes += call.size_bytes;
+
+        let stub = stub.with_timeout(self.call_timeout());
+        async move { (call, send(stub, requests, waiters).await) }
+    }
+
+    fn finish_call(&mut self, call: &SentCall, has_appended: bool) {
+        self.in_flight_bytes -= call.size_bytes;
+        if call.is_full {
+            self.adjust_window(call.sent_at, has_appended);
+        }
+
+        // Heartbeats and refusals do not wait for the peer's disk, so they would understate its work.
+        if call.has_entries && has_appended {
+            let latency = self.clock.now().saturating_sub(call.sent_at);
+            self.timing.lock().note_call(latency);
         }
     }
 

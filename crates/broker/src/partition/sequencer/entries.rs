@@ -1,28 +1,38 @@
 //! Gathers the queued batches into Raft entries, and decides when the next entry may be proposed.
 //!
-//! Invariant: batches leave the queue in their order, with at most [`ENTRIES_IN_FLIGHT_MAX`] entries in flight.
+//! Invariant: batches leave the queue in their order, with at most [`floe_rpc::Pace::DEPTH_MAX`] entries in flight.
+
+use std::time::Duration;
 
 use floe_model::LeaderEpoch;
 use floe_model::limits::{ENTRY_BATCHES_MAX, ENTRY_BYTES_MAX};
 
 use super::{AcceptedBatch, ENTRIES_IN_FLIGHT_MAX, GATHERED_BYTES_MIN, NextEntry, Sequencer};
 
+/// The number of small entries in flight while the followers are near.
+const LANES: usize = 1;
 /// The size limit for an entry that holds more than one batch.
 const SHARED_ENTRY_BYTES_MAX: usize = 1 << 20;
 const _: () = assert!(SHARED_ENTRY_BYTES_MAX < ENTRY_BYTES_MAX);
 
 impl Sequencer {
-    /// Whether an entry may be proposed.
-    pub(in crate::partition) fn has_next_entry(&self) -> bool {
-        if self.allowance_bytes.is_some_and(|bytes| bytes <= 0) {
-            return false;
+    /// From when on the next entry may be proposed, or `None` if the passing of time alone does not allow one.
+    pub(in crate::partition) fn next_entry_at(&self) -> Option<Duration> {
+        if self.queue.is_empty() || self.allowance_bytes.is_some_and(|bytes| bytes <= 0) {
+            return None;
         }
+
         let is_gathered =
             self.queued_bytes >= GATHERED_BYTES_MIN || self.queue.len() >= ENTRY_BATCHES_MAX;
-        match self.entries_in_flight {
-            0 => !self.queue.is_empty(),
-            in_flight => in_flight < ENTRIES_IN_FLIGHT_MAX && is_gathered,
+        let entries_max = match is_gathered {
+            true => ENTRIES_IN_FLIGHT_MAX,
+            false => LANES,
+        };
+        if self.entries_in_flight < entries_max {
+            return Some(Duration::ZERO);
         }
+
+        self.pace.next_at(LANES, self.entries_in_flight)
     }
 
     /// Allows only `bytes` more to be proposed, less any excess over the previous allowance. `None` removes the limit.
@@ -32,13 +42,15 @@ impl Sequencer {
     }
 
     /// Takes the batches of the next entry from the queue, if an entry may be proposed now.
-    pub(crate) fn next_entry(&mut self) -> Option<NextEntry> {
-        if !self.has_next_entry() {
+    pub(crate) fn next_entry(&mut self, now: Duration) -> Option<NextEntry> {
+        if now < self.next_entry_at()? {
             return None;
         }
-        // The entry keeps this vector in memory, and by default even a single batch would get room for four.
-        let mut batches = Vec::with_capacity(self.queue.len().min(4));
-        let (mut ids, mut bytes) = (Vec::new(), 0);
+
+        let count_max = self.queue.len().min(ENTRY_BATCHES_MAX);
+        let mut batches = Vec::with_capacity(count_max);
+        let mut ids = Vec::with_capacity(count_max);
+        let mut bytes = 0;
         let mut wants_local = false;
         while let Some((_, batch)) = self.queue.front() {
             bytes += batch.size_bytes();
@@ -58,7 +70,9 @@ impl Sequencer {
             ids.push(id);
             batches.push(batch);
         }
+
         self.entries_in_flight += 1;
+        self.pace.note_sent(LANES, now);
         Some(NextEntry {
             epoch: self.epoch,
             wants_local,

@@ -71,12 +71,12 @@ fn what_waits_while_an_entry_is_in_flight_shares_the_next_one() {
     let mut entries = Vec::new();
     for _ in 0..5 {
         answers.push(waiting(sequencer.append(new_batch(2, None), &none, NOW)));
-        entries.extend(sequencer.next_entry());
+        entries.extend(sequencer.next_entry(NOW));
     }
     assert_eq!(entries.len(), 1);
     assert_eq!(entries[0].batches.len(), 1);
     sequencer.committed(&entries[0].ids, Offset(0), EPOCH);
-    let shared = sequencer.next_entry().unwrap();
+    let shared = sequencer.next_entry(NOW).unwrap();
     assert_eq!(shared.batches.len(), 4);
     assert_eq!(outcome(&mut answers[1]), None, "its entry is in flight");
     sequencer.committed(&shared.ids, Offset(2), EPOCH);
@@ -92,7 +92,7 @@ fn entries_that_are_full_do_not_wait_for_each_other() {
     for _ in 0..(ENTRIES_IN_FLIGHT_MAX + 1) * ENTRY_BATCHES_MAX {
         waiting(sequencer.append(new_batch(1, None), &none, NOW));
     }
-    while let Some(entry) = sequencer.next_entry() {
+    while let Some(entry) = sequencer.next_entry(NOW) {
         entries.push(entry.batches.len());
     }
     assert_eq!(entries, [ENTRY_BATCHES_MAX; ENTRIES_IN_FLIGHT_MAX]);
@@ -103,9 +103,9 @@ fn a_duplicate_of_an_uncommitted_batch_gets_the_same_offset() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
     let mut first = waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
-    let entry = sequencer.next_entry().unwrap();
+    let entry = sequencer.next_entry(NOW).unwrap();
     let mut again = waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
-    assert!(sequencer.next_entry().is_none(), "nothing new to append");
+    assert!(sequencer.next_entry(NOW).is_none(), "nothing new to append");
     sequencer.committed(&entry.ids, Offset(40), EPOCH);
     assert_eq!(outcome(&mut first), Some(Ok(40)));
     assert_eq!(outcome(&mut again), Some(Ok(40)));
@@ -120,7 +120,7 @@ fn a_batch_is_next_though_entries_before_it_are_told_out_of_order() {
     for sequence in 0..2 {
         let sequenced = sequencer.append(large_batch(sequence), &applied, NOW);
         answers.push(waiting(sequenced));
-        entries.push(sequencer.next_entry().unwrap());
+        entries.push(sequencer.next_entry(NOW).unwrap());
     }
     for sequence in 0..2 {
         let identity = new_batch(1, Some(sequence)).identity.unwrap();
@@ -146,7 +146,7 @@ fn a_refusal_takes_everything_behind_it_along() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
     let mut first = waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
-    let entry = sequencer.next_entry().unwrap();
+    let entry = sequencer.next_entry(NOW).unwrap();
     let mut second = waiting(sequencer.append(new_batch(1, Some(1)), &none, NOW));
     sequencer.refused(&entry.ids, &Error::Busy, EPOCH, NOW);
     assert_eq!(outcome(&mut first), Some(Err(Error::Busy)));
@@ -164,14 +164,14 @@ fn an_unknown_outcome_closes_the_epoch_and_a_new_one_forgets_the_overlay() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
     let mut first = waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
-    let entry = sequencer.next_entry().unwrap();
+    let entry = sequencer.next_entry(NOW).unwrap();
     sequencer.unknown(&entry.ids, &Error::Timeout, EPOCH, NOW);
     assert_eq!(outcome(&mut first), Some(Err(Error::Timeout)));
     assert_eq!(sequencer.enter(EPOCH, NOW), Err(Error::NotLeader(None)));
     let next = LeaderEpoch(EPOCH.0 + 1);
     sequencer.enter(next, NOW).unwrap();
     waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
-    assert_eq!(sequencer.next_entry().unwrap().epoch, next);
+    assert_eq!(sequencer.next_entry(NOW).unwrap().epoch, next);
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn acks_leader_is_told_at_the_own_disk_and_quorum_at_the_commit() {
         ..new_batch(2, None)
     };
     let mut early = waiting(sequencer.append(early, &none, NOW));
-    let entry = sequencer.next_entry().unwrap();
+    let entry = sequencer.next_entry(NOW).unwrap();
     sequencer.local(&entry.ids, Offset(7), EPOCH);
     assert_eq!(outcome(&mut early), Some(Ok(7)));
     sequencer.committed(&entry.ids, Offset(7), EPOCH);
@@ -204,7 +204,7 @@ fn an_epoch_that_is_over_is_not_entered_again() {
         matches!(again, Ok(SequencedBatch::Pending(_))),
         "it is still on its way"
     );
-    assert_eq!(sequencer.next_entry().unwrap().batches.len(), 1);
+    assert_eq!(sequencer.next_entry(NOW).unwrap().batches.len(), 1);
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn who_lets_go_answers_at_once_and_waits_for_what_is_in_flight() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
     let mut first = waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
-    let entry = sequencer.next_entry().unwrap();
+    let entry = sequencer.next_entry(NOW).unwrap();
     let mut second = waiting(sequencer.append(new_batch(1, Some(1)), &none, NOW));
     sequencer.fail_pending(NOW);
     assert_eq!(outcome(&mut first), Some(Err(Error::Timeout)));
@@ -316,7 +316,7 @@ impl World {
                 self.sent = self.sent.max(1);
             }
             Step::Propose => {
-                let Some(entry) = self.sequencer.next_entry() else {
+                let Some(entry) = self.sequencer.next_entry(NOW) else {
                     return;
                 };
                 if entry.epoch == LeaderEpoch(self.epoch) {
@@ -362,8 +362,13 @@ proptest! {
     /// Despite retries, refusals and leader failures, the log has every batch once and in order, and every
     /// response has the batch's real offset.
     #[test]
-    fn the_log_has_each_batch_once_and_in_order(steps in prop::collection::vec(steps(), 0..120)) {
+    fn the_log_has_each_batch_once_and_in_order(steps in prop::collection::vec(steps(), 0..120), is_distant: bool) {
         let mut world = World::default();
+        if is_distant {
+            // Time stands still here, so only a pace without intervals lets entries overlap.
+            world.sequencer.pace.set_round_trip(Duration::from_millis(20));
+            world.sequencer.pace.note_latency(Duration::ZERO);
+        }
         for step in &steps {
             world.step(step);
             world.check();
@@ -420,15 +425,15 @@ fn batches_beyond_the_allowance_stay_queued_until_the_excess_is_paid_off() {
     let third = i32::try_from(GATHERED_BYTES_MIN / 3).unwrap();
     sequencer.allow(Some(third));
     let _first = waiting(sequencer.append(large_batch(0), &none, NOW));
-    assert!(sequencer.next_entry().is_some());
+    assert!(sequencer.next_entry(NOW).is_some());
     let _second = waiting(sequencer.append(large_batch(1), &none, NOW));
     for _ in 0..3 {
-        assert!(sequencer.next_entry().is_none());
+        assert!(sequencer.next_entry(NOW).is_none());
         sequencer.allow(Some(third));
     }
-    assert!(sequencer.next_entry().is_some());
+    assert!(sequencer.next_entry(NOW).is_some());
     let _third = waiting(sequencer.append(large_batch(2), &none, NOW));
-    assert!(sequencer.next_entry().is_none());
+    assert!(sequencer.next_entry(NOW).is_none());
     sequencer.allow(None);
-    assert!(sequencer.next_entry().is_some());
+    assert!(sequencer.next_entry(NOW).is_some());
 }

@@ -21,7 +21,7 @@ use floe_env::timer_deadline;
 use floe_journal::{LogKind, ReadError};
 use floe_model::{LogId, LogIndex, Term};
 use floe_record::Entry;
-use floe_rpc::PeerLink;
+use floe_rpc::{Pace, PeerLink};
 use futures::future::{BoxFuture, FutureExt as _, OptionFuture};
 use futures::stream::{Peekable, Stream, StreamExt as _};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
@@ -35,6 +35,8 @@ use crate::recovery::{Chunk, CommitStall, LaggingReplica, LogGrowth, size_bytes}
 /// The maximum number of unacknowledged appends to one follower, for entries that are cached in memory. Appends whose
 /// entries are read from disk have a limit in bytes per peer instead.
 const WINDOW: usize = 8;
+/// Replaces `WINDOW` for a distant follower. Each entry in flight can be followed by an append with a commit position.
+const WINDOW_PIPELINING: usize = 2 * Pace::DEPTH_MAX;
 /// While the recovery throttle delays entries for a lagging replica, the leader checks at this interval whether it now
 /// needs that replica in order to commit.
 pub(super) const RECHECK_THROTTLE: Duration = Duration::from_millis(100);
@@ -130,7 +132,9 @@ where
             },
         };
         loop {
-            let has_room = self.in_flight.len() < WINDOW;
+            let in_flight = self.in_flight.len();
+            let has_room =
+                in_flight < WINDOW || (in_flight < WINDOW_PIPELINING && link.is_pipelining());
             tokio::select! {
                 biased;
                 Some(reply) = OptionFuture::from(self.in_flight.front_mut()) => {

@@ -87,7 +87,7 @@ impl Leader {
 
     /// Commits and applies everything that is queued.
     fn commit(&mut self) {
-        while let Some(next) = self.sequencer.next_entry() {
+        while let Some(next) = self.sequencer.next_entry(Duration::ZERO) {
             let entry = apply(&mut self.state, 0, EntryBody::Data(next.batches));
             self.log.extend_from_slice(entry.batches());
             self.sequencer
@@ -168,7 +168,7 @@ fn a_repeated_marker_is_written_once_and_does_not_end_the_next_transaction() {
 fn a_marker_that_failed_with_its_leader_is_queued_again() {
     let (mut leader, end) = (Leader::new(), marker(ID, 0, 1, Commit));
     let mut lost = leader.mark(&end).unwrap();
-    leader.sequencer.next_entry().unwrap();
+    leader.sequencer.next_entry(Duration::ZERO).unwrap();
     leader.sequencer.fail_pending(leader.now);
     assert_eq!(lost.try_recv().unwrap(), Err(Error::Timeout));
     leader.sequencer.enter(LeaderEpoch(4), leader.now).unwrap();
@@ -389,7 +389,7 @@ fn a_full_disk_refuses_the_records_around_a_marker_but_not_the_marker() {
     let mut leader = Leader::new();
     let before = leader.send(write(0, 0), passed(1)).unwrap();
     let mut ended = leader.mark(&marker(ID, 0, 1, Abort)).unwrap();
-    let mixed = leader.sequencer.next_entry().unwrap();
+    let mixed = leader.sequencer.next_entry(Duration::ZERO).unwrap();
     let after = leader.send(batch(8, 0, 0, false), Impossible).unwrap();
     assert!(leader.sequencer.blocks_marker(&mixed));
     leader.sequencer.refuse_all_but_markers(mixed, leader.now);
@@ -399,7 +399,7 @@ fn a_full_disk_refuses_the_records_around_a_marker_but_not_the_marker() {
         };
         assert_eq!(answer.try_recv().unwrap(), Err(Error::DiskFull));
     }
-    let alone = leader.sequencer.next_entry().unwrap();
+    let alone = leader.sequencer.next_entry(Duration::ZERO).unwrap();
     assert!(!leader.sequencer.blocks_marker(&alone));
     leader.sequencer.put_back(alone);
     leader.commit();
