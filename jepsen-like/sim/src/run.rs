@@ -59,6 +59,8 @@ const DARK: Duration = Duration::from_secs(1);
 const UNTIL_HEALED: Duration = Duration::from_secs(3_600);
 /// The length of a simulation step. A message arrives in the next step at the earliest.
 const STEP: Duration = Duration::from_millis(2);
+/// Runs whose latency can exceed this never go below it, so that their leaders pipeline small entries.
+const DISTANT_LATENCY: Duration = Duration::from_millis(7);
 /// Between two looks of the oracle.
 const ORACLE_PERIOD_STEPS: u64 = 5;
 /// The time between the two final comparisons of replicated state.
@@ -159,13 +161,18 @@ impl Run {
     }
 
     fn builder(&self, max_latency: Duration) -> Builder {
+        let min_latency = match max_latency > DISTANT_LATENCY {
+            true => DISTANT_LATENCY,
+            false => Duration::from_micros(200),
+        };
+
         let mut builder = Builder::new();
         builder
             .rng_seed(self.seed)
             // The phases have limits of their own.
             .simulation_duration(Duration::from_secs(100_000))
             .tick_duration(STEP)
-            .min_message_latency(Duration::from_micros(200))
+            .min_message_latency(min_latency)
             .max_message_latency(max_latency)
             // This bounds both the segments in flight per connection and a listener's backlog.
             .tcp_capacity(1024)
