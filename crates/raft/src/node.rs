@@ -204,6 +204,12 @@ impl RaftNode {
         self.core.links.process_at(node)
     }
 
+    /// The network's round-trip time to a peer, if it is known.
+    #[must_use]
+    pub fn round_trip_to(&self, node: NodeId) -> Option<Duration> {
+        self.core.links.get(node)?.round_trip()
+    }
+
     /// The id of the disk that a peer presented in its latest handshake.
     #[must_use]
     pub fn disk_of(&self, node: NodeId) -> Option<NodeUuid> {

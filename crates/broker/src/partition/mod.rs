@@ -60,7 +60,7 @@ pub(crate) use self::parking::Verifier;
 pub use self::produce_memory::ProducerAccount;
 pub(crate) use self::produce_memory::{NodeLoad, ProduceMemory};
 use self::produce_policy::ProducePolicy;
-pub(crate) use self::produce_window::JournalProgress;
+pub(crate) use self::produce_window::{JournalProgress, LightConnection};
 pub(crate) use self::producer::BatchIdentity;
 pub(crate) use self::read::read_failure;
 pub(crate) use self::schedule::Schedule;

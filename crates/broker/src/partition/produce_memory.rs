@@ -25,7 +25,7 @@ const PAUSE_DIVISOR: u32 = 10;
 /// What the windows of a node's connections know about its load.
 pub(crate) struct NodeLoad {
     progress: Box<dyn Fn() -> JournalProgress + Send + Sync>,
-    congestion: Congestion,
+    pub(crate) congestion: Congestion,
     /// The rate of each connection while lagging replicas catch up, or zero.
     connection_bytes_per_s: AtomicU64,
 }

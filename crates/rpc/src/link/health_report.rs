@@ -27,6 +27,8 @@ pub struct HealthReport {
     pub withheld: Arc<BTreeSet<RaftGroupId>>,
     /// The rate to which every node should limit each producer's connection, so that lagging replicas can catch up.
     pub producer_bytes_per_s: Option<u64>,
+    /// The fewest bytes in flight among the connections that keep waiting for this node's saturated disk.
+    pub light_connection_bytes: Option<u64>,
 }
 
 // Lower numbers belong to `NodeFacts`.
@@ -36,6 +38,7 @@ const LAGGING: u16 = 102;
 const RESIGNED: u16 = 103;
 const WITHHELD: u16 = 104;
 const PRODUCER_RATE: u16 = 105;
+const LIGHT_CONNECTION: u16 = 106;
 
 /// The maximum number of list items in one encoded field, because a field's length must fit in 16 bits.
 const FIELD_ITEMS_MAX: usize = 4096;
@@ -71,6 +74,12 @@ impl HealthReport {
             PRODUCER_RATE,
             &self.producer_bytes_per_s,
             |out, rate| out.put_u64(*rate),
+        );
+        put_list(
+            &mut out,
+            LIGHT_CONNECTION,
+            &self.light_connection_bytes,
+            |out, bytes| out.put_u64(*bytes),
         );
         Payload(out.freeze())
     }
@@ -112,6 +121,10 @@ impl HealthReport {
                 }
                 PRODUCER_RATE => {
                     report.producer_bytes_per_s = value.try_get_u64().ok();
+                    continue;
+                }
+                LIGHT_CONNECTION => {
+                    report.light_connection_bytes = value.try_get_u64().ok();
                     continue;
                 }
                 _ => continue,
@@ -161,6 +174,7 @@ mod tests {
             resigned: Arc::new(groups().map(|group| (group, LeaderEpoch(5))).collect()),
             withheld: Arc::new(groups().collect()),
             producer_bytes_per_s: Some(3),
+            light_connection_bytes: Some(4),
         }
     }
 
@@ -189,12 +203,17 @@ mod tests {
             resigned: Arc::new([(RaftGroupId(9), LeaderEpoch(5))].into()),
             withheld: Arc::new([RaftGroupId(7)].into()),
             producer_bytes_per_s: Some(258),
+            light_connection_bytes: Some(259),
             ..HealthReport::default()
         };
         let resigned = [0, 103, 0, 12, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 5];
         let withheld = [0, 104, 0, 8, 0, 0, 0, 0, 0, 0, 0, 7];
         let rate = [0, 105, 0, 8, 0, 0, 0, 0, 0, 0, 1, 2];
+        let light = [0, 106, 0, 8, 0, 0, 0, 0, 0, 0, 1, 3];
         let payload = report.append_to(&Payload::default());
-        assert_eq!(payload.0, [&resigned[..], &withheld, &rate].concat());
+        assert_eq!(
+            payload.0,
+            [&resigned[..], &withheld, &rate, &light].concat()
+        );
     }
 }

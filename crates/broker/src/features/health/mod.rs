@@ -8,6 +8,7 @@ mod back_pressure;
 pub(crate) mod budgets;
 mod catch_up;
 mod findings;
+mod light_connections;
 pub(crate) mod metrics;
 mod peer_names;
 mod producer_limit;
@@ -15,7 +16,7 @@ mod replica_lag;
 mod slow_disk;
 mod traffic;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -27,6 +28,7 @@ use parking_lot::Mutex;
 
 use self::back_pressure::{BackPressure, CommitWaits};
 use self::findings::Finding;
+use self::light_connections::{LightConnections, lightest_in_cluster};
 use self::producer_limit::{ProducerLimit, Sample, lowest_limit};
 use self::replica_lag::LagTracker;
 use crate::core::{Core, Feature};
@@ -106,6 +108,8 @@ async fn sample(health: Arc<Health>) {
     let me = core.config.node_id;
     let mut lag = LagTracker::default();
     let mut producer_limit = ProducerLimit::default();
+    let mut light_connections = LightConnections::default();
+    let congestion = &health.producing.load.congestion;
     let mut back_pressure = BackPressure::default();
     let mut commit_waits = CommitWaits::default();
     let mut disconnected_samples: BTreeMap<NodeId, u64> = BTreeMap::new();
@@ -121,13 +125,17 @@ async fn sample(health: Arc<Health>) {
         let down = disconnected_samples.iter();
         let down = down.filter(|(_, samples)| **samples >= samples_max);
         let report = HealthReport {
-            // Filled in when the report is sent.
-            connected: BTreeSet::new(),
             unreachable: down.map(|(&peer, _)| peer).collect(),
             lagging: Arc::new(lag.sample(core)),
             resigned: Arc::new(core.resigned_leaderships()),
             withheld: Arc::new(core.withheld_replicas()),
             producer_bytes_per_s: producer_limit.sample(Sample::of(core)),
+            light_connection_bytes: light_connections.sample(
+                congestion.take_lightest_bytes(),
+                core.journal.is_saturated(),
+            ),
+            // The connected peers are filled in when the report is sent.
+            ..HealthReport::default()
         };
         let before = core.health.report_of(me);
         for peer in report.unreachable.difference(&before.unreachable) {
@@ -140,6 +148,7 @@ async fn sample(health: Arc<Health>) {
             core.health.own_report_changed.notify_one();
         }
         health.producing.load.limit_connections(lowest_limit(core));
+        congestion.set_light_connection(lightest_in_cluster(core));
         let (commits, work) = (&core.metrics.append_seconds, core.journal.disk_work());
         let waited_s = health.producing.metrics.throttled.get()
             + core.raft.back_pressure_s()

@@ -13,6 +13,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use floe_raft::LagProgress;
+use floe_rpc::HealthReport;
 
 use crate::core::Core;
 
@@ -78,9 +79,17 @@ impl Sample {
 
 /// The lowest limit, in bytes per second, that this node or a running peer asks for.
 pub(super) fn lowest_limit(core: &Core) -> Option<u64> {
+    lowest_reported(core, |report| report.producer_bytes_per_s)
+}
+
+/// The lowest `value` in the current reports of this node and its running peers.
+pub(super) fn lowest_reported(
+    core: &Core,
+    value: impl Fn(&HealthReport) -> Option<u64>,
+) -> Option<u64> {
     let (now, reports) = (core.env.clock.now(), core.health.reports.read());
     let limits = reports.iter().filter_map(|(&node, received)| {
-        let limit = received.report.producer_bytes_per_s?;
+        let limit = value(&received.report)?;
         let is_recent = node == core.config.node_id || now < received.received_at + REPORT_AGE_MAX;
         (is_recent && core.is_alive(node)).then_some(limit)
     });
@@ -286,7 +295,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_peer_applies_a_limit_until_it_is_lifted() {
+    async fn a_peer_applies_a_limit_and_yields_to_a_light_connection_until_both_end() {
         let ports = [1, 2].map(|id| (NodeId(id), ReservedPort::any().unwrap()));
         let seeds = ports.each_ref().map(|(node_id, port)| Seed {
             node_id: *node_id,
@@ -302,17 +311,22 @@ mod tests {
         }
         let [asking, peer] = [0, 1].map(|nth| nodes[nth].broker().features.health.clone());
         let applied = || peer.producing.load.connection_limit();
+        let light = || peer.producing.load.congestion.light_connection();
         eventually("the peer to apply the limit", async || {
             // Each sample replaces this report with one that asks for no limit.
             let (core, me) = (&asking.core, NodeId(1));
             let mut report = core.health.report_of(me);
             report.producer_bytes_per_s = Some(5000);
+            report.light_connection_bytes = Some(700);
             core.health.store(me, report, core.env.clock.now());
             core.health.own_report_changed.notify_one();
-            applied() == Some(5000)
+            applied() == Some(5000) && light().is_some_and(|it| it.held_bytes == 700)
         })
         .await;
-        eventually("the peer to lift it", async || applied().is_none()).await;
+        eventually("the peer to lift it", async || {
+            applied().is_none() && light().is_none()
+        })
+        .await;
         for node in nodes {
             node.shutdown(30 * SECOND).await.unwrap();
         }
