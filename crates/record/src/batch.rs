@@ -239,6 +239,7 @@ impl StampedBatch {
 
     /// All header fields.
     #[must_use]
+    #[inline]
     pub fn header(&self) -> BatchHeader {
         BatchHeader::from_parts(&self.prefix, &self.body)
     }

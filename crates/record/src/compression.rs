@@ -1,25 +1,35 @@
 //! Compresses the records of a batch, and decompresses them with a hard size limit.
 //!
 //! Invariants:
-//! - Sizes declared in compressed data are not trusted, and output stops at the caller's limit. The
-//!   only additional memory is the spare capacity of the output `Vec` and the codec's state (at
-//!   most 13 MiB, for an LZ4 frame with linked 4 MiB blocks).
+//! - Sizes declared in compressed data are not trusted, and output stops at the caller's limit.
+//! - Between batches, a thread keeps at most one gzip decoder, one zstd decoder and a buffer of
+//!   [`RETAINED_BYTES_MAX`]. No result depends on what they were used for before.
 //! - Truncated streams and trailing bytes are rejected, because other clients could not read such a
 //!   batch.
 
+use std::cell::Cell;
 use std::fmt;
-use std::io::{Read, Write};
 use std::str::FromStr;
 
 use bytes::Bytes;
-use flate2::read::MultiGzDecoder;
-use flate2::write::GzEncoder;
 
+use self::output::Output;
 use crate::BatchError;
 
+mod gzip;
 mod lz4;
+mod output;
 mod snappy;
 mod zstd;
+
+/// The largest buffer that a thread keeps. It fits the largest batch that most clients build by default.
+const RETAINED_BYTES_MAX: usize = 1 << 20;
+/// The compression ratio for which a new buffer is sized.
+const EXPECTED_RATIO: usize = 4;
+
+thread_local! {
+    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// The compression codec of a batch. The discriminant is the code in the batch attributes.
 #[derive(
@@ -80,7 +90,7 @@ impl Compression {
     pub(crate) fn compress(self, plain: Vec<u8>) -> Vec<u8> {
         match self {
             Self::None => plain,
-            Self::Gzip => compress_gzip(&plain),
+            Self::Gzip => gzip::compress(&plain),
             Self::Snappy => snappy::compress(&plain),
             Self::Lz4 => lz4::compress(&plain),
             Self::Zstd => zstd::compress(&plain),
@@ -98,19 +108,53 @@ impl Compression {
     /// Decompresses `packed`, failing if the output exceeds `limit_bytes`. Uncompressed input is
     /// returned without a copy.
     pub(crate) fn decompress(self, packed: Bytes, limit_bytes: usize) -> Result<Bytes, BatchError> {
-        let plain = match self {
-            Self::None if packed.len() > limit_bytes => Err(Fault::TooLarge),
-            Self::None => return Ok(packed),
-            Self::Gzip => decompress_gzip(&packed, limit_bytes),
-            Self::Snappy => snappy::decompress(&packed, limit_bytes),
-            Self::Lz4 => lz4::decompress(&packed, limit_bytes),
-            Self::Zstd => zstd::decompress(&packed, limit_bytes),
-        };
-        match plain {
-            Ok(plain) => Ok(plain.into()),
-            Err(Fault::Invalid) => Err(BatchError::Decompression { compression: self }),
-            Err(Fault::TooLarge) => Err(BatchError::DecompressedTooLarge { limit_bytes }),
+        if self == Self::None && packed.len() <= limit_bytes {
+            return Ok(packed);
         }
+
+        let mut output = Output::new(Vec::new(), limit_bytes);
+        self.decompress_into(&packed, &mut output)?;
+        Ok(output.into_written().into())
+    }
+
+    /// Like [`Self::decompress`], but only lends the output to `read`, so that its buffer can be reused.
+    pub(crate) fn read_decompressed<T>(
+        self,
+        packed: &Bytes,
+        limit_bytes: usize,
+        read: impl FnOnce(&[u8]) -> Result<T, BatchError>,
+    ) -> Result<T, BatchError> {
+        if self == Self::None && packed.len() <= limit_bytes {
+            return read(packed);
+        }
+
+        let mut output = Output::new(BUFFER.take(), limit_bytes);
+        let decompressed = self.decompress_into(packed, &mut output);
+        let outcome = decompressed.and_then(|()| read(output.written()));
+
+        let buffer = output.into_buffer();
+        if buffer.capacity() <= RETAINED_BYTES_MAX {
+            BUFFER.set(buffer);
+        }
+        outcome
+    }
+
+    fn decompress_into(self, packed: &Bytes, output: &mut Output) -> Result<(), BatchError> {
+        let limit_bytes = output.allowed_bytes();
+        let outcome = match self {
+            Self::None => output
+                .append(packed.len())
+                .map(|to| to.copy_from_slice(packed)),
+            Self::Gzip => gzip::decompress(packed, output),
+            Self::Snappy => snappy::decompress(packed, output),
+            Self::Lz4 => lz4::decompress(packed, output),
+            Self::Zstd => zstd::decompress(packed, output),
+        };
+
+        outcome.map_err(|fault| match fault {
+            Fault::Invalid => BatchError::Decompression { compression: self },
+            Fault::TooLarge => BatchError::DecompressedTooLarge { limit_bytes },
+        })
     }
 }
 
@@ -128,35 +172,6 @@ impl FromStr for Compression {
             .into_iter()
             .find(|known| known.as_str() == name)
             .ok_or(UnknownCompression)
-    }
-}
-
-fn compress_gzip(plain: &[u8]) -> Vec<u8> {
-    let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::default());
-    let written = encoder.write_all(plain).and_then(|()| encoder.finish());
-    written.expect("writing to memory cannot fail")
-}
-
-fn decompress_gzip(packed: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fault> {
-    let mut plain = Vec::new();
-    if !packed.is_empty() {
-        read_up_to(MultiGzDecoder::new(packed), &mut plain, limit_bytes)?;
-    }
-    Ok(plain)
-}
-
-/// Appends the decoder's output to `plain`, failing if `plain` would exceed `limit_bytes`.
-fn read_up_to(decoder: impl Read, plain: &mut Vec<u8>, limit_bytes: usize) -> Result<(), Fault> {
-    // Read one byte past the limit, to tell output that is too large from output that fits exactly.
-    let budget = (limit_bytes - plain.len()) as u64 + 1;
-    decoder
-        .take(budget)
-        .read_to_end(plain)
-        .map_err(|_| Fault::Invalid)?;
-    if plain.len() > limit_bytes {
-        Err(Fault::TooLarge)
-    } else {
-        Ok(())
     }
 }
 

@@ -4,6 +4,8 @@
 //! value as {length varint or -1, bytes}, header count varint, headers as {key length varint, key,
 //! value as above}. The fields must fill the length exactly.
 //!
+//! Everything is inlined into the loops over records, because calls would cost more than the decoding.
+//!
 //! Invariant: decoding allocates nothing. A forged header count is harmless, because decoding fails
 //! as soon as the input runs out.
 
@@ -21,6 +23,7 @@ pub(crate) struct RecordSlices<'a> {
 pub(crate) const RECORD_BYTES_MIN: usize = 7;
 
 /// Reads one record and advances `payload` past it. Calls `on_header` for each header in order.
+#[inline(always)]
 pub(crate) fn read_record<'a>(
     payload: &mut &'a [u8],
     mut on_header: impl FnMut(&'a [u8], Option<&'a [u8]>),
@@ -45,6 +48,7 @@ pub(crate) fn read_record<'a>(
     }
 }
 
+#[inline(always)]
 fn read_nullable<'a>(fields: &mut &'a [u8]) -> Result<Option<&'a [u8]>, RecordFault> {
     match varint::get_i32(fields)? {
         -1 => Ok(None),
@@ -52,14 +56,17 @@ fn read_nullable<'a>(fields: &mut &'a [u8]) -> Result<Option<&'a [u8]>, RecordFa
     }
 }
 
+#[inline(always)]
 fn read_length(fields: &mut &[u8]) -> Result<usize, RecordFault> {
     varint::get_i32(fields).and_then(to_usize)
 }
 
+#[inline(always)]
 fn to_usize(length: i32) -> Result<usize, RecordFault> {
     usize::try_from(length).map_err(|_| RecordFault::Length { length })
 }
 
+#[inline(always)]
 fn take<'a>(bytes: &mut &'a [u8], count: usize) -> Result<&'a [u8], RecordFault> {
     let (taken, rest) = bytes
         .split_at_checked(count)

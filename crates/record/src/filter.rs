@@ -105,7 +105,7 @@ pub fn hidden(batch: &StampedBatch) -> StampedBatch {
 }
 
 /// Calls `visit` with each record's key, creation timestamp and encoded bytes.
-fn walk(
+pub(crate) fn walk(
     batch: &StampedBatch,
     limits: &Limits,
     mut visit: impl FnMut(RecordKey<'_>, i64, &[u8]),

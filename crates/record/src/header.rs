@@ -82,7 +82,10 @@ impl BatchHeader {
 
     /// Reads a header that is split into prefix and body. `body` must contain at least the
     /// remaining 40 header bytes.
-    pub(crate) fn from_parts(prefix: &[u8; 21], mut body: &[u8]) -> Self {
+    #[inline]
+    pub(crate) fn from_parts(prefix: &[u8; 21], body: &[u8]) -> Self {
+        // With known lengths, the compiler drops the fields that a caller does not use.
+        let mut body = &body[..BATCH_HEADER_BYTES - 21];
         let mut prefix = prefix.as_slice();
         Self {
             base_offset: Offset(prefix.get_i64()),

@@ -23,6 +23,7 @@ mod marker;
 mod mirrored;
 mod record;
 mod select;
+mod timestamps;
 mod validate;
 mod varint;
 
@@ -38,4 +39,5 @@ pub use marker::{MARKER_BYTES, marker_batch, read_marker};
 pub use mirrored::{skip_batches, without_producer};
 pub use record::{Header, Record};
 pub use select::select_records;
-pub use validate::{Limits, records, validate};
+pub use timestamps::{TimestampMatches, search_timestamps};
+pub use validate::{BatchSummary, Limits, records, validate, validate_and_summarize};

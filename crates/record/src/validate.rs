@@ -8,6 +8,7 @@ use bytes::Bytes;
 use floe_model::Offset;
 
 use crate::decode::{RECORD_BYTES_MIN, read_record};
+use crate::filter::NO_TIMESTAMP;
 use crate::{BatchError, BatchHeader, Header, Record, RecordFault, StampedBatch, TimestampType};
 
 /// What a batch may cost.
@@ -17,6 +18,19 @@ pub struct Limits {
     pub batch_bytes_max: usize,
     /// The maximum total size in bytes of a batch's records after decompression.
     pub decompressed_bytes_max: usize,
+}
+
+/// What validation has learned about the records of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BatchSummary {
+    /// The header, with the actual largest timestamp.
+    pub header: BatchHeader,
+    /// The size of the records after decompression.
+    pub decompressed_bytes: usize,
+    /// The smallest creation timestamp, or `i64::MAX` if no record has one.
+    pub earliest_ms: i64,
+    /// Whether the key of any record is null.
+    pub has_null_key: bool,
 }
 
 /// Validates a produced batch: its size, CRC, counts and producer fields. The records must
@@ -30,7 +44,18 @@ pub struct Limits {
 /// # Errors
 /// Returns the first check that fails.
 pub fn validate(batch: &StampedBatch, limits: &Limits) -> Result<BatchHeader, BatchError> {
-    let mut header = batch.header();
+    validate_and_summarize(batch, limits).map(|summary| summary.header)
+}
+
+/// Like [`validate`], but also returns what a topic's rules need, so that the records are decoded only once.
+///
+/// # Errors
+/// Returns the first check that fails.
+pub fn validate_and_summarize(
+    batch: &StampedBatch,
+    limits: &Limits,
+) -> Result<BatchSummary, BatchError> {
+    let header = batch.header();
     let (record_count, last_offset_delta) = (header.record_count, header.last_offset_delta);
     if record_count.checked_sub(1) != Some(last_offset_delta) {
         return Err(BatchError::Counts {
@@ -45,31 +70,55 @@ pub fn validate(batch: &StampedBatch, limits: &Limits) -> Result<BatchHeader, Ba
             base_sequence: header.base_sequence.0,
         });
     }
-    let payload = open(batch, &header, limits)?;
-    header.compression()?.check_dialect(&batch.payload())?;
-    let mut rest = &payload[..];
-    let mut newest_ms: Option<i64> = None;
+    check_size_and_crc(batch, limits)?;
+
+    let compression = header.compression()?;
+    let packed = batch.payload();
+    compression.read_decompressed(&packed, limits.decompressed_bytes_max, |payload| {
+        compression.check_dialect(&packed)?;
+        validate_records(header, payload)
+    })
+}
+
+fn validate_records(mut header: BatchHeader, payload: &[u8]) -> Result<BatchSummary, BatchError> {
+    debug_assert!(header.record_count > 0);
+    let mut rest = payload;
+    let mut earliest_ms = i64::MAX;
+    let mut latest_ms = i64::MIN;
+    let mut has_null_key = false;
+
     for index in 0..header.record_count {
         let fault = |fault| BatchError::Record {
             index: index.unsigned_abs(),
             fault,
         };
         let record = read_record(&mut rest, |_, _| ()).map_err(fault)?;
-        let at_ms = header
-            .base_timestamp_ms
-            .wrapping_add(record.timestamp_delta_ms);
-        newest_ms = newest_ms.max(Some(at_ms));
         if record.offset_delta != index {
             return Err(fault(RecordFault::OffsetDelta {
                 found: record.offset_delta,
             }));
         }
+
+        let at_ms = header
+            .base_timestamp_ms
+            .wrapping_add(record.timestamp_delta_ms);
+        latest_ms = latest_ms.max(at_ms);
+        if at_ms != NO_TIMESTAMP {
+            earliest_ms = earliest_ms.min(at_ms);
+        }
+        has_null_key |= record.key.is_none();
     }
     check_end(rest)?;
-    if let (Some(newest_ms), TimestampType::CreateTime) = (newest_ms, header.timestamp_type()) {
-        header.max_timestamp_ms = newest_ms;
+
+    if header.timestamp_type() == TimestampType::CreateTime {
+        header.max_timestamp_ms = latest_ms;
     }
-    Ok(header)
+    Ok(BatchSummary {
+        header,
+        decompressed_bytes: payload.len(),
+        earliest_ms,
+        has_null_key,
+    })
 }
 
 /// Decodes the records of a batch with their offsets, after checking its size and CRC. Keys, values
@@ -137,6 +186,13 @@ pub(crate) fn open(
     header: &BatchHeader,
     limits: &Limits,
 ) -> Result<Bytes, BatchError> {
+    check_size_and_crc(batch, limits)?;
+    header
+        .compression()?
+        .decompress(batch.payload(), limits.decompressed_bytes_max)
+}
+
+fn check_size_and_crc(batch: &StampedBatch, limits: &Limits) -> Result<(), BatchError> {
     let (size_bytes, limit_bytes) = (batch.size_bytes(), limits.batch_bytes_max);
     if size_bytes > limit_bytes {
         return Err(BatchError::TooLarge {
@@ -148,9 +204,7 @@ pub(crate) fn open(
     if stated != computed {
         return Err(BatchError::Crc { stated, computed });
     }
-    header
-        .compression()?
-        .decompress(batch.payload(), limits.decompressed_bytes_max)
+    Ok(())
 }
 
 pub(crate) fn check_end(rest: &[u8]) -> Result<(), BatchError> {

@@ -23,19 +23,43 @@ pub(crate) fn len(value: i64) -> usize {
 }
 
 /// Reads an `i64`.
+#[inline(always)]
 pub(crate) fn get_i64(bytes: &mut &[u8]) -> Result<i64, RecordFault> {
     let zigzag = get_unsigned(bytes, 64)?;
     Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
 }
 
 /// Reads an `i32`.
+#[inline(always)]
 pub(crate) fn get_i32(bytes: &mut &[u8]) -> Result<i32, RecordFault> {
-    let zigzag = get_unsigned(bytes, 32)?;
-    let value = (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
-    i32::try_from(value).map_err(|_| RecordFault::Varint)
+    let zigzag = get_unsigned(bytes, 32)? as u32;
+    Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
 }
 
+/// Reads a value of at most `bits` bits. Nearly all fields of records have one or two bytes.
+#[inline(always)]
 fn get_unsigned(bytes: &mut &[u8], bits: u32) -> Result<u64, RecordFault> {
+    match **bytes {
+        [low @ ..0x80, ref rest @ ..] => {
+            *bytes = rest;
+            Ok(u64::from(low))
+        }
+        [low, high @ ..0x80, ref rest @ ..] => {
+            *bytes = rest;
+            Ok(u64::from(low & 0x7f) | (u64::from(high) << 7))
+        }
+        _ => {
+            // The copy lets the caller's slice stay in registers.
+            let mut rest = *bytes;
+            let value = get_long(&mut rest, bits)?;
+            *bytes = rest;
+            Ok(value)
+        }
+    }
+}
+
+#[cold]
+fn get_long(bytes: &mut &[u8], bits: u32) -> Result<u64, RecordFault> {
     let mut value = 0;
     let mut shift = 0;
     loop {

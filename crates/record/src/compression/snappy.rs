@@ -4,7 +4,7 @@
 
 use bytes::Buf;
 
-use super::Fault;
+use super::{Fault, Output};
 
 const MAGIC: [u8; 8] = *b"\x82SNAPPY\x00";
 /// The size of the frame header: the magic, the version and the minimum compatible version.
@@ -29,36 +29,31 @@ pub(super) fn compress(plain: &[u8]) -> Vec<u8> {
     packed
 }
 
-pub(super) fn decompress(packed: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fault> {
-    let mut plain = Vec::new();
+pub(super) fn decompress(packed: &[u8], output: &mut Output) -> Result<(), Fault> {
     if !packed.starts_with(&MAGIC) {
-        append_block(packed, &mut plain, limit_bytes)?;
-        return Ok(plain);
+        return append_block(packed, output);
     }
+
     let mut chunks = packed.get(FRAME_HEADER_BYTES..).ok_or(Fault::Invalid)?;
     while !chunks.is_empty() {
         let length = chunks.try_get_i32().map_err(|_| Fault::Invalid)?;
         let length = usize::try_from(length).map_err(|_| Fault::Invalid)?;
         let block = chunks.get(..length).ok_or(Fault::Invalid)?;
-        append_block(block, &mut plain, limit_bytes)?;
+        append_block(block, output)?;
         chunks.advance(length);
     }
-    Ok(plain)
+    Ok(())
 }
 
-fn append_block(block: &[u8], plain: &mut Vec<u8>, limit_bytes: usize) -> Result<(), Fault> {
+fn append_block(block: &[u8], output: &mut Output) -> Result<(), Fault> {
     let claimed = snap::raw::decompress_len(block).map_err(|_| Fault::Invalid)?;
     // Three input bytes expand to at most 64 output bytes, so a larger declared size is invalid.
     if claimed > block.len().saturating_mul(64) {
         return Err(Fault::Invalid);
     }
-    let start = plain.len();
-    if claimed > limit_bytes - start {
-        return Err(Fault::TooLarge);
-    }
-    plain.resize(start + claimed, 0);
+
     let mut decoder = snap::raw::Decoder::new();
-    match decoder.decompress(block, &mut plain[start..]) {
+    match decoder.decompress(block, output.append(claimed)?) {
         Ok(written) if written == claimed => Ok(()),
         Ok(_) | Err(_) => Err(Fault::Invalid),
     }

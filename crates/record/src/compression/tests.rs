@@ -1,5 +1,8 @@
 #![allow(clippy::unwrap_used)]
 
+use std::io::{Read as _, Write as _};
+
+use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 use proptest::prelude::*;
 
 use super::*;
@@ -13,8 +16,21 @@ const PACKED: [Compression; 4] = [
     Compression::Zstd,
 ];
 
+/// Decompresses into a new buffer and into the thread's used one, which must agree.
 fn unpack(compression: Compression, packed: &[u8], limit: usize) -> Result<Bytes, BatchError> {
-    compression.decompress(Bytes::copy_from_slice(packed), limit)
+    let packed = Bytes::copy_from_slice(packed);
+    let lent =
+        compression.read_decompressed(&packed, limit, |plain| Ok(Bytes::copy_from_slice(plain)));
+    let owned = compression.decompress(packed, limit);
+
+    assert_eq!(lent.as_ref().ok(), owned.as_ref().ok());
+    owned
+}
+
+fn lz4_frame(frame: FrameInfo, plain: &[u8]) -> Vec<u8> {
+    let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
+    encoder.write_all(plain).unwrap();
+    encoder.finish().unwrap()
 }
 
 /// Text that compresses well but is not constant.
@@ -154,7 +170,6 @@ fn forged_snappy_sizes_reserve_nothing() {
 
 #[test]
 fn lz4_frames_of_other_writers_are_read() {
-    use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
     let plain = text(700_000);
     let mut several = Vec::new();
     for size in [BlockSize::Max4MB, BlockSize::Max64KB, BlockSize::Max256KB] {
@@ -217,6 +232,111 @@ fn nothing_decompresses_to_nothing_or_an_error() {
         if let Ok(plain) = unpack(compression, &[], LIMIT) {
             assert!(plain.is_empty());
         }
+    }
+}
+
+#[test]
+fn a_small_lz4_frame_needs_little_memory_whatever_block_size_it_declares() {
+    let packed = lz4_frame(FrameInfo::new().block_size(BlockSize::Max4MB), &text(750));
+    BUFFER.take();
+
+    unpack(Compression::Lz4, &packed, usize::MAX).unwrap();
+    assert!((750..8_000).contains(&BUFFER.take().capacity()));
+}
+
+#[test]
+fn a_thread_keeps_a_small_buffer_but_neither_a_large_one_nor_the_input() {
+    for compression in PACKED {
+        for length in [10_000, RETAINED_BYTES_MAX + 1] {
+            let packed = Bytes::from(compression.compress(vec![7; length]));
+            let read = compression.read_decompressed(&packed, usize::MAX, |plain| Ok(plain.len()));
+            assert_eq!(read, Ok(length));
+
+            let is_kept = BUFFER.take().capacity() > 0;
+            assert_eq!(is_kept, length <= RETAINED_BYTES_MAX, "{compression}");
+            assert!(packed.is_unique(), "{compression}");
+        }
+    }
+}
+
+#[test]
+fn a_failure_does_not_affect_the_next_batch() {
+    for compression in PACKED {
+        let long = compression.compress(text(50_000));
+        let short = compression.compress(b"short".to_vec());
+
+        for (end, limit) in [(5, LIMIT), (long.len() / 2, LIMIT), (long.len(), 20_000)] {
+            assert!(unpack(compression, &long[..end], limit).is_err());
+            assert_eq!(unpack(compression, &short, LIMIT).unwrap(), "short");
+        }
+    }
+}
+
+#[test]
+fn a_gzip_batch_cannot_refer_to_the_previous_one() {
+    let plain = text(1000);
+    let first = Compression::Gzip.compress(plain.clone());
+    unpack(Compression::Gzip, &first, LIMIT).unwrap();
+
+    // The same header and trailer, around data that copies everything from the decoder's window.
+    let mut encoder = flate2::Compress::new(flate2::Compression::default(), false);
+    encoder.set_dictionary(&plain).unwrap();
+    let mut data = Vec::with_capacity(1000);
+    encoder
+        .compress_vec(&plain, &mut data, flate2::FlushCompress::Finish)
+        .unwrap();
+    let second = [&first[..10], &data, &first[first.len() - 8..]].concat();
+
+    assert!(unpack(Compression::Gzip, &second, LIMIT).is_err());
+}
+
+#[test]
+fn an_lz4_frame_with_any_flipped_bit_is_judged_as_the_library_judges_it() {
+    let plain = text(200);
+    let frames = [
+        FrameInfo::new(),
+        FrameInfo::new().block_mode(BlockMode::Linked),
+        FrameInfo::new().block_checksums(true),
+        FrameInfo::new().content_checksum(true),
+        FrameInfo::new().content_size(Some(200)),
+    ];
+
+    for frame in frames {
+        let intact = lz4_frame(frame, &plain);
+        // The library accepts a frame without its end mark, so the last bytes and the block's length are left intact.
+        let length_at = if intact[4] & 8 == 0 { 7 } else { 15 };
+        for place in (0..length_at).chain(length_at + 4..intact.len() - 8) {
+            for bit in 0..8 {
+                let mut packed = intact.clone();
+                packed[place] ^= 1 << bit;
+
+                let mut expected = Vec::new();
+                let read = FrameDecoder::new(&packed[..]).read_to_end(&mut expected);
+                let expected = read.ok().map(|_| Bytes::from(expected));
+                assert_eq!(
+                    unpack(Compression::Lz4, &packed, LIMIT).ok(),
+                    expected,
+                    "{place} {bit}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn an_lz4_block_must_not_be_empty_or_exceed_its_declared_size() {
+    let header = &Compression::Lz4.compress(text(10))[..7];
+
+    for (length, is_valid) in [(0, false), (64 << 10, true), ((64 << 10) + 1, false)] {
+        let block = lz4_flex::block::compress(&vec![0; length]);
+        let size = u32::try_from(block.len()).unwrap().to_le_bytes();
+        let packed = [header, &size, &block, &[0; 4]].concat();
+
+        assert_eq!(
+            unpack(Compression::Lz4, &packed, LIMIT).is_ok(),
+            is_valid,
+            "{length}"
+        );
     }
 }
 
