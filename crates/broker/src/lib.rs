@@ -45,7 +45,7 @@ pub use self::disaster_recovery::{
     accept_restore, begin_repair, list_backups, repair, survive, survive_with,
 };
 pub use self::error::{NodeFailure, ShutdownError, StartError};
-pub use self::features::produce::ProduceAdmission;
+pub use self::features::produce::{ProduceAdmission, StartedProduce};
 pub use self::features::responses::ResponseKind;
 pub use self::features::security::access_log::{LetThroughRequest, WITHOUT_TLS};
 pub use self::features::security::audit::AuditedChange;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::{ErrorCode, Offset, TopicPartition, limits};
+use floe_record::{BatchError, Compression, StampedBatch};
 use floe_rpc::{Fetch, FetchPart, FetchPartReply};
 
 use crate::connection::Connections;
@@ -14,6 +15,8 @@ use crate::{Client, Error, Message};
 
 /// The timeout of one fetch request to one node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A piece ends after the batch with which its messages reach this size in memory, because batches can expand a thousandfold.
+const DECODED_BYTES_MAX: usize = 64 << 20;
 
 /// A chunk of consecutive records from one partition. Returned by [`PieceReader::read`].
 #[derive(Clone, Debug)]
@@ -85,7 +88,11 @@ impl PieceReader {
                     let ask = |call: Call| call.fetch(fetch);
                     let timeout = retry.left().min(ATTEMPT_TIMEOUT);
                     let asked = self.connections.ask(&addr, timeout, false, ask).await;
-                    match asked.and_then(|replies| self.piece(target, offset, replies)) {
+                    let piece = match asked {
+                        Ok(replies) => self.piece(target, offset, replies).await,
+                        Err(error) => Err(error),
+                    };
+                    match piece {
                         Err(error) if is_stale(&error) || !is_final(&error) => error,
                         outcome => return outcome,
                     }
@@ -109,7 +116,7 @@ impl PieceReader {
         }
     }
 
-    fn piece(
+    async fn piece(
         &self,
         target: &TopicPartition,
         wanted: Offset,
@@ -132,36 +139,75 @@ impl PieceReader {
                 in_partition(Error::refused(&failure, None))
             }
         })?;
-        let topic_shared = Arc::new(topic.clone());
+
         let mut piece = Piece {
             messages: Vec::new(),
             next_offset: wanted,
             log_start_offset,
             high_watermark,
         };
+        let batches: Vec<_> = batches.into_iter().map(|it| it.into_batch()).collect();
+        let is_uncompressed = batches
+            .iter()
+            .flatten()
+            .all(|it| it.header().compression() == Ok(Compression::None));
+
+        let target = target.clone();
+        let decode = move || match piece.fill(&target, batches) {
+            Ok(()) => Ok(piece),
+            Err(source) => Err(Error::from(Cause::Corrupt {
+                offset: piece.next_offset,
+                source,
+            })),
+        };
+        if is_uncompressed {
+            return decode().map_err(in_partition);
+        }
+
+        // The console reads pieces inside a node, whose heartbeats must not wait for decompression.
+        let decoded = self.client.core.env.spawn.compute(decode).await;
+        decoded.map_err(|_| Cause::Closed)?.map_err(in_partition)
+    }
+}
+
+impl Piece {
+    /// Adds the records from `next_offset` on.
+    fn fill(
+        &mut self,
+        target: &TopicPartition,
+        batches: Vec<Result<StampedBatch, BatchError>>,
+    ) -> Result<(), BatchError> {
+        let topic = Arc::new(target.topic.clone());
+        let wanted = self.next_offset;
+        let mut decoded_bytes = 0;
+
         for batch in batches {
-            let corrupt =
-                |offset, source| in_partition(Error::from(Cause::Corrupt { offset, source }));
-            let next = piece.next_offset;
-            let batch = batch.into_batch().map_err(|source| corrupt(next, source))?;
-            let records = records_of(&batch).map_err(|source| corrupt(next, source))?;
-            // The first batch may begin below the wanted offset.
-            let behind = records.into_iter().filter(|(offset, _)| *offset >= wanted);
-            piece
-                .messages
-                .extend(behind.map(|(offset, record)| Message {
-                    topic: Arc::clone(&topic_shared),
-                    partition: *partition,
+            let batch = batch?;
+            for (offset, record) in records_of(&batch)? {
+                // The first batch may begin below the wanted offset.
+                if offset < wanted {
+                    continue;
+                }
+
+                decoded_bytes += size_of::<Message>() + record.size_bytes_max();
+                self.messages.push(Message {
+                    topic: Arc::clone(&topic),
+                    partition: target.partition,
                     offset,
                     leader_epoch: batch.leader_epoch(),
                     timestamp_ms: record.timestamp_ms,
                     key: record.key,
                     value: record.value,
                     headers: record.headers,
-                }));
-            piece.next_offset = batch.next_offset();
+                });
+            }
+
+            self.next_offset = batch.next_offset();
+            if decoded_bytes >= DECODED_BYTES_MAX {
+                break;
+            }
         }
-        Ok(piece)
+        Ok(())
     }
 }
 
@@ -173,5 +219,42 @@ fn is_stale(error: &Error) -> bool {
 impl std::fmt::Debug for PieceReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PieceReader").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::{LeaderEpoch, PartitionIndex, TopicName};
+    use floe_record::{BatchBuilder, Record};
+
+    use super::*;
+
+    #[test]
+    fn a_piece_of_batches_that_expand_greatly_ends_early() {
+        let mut builder = BatchBuilder::new(Compression::Zstd);
+        builder.push(&Record {
+            value: Some(vec![0; DECODED_BYTES_MAX / 8].into()),
+            ..Record::default()
+        });
+        let mut batch = StampedBatch::split(builder.build()).unwrap();
+        let batches = (0..12).map(|offset| {
+            batch.stamp(Offset(offset), LeaderEpoch(0));
+            Ok(batch.clone())
+        });
+
+        let target = TopicPartition {
+            topic: TopicName::new("orders").unwrap(),
+            partition: PartitionIndex(0),
+        };
+        let mut piece = Piece {
+            messages: Vec::new(),
+            next_offset: Offset(0),
+            log_start_offset: Offset(0),
+            high_watermark: Offset(12),
+        };
+        piece.fill(&target, batches.collect()).unwrap();
+
+        assert_eq!(piece.messages.len(), 8);
+        assert_eq!(piece.next_offset, Offset(8));
     }
 }

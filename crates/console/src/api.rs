@@ -32,6 +32,7 @@ use tokio_util::task::TaskTracker;
 use crate::error::ApiError;
 use crate::history::ending_with;
 use crate::latest::Watches;
+use crate::live::LiveThread;
 use crate::query::parameter;
 use crate::snapshot::{ClusterSnapshot, Poller};
 use crate::{ConsoleOptions, search};
@@ -83,6 +84,13 @@ const PATHS: [&str; 40] = [
     "GET /metrics",
 ];
 
+/// Where the background work of all users of a console runs.
+#[derive(Clone)]
+pub(crate) struct Tasks {
+    pub(crate) tracker: TaskTracker,
+    pub(crate) live_thread: Arc<LiveThread>,
+}
+
 /// Answers everything under `/api/v1`.
 pub(crate) struct Api {
     pub(crate) options: ConsoleOptions,
@@ -95,7 +103,7 @@ pub(crate) struct Api {
     pub(crate) stop: CancellationToken,
     /// Cancelled when the viewer's user is deleted.
     pub(crate) session_ended: CancellationToken,
-    pub(crate) tasks: TaskTracker,
+    pub(crate) tasks: Tasks,
     node: NodeId,
 }
 
@@ -109,7 +117,7 @@ impl Api {
         login: ClientBuilder,
         session_ended: CancellationToken,
         stop: &CancellationToken,
-        tasks: &TaskTracker,
+        tasks: &Tasks,
     ) -> Self {
         let poller = Poller::new(broker.clone(), &options, login, env.clone());
         let poller = Arc::new(poller);
@@ -139,7 +147,12 @@ impl Api {
             let _finished = stop.run_until_cancelled(task).await;
         };
         // The tracker joins it.
-        drop(self.poller.env.spawn.task(self.tasks.track_future(task)));
+        drop(
+            self.poller
+                .env
+                .spawn
+                .task(self.tasks.tracker.track_future(task)),
+        );
     }
 
     /// Handles a request. `path` is the part after `/api/v1`.

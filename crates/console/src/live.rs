@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use floe_broker::SESSION_ENDED;
 use floe_client::{Client, Consumer, Error, Message, Start};
+use floe_env::RuntimeThread;
 use floe_model::ordering::CollectMap as _;
 use floe_registry::DecodedRecord;
 use floe_web::{Answer, Event, Request};
 use serde_json::json;
-use tokio::sync::mpsc;
+use tokio::sync::{OnceCell, mpsc};
 
 use crate::api::Api;
 use crate::cursor::Cursor;
@@ -26,6 +27,30 @@ const QUEUE: usize = 64;
 /// The prefetch buffer of one stream.
 const PREFETCH_BYTES: usize = 4 << 20;
 
+/// The thread of all streams, which starts with the first one. A stream decompresses and filters every new record of its
+/// topic, which must not delay the node's requests and heartbeats.
+#[derive(Default)]
+pub(crate) struct LiveThread(OnceCell<RuntimeThread>);
+
+impl LiveThread {
+    /// Runs [`show`] on the thread.
+    async fn show(
+        &self,
+        record_query: RecordQuery,
+        consumer: Consumer,
+        events: mpsc::Sender<Event>,
+    ) -> String {
+        let start = || async { RuntimeThread::start("floe-live") };
+        let showing = Box::pin(async move { show(&record_query, consumer, &events).await });
+
+        let reason = match self.0.get_or_try_init(start).await {
+            Ok(thread) => thread.run(showing).await,
+            Err(error) => Err(error),
+        };
+        reason.unwrap_or_else(|error| format!("the stream has failed: {error}"))
+    }
+}
+
 impl Api {
     /// Handles `GET topics/T/records` from an `EventSource`. The stream always starts, and reports errors as
     /// an `end` event.
@@ -36,6 +61,7 @@ impl Api {
             Err(_) => Err("too many streams are open; close another tab".to_owned()),
         };
         let session_ended = self.session_ended.clone();
+        let thread = Arc::clone(&self.tasks.live_thread);
         match begun {
             Err(reason) => {
                 // The channel is empty, so this send cannot fail.
@@ -46,7 +72,7 @@ impl Api {
                 tokio::select! {
                     biased;
                     () = session_ended.cancelled() => drop(events.try_send(end(SESSION_ENDED))),
-                    reason = show(&record_query, consumer, &events) => drop(events.try_send(end(&reason))),
+                    reason = thread.show(record_query, consumer, events.clone()) => drop(events.try_send(end(&reason))),
                     () = events.closed() => {}
                 }
             }),
@@ -98,6 +124,8 @@ async fn show(
     let mut tick = tokio::time::interval(SECOND);
     let (mut sent, mut skipped) = (0, 0_u64);
     loop {
+        // A consumer with prefetched records never waits, so the other streams would not get their turn.
+        tokio::task::coop::consume_budget().await;
         tokio::select! {
             message = consumer.next() => match message {
                 Some(Ok(message)) => {

@@ -1,4 +1,4 @@
-//! Tasks, blocking calls and I/O threads.
+//! Tasks, blocking calls, long computations and I/O threads.
 //!
 //! Tokio compiles its task machinery again for each type of future or closure, so work is boxed before it reaches
 //! Tokio (ADR 18). The `unboxed` methods save that allocation on the produce and fetch paths.
@@ -6,16 +6,17 @@
 use std::any::Any;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::net::BoxFuture;
 use crate::task_guard::guarded;
-use crate::{Gate, IoMachine, IoWake, Rng, SimVfs, Step};
+use crate::{Gate, IoMachine, IoWake, Rng, SimVfs, Step, platform};
 
 /// Lets the tasks that are ready now run first. Under load, a task that calls this before a disk write or a message
 /// finds more work for it. Without load, the call costs neither a timer nor a system call.
@@ -37,6 +38,8 @@ pub struct Spawn {
     mode: Mode,
     /// The threads for blocking work, unless it runs on those of the current runtime.
     pool: Option<Arc<BlockingPool>>,
+    /// The threads for long computations, which all clones share.
+    compute_pool: Arc<OnceLock<BlockingPool>>,
 }
 
 /// A runtime of which only the blocking threads are used. The option lets `drop` take it.
@@ -87,6 +90,7 @@ impl Spawn {
         Self {
             mode: Mode::Real,
             pool: None,
+            compute_pool: Arc::default(),
         }
     }
 
@@ -101,6 +105,7 @@ impl Spawn {
                 gate: Gate::default(),
             },
             pool: None,
+            compute_pool: Arc::default(),
         }
     }
 
@@ -135,6 +140,23 @@ impl Spawn {
             self.pool = Some(Arc::new(BlockingPool(runtime)));
         }
         self
+    }
+
+    /// Gives [`Self::compute`] of this value and all its clones at most `threads` threads of low priority, which start on
+    /// demand and end when they are idle. Only the first call has an effect, and none has in the simulator.
+    pub fn use_compute_threads(&self, threads: usize) {
+        if !matches!(self.mode, Mode::Real) {
+            return;
+        }
+
+        self.compute_pool.get_or_init(|| {
+            let mut builder = Builder::new_current_thread();
+            builder
+                .thread_name("floe-compute")
+                .max_blocking_threads(threads);
+            builder.on_thread_start(|| platform::current().lower_thread_priority());
+            BlockingPool(builder.build().ok())
+        });
     }
 
     /// Attaches the simulated disk, so that each step of an [`IoMachine`] first completes the writes of the earlier
@@ -199,6 +221,34 @@ impl Spawn {
         let running = self.boxed_blocking(Box::new(move || AnyOutput(Box::new(work()))));
         let AnyOutput(output) = running.await?;
         Ok(*output.downcast().expect("`work` returns this type"))
+    }
+
+    /// Runs a long computation on the [compute threads](Self::use_compute_threads), in order of arrival, or else like
+    /// [`Self::blocking`]. Because of their low priority, `work` must hold no lock that tasks need. They skip work whose
+    /// future was dropped before it began.
+    ///
+    /// # Errors
+    /// The runtime is shutting down.
+    pub async fn compute<T, F>(&self, work: F) -> io::Result<T>
+    where
+        F: FnOnce() -> T + Send + 'static,
+        T: Send + 'static,
+    {
+        let running = self.boxed_compute(Box::new(move || AnyOutput(Box::new(work()))));
+        let AnyOutput(output) = running.await?;
+        Ok(*output.downcast().expect("`work` returns this type"))
+    }
+
+    fn boxed_compute(
+        &self,
+        work: Box<dyn FnOnce() -> AnyOutput + Send>,
+    ) -> BoxFuture<'_, io::Result<AnyOutput>> {
+        let Some(BlockingPool(Some(runtime))) = self.compute_pool.get() else {
+            return self.boxed_blocking(work);
+        };
+
+        let task = AbortOnDropHandle::new(runtime.spawn_blocking(work));
+        Box::pin(async { task.await.map_err(io::Error::other) })
     }
 
     fn boxed_blocking(
@@ -362,6 +412,29 @@ mod tests {
             let thread = spawn.io_thread("count", IoWake::default(), Countdown(5));
             thread.expect("threads can be started").join().await;
         }
+    }
+
+    #[tokio::test]
+    async fn clones_share_the_compute_threads_and_abandoned_work_is_skipped() {
+        let spawn = Spawn::real();
+        let clone = spawn.clone();
+        spawn.use_compute_threads(1);
+
+        let (release, released) = std::sync::mpsc::sync_channel(1);
+        let mut first = Box::pin(spawn.compute(move || released.recv()));
+        assert!(futures::poll!(&mut first).is_pending());
+
+        let (report, reported) = tokio::sync::oneshot::channel();
+        let mut abandoned = Box::pin(clone.compute(move || report.send(())));
+        assert!(futures::poll!(&mut abandoned).is_pending());
+        drop(abandoned);
+
+        release.send(()).unwrap();
+        first.await.unwrap().unwrap();
+        assert!(reported.await.is_err());
+
+        let thread = clone.compute(std::thread::current).await.unwrap();
+        assert_eq!(thread.name(), Some("floe-compute"));
     }
 
     #[tokio::test]

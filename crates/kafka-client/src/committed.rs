@@ -137,7 +137,13 @@ fn next_batch(rest: &mut Bytes) -> Result<Option<StampedBatch>, BatchFault> {
 }
 
 fn is_abort_marker(batch: &StampedBatch) -> bool {
-    let marker = records(batch, &LIMITS).ok().and_then(|mut all| all.pop());
+    // A marker has a few dozen bytes, so a control batch is never worth a long decompression.
+    let limits = Limits {
+        decompressed_bytes_max: 4 << 10,
+        ..LIMITS
+    };
+
+    let marker = records(batch, &limits).ok().and_then(|mut all| all.pop());
     marker
         .and_then(|it| it.1.key)
         .is_some_and(|key| key.get(2..4) == Some(&[0, 0]))

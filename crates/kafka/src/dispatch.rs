@@ -289,12 +289,8 @@ async fn begin_produce(
         return std::future::ready(Answer::Close).boxed();
     };
     let admission = producer.admit(cx, &request).await;
-    let clock = &cx.env().clock;
-    let began = cx.broker().has_quotas().then(|| clock.now());
-    let produced = api::produce::begin(cx.clone(), received.header.api_version, request, admission);
-    if let Some(began) = began {
-        cx.charge_time(clock.now().saturating_sub(began));
-    }
+    let version = received.header.api_version;
+    let produced = api::produce::begin(cx.clone(), version, request, admission).await;
     let header = received.header;
     let answer = produced.map(move |outcome| match outcome {
         Outcome::Respond(response) => encode::<ProduceRequest>(&response, &header),

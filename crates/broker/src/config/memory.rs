@@ -21,6 +21,8 @@ const CONNECTION_PAIR_BYTES: u64 = 128 << 10;
 const CONNECTIONS_MIN: usize = 4096;
 /// The smallest bound that holds while several of the largest batches are in flight.
 const LARGE_BATCHES_FROM_BYTES: u64 = 512 * MIB;
+/// The part of the bound that allows one compute thread, which can decompress a batch to an eighth of this.
+const COMPUTE_THREAD_BYTES: u64 = 512 * MIB;
 
 /// The bound on a node's total memory. The default is no bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,6 +54,12 @@ impl MemoryBound {
             Some(..LARGE_BATCHES_FROM_BYTES) => LEGACY_BATCH_BYTES_MAX,
             Some(_) | None => BATCH_BYTES_MAX,
         }
+    }
+
+    /// How many threads may decompress large batches at the same time. They leave one core to other work.
+    pub(crate) fn compute_threads(self, cores: usize) -> usize {
+        self.share_bytes(COMPUTE_THREAD_BYTES, cores.saturating_sub(1))
+            .max(1)
     }
 
     /// The memory for the receive buffers of client sockets.
@@ -139,6 +147,16 @@ mod tests {
             config.raft.recovery_window_bytes as u64,
             config.journal.uncommitted_group_bytes,
         ]
+    }
+
+    #[test]
+    fn the_bound_and_the_cores_limit_the_compute_threads() {
+        let threads = |total_bytes, cores| MemoryBound { total_bytes }.compute_threads(cores);
+
+        assert_eq!(threads(None, 1), 1);
+        assert_eq!(threads(None, 16), 15);
+        assert_eq!(threads(Some(256 * MIB), 16), 1);
+        assert_eq!(threads(Some(2048 * MIB), 16), 4);
     }
 
     #[test]

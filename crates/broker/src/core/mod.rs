@@ -108,6 +108,9 @@ impl Core {
         metadata: MetadataWatch,
         recovered_in: Duration,
     ) -> Self {
+        env.spawn
+            .use_compute_threads(config.memory.compute_threads(env.spawn.cores()));
+
         let admission = Admission::new(&config.state_limits, &env.clock);
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         Self {

@@ -42,7 +42,7 @@ impl ClientService {
         self.producer.set_resends_in_order(true);
         let admitting = broker.admit_produce(&self.producer, size_bytes, timeout_ms, || usize::MAX);
         let admission = admitting.await;
-        let produce = |broker: &Broker, parts| {
+        let produce = |_: &Broker, parts| {
             let request = Produce {
                 acks,
                 timeout_ms,
@@ -53,9 +53,14 @@ impl ClientService {
                 ..request.into()
             };
             broker.observe_producer("native", self.for_edits().1.address, &request);
-            let produced = broker.produce(request, admission);
-            drop(not_reading);
-            async move { Ok(produced.await?.into_iter().map(Into::into).collect()) }
+
+            async move {
+                let started = broker.start_produce(request, admission).await;
+                drop(not_reading);
+
+                let replies = started.replies().await?;
+                Ok(replies.into_iter().map(Into::into).collect())
+            }
         };
         let refuse = |key, failure| ProducePartReply {
             key,

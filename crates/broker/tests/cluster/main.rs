@@ -17,6 +17,7 @@ mod follower_reads;
 mod groups;
 mod growth;
 mod health;
+mod heavy_batches;
 mod latest;
 mod leaders;
 mod levels;

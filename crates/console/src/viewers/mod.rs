@@ -26,7 +26,7 @@ use tokio_util::task::TaskTracker;
 
 use self::tokens::KnownToken;
 use crate::ConsoleOptions;
-use crate::api::Api;
+use crate::api::{Api, Tasks};
 
 /// The maximum number of users for whom the console caches a client. At this limit, the client of the least recently
 /// active user is dropped.
@@ -38,7 +38,7 @@ pub(crate) struct Viewers {
     options: ConsoleOptions,
     env: Env,
     stop: CancellationToken,
-    tasks: TaskTracker,
+    tasks: Tasks,
     anonymous_api: Arc<Api>,
     /// The authenticated users, keyed by user name and by whether the user authenticated with a password. The lock is
     /// held only for a single lookup or update.
@@ -65,23 +65,35 @@ impl Viewers {
         options: ConsoleOptions,
         env: &Env,
         stop: &CancellationToken,
-        tasks: &TaskTracker,
+        tracker: &TaskTracker,
     ) -> Self {
         if env.net.tls(Port::Http).is_some() {
             // The console uses a secret to authenticate on behalf of users who present a certificate. Create the
             // secret now, so that the other nodes can verify it before the first such user arrives.
             let _created = broker.console_secret();
         }
+
+        let tasks = Tasks {
+            tracker: tracker.clone(),
+            live_thread: Arc::default(),
+        };
         let (anonymous, never) = (Client::builder(), CancellationToken::new());
-        let anonymous_api =
-            Api::start(&broker, options.clone(), env, anonymous, never, stop, tasks);
+        let anonymous_api = Api::start(
+            &broker,
+            options.clone(),
+            env,
+            anonymous,
+            never,
+            stop,
+            &tasks,
+        );
         Self {
             authenticator: Authenticator::new(broker.clone(), env),
             broker,
             options,
             env: env.clone(),
             stop: stop.clone(),
-            tasks: tasks.clone(),
+            tasks,
             anonymous_api: Arc::new(anonymous_api),
             users: Mutex::default(),
             tokens: Mutex::default(),

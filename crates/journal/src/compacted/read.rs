@@ -14,7 +14,8 @@ use crate::compacted::cleaner::size_bytes;
 use crate::compacted::segment_file::{BLOCK_BYTES, FileError, SegmentFile};
 use crate::compacted::store::SegmentSet;
 use crate::log::core::RaftGroupCore;
-use crate::log::read::{first_in_batches, first_offset};
+use crate::log::read::first_offset;
+use crate::log::read::timestamps::{find_first, first_in_batches};
 use crate::{ReadError, SegmentInfo};
 
 /// How many bytes are read at a time when the Raft log is searched for a timestamp.
@@ -169,7 +170,8 @@ impl RaftGroupCore {
                 return Ok(None);
             }
             let batches = self.fetch(from, SEARCH_BYTES, high_watermark).await?;
-            match (first_in_batches(&batches, timestamp_ms), batches.last()) {
+            let found = find_first(self, &batches, timestamp_ms).await?;
+            match (found, batches.last()) {
                 (None, Some(last)) => from = last.next_offset(),
                 (found, _) => return Ok(found),
             }

@@ -9,15 +9,17 @@
 
 mod cold;
 mod point;
+pub(crate) mod timestamps;
 
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-use floe_model::{LogIndex, Offset, limits};
-use floe_record::{Entry, Limits, StampedBatch, records};
+use floe_model::{LogIndex, Offset};
+use floe_record::{Entry, StampedBatch};
 
 use self::cold::{ColdRead, Seek};
+use self::timestamps::{find_first, first_in_batches};
 use crate::log::core::RaftGroupCore;
 use crate::log::state::LogState;
 use crate::segment::reader::CHUNK_BYTES;
@@ -121,20 +123,38 @@ impl RaftGroupCore {
         timestamp_ms: i64,
     ) -> Result<Option<(Offset, i64)>, ReadError> {
         let mut from = LogIndex(0);
+        let mut tail_from = Offset::ZERO;
         loop {
-            let cold = {
+            let candidate = {
                 let state = self.lock();
                 let later = state.segments.list.iter().find(|segment| {
                     segment.max_timestamp_ms >= timestamp_ms && segment.end.next_index() > from
                 });
                 match later {
-                    Some(segment) => ColdRead::of(&state, segment, Seek::Timestamp(timestamp_ms))?,
-                    None => return Ok(timestamp_in_tail(&state, timestamp_ms)),
+                    Some(segment) => Candidate::Segment(ColdRead::of(
+                        &state,
+                        segment,
+                        Seek::Timestamp(timestamp_ms),
+                    )?),
+                    None => Candidate::Tail(late_batch_in_tail(&state, tail_from, timestamp_ms)),
                 }
             };
+
+            let cold = match candidate {
+                Candidate::Segment(cold) => cold,
+                Candidate::Tail(None) => return Ok(None),
+                Candidate::Tail(Some(batch)) => {
+                    tail_from = batch.next_offset();
+                    match find_first(self, &[batch], timestamp_ms).await? {
+                        None => continue,
+                        found => return Ok(found),
+                    }
+                }
+            };
+
             let first_index = cold.first_index;
             let collect = move |out: &mut Option<(Offset, i64)>, entry: Entry| {
-                *out = first_at(&entry, timestamp_ms);
+                *out = first_in_batches(entry.batches(), timestamp_ms);
                 stop_when(out.is_some())
             };
             let seek = Seek::Timestamp(timestamp_ms);
@@ -289,40 +309,23 @@ pub(crate) fn first_offset(state: &LogState) -> Offset {
     })
 }
 
-fn timestamp_in_tail(state: &LogState, timestamp_ms: i64) -> Option<(Offset, i64)> {
+/// Where a search by timestamp continues.
+enum Candidate {
+    Segment(ColdRead),
+    Tail(Option<StampedBatch>),
+}
+
+/// The first applied batch from the offset `from` on whose header has `timestamp_ms` or a later timestamp.
+fn late_batch_in_tail(state: &LogState, from: Offset, timestamp_ms: i64) -> Option<StampedBatch> {
     state
         .tail
         .from(LogIndex(0))
         .take_while(|slot| slot.entry.index < state.applied.next_index())
-        .find_map(|slot| first_at(&slot.entry, timestamp_ms))
-}
-
-/// The first record of `entry` at or after `timestamp_ms`.
-fn first_at(entry: &Entry, timestamp_ms: i64) -> Option<(Offset, i64)> {
-    first_in_batches(entry.batches(), timestamp_ms)
-}
-
-/// The first record of `batches` at or after `timestamp_ms`.
-pub(crate) fn first_in_batches(
-    batches: &[StampedBatch],
-    timestamp_ms: i64,
-) -> Option<(Offset, i64)> {
-    let limits = Limits {
-        batch_bytes_max: limits::BATCH_BYTES_MAX,
-        decompressed_bytes_max: 4 * limits::BATCH_BYTES_MAX,
-    };
-    let late = |batch: &&StampedBatch| batch.header().max_timestamp_ms >= timestamp_ms;
-    batches.iter().filter(late).find_map(|batch| {
-        match records(batch, &limits) {
-            Ok(records) => records
-                .into_iter()
-                .map(|(offset, record)| (offset, record.timestamp_ms))
-                .find(|(_, at)| *at >= timestamp_ms),
-            // The records cannot be decoded, so fall back to the offset and timestamp in the batch
-            // header.
-            Err(_) => Some((batch.base_offset(), batch.header().max_timestamp_ms)),
-        }
-    })
+        .flat_map(|slot| slot.entry.batches())
+        .find(|batch| {
+            batch.base_offset() >= from && batch.header().max_timestamp_ms >= timestamp_ms
+        })
+        .cloned()
 }
 
 pub(crate) fn stopped() -> ReadError {

@@ -1,6 +1,6 @@
 //! Produce: appends record batches and returns their offsets.
 //!
-//! Batches are queued at their partitions as soon as the request is read, so the log order is the
+//! Batches are queued at their partitions before the next request is read, so the log order is the
 //! order of requests on the connection. The bytes are passed on unchanged. This module checks the
 //! rules that are specific to the Kafka protocol, and the partition validates the rest.
 //!
@@ -13,13 +13,15 @@
 pub(crate) mod resend_order;
 pub(crate) mod validation;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use floe_access::QuotaKey;
-use floe_broker::ProduceAdmission;
 use floe_broker::api::{
     BatchFault, Error, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt,
     ProduceTransaction,
 };
+use floe_broker::{ProduceAdmission, StartedProduce};
 use floe_kafka_codec::messages::{
     ProducePartition, ProducePartitionResponse, ProduceRecordError, ProduceRequest,
     ProduceResponse, ProduceTopic, ProduceTopicResponse,
@@ -118,12 +120,13 @@ fn records_bytes(request: &ProduceRequest) -> usize {
 }
 
 /// Starts a Produce request. All batches are queued at their partitions before this returns.
-pub(crate) fn begin(
+pub(crate) async fn begin(
     cx: RequestContext,
     version: i16,
     request: ProduceRequest,
     admission: ProduceAdmission,
 ) -> impl Future<Output = Outcome> + Send + 'static {
+    let began = cx.broker().has_quotas().then(|| cx.env().clock.now());
     let acks = acks_of(&request);
     let (timeout_ms, all_bytes) = (timeout_ms(&request), records_bytes(&request));
     let throttle_ms = cx.charge(QuotaKey::ProducerByteRate, all_bytes as f64);
@@ -143,7 +146,11 @@ pub(crate) fn begin(
     let topics = topics.map(|topic| begin_topic(&cx, &begun, &acks, topic, &mut parts));
     let topics: Vec<BegunTopic> = topics.collect();
     release_frame(&mut parts, all_bytes);
-    let offered = acks.ok().filter(|_| !parts.is_empty()).map(|acks| {
+
+    let mut started = None;
+    if let Ok(acks) = acks
+        && !parts.is_empty()
+    {
         let transaction = transactional_id.map(|transactional_id| ProduceTransaction {
             transactional_id,
             adds_partitions: version >= ADDS_PARTITIONS_FROM,
@@ -157,10 +164,18 @@ pub(crate) fn begin(
         let client_id = cx.client_id.as_deref().unwrap_or_default();
         cx.broker()
             .observe_producer(client_id, cx.peer_addr.ip(), &request);
-        cx.broker().produce(request, admission)
-    });
+        started = Some(cx.broker().start_produce(request, admission).await);
+    }
+
+    if let Some(began) = began {
+        let idle = started
+            .as_ref()
+            .map_or(Duration::ZERO, StartedProduce::idle);
+        cx.charge_time(cx.env().clock.now().saturating_sub(began + idle));
+    }
+
     // Combinators, because an async block would hold a second copy of the broker's future.
-    OptionFuture::from(offered).then(move |replies| {
+    OptionFuture::from(started.map(StartedProduce::replies)).then(move |replies| {
         let replies = replies.unwrap_or(Ok(Vec::new()));
         settle(cx, begun, topics, replies)
     })

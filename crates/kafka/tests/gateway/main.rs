@@ -6,6 +6,7 @@ mod admin;
 mod audit;
 mod cluster;
 mod compatibility_page;
+mod heavy_batches;
 mod hostile;
 mod hung_nodes;
 mod listeners;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::broker::Broker;
 use crate::error::Error;
-use crate::features::produce::{Produce, ProduceAdmission, ProducePartReply};
+use crate::features::produce::{Produce, ProduceAdmission, ProducePartReply, StartedProduce};
 use crate::partition::ProducerAccount;
 
 impl Broker {
@@ -28,12 +28,22 @@ impl Broker {
         self.features.producing.note_produce_wait(waited)
     }
 
-    /// Appends record batches.
+    /// Validates record batches and queues them at their partitions. Meanwhile, the caller must not start another
+    /// request from the same connection.
+    pub fn start_produce(
+        &self,
+        request: Produce,
+        admission: ProduceAdmission,
+    ) -> impl Future<Output = StartedProduce> {
+        self.features.producing.start_produce(request, admission)
+    }
+
+    /// Appends record batches and waits for the results.
     pub fn produce(
         &self,
         request: Produce,
         admission: ProduceAdmission,
-    ) -> impl Future<Output = Result<Vec<ProducePartReply>, Error>> + Send + 'static + use<> {
+    ) -> impl Future<Output = Result<Vec<ProducePartReply>, Error>> {
         self.features.producing.produce(request, admission)
     }
 }

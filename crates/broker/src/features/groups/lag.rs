@@ -76,7 +76,7 @@ impl Groups {
         let mut times = Vec::with_capacity(request.places.len());
         for (key, offset) in request.places {
             let outcome = match self.core.led(key).await {
-                Ok((partition, _)) => time_of(&partition, offset).await,
+                Ok((partition, _)) => time_of(&self.core, &partition, offset).await,
                 Err(failure) => Err(failure),
             };
             let outcome = outcome.map_err(Failure::from);

@@ -7,9 +7,9 @@
 
 use std::ops::Range;
 
+use floe_journal::search_batch;
 use floe_model::Offset;
-use floe_model::limits::BATCH_BYTES_MAX;
-use floe_record::{Limits, StampedBatch, records};
+use floe_record::{StampedBatch, TimestampMatches};
 use floe_remote::Manifest;
 
 use super::FoundOffset;
@@ -20,11 +20,6 @@ use crate::partition::{Partition, StableView, read_failure};
 
 /// How many bytes are read at a time when records are scanned.
 const READ_BYTES: usize = 1 << 20;
-/// The size limits for decoding a stored batch.
-const LIMITS: Limits = Limits {
-    batch_bytes_max: BATCH_BYTES_MAX,
-    decompressed_bytes_max: 4 * BATCH_BYTES_MAX,
-};
 
 /// Describes an offset that was not found by a timestamp.
 pub(super) fn at(partition: &Partition, offset: Offset) -> FoundOffset {
@@ -51,13 +46,19 @@ pub(super) async fn record_at(
         from = from.max(view.log_start_offset);
         if let Some(manifest) = view.remote_at(from) {
             let log = RemoteLog::new(core, partition.group(), manifest);
-            found = Box::pin(remote_record_at(log, from..view.local_start_offset, at_ms)).await?;
+            found = Box::pin(remote_record_at(
+                core,
+                log,
+                from..view.local_start_offset,
+                at_ms,
+            ))
+            .await?;
         }
         if found.is_some() {
             break;
         }
         from = view.local_start_offset;
-        let local = local_record_at(partition, from, at_ms).await;
+        let local = local_record_at(core, partition, from, at_ms).await;
         if view.remote.is_none() || partition.local_start_offset() == from {
             let local = local?;
             let before = from..local.map_or(view.high_watermark, |(offset, _)| offset);
@@ -74,6 +75,7 @@ pub(super) async fn record_at(
 }
 
 async fn remote_record_at(
+    core: &Core,
     log: RemoteLog<'_>,
     mut offsets: Range<Offset>,
     at_ms: i64,
@@ -83,7 +85,7 @@ async fn remote_record_at(
         .filter(|it| *it < offsets.end)
     {
         let batches = when_loaded(|| log.read(from, READ_BYTES)).await?.batches;
-        if let Some(found) = first_in(&batches, from, at_ms) {
+        if let Some(found) = first_in(core, &batches, from, at_ms).await? {
             return Ok(Some(found));
         }
         offsets.start = batches
@@ -114,7 +116,7 @@ async fn record_in_gap(
         return Ok(None);
     }
     let log = RemoteLog::new(core, partition.group(), manifest);
-    let found = remote_record_at(log, offsets.clone(), at_ms).await?;
+    let found = remote_record_at(core, log, offsets.clone(), at_ms).await?;
     Ok(found.filter(|(offset, _)| offsets.contains(offset)))
 }
 
@@ -135,6 +137,7 @@ async fn has_gap(partition: &Partition, offsets: &Range<Offset>) -> Result<bool,
 }
 
 async fn local_record_at(
+    core: &Core,
     partition: &Partition,
     start: Offset,
     at_ms: i64,
@@ -144,18 +147,37 @@ async fn local_record_at(
     let found = found.map_err(|error| read_failure(partition, &error))?;
     let start = start.max(partition.log_start_offset());
     match found.filter(|(offset, _)| *offset < log.high_watermark()) {
-        Some((offset, _)) if offset < start => first_kept_at(partition, start, at_ms).await,
+        Some((offset, _)) if offset < start => first_kept_at(core, partition, start, at_ms).await,
         found => Ok(found),
     }
 }
 
-fn first_in(batches: &[StampedBatch], start: Offset, at_ms: i64) -> Option<(Offset, i64)> {
-    let late = |batch: &&StampedBatch| batch.header().max_timestamp_ms >= at_ms;
-    batches.iter().filter(late).find_map(|batch| {
-        let mut kept = records(batch, &LIMITS).ok()?.into_iter();
-        kept.find(|(offset, record)| *offset >= start && record.timestamp_ms >= at_ms)
-            .map(|(offset, record)| (offset, record.timestamp_ms))
-    })
+async fn first_in(
+    core: &Core,
+    batches: &[StampedBatch],
+    start: Offset,
+    at_ms: i64,
+) -> Result<Option<(Offset, i64)>, Error> {
+    for batch in batches {
+        if batch.header().max_timestamp_ms >= at_ms
+            && let Some(matches) = search(core, batch, start, at_ms).await?
+            && matches.first.is_some()
+        {
+            return Ok(matches.first);
+        }
+    }
+    Ok(None)
+}
+
+/// Returns `None` if the batch cannot be decoded.
+async fn search(
+    core: &Core,
+    batch: &StampedBatch,
+    from: Offset,
+    from_ms: i64,
+) -> Result<Option<TimestampMatches>, Error> {
+    let matches = search_batch(&core.env.spawn, batch, from, from_ms).await;
+    matches.map_err(|_| Error::ShuttingDown)
 }
 
 /// Interpolates the timestamp of a remote record, because reports on consumer lag must not depend on the bucket.
@@ -174,12 +196,19 @@ fn estimated_ms(manifest: &Manifest, offset: Offset) -> Option<i64> {
 
 /// The timestamp of the first record at or after `from`; `None` if there is none below the high watermark. Markers
 /// and aborted records do not count, but the records of an open transaction do.
-pub(crate) async fn time_of(partition: &Partition, from: Offset) -> Result<Option<i64>, Error> {
-    Ok(first_record(partition, from).await?.map(|(_, at_ms)| at_ms))
+pub(crate) async fn time_of(
+    core: &Core,
+    partition: &Partition,
+    from: Offset,
+) -> Result<Option<i64>, Error> {
+    Ok(first_record(core, partition, from)
+        .await?
+        .map(|(_, at_ms)| at_ms))
 }
 
 /// Like [`time_of`], but also returns the record's offset.
 pub(crate) async fn first_record(
+    core: &Core,
     partition: &Partition,
     from: Offset,
 ) -> Result<Option<(Offset, i64)>, Error> {
@@ -198,13 +227,13 @@ pub(crate) async fn first_record(
         };
         view.aborted.hide_in(&mut batches);
         for batch in batches.iter().filter(|batch| !batch.header().is_control()) {
-            let Ok(kept) = records(batch, &LIMITS) else {
+            let Some(matches) = search(core, batch, from, i64::MIN).await? else {
                 let offset = from.max(batch.base_offset());
                 return Ok(Some((offset, batch.header().max_timestamp_ms)));
             };
             // Compaction may have removed the rest of this batch.
-            if let Some((offset, record)) = kept.iter().find(|(offset, _)| *offset >= from) {
-                return Ok(Some((*offset, record.timestamp_ms)));
+            if matches.first.is_some() {
+                return Ok(matches.first);
             }
         }
         from = next_offset;
@@ -216,6 +245,7 @@ pub(crate) async fn first_record(
 /// The first record at or after `start` whose timestamp is `at_ms` or later. It scans the records, but skips
 /// segments whose largest timestamp is earlier.
 async fn first_kept_at(
+    core: &Core,
     partition: &Partition,
     start: Offset,
     at_ms: i64,
@@ -237,7 +267,7 @@ async fn first_kept_at(
         let Some(last) = batches.last() else {
             return Ok(None);
         };
-        let found = first_in(&batches, start, at_ms);
+        let found = first_in(core, &batches, start, at_ms).await?;
         if found.is_some() {
             return Ok(found);
         }
@@ -251,14 +281,14 @@ pub(super) async fn largest(
     core: &Core,
     partition: &Partition,
 ) -> Result<Option<FoundOffset>, Error> {
-    let mut sought_ms = latest_written(partition)
+    let mut sought_ms = latest_written(core, partition)
         .await?
         .max(Box::pin(latest_remote(core, partition)).await?);
     let mut largest = None;
     while let Some(found) = record_at(core, partition, sought_ms).await? {
         let batches = core.read_any_tier(partition, found.offset, 1).await?;
         let start = partition.log_start_offset();
-        let at_ms = batches.first().map(|batch| latest_in(batch, start));
+        let at_ms = Some(latest_in(core, &batches, start).await?);
         // The log has only a gap for a record that was found in the bucket.
         let at_ms = at_ms.max(found.timestamp_ms);
         if let Some(at_ms) = at_ms.filter(|at_ms| *at_ms > sought_ms) {
@@ -287,15 +317,12 @@ async fn latest_remote(core: &Core, partition: &Partition) -> Result<i64, Error>
     let log = RemoteLog::new(core, partition.group(), manifest);
     let later_ms = when_loaded(|| log.latest_after_block_ms(start)).await?;
     let first = when_loaded(|| log.read(start, usize::MAX)).await?.batches;
-    Ok(first
-        .iter()
-        .map(|batch| latest_in(batch, start))
-        .fold(later_ms, i64::max))
+    Ok(later_ms.max(latest_in(core, &first, start).await?))
 }
 
 /// The largest timestamp in the partition's segment files, ignoring records below the local start offset. If the local
 /// start offset lies inside a segment, the remaining records of that segment are scanned.
-async fn latest_written(partition: &Partition) -> Result<i64, Error> {
+async fn latest_written(core: &Core, partition: &Partition) -> Result<i64, Error> {
     let (log, start) = (partition.log(), partition.local_start_offset());
     let (segments, compacted_end) = (log.segments(), log.compacted_end());
     let mut latest_ms = i64::MIN;
@@ -313,22 +340,21 @@ async fn latest_written(partition: &Partition) -> Result<i64, Error> {
                 break;
             };
             from = last.next_offset();
-            let times = batches.iter().map(|batch| latest_in(batch, start));
-            latest_ms = times.fold(latest_ms, i64::max);
+            latest_ms = latest_ms.max(latest_in(core, &batches, start).await?);
         }
     }
     Ok(latest_ms)
 }
 
-/// The largest timestamp among the records of a batch whose offset is `start` or later.
-fn latest_in(batch: &StampedBatch, start: Offset) -> i64 {
-    if batch.base_offset() >= start && batch.header().record_count > 0 {
-        return batch.header().max_timestamp_ms;
+/// The largest timestamp among the records of `batches` whose offset is `start` or later, or else `i64::MIN`.
+async fn latest_in(core: &Core, batches: &[StampedBatch], start: Offset) -> Result<i64, Error> {
+    let mut latest_ms = None;
+    for batch in batches {
+        if batch.base_offset() >= start && batch.header().record_count > 0 {
+            latest_ms = latest_ms.max(Some(batch.header().max_timestamp_ms));
+        } else if let Some(matches) = search(core, batch, start, i64::MIN).await? {
+            latest_ms = latest_ms.max(matches.latest_ms);
+        }
     }
-    let kept = records(batch, &LIMITS).into_iter().flatten();
-    let times = kept.filter(|(offset, _)| *offset >= start);
-    times
-        .map(|(_, record)| record.timestamp_ms)
-        .max()
-        .unwrap_or(i64::MIN)
+    Ok(latest_ms.unwrap_or(i64::MIN))
 }

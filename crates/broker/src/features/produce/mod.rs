@@ -1,29 +1,34 @@
 //! Serves Produce: validates record batches, appends them to their partitions and returns their offsets.
 //!
 //! A request first waits until it fits into its connection's window and the node's memory budget (`admit_produce`). Then
-//! `produce` queues its batches and returns a future for the result.
+//! `start_produce` validates and queues its batches, and the result is awaited separately.
 //!
-//! Invariant: there is no await between admission and the queue of each partition, so the requests of one
-//! connection are appended in the order in which they were sent.
+//! Invariants:
+//! - A connection starts no request before `start_produce` has returned for the previous one, so its requests are appended
+//!   in the order in which they were sent.
+//! - The batches of a request are queued together after its last await, so a cancelled start writes nothing.
 //!
 //! Futures for rare cases are boxed, because they would enlarge the future of every request.
 
 mod budgets;
 mod metrics;
+mod scheduling;
 pub(crate) mod transactions;
 mod validation;
+mod work;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use floe_metadata::State;
-use floe_model::{Acks, LeaderEpoch, Offset, TransactionError};
+use floe_model::{Acks, LeaderEpoch, Offset};
 use floe_record::BatchHeader;
 use floe_rpc::{FrameBudget, PartitionKey, ReadGate, WaitTarget};
 use futures::FutureExt as _;
 
 use self::metrics::Counters;
+use self::scheduling::{Part, PartValidation, RequestValidation, Scheduler};
 use self::transactions::ProduceTransaction;
 use self::validation::BatchValidator;
 use crate::core::byte_budget::ByteBudget;
@@ -32,7 +37,7 @@ use crate::core::{Core, Feature};
 use crate::error::{Error, timed_out};
 use crate::features::transactions::Transactions;
 use crate::partition::{
-    BatchIdentity, JournalProgress, NewBatch, NodeLoad, Partition, PendingAppend, ProduceMemory,
+    BatchIdentity, JournalProgress, NodeLoad, Partition, PendingAppend, ProduceMemory,
     ProducerAccount, Verifier,
 };
 use crate::report::budget::BudgetUsage;
@@ -54,6 +59,7 @@ pub(crate) struct Producing {
     budget: ByteBudget,
     /// If the node's memory is bounded, limits the native requests that are being read or are waiting for `budget` too.
     frames: Option<FrameBudget>,
+    scheduler: Scheduler,
     pub(crate) load: Arc<NodeLoad>,
     pub(crate) metrics: Counters,
 }
@@ -68,6 +74,7 @@ impl Producing {
             transactions: Arc::clone(transactions),
             budget: ByteBudget::new(config.produce_bytes_max),
             frames: config.memory.total_bytes().map(|_| frames()),
+            scheduler: Scheduler::new(core.env.spawn.cores()),
             load: node_load(core),
             metrics: Counters::default(),
         })
@@ -143,20 +150,45 @@ enum PendingPart {
         invalid: Option<Error>,
         append_time_ms: Option<i64>,
     },
+    Refused(Refusal),
+}
+
+/// Why this node accepts no batches for a partition.
+enum Refusal {
     /// This node does not lead the partition.
-    Refused(Error),
+    NotLed(Error),
     /// A mirror owns the partition, according to this node's metadata.
-    Mirrored(Arc<Partition>),
+    Mirrored(Weak<Partition>),
     /// The partition is missing from this node's metadata, which may be stale.
     Unknown,
 }
 
-/// What the parts of one request have in common.
-struct SharedByParts {
+/// A produce request whose batches are queued at their partitions, unless it has failed as a whole.
+pub struct StartedProduce {
+    producing: Arc<Producing>,
+    parts: Result<Vec<(PartitionKey, PendingPart)>, Error>,
     acks: Acks,
-    request_bytes: usize,
-    admitted: Arc<ProduceMemory>,
-    verifier: Option<Verifier>,
+    limit: Duration,
+    idle: Duration,
+}
+
+impl StartedProduce {
+    /// How long the start has waited for a thread. Quotas do not count this time.
+    #[must_use]
+    pub fn idle(&self) -> Duration {
+        self.idle
+    }
+
+    /// Waits for the results, which are in request order. Each part succeeds or fails on its own.
+    ///
+    /// # Errors
+    /// The node is stopping, or the request timed out while it waited for memory. Nothing was written.
+    pub async fn replies(self) -> Result<Vec<ProducePartReply>, Error> {
+        Ok(self
+            .producing
+            .finish_parts(self.parts?, self.acks, self.limit)
+            .await)
+    }
 }
 
 /// The result of a produce request's wait for space in the node's memory budget.
@@ -223,115 +255,155 @@ impl Producing {
         self.metrics.throttled.inc_by(waited.as_secs_f64());
     }
 
-    /// Appends record batches. Each part succeeds or fails on its own, and the replies are in request order.
-    /// The batches are already queued when this function returns, before the future is polled.
-    ///
-    /// # Errors
-    /// The node is stopping, or the request timed out while it waited for memory. Nothing was written.
-    pub(crate) fn produce(
+    /// Appends record batches and waits for the results, for callers that have one request at a time.
+    pub(crate) async fn produce(
         self: &Arc<Self>,
         request: Produce,
         admission: ProduceAdmission,
-    ) -> impl Future<Output = Result<Vec<ProducePartReply>, Error>> + Send + 'static + use<> {
-        let acks = request.acks;
-        let limit = timeout_of(request.timeout_ms).saturating_sub(admission.waited);
-        let count = |failure: &Error| self.core.metrics.failed("produce", failure);
-        let parts = self.start_parts(request, admission.memory);
-        let parts = parts.inspect_err(count);
-        let producing = Arc::clone(self);
-        async move { Ok(producing.finish_parts(parts?, acks, limit).await) }
+    ) -> Result<Vec<ProducePartReply>, Error> {
+        let started = self.start_produce(request, admission).await;
+        started.replies().await
     }
 
-    fn start_parts(
-        &self,
+    /// Validates record batches and queues them at their partitions. Meanwhile, the caller must not start another
+    /// request from the same connection.
+    pub(crate) async fn start_produce(
+        self: &Arc<Self>,
         request: Produce,
+        admission: ProduceAdmission,
+    ) -> StartedProduce {
+        let acks = match request.acks {
+            // A transaction could otherwise commit without a batch that its failed leader had acknowledged.
+            Acks::Leader if request.transaction.is_some() => Acks::Quorum,
+            acks => acks,
+        };
+
+        let validated = match self.prepare(request.parts, acks, admission.memory) {
+            Ok(validation) => self.scheduler.validate(&self.core, validation).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = &validated {
+            self.core.metrics.failed("produce", error);
+        }
+
+        StartedProduce {
+            producing: Arc::clone(self),
+            idle: validated.as_ref().map_or(Duration::ZERO, |it| it.idle),
+            parts: validated.map(|it| self.append_parts(it.parts, request.transaction)),
+            acks,
+            limit: timeout_of(request.timeout_ms).saturating_sub(admission.waited),
+        }
+    }
+
+    /// Refuses the parts that this node cannot append, and finds the rules for the others.
+    fn prepare(
+        &self,
+        parts: Vec<ProducePart>,
+        acks: Acks,
         memory: Result<ProduceMemory, Error>,
-    ) -> Result<Vec<(PartitionKey, PendingPart)>, Error> {
+    ) -> Result<RequestValidation, Error> {
         self.core.check_serving()?;
-        let admitted = memory.map(Arc::new).inspect_err(|_| {
-            for part in &request.parts {
+        let memory = memory.inspect_err(|_| {
+            for part in &parts {
                 if let Location::Here(partition) = self.core.locate(part.key) {
                     partition.remember_refused(identities(&part.batches));
                 }
             }
         })?;
-        let shared = SharedByParts {
-            acks: match request.acks {
-                // A transaction could otherwise commit without a batch that its failed leader had acknowledged.
-                Acks::Leader if request.transaction.is_some() => Acks::Quorum,
-                acks => acks,
-            },
-            request_bytes: size_bytes(&request.parts),
-            admitted,
-            verifier: request.transaction.map(|it| self.verifier(it)),
+
+        let state = self.core.metadata.state();
+        let now_ms = self.core.clock.wall_ms();
+        let request_bytes = size_bytes(&parts);
+        let prepare_part = |ProducePart { key, batches }| {
+            let partition = self.writable(key, &state, identities(&batches));
+            let validation = partition.map(|partition| {
+                let validator =
+                    BatchValidator::new(partition.produce_policy(&state), now_ms, request_bytes);
+                PartValidation::new(validator.within(self.core.config.memory), batches)
+            });
+            Part { key, validation }
         };
-        let start = |ProducePart { key, batches }| {
-            let part = match self.core.locate(key) {
-                Location::Here(partition) => self.start_append(&partition, batches, &shared),
-                Location::Elsewhere(error) => PendingPart::Refused(error),
-                Location::Unknown => PendingPart::Unknown,
-            };
-            (key, part)
-        };
-        Ok(request.parts.into_iter().map(start).collect())
+
+        let parts = parts.into_iter().map(prepare_part).collect();
+        Ok(RequestValidation::new(parts, acks, memory))
     }
 
-    /// Validates the batches for one partition and appends those before the first invalid one.
-    fn start_append(
+    /// Returns the partition if producers may write to it on this node. Otherwise, it remembers `batches` as refused.
+    fn writable(
         &self,
-        partition: &Arc<Partition>,
-        batches: Vec<Bytes>,
-        shared: &SharedByParts,
-    ) -> PendingPart {
+        key: PartitionKey,
+        state: &State,
+        batches: impl Iterator<Item = BatchIdentity>,
+    ) -> Result<Arc<Partition>, Refusal> {
+        let partition = match self.core.locate(key) {
+            Location::Here(partition) => partition,
+            Location::Elsewhere(error) => return Err(Refusal::NotLed(error)),
+            Location::Unknown => return Err(Refusal::Unknown),
+        };
+
         if let Err(error) = partition.check_elected() {
-            partition.remember_refused(identities(&batches));
-            return PendingPart::Refused(error);
+            partition.remember_refused(batches);
+            return Err(Refusal::NotLed(error));
         }
+        if partition.check_not_mirrored(state).is_err() {
+            partition.remember_refused(batches);
+            return Err(Refusal::Mirrored(Arc::downgrade(&partition)));
+        }
+        Ok(partition)
+    }
+
+    fn append_parts(
+        &self,
+        parts: Vec<Part>,
+        transaction: Option<ProduceTransaction>,
+    ) -> Vec<(PartitionKey, PendingPart)> {
         let state = self.core.metadata.state();
-        if partition.check_not_mirrored(&state).is_err() {
-            partition.remember_refused(identities(&batches));
-            return PendingPart::Mirrored(Arc::clone(partition));
-        }
-        let policy = partition.produce_policy(&state);
-        let validator =
-            BatchValidator::new(policy, self.core.clock.wall_ms(), shared.request_bytes)
-                .within(self.core.config.memory);
-        let batch_count = batches.len();
-        let (mut valid, mut records, mut bytes) = (Vec::with_capacity(batch_count), 0, 0);
-        let (mut invalid, mut transactional_producer) = (None, None);
-        for (index, batch) in batches.into_iter().enumerate() {
-            bytes += batch.len() as u64;
-            match validator.validate(index, batch) {
-                Ok((batch, identity)) => {
-                    // One verification covers the whole part, so it must not mix transactions.
-                    if let Some(producer) = identity.and_then(|it| it.transactional_producer())
-                        && *transactional_producer.get_or_insert(producer) != producer
-                    {
-                        invalid = Some(Error::from(TransactionError::InvalidState));
-                        break;
-                    }
-                    records += u64::from(batch.offset_count());
-                    valid.push(NewBatch {
-                        batch,
-                        identity,
-                        acks: shared.acks,
-                        admitted: Arc::clone(&shared.admitted),
-                    });
-                }
-                Err(error) => {
-                    invalid = Some(error);
-                    break;
-                }
+        let verifier = transaction.map(|it| self.verifier(it));
+
+        let append = |Part { key, validation }| {
+            let pending =
+                validation.and_then(|it| self.append_part(key, it, &state, verifier.clone()));
+            (key, pending.unwrap_or_else(PendingPart::Refused))
+        };
+        parts.into_iter().map(append).collect()
+    }
+
+    /// Appends the batches before the first invalid one.
+    fn append_part(
+        &self,
+        key: PartitionKey,
+        mut part: PartValidation,
+        state: &State,
+        verifier: Option<Verifier>,
+    ) -> Result<PendingPart, Refusal> {
+        // The partition may have changed hands during a long validation.
+        let partition =
+            self.writable(key, state, part.valid.iter().filter_map(|it| it.identity))?;
+
+        // The time is read only now, because other connections may have appended during the validation.
+        let append_time_ms = part
+            .validator
+            .stamps_append_time()
+            .then(|| self.core.clock.wall_ms());
+        if let Some(at_ms) = append_time_ms {
+            for new in &mut part.valid {
+                new.batch = new.batch.with_append_time(at_ms);
             }
         }
-        self.metrics.produce_records.inc_by(records);
-        self.metrics.produce_bytes.inc_by(bytes);
-        PendingPart::Appending {
-            append: partition.append(valid, shared.verifier.clone()),
-            batch_count,
-            invalid,
-            append_time_ms: validator.append_time_ms(),
-        }
+
+        let records = part
+            .valid
+            .iter()
+            .map(|it| u64::from(it.batch.offset_count()));
+        self.metrics.produce_records.inc_by(records.sum());
+        self.metrics.produce_bytes.inc_by(part.examined_bytes);
+
+        Ok(PendingPart::Appending {
+            batch_count: part.valid.len(),
+            append: partition.append(part.valid, verifier),
+            invalid: part.invalid,
+            append_time_ms,
+        })
     }
 
     async fn finish_parts(
@@ -393,15 +465,16 @@ impl Producing {
                     append_time_ms: append_time_ms.filter(|_| !appended.has_duplicate),
                 })
             }
-            PendingPart::Refused(error) => Err(error),
+            PendingPart::Refused(Refusal::NotLed(error)) => Err(error),
             // The refusal is final, so it must not rest on metadata that lacks the beginning of a promotion.
-            PendingPart::Mirrored(partition) => {
+            PendingPart::Refused(Refusal::Mirrored(partition)) => {
+                let partition = partition.upgrade().ok_or(Error::Busy)?;
                 let state = Box::pin(self.core.confirmed_metadata())
                     .await
                     .map_err(|_| Error::Busy)?;
                 partition.check_not_mirrored(&state).and(Err(Error::Busy))
             }
-            PendingPart::Unknown => {
+            PendingPart::Refused(Refusal::Unknown) => {
                 Box::pin(self.core.resolve(key)).await?;
                 // The partition was missing from the stale local metadata, but does exist. The request's batches for it
                 // were dropped, so the client must retry.

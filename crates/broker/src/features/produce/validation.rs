@@ -1,7 +1,7 @@
 //! Validates every record of a produced batch, and converts the batch to the form that the topic stores.
 //!
 //! Normally a batch is stored exactly as it arrived. It is rewritten only if the topic requires another
-//! compression or `LogAppendTime`, or if its header misstates the largest timestamp.
+//! compression, or if its header misstates the largest timestamp.
 //!
 //! Invariant: the leader rewrites a batch before proposing it, so all replicas store the same bytes.
 
@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_record::{
-    BatchBuilder, BatchError, BatchHeader, Compression, Limits, Record, StampedBatch,
-    TimestampType, records, validate,
+    BatchBuilder, BatchError, BatchHeader, BatchSummary, Compression, Limits, Record, StampedBatch,
+    TimestampType, records, validate_and_summarize,
 };
 
+use super::work::{OverBudget, WorkBudget};
 use crate::config::memory::MemoryBound;
 use crate::error::{BatchFault, Error, RecordFault};
 use crate::partition::BatchIdentity;
@@ -22,6 +23,26 @@ use crate::partition::produce_policy::ProducePolicy;
 const NO_TIMESTAMP: i64 = -1;
 /// An error names at most this many records of a batch, which bounds the size of the response.
 const RECORDS_REPORTED_MAX: usize = 16_384;
+
+/// Why validation has not returned a batch.
+#[derive(Debug)]
+pub(super) enum Interruption {
+    Invalid(Error),
+    /// The batch must be validated again with another budget.
+    OverBudget,
+}
+
+impl From<Error> for Interruption {
+    fn from(error: Error) -> Self {
+        Self::Invalid(error)
+    }
+}
+
+impl From<OverBudget> for Interruption {
+    fn from(_: OverBudget) -> Self {
+        Self::OverBudget
+    }
+}
 
 /// Validates the batches of one request against the settings of one topic.
 pub(crate) struct BatchValidator {
@@ -49,9 +70,9 @@ impl BatchValidator {
         self
     }
 
-    /// The timestamp that the broker gives the batches, if the topic uses `LogAppendTime`.
-    pub(crate) fn append_time_ms(&self) -> Option<i64> {
-        self.policy.stamps_append_time.then_some(self.now_ms)
+    /// Whether the topic uses `LogAppendTime`.
+    pub(super) fn stamps_append_time(&self) -> bool {
+        self.policy.stamps_append_time
     }
 
     /// The earliest and the latest timestamp that the topic accepts, if it limits them.
@@ -64,41 +85,86 @@ impl BatchValidator {
 
     /// Validates a batch and returns it in the form in which it is stored. `index` is the batch's position in the
     /// request, and is used in error messages.
-    pub(crate) fn validate(
+    pub(super) fn validate_within(
         &self,
         index: usize,
         batch: Bytes,
-    ) -> Result<(StampedBatch, Option<BatchIdentity>), Error> {
-        let refused = |error: BatchError| invalid(index, error.into());
-        let batch = StampedBatch::split(batch).map_err(refused)?;
-        let header = validate(&batch, &self.limits).map_err(refused)?;
+        work: &mut WorkBudget,
+    ) -> Result<(StampedBatch, Option<BatchIdentity>), Interruption> {
+        let batch = StampedBatch::split(batch).map_err(|error| invalid(index, error.into()))?;
+        let stated = batch.header();
+        // An unknown codec is reported after the CRC has been checked.
+        let compression = stated.compression().unwrap_or_default();
+        let summary = self.summarize(index, &batch, compression, work)?;
+
+        let header = summary.header;
         if header.is_control() || (header.is_transactional() && !header.has_producer()) {
-            return Err(invalid(index, BatchFault::Transactional));
+            return Err(invalid(index, BatchFault::Transactional).into());
         }
         if header.timestamp_type() == TimestampType::LogAppendTime {
-            return Err(invalid(index, BatchFault::LogAppendTime));
+            return Err(invalid(index, BatchFault::LogAppendTime).into());
         }
-        let policy = &*self.policy;
-        let recompress = policy
-            .compression
-            .filter(|&wanted| header.compression().ok() != Some(wanted));
+
         let mut batch = batch.held_in(self.buffer_bytes);
-        if batch.header().max_timestamp_ms != header.max_timestamp_ms {
+        if stated.max_timestamp_ms != header.max_timestamp_ms {
             // The header's largest timestamp is wrong. Correct it, because retention and searches by timestamp rely on
             // that field.
             batch = batch.with_max_timestamp(header.max_timestamp_ms);
         }
-        if policy.requires_keys
-            || policy.timestamp_bounds_ms.is_some()
-            || policy.decompressed_record_bytes_max.is_some()
-            || recompress.is_some()
-        {
+
+        let recompress = self
+            .policy
+            .compression
+            .filter(|&wanted| wanted != compression);
+        if recompress.is_some() || self.may_break_rules(&summary, compression) {
+            work.begin_decoding(summary.decompressed_bytes, recompress)?;
             batch = self.check_records(index, batch, &header, recompress)?;
         }
-        if let Some(at_ms) = self.append_time_ms() {
-            batch = batch.with_append_time(at_ms);
-        }
         Ok((batch, BatchIdentity::of(&header)))
+    }
+
+    /// Checks the format of the batch and of all its records.
+    fn summarize(
+        &self,
+        index: usize,
+        batch: &StampedBatch,
+        compression: Compression,
+        work: &mut WorkBudget,
+    ) -> Result<BatchSummary, Interruption> {
+        let affordable_bytes = work.begin_batch(batch, compression)?;
+        let limits = Limits {
+            decompressed_bytes_max: self.limits.decompressed_bytes_max.min(affordable_bytes),
+            ..self.limits
+        };
+
+        let summary = validate_and_summarize(batch, &limits).map_err(|error| {
+            work.exhaust();
+            match error {
+                BatchError::DecompressedTooLarge { .. } if limits != self.limits => {
+                    Interruption::OverBudget
+                }
+                error => invalid(index, error.into()).into(),
+            }
+        })?;
+
+        if compression != Compression::None {
+            work.note_decompressed(summary.decompressed_bytes);
+        }
+        Ok(summary)
+    }
+
+    /// Whether the summary leaves it possible that a record breaks a rule of the topic.
+    fn may_break_rules(&self, summary: &BatchSummary, compression: Compression) -> bool {
+        let lacks_key = self.policy.requires_keys && summary.has_null_key;
+        let limits_sizes =
+            self.policy.decompressed_record_bytes_max.is_some() && compression != Compression::None;
+        let is_out_of_bounds = self
+            .timestamps_ms()
+            .is_some_and(|(earliest_ms, latest_ms)| {
+                summary.earliest_ms < earliest_ms || summary.header.max_timestamp_ms > latest_ms
+            });
+
+        lacks_key || limits_sizes || is_out_of_bounds
     }
 
     fn check_records(
@@ -179,6 +245,20 @@ mod tests {
 
     const NOW_MS: i64 = 1_700_000_000_000;
 
+    impl BatchValidator {
+        fn validate(
+            &self,
+            index: usize,
+            batch: Bytes,
+        ) -> Result<(StampedBatch, Option<BatchIdentity>), Error> {
+            let outcome = self.validate_within(index, batch, &mut WorkBudget::whole_batches(1));
+            outcome.map_err(|interruption| match interruption {
+                Interruption::Invalid(error) => error,
+                Interruption::OverBudget => panic!("the first batch is always completed"),
+            })
+        }
+    }
+
     fn validator(settings: &[(&str, &str)]) -> BatchValidator {
         let overrides: BTreeMap<_, _> = settings
             .iter()
@@ -201,6 +281,41 @@ mod tests {
 
     fn refused(validator: &BatchValidator, batch: Bytes) -> ErrorCode {
         validator.validate(0, batch).unwrap_err().code()
+    }
+
+    /// How many copies of a batch of `value_bytes` zeroes a strict budget of half a millisecond covers.
+    fn affordable(
+        validator: &BatchValidator,
+        compression: Compression,
+        value_bytes: usize,
+    ) -> usize {
+        let mut builder = BatchBuilder::new(compression);
+        builder.push(&Record {
+            value: Some(vec![0; value_bytes].into()),
+            ..Record::default()
+        });
+        let sent = builder.build();
+
+        let mut work = WorkBudget::strict(500_000);
+        let outcomes =
+            (0..2_000).map(|index| validator.validate_within(index, sent.clone(), &mut work));
+        outcomes
+            .take_while(|it| !matches!(it, Err(Interruption::OverBudget)))
+            .count()
+    }
+
+    #[test]
+    fn the_budget_counts_what_batches_expand_to_and_how_many_there_are() {
+        let ordinary = validator(&[]);
+        for compression in Compression::ALL.into_iter().skip(1) {
+            assert!((50..1_000).contains(&affordable(&ordinary, compression, 100)));
+            assert!((5..=10).contains(&affordable(&ordinary, compression, 100_000)));
+            assert_eq!(affordable(&ordinary, compression, 1_100_000), 0);
+        }
+
+        let recompressing = validator(&[("compression.type", "gzip")]);
+        assert!(affordable(&ordinary, Compression::None, 1_000_000) > 1);
+        assert_eq!(affordable(&recompressing, Compression::None, 100_000), 0);
     }
 
     #[test]
@@ -271,6 +386,8 @@ mod tests {
         let stamping = validator(&[("message.timestamp.type", "LogAppendTime")]);
         let sent = batch(None, 5, Compression::Lz4);
         let (stored, _) = stamping.validate(0, sent).unwrap();
+        assert!(stamping.stamps_append_time());
+        let stored = stored.with_append_time(NOW_MS);
         assert!(stored.crc_is_valid());
         let header = stored.header();
         assert_eq!(header.timestamp_type(), TimestampType::LogAppendTime);

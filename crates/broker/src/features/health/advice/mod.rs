@@ -237,7 +237,9 @@ impl Advice {
         if query.only_expiring && !is_expiring(&self.core, &partition, query.offset) {
             return None;
         }
-        let (offset, timestamp_ms) = first_record(&partition, query.offset).await.ok()??;
+        let (offset, timestamp_ms) = first_record(&self.core, &partition, query.offset)
+            .await
+            .ok()??;
         Some(UnreadRecord {
             offset,
             age_ms: age_ms(timestamp_ms, self.core.clock.wall_ms()),

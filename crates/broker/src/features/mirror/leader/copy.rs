@@ -97,7 +97,8 @@ pub(super) async fn convert(
     end: Offset,
     from: Offset,
 ) -> Result<Copied, Error> {
-    if fetched.records.len() <= INLINE_BYTES_MAX {
+    // If the source's log starts inside a batch, that batch is decompressed, to a size that is not known here.
+    if fetched.records.len() <= INLINE_BYTES_MAX && from <= end {
         return Ok(copy_committed(&fetched, end, from));
     }
     let converted = mirroring

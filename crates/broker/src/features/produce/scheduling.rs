@@ -1,0 +1,227 @@
+//! Decides which thread validates the batches of a produce request (ADR 86).
+//!
+//! The request's task validates as much as a small budget allows, which is everything for most requests. The compute
+//! threads do the rest in turns, so that neither heartbeats nor other large requests wait for all of it.
+//!
+//! Invariants:
+//! - The batches of a request are validated one at a time and in order.
+//! - A request counts against the node's memory budget while a compute thread has it, even if its task was cancelled.
+//! - A compute thread holds no partition, so it cannot keep a stopped node's storage open.
+
+use std::sync::Arc;
+use std::time::Duration;
+use std::vec;
+
+use bytes::Bytes;
+use floe_model::{Acks, ProducerIdentity, TransactionError};
+use floe_rpc::PartitionKey;
+use tokio::sync::Semaphore;
+
+use super::Refusal;
+use super::validation::{BatchValidator, Interruption};
+use super::work::{OverBudget, WorkBudget};
+use crate::core::Core;
+use crate::error::Error;
+use crate::partition::{NewBatch, ProduceMemory};
+
+/// Any task may do this much, which is about the cost of handing a request to another thread and back.
+const LIGHT_NS: usize = 100_000;
+/// A task that has a permit may do this much before it lets other tasks run.
+const STEP_NS: usize = 500_000;
+/// These steps cover a request of 1 MiB with small LZ4 batches, which costs more CPU time on a compute thread.
+const STEPS_MAX: usize = 8;
+const INLINE_PERMITS_PER_CORE: usize = 8;
+/// After this much work on a compute thread, a request queues behind the others again. Longer turns double the latency
+/// of small requests when all cores are busy.
+const TURN_NS: usize = 1_000_000;
+
+/// The batches for one partition. Validation ends at the first invalid one.
+pub(super) struct PartValidation {
+    pub(super) validator: BatchValidator,
+    remaining: vec::IntoIter<Bytes>,
+    pub(super) valid: Vec<NewBatch>,
+    pub(super) invalid: Option<Error>,
+    /// The size of the batches that were examined, as they arrived.
+    pub(super) examined_bytes: u64,
+    transactional_producer: Option<ProducerIdentity>,
+}
+
+impl PartValidation {
+    pub(super) fn new(validator: BatchValidator, batches: Vec<Bytes>) -> Self {
+        Self {
+            validator,
+            valid: Vec::with_capacity(batches.len()),
+            remaining: batches.into_iter(),
+            invalid: None,
+            examined_bytes: 0,
+            transactional_producer: None,
+        }
+    }
+
+    fn advance(
+        &mut self,
+        acks: Acks,
+        admitted: &Arc<ProduceMemory>,
+        work: &mut WorkBudget,
+    ) -> Result<(), OverBudget> {
+        while self.invalid.is_none()
+            && let Some(sent) = self.remaining.as_slice().first().cloned()
+        {
+            let size_bytes = sent.len();
+            match self.validator.validate_within(self.valid.len(), sent, work) {
+                Ok((batch, identity)) => self.accept(NewBatch {
+                    batch,
+                    identity,
+                    acks,
+                    admitted: Arc::clone(admitted),
+                }),
+                Err(Interruption::Invalid(error)) => self.invalid = Some(error),
+                Err(Interruption::OverBudget) => return Err(OverBudget),
+            }
+
+            self.examined_bytes += size_bytes as u64;
+            self.remaining.next();
+        }
+        Ok(())
+    }
+
+    fn accept(&mut self, new: NewBatch) {
+        // One verification covers the whole part, so it must not mix transactions.
+        if let Some(producer) = new.identity.and_then(|it| it.transactional_producer())
+            && *self.transactional_producer.get_or_insert(producer) != producer
+        {
+            self.invalid = Some(TransactionError::InvalidState.into());
+            return;
+        }
+
+        self.valid.push(new);
+    }
+}
+
+/// One part of a request, before it is appended.
+pub(super) struct Part {
+    pub(super) key: PartitionKey,
+    pub(super) validation: Result<PartValidation, Refusal>,
+}
+
+/// The next batch of a request to validate.
+#[derive(PartialEq, Eq)]
+struct Position {
+    part: usize,
+    batch: usize,
+}
+
+/// A request whose validation can stop between two batches and continue on another thread.
+pub(super) struct RequestValidation {
+    pub(super) parts: Vec<Part>,
+    /// How long the request has waited for a thread.
+    pub(super) idle: Duration,
+    finished_parts: usize,
+    acks: Acks,
+    admitted: Arc<ProduceMemory>,
+}
+
+impl RequestValidation {
+    pub(super) fn new(parts: Vec<Part>, acks: Acks, memory: ProduceMemory) -> Self {
+        Self {
+            parts,
+            idle: Duration::ZERO,
+            finished_parts: 0,
+            acks,
+            admitted: Arc::new(memory),
+        }
+    }
+
+    fn position(&self) -> Position {
+        let current = self.parts.get(self.finished_parts);
+        let validation = current.and_then(|part| part.validation.as_ref().ok());
+
+        Position {
+            part: self.finished_parts,
+            batch: validation.map_or(0, |it| it.valid.len()),
+        }
+    }
+
+    fn is_finished(&self) -> bool {
+        self.finished_parts == self.parts.len()
+    }
+
+    fn advance(&mut self, work: &mut WorkBudget) {
+        for part in &mut self.parts[self.finished_parts..] {
+            if let Ok(validation) = &mut part.validation
+                && validation.advance(self.acks, &self.admitted, work).is_err()
+            {
+                return;
+            }
+            self.finished_parts += 1;
+        }
+    }
+}
+
+/// Shares a node's threads among the requests that need validation.
+pub(super) struct Scheduler {
+    /// A task that has done more than light work keeps its permit until the other ready tasks have run. That bounds their
+    /// delay, however many connections and pipelined requests there are.
+    inline_permits: Semaphore,
+}
+
+impl Scheduler {
+    pub(super) fn new(cores: usize) -> Self {
+        Self {
+            inline_permits: Semaphore::new(INLINE_PERMITS_PER_CORE * cores),
+        }
+    }
+
+    /// Completes the validation of `request`. Fails only if the node is stopping.
+    pub(super) async fn validate(
+        &self,
+        core: &Core,
+        mut request: RequestValidation,
+    ) -> Result<RequestValidation, Error> {
+        self.validate_inline(core, &mut request).await;
+
+        while !request.is_finished() {
+            core.check_serving()?;
+            request = Box::pin(take_turn(core, request)).await?;
+        }
+        Ok(request)
+    }
+
+    /// Validates in short steps, until they are used up or a batch is too large for one.
+    async fn validate_inline(&self, core: &Core, request: &mut RequestValidation) {
+        let Ok(_permit) = self.inline_permits.try_acquire() else {
+            request.advance(&mut WorkBudget::strict(LIGHT_NS));
+            return;
+        };
+
+        for _ in 0..STEPS_MAX {
+            let before = request.position();
+            let mut work = WorkBudget::strict(STEP_NS);
+            request.advance(&mut work);
+
+            if work.spent_ns() > LIGHT_NS {
+                let yielded_at = core.env.clock.now();
+                tokio::task::yield_now().await;
+                request.idle += core.env.clock.now().saturating_sub(yielded_at);
+            }
+            if request.is_finished() || request.position() == before {
+                return;
+            }
+        }
+    }
+}
+
+async fn take_turn(
+    core: &Core,
+    mut request: RequestValidation,
+) -> Result<RequestValidation, Error> {
+    let clock = Arc::clone(&core.env.clock);
+    let queued_at = clock.now();
+
+    let turn = core.env.spawn.compute(move || {
+        request.idle += clock.now().saturating_sub(queued_at);
+        request.advance(&mut WorkBudget::whole_batches(TURN_NS));
+        request
+    });
+    turn.await.map_err(|_| Error::ShuttingDown)
+}
