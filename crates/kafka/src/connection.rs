@@ -5,6 +5,8 @@
 //! Invariants:
 //! - A Produce request starts as soon as it is read, so that pipelined batches are appended in
 //!   order and can share a journal write.
+//! - Consecutive queries for offsets run together, so that they share the round trips that confirm
+//!   their leaders. The first of them starts like any other request.
 //! - Any other request starts only after all earlier requests on the connection are answered, as on
 //!   a Kafka broker. A client may therefore rely on the effects of its earlier requests.
 
@@ -41,7 +43,7 @@ use crate::connection::addresses::AddressPermit;
 use crate::connection::frame_reader::{FrameReader, ReadEnd, RequestFrame};
 use crate::connection::frame_writer::write_frame;
 use crate::connection::limits::within;
-use crate::connection::pipeline::{PendingAnswer, Pipeline};
+use crate::connection::pipeline::{PendingAnswer, Pipeline, Query};
 use crate::connection::request_budget::RequestBudget;
 use crate::context::{GatewayCore, KafkaListener, RequestContext};
 use crate::dispatch::{self, Answer};
@@ -103,7 +105,8 @@ pub(crate) async fn serve(
     let memory = Arc::clone(&cx.connection);
     let (from, to) = split(secured.stream);
     let pipeline = Pipeline::new(limits.pipeline_max);
-    let mut writing = pin!(write_answers(to, &pipeline, limits, &shared));
+    let writing = pin!(write_answers(to, &pipeline, limits, &shared));
+    let mut writing = pin!(pipeline.with_queries(writing));
     let read_end = {
         let mut reading = pin!(read_requests(from, &pipeline, cx, login, setting, &end));
         // In a `FuturesUnordered`, the tokens are polled only when they are cancelled, and not for every request.
@@ -299,17 +302,21 @@ async fn read_requests<R: AsyncRead + Unpin>(
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
+        let mut query = None;
         let answer = match login.admit(&mut cx, &frame.bytes).await {
             // A Produce request may wait here until the node has memory for it. During that wait, the client's
             // later requests stay unread in the socket.
             Admission::Request(received) => {
                 used_for.note(&cx, received.header.api_key);
-                dispatch::begin(cx.clone(), received, &producer).await
+                query = received.is_query().then(|| Query::new(received.body.len()));
+                let turn = query.as_ref().map(|query| query.turn.clone());
+                dispatch::begin(cx.clone(), received, &producer, turn).await
             }
             Admission::Answered(answer) => Box::pin(std::future::ready(answer)),
         };
         pipeline.push(PendingAnswer {
             answer,
+            query,
             _budget: frame.budget,
         });
         (wait, size_max) = (limits.idle_limit, limits.frame_bytes_max);

@@ -31,6 +31,7 @@ use floe_kafka_codec::{ApiKey, DecodeError, EncodeError, Frame, Request, Request
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
 
 use crate::api;
 use crate::api::produce::{Outcome, Producer};
@@ -43,6 +44,18 @@ const UNRESERVED_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct RawRequest {
     pub(crate) header: RequestHeader,
     pub(crate) body: Bytes,
+}
+
+impl RawRequest {
+    /// Whether the request changes nothing, and spends its time waiting for a majority to confirm a leader.
+    ///
+    /// Fetch is no query: an end offset that follows its response must not lie below the records in that response.
+    pub(crate) fn is_query(&self) -> bool {
+        matches!(
+            self.header.api(),
+            Some(ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch | ApiKey::OffsetFetch)
+        )
+    }
 }
 
 /// What the connection does in response to a request.
@@ -172,10 +185,13 @@ pub(crate) fn count(cx: &RequestContext, api: ApiKey, received: &RawRequest) {
 
 /// Starts handling a request. Any work that must happen in the order of arrival is complete when this function
 /// returns. The remaining work happens when the returned future is polled.
+///
+/// A request that may start early has a `turn`, which is cancelled when all earlier requests have been answered.
 pub(crate) async fn begin(
     cx: RequestContext,
     received: RawRequest,
     producer: &Producer,
+    turn: Option<CancellationToken>,
 ) -> BoxFuture<'static, Answer> {
     let (number, version) = (received.header.api_key, received.header.api_version);
     let served = received.header.api().filter(|api| SERVED.contains(api));
@@ -209,7 +225,7 @@ pub(crate) async fn begin(
         return begin_produce(&cx, received, producer).await;
     }
     if lists_state(api) {
-        return answer_within_budget(api, cx, received).boxed();
+        return answer_within_budget(api, cx, received, turn).boxed();
     }
     async move { answer(api, &cx, &received).await }.boxed()
 }
@@ -241,12 +257,17 @@ fn lists_state(api: ApiKey) -> bool {
 
 /// The size of a response is known only once it is built. If there is no memory for it, it is therefore dropped, and
 /// built again after the wait. The wait is limited, so that a long line of clients that do not read leaves together.
-async fn answer_within_budget(api: ApiKey, cx: RequestContext, received: RawRequest) -> Answer {
+async fn answer_within_budget(
+    api: ApiKey,
+    cx: RequestContext,
+    received: RawRequest,
+    turn: Option<CancellationToken>,
+) -> Answer {
     let kind = match api {
         ApiKey::Metadata | ApiKey::OffsetFetch => ResponseKind::Lookup,
         _ => ResponseKind::Description,
     };
-    let turn = match api {
+    let describing = match api {
         // The semaphore is never closed.
         ApiKey::DescribeGroups
         | ApiKey::ConsumerGroupDescribe
@@ -254,7 +275,13 @@ async fn answer_within_budget(api: ApiKey, cx: RequestContext, received: RawRequ
         | ApiKey::ListGroups => cx.shared.group_descriptions.acquire().await.ok(),
         _ => None,
     };
+
+    // Memory that is reserved early could be the memory for which an earlier response of this connection waits.
+    let is_early = || turn.as_ref().is_some_and(|turn| !turn.is_cancelled());
     let bytes = match answer(api, &cx, &received).await {
+        Answer::Frame(frame) if frame.size_bytes() > UNRESERVED_BYTES_MAX && is_early() => {
+            frame.size_bytes()
+        }
         Answer::Frame(frame) if frame.size_bytes() > UNRESERVED_BYTES_MAX => {
             match cx.broker().try_reserve_response(kind, frame.size_bytes()) {
                 Some(memory) => return Answer::Reserved(frame, kind, memory),
@@ -263,7 +290,11 @@ async fn answer_within_budget(api: ApiKey, cx: RequestContext, received: RawRequ
         }
         other => return other,
     };
-    drop(turn);
+    drop(describing);
+    if let Some(turn) = &turn {
+        turn.cancelled().await;
+    }
+
     let reserving = cx.broker().reserve_response(kind, bytes);
     let Ok(memory) = tokio::time::timeout(cx.shared.response_wait_limit, reserving).await else {
         if let Some(left_out) = cx.shared.may_warn() {

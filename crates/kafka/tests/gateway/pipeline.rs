@@ -7,9 +7,11 @@ use floe_env::{DiskFault, Env, Faults};
 use floe_kafka::GatewayLimits;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
-    ApiVersionsRequest, FetchRequest, MetadataRequest, ProduceRequest,
+    ApiVersionsRequest, FetchRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    MetadataRequest, OffsetFetchRequest, OffsetFetchRequestTopic, ProduceRequest,
 };
 
+use crate::cluster::{Cluster, eventually};
 use crate::server::{PATIENCE, Server, batch, fetch_request, produce_request, produced};
 
 #[tokio::test]
@@ -110,4 +112,89 @@ async fn a_stop_answers_what_was_read_and_closes() {
     assert_eq!(client.answer::<ProduceRequest>(9).await.0, produce);
     server.stop().await;
     assert!(client.is_closed().await);
+}
+
+fn end_offset_request(topic: &str) -> ListOffsetsRequest {
+    ListOffsetsRequest {
+        replica_id: -1,
+        topics: vec![ListOffsetsTopic {
+            name: topic.to_owned(),
+            partitions: vec![ListOffsetsPartition {
+                partition_index: 0,
+                current_leader_epoch: -1,
+                timestamp: -1,
+            }],
+        }],
+        ..ListOffsetsRequest::default()
+    }
+}
+
+#[tokio::test]
+async fn pipelined_queries_see_earlier_writes_and_each_needs_a_majority() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.make("t", 1).await;
+    let (_, leader) = cluster.leader("t", 0).await;
+    let mut client = cluster.connect(leader).await;
+    let query = end_offset_request("t");
+
+    for written in 1..=3 {
+        client.send(6, &query).await;
+        let write = client
+            .send(9, &produce_request("t", -1, batch(&["v"])))
+            .await;
+        for _ in 0..100 {
+            client.send(6, &query).await;
+        }
+
+        client.answer::<ListOffsetsRequest>(6).await;
+        assert_eq!(client.answer::<ProduceRequest>(9).await.0, write);
+        for number in 1..=100 {
+            let (id, response) = client.answer::<ListOffsetsRequest>(6).await;
+            assert_eq!(id, write + number);
+            assert_eq!(response.topics[0].partitions[0].offset, written);
+        }
+    }
+
+    for follower in (1..=3).filter(|&id| id != leader) {
+        cluster.kill_node(follower).await;
+    }
+    for _ in 0..10 {
+        client.send(6, &query).await;
+    }
+    for _ in 0..10 {
+        let (_, response) = client.answer::<ListOffsetsRequest>(6).await;
+        let error = response.topics[0].partitions[0].error_code;
+        assert_eq!(error, KafkaError::NOT_LEADER_OR_FOLLOWER);
+    }
+    cluster.kill_node(leader).await;
+}
+
+#[tokio::test]
+async fn pipelined_queries_with_large_responses_are_all_answered() {
+    let server = Server::start().await;
+    server.topic("t", 1, &[]).await;
+    let mut client = server.connect().await;
+    let query = OffsetFetchRequest {
+        group_id: "g".to_owned(),
+        topics: Some(vec![OffsetFetchRequestTopic {
+            name: "t".to_owned(),
+            partition_indexes: (0..1_000).collect(),
+        }]),
+        ..OffsetFetchRequest::default()
+    };
+    eventually("the coordinator", async || {
+        client.call(5, &query).await.error_code == KafkaError::NONE
+    })
+    .await;
+
+    let mut sent = Vec::new();
+    for _ in 0..10 {
+        sent.push(client.send(5, &query).await);
+    }
+    for expected in sent {
+        let (id, response) = client.answer::<OffsetFetchRequest>(5).await;
+        assert_eq!(id, expected);
+        assert_eq!(response.topics[0].partitions.len(), 1_000);
+    }
+    server.stop().await;
 }
