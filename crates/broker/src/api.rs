@@ -32,7 +32,11 @@ pub use crate::config::listeners::{
 };
 pub use crate::config::schemas::SchemaParsers;
 pub use crate::error::{BatchFault, Error, OverBudget, RecordFault, ShareError, StateKind};
-pub use crate::features::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
+pub use crate::features::fetch::{
+    Admission, ConnectionSessions, Fetch, FetchOptions, FetchPart, FetchProtocol, FetchSession,
+    Isolation, Ownership, PartitionRead, SESSION_PARTITION_BYTES, SessionReads, Source, Wanted,
+    session_partitions_max,
+};
 pub use crate::features::groups::members::JoinOutcome;
 pub use crate::features::groups::offsets::{Claimant, StableOffsets};
 pub use crate::features::groups::offsets_view::{OffsetsPage, OffsetsRecord};

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use floe_access::{Credential, Mechanism, Principal, Protocol, UserName, VerifiedToken};
 use floe_broker::api::{
-    AuthenticationMethod, AuthenticationMethods, ClientListener, KnownNode, ListenerId,
+    AuthenticationMethod, AuthenticationMethods, ClientListener, ConnectionSessions, KnownNode,
+    ListenerId,
 };
 use floe_broker::{
     Admin, AuditedChange, Broker, NodeConfig, OpenSession, ProducerAccount, WarningLimit,
@@ -19,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::end_txn::early_commits::EarlyCommits;
 use crate::api::fetch::redirects::Redirects;
-use crate::api::fetch::sessions::FetchSessions;
+use crate::api::fetch::sessions::{FetchSessions, PartitionFetch};
 use crate::api::offset_commit::standalone::StandaloneCommits;
 use crate::connection::addresses::Addresses;
 use crate::connection::throttle::Pause;
@@ -108,6 +109,8 @@ pub(crate) struct ConnectionMemory {
     pub(crate) pause: Pause,
     pub(crate) pattern: PatternCache,
     pub(crate) redirects: Redirects,
+    /// The partitions of the last fetch that had no session.
+    pub(crate) fetched: ConnectionSessions<PartitionFetch>,
     /// Cancelled when the connection's user is deleted, or its token expires.
     pub(crate) session_ended: CancellationToken,
     /// Cancelled when the client can send no more requests, so that a waiting fetch locks no records for it.
@@ -180,6 +183,7 @@ impl RequestContext {
             .open_session(principal, credential, mechanism, ended);
         self.principal = Arc::new(session.principal().clone());
         self.session = Some(Arc::new(session));
+        self.connection.fetched.clear();
     }
 
     /// Makes the changes that this client has been authorized for.

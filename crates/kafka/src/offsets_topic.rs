@@ -6,12 +6,9 @@
 
 mod records;
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
 use floe_access::{Operation, Resource};
 use floe_broker::api::{
-    Error, Fetch, FetchPart, FoundOffset, OffsetSought, OffsetsRecord, PartitionRead, TopicInfo,
+    Error, FetchPart, FoundOffset, OffsetSought, OffsetsRecord, PartitionRead, TopicInfo,
 };
 use floe_model::{GroupName, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName};
 use floe_record::StampedBatch;
@@ -21,8 +18,6 @@ use crate::context::RequestContext;
 pub(crate) const NAME: &str = "__consumer_offsets";
 pub(crate) const ID: TopicId = floe_broker::api::OFFSETS_VIEW_ID;
 
-/// How often a long poll looks for new records. Waking it for each commit would slow down the commits.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The size limit for the records of one partition in a response.
 const PARTITION_BYTES_MAX: u32 = 256 << 10;
 
@@ -54,75 +49,27 @@ pub(crate) fn list_offset(
         .find_in_offsets_view(index, sought, |group| sees(cx, group))
 }
 
-pub(crate) fn is_part(part: &FetchPart) -> bool {
-    part.key.topic_id == ID
-}
+/// Reads one partition, up to about `bytes_max`. Long polls call this periodically, because waking them for each commit
+/// would slow down the commits.
+pub(crate) async fn read(cx: &RequestContext, part: &FetchPart, bytes_max: u32) -> PartitionRead {
+    let page = cx
+        .broker()
+        .read_offsets_view(part.key.partition, part.offset, |group| sees(cx, group))
+        .await;
 
-/// Serves a fetch that includes partitions of this topic. `fetch_others` reads the remaining partitions, and its long
-/// poll limits the wait even if there are none.
-pub(crate) async fn fetch<F>(
-    cx: &RequestContext,
-    mut request: Fetch,
-    fetch_others: impl Fn(Fetch) -> F,
-) -> Result<Vec<PartitionRead>, Error>
-where
-    F: Future<Output = Result<Vec<PartitionRead>, Error>>,
-{
-    let are_own: Vec<bool> = request.parts.iter().map(is_part).collect();
-    let own: Vec<_> = request.parts.extract_if(.., |part| is_part(part)).collect();
-    let bytes_max = request.bytes_max / u32::try_from(are_own.len().max(1)).unwrap_or(u32::MAX);
-    let is_empty = |read: &PartitionRead| read.outcome.as_ref().is_ok_and(Vec::is_empty);
-    let polling = async {
-        loop {
-            let reads = read_all(cx, &own, bytes_max).await;
-            if !reads.iter().all(is_empty) {
-                return reads;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
-    let at_once = Fetch {
-        wait_ms_max: 0,
-        ..request.clone()
-    };
-    let (own, others) = tokio::select! {
-        biased;
-        own = polling => (own, fetch_others(at_once).await?),
-        others = fetch_others(request) => (read_all(cx, &own, bytes_max).await, others?),
-    };
-    let (mut own, mut others) = (own.into_iter(), others.into_iter());
-    let next = |is_own| if is_own { own.next() } else { others.next() };
-    Ok(are_own.into_iter().filter_map(next).collect())
-}
-
-async fn read_all(cx: &RequestContext, parts: &[FetchPart], bytes_max: u32) -> Vec<PartitionRead> {
-    let (mut reads, mut seen) = (Vec::new(), BTreeSet::new());
-    for part in parts {
-        let (broker, index) = (cx.broker(), part.key.partition);
-        // Repeating a partition must not multiply the work.
-        let page = match seen.insert(index) {
-            true => {
-                broker
-                    .read_offsets_view(index, part.offset, |group| sees(cx, group))
-                    .await
-            }
-            false => Err(Error::InvalidRequest(None)),
-        };
-        let end = page.as_ref().map_or(Offset(-1), |page| page.end);
-        let bytes_max = bytes_max.min(part.bytes_max).min(PARTITION_BYTES_MAX);
-        reads.push(PartitionRead {
-            key: part.key,
-            log_start_offset: Offset(0),
-            high_watermark: end,
-            last_stable_offset: end,
-            aborted: Vec::new(),
-            leader_epoch: page
-                .as_ref()
-                .map_or(LeaderEpoch(-1), |page| page.leader_epoch),
-            outcome: page.and_then(|page| batches(cx, &page.records, bytes_max as usize)),
-        });
+    let end = page.as_ref().map_or(Offset(-1), |page| page.end);
+    let bytes_max = bytes_max.min(part.bytes_max).min(PARTITION_BYTES_MAX);
+    PartitionRead {
+        key: part.key,
+        log_start_offset: Offset(0),
+        high_watermark: end,
+        last_stable_offset: end,
+        aborted: Vec::new(),
+        leader_epoch: page
+            .as_ref()
+            .map_or(LeaderEpoch(-1), |page| page.leader_epoch),
+        outcome: page.and_then(|page| batches(cx, &page.records, bytes_max as usize)),
     }
-    reads
 }
 
 /// Encodes the records that fit, and at least the first. Returns none if the node has no memory for the response.

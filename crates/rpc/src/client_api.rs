@@ -68,8 +68,8 @@ pub use queues::{
 };
 pub use records::{
     Fetch, FetchPart, FetchPartReply, ListOffsets, ListOffsetsPart, ListedOffset, OffsetAt,
-    Ownership, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt, Trim,
-    WireBatch,
+    Ownership, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt, SessionFetch,
+    SessionRecords, Trim, WireBatch,
 };
 pub use remote::{BackupMethod, BackupState, BackupSummary, RemoteStatus, TopicBackup};
 pub use schemas::{
@@ -372,4 +372,6 @@ pub trait ClientApi {
     async fn restore_topic(request: RestoreTopic) -> Result<TopicRestore, Failure>;
     /// Waits briefly for a restore, and returns whether its topic exists and has leaders.
     async fn await_topic_restore(topic_id: floe_model::TopicId) -> Result<bool, Failure>;
+    /// Like `fetch`, but the request and the response list only the partitions that have changed.
+    async fn fetch_in_session(request: SessionFetch) -> Result<SessionRecords, Failure>;
 }

@@ -388,6 +388,19 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::AwaitTopicRestore {
             topic_id: key().topic_id,
         },
+        R::FetchInSession {
+            request: crate::SessionFetch {
+                session_id: 7,
+                is_new: false,
+                changes: Fetch {
+                    wait_ms_max: 500,
+                    min_bytes: 1,
+                    bytes_max: 1 << 20,
+                    parts: Vec::new(),
+                },
+                forgotten: vec![key()],
+            },
+        },
     ]
 }
 

@@ -62,7 +62,8 @@ impl Partitions {
 impl Core {
     /// Removes a replica from the open partitions, and tells the features. The caller stops its Raft group.
     pub(crate) fn close_partition(&self, group: RaftGroupId) {
-        if self.partitions.remove(group).is_some() {
+        if let Some(partition) = self.partitions.remove(group) {
+            partition.announce();
             self.hooks.publish(group, PartitionEvent::Closed);
         }
     }

@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use crate::broker::Broker;
 use crate::broker::admin::Admin;
 use crate::error::Error;
+use crate::features::fetch::{ConnectionSessions, FetchPart};
 use crate::features::schemas::RegistryFailure;
 use crate::features::security::authorization::{Authorization, Denial};
 use crate::features::security::sessions::{OpenSession, SESSION_ENDED};
@@ -49,6 +50,7 @@ pub(crate) struct ClientService {
     pub(crate) producer: Arc<ProducerAccount>,
     pub(crate) read_gate: ReadGate,
     pub(super) frame_limit: FrameLimit,
+    pub(super) fetch_sessions: Arc<ConnectionSessions<FetchPart>>,
     pub(super) queue_session: QueueSession,
     session: Option<Arc<OpenSession>>,
     /// The TLS settings of the listener, if the listener offers TLS but the user authenticated without it.
@@ -80,6 +82,7 @@ impl ClientService {
             producer: Arc::default(),
             read_gate: ReadGate::default(),
             frame_limit: FrameLimit::default(),
+            fetch_sessions: Arc::default(),
             queue_session: QueueSession::default(),
             session: None,
             unused_tls: None,
@@ -278,7 +281,7 @@ impl ClientService {
     }
 
     /// Whether the cluster has no access control at all, so that every request is allowed.
-    fn is_free(&self) -> bool {
+    pub(super) fn is_free(&self) -> bool {
         self.broker.access_phase() == Some(Phase::Open)
     }
 

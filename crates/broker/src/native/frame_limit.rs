@@ -37,6 +37,10 @@ impl FrameLimit {
         };
         match reply {
             R::Fetch(Ok(parts)) => R::Fetch(Ok(fit_batches(parts, frame_bytes - RESERVED_BYTES))),
+            R::FetchInSession(Ok(mut records)) => {
+                records.parts = fit_batches(records.parts, frame_bytes - RESERVED_BYTES);
+                R::FetchInSession(Ok(records))
+            }
             reply => reply,
         }
     }

@@ -136,13 +136,18 @@ fn answer(
         return std::future::pending().boxed();
     }
     let (core, begun) = (Arc::clone(core), core.env.clock.now());
-    let api = request.name().trim_start_matches("ClientApi.").to_owned();
+    let api = match request {
+        // Dashboards select fetches by this label, whichever request the client uses.
+        ClientApiRequest::FetchInSession { .. } => "fetch".to_owned(),
+        _ => request.name().trim_start_matches("ClientApi.").to_owned(),
+    };
     // Failures of produce and fetch requests are counted where they occur.
     let is_counted = matches!(
         request,
         ClientApiRequest::Produce { .. }
             | ClientApiRequest::ProduceInTransaction { .. }
             | ClientApiRequest::Fetch { .. }
+            | ClientApiRequest::FetchInSession { .. }
     );
     // The future is polled at once, so records are queued in the order in which the requests arrive.
     let answered = match core.metadata.has_quotas() {
@@ -185,6 +190,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         }
         R::Produce(answer) | R::ProduceInTransaction(answer) => answer.as_ref().err(),
         R::Fetch(answer) => answer.as_ref().err(),
+        R::FetchInSession(answer) => answer.as_ref().err(),
         R::ListOffsets(answer) => answer.as_ref().err(),
         R::FindCoordinator(answer) | R::FindTransactionCoordinator(answer) => answer.as_ref().err(),
         R::JoinGroup(answer) => answer.as_ref().err(),

@@ -15,10 +15,11 @@ use floe_rpc::{
     MovePlan, NodeFindings, NodeSetting, NodeState, NodeStats, OpenTransaction, OrderMoves,
     PartitionKey, PositionsPage, PositionsRequest, Produce, ProducePartReply, ProducerIdentity,
     QueueAcknowledge, QueueDescription, QueueFetch, QueueHeartbeat, QueueRecords, QueueReopen,
-    RecordTime, RecordTimes, RemoteStatus, ReplicaSize, SetReplication, StageOffsets, StopVerdict,
-    StricterCleanups, TopicDefault, TopicDefaultEdits, TopicInfo, TopicSetting,
-    TopicSettingsRequest, Topics, TopicsRequest, TrafficSample, TransactionInfo,
-    TransactionalProduce, TransactionsPage, Trim, UnreadQuery, UnreadRecord, UpgradeCluster,
+    RecordTime, RecordTimes, RemoteStatus, ReplicaSize, SessionFetch, SessionRecords,
+    SetReplication, StageOffsets, StopVerdict, StricterCleanups, TopicDefault, TopicDefaultEdits,
+    TopicInfo, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest, TrafficSample,
+    TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UnreadQuery, UnreadRecord,
+    UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -78,6 +79,14 @@ impl ClientApi for ClientService {
 
     async fn fetch(self, _: Context, request: Fetch) -> Result<Vec<FetchPartReply>, Failure> {
         self.read_batches(request).await
+    }
+
+    async fn fetch_in_session(
+        self,
+        _: Context,
+        request: SessionFetch,
+    ) -> Result<SessionRecords, Failure> {
+        self.read_changes(request).await
     }
 
     async fn list_offsets(

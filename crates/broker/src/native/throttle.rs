@@ -12,7 +12,7 @@ use std::time::Duration;
 use floe_access::QuotaKey;
 use floe_rpc::{
     ClientApi as _, ClientApiRequest, ClientApiResponse, Context, Serve as _, ServerError,
-    TransactionalProduce, WireBatch,
+    SessionFetch, SessionRecords, TransactionalProduce, WireBatch,
 };
 
 use crate::error::Error;
@@ -40,6 +40,7 @@ pub(crate) async fn answer(
     let clock = &broker.core().env.clock;
     let mut answer_at = clock.now();
     let is_transactional = matches!(request, ClientApiRequest::ProduceInTransaction { .. });
+    let is_in_session = matches!(request, ClientApiRequest::FetchInSession { .. });
     let mut refusal = None;
     match &mut request {
         ClientApiRequest::Produce { request }
@@ -62,14 +63,23 @@ pub(crate) async fn answer(
                 produced_bytes(&request.parts) as f64,
             );
         }
-        ClientApiRequest::Fetch { request } => {
+        ClientApiRequest::Fetch { request }
+        | ClientApiRequest::FetchInSession {
+            request: SessionFetch {
+                changes: request, ..
+            },
+        } => {
             // Apply the quota delay before reading the records. Records that were read first and then delayed would
             // hold memory that other fetches need.
             let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
             hold(wait).await;
             if wait > HOLD_MAX {
                 broker.core().metrics.failed("fetch", &Error::AboveQuota);
-                return Ok(ClientApiResponse::Fetch(Err(Error::AboveQuota.into())));
+                let failure = Error::AboveQuota.into();
+                return Ok(match is_in_session {
+                    true => ClientApiResponse::FetchInSession(Err(failure)),
+                    false => ClientApiResponse::Fetch(Err(failure)),
+                });
             }
             request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
         }
@@ -128,7 +138,8 @@ async fn hold(wait: Duration) {
 
 fn consumed_bytes(response: &ClientApiResponse) -> usize {
     match response {
-        ClientApiResponse::Fetch(Ok(parts)) => {
+        ClientApiResponse::Fetch(Ok(parts))
+        | ClientApiResponse::FetchInSession(Ok(SessionRecords { parts, .. })) => {
             read_bytes(parts.iter().flat_map(|part| &part.outcome).flatten())
         }
         ClientApiResponse::QueueFetch(Ok(records)) => read_bytes(

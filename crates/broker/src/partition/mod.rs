@@ -52,7 +52,7 @@ use tokio_util::task::TaskTracker;
 pub(crate) use self::append::PendingAppend;
 use self::budget::ReplicaAccount;
 pub(crate) use self::control::{CompactionMarks, Control};
-pub(crate) use self::events::{PartitionEvent, PartitionListener};
+pub(crate) use self::events::{PartitionEvent, PartitionListener, news};
 pub(crate) use self::eviction::LogHistory;
 pub(crate) use self::gaps::replace_gaps;
 pub(crate) use self::machine::PartitionMachine;
@@ -114,6 +114,7 @@ pub(crate) struct Partition {
     /// A cache of the topic settings that produced batches must satisfy. The number is the metadata's layout version
     /// when the cache was filled. That version changes with every change of topic settings.
     policy: Mutex<Option<(u64, Arc<ProducePolicy>)>>,
+    announcer: news::Announcer,
     metadata: MetadataWatch,
     env: Env,
     tasks: TaskTracker,
@@ -146,6 +147,7 @@ impl Partition {
             sequencer,
             queued: Notify::new(),
             policy: Mutex::default(),
+            announcer: news::Announcer::default(),
             metadata,
             env,
             tasks,

@@ -12,6 +12,7 @@ mod damage;
 mod deaf;
 mod degraded;
 mod distance;
+mod fetch_sessions;
 mod findings;
 mod follower_reads;
 mod groups;

@@ -7,18 +7,23 @@
 //! Invariant: a partition is in at most one fetch at a time, so its batches arrive in order.
 
 mod answers;
+mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::{NodeId, Offset, TopicName};
-use floe_rpc::{Fetch, FetchPart, FetchPartReply, Ownership, PartitionKey, Topics};
+use floe_rpc::{
+    Failure, Fetch, FetchPart, Ownership, PartitionKey, SessionFetch, SessionRecords, Topics,
+};
 use futures::FutureExt as _;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use tarpc::client::RpcError;
 
+use self::sessions::{Session, Sessions};
 use super::assignment::HeldPartitions;
 use super::{ConsumerCore, Start};
 use crate::Error;
@@ -44,6 +49,7 @@ pub(super) struct Fetcher {
     shared: Arc<ConsumerCore>,
     connections: Connections,
     fetches: BTreeMap<u64, InFlight>,
+    sessions: Sessions,
     /// Fetches in flight by node.
     busy: BTreeMap<NodeId, usize>,
     events: FuturesUnordered<BoxFuture<'static, Event>>,
@@ -61,11 +67,19 @@ struct InFlight {
     node: NodeId,
     sent_at: Duration,
     wait: Duration,
-    keys: Vec<PartitionKey>,
+    keys: BTreeSet<PartitionKey>,
+    kind: FetchKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FetchKind {
+    Full,
+    BeginsSession,
+    ContinuesSession,
 }
 
 enum Event {
-    Fetched(u64, Result<Vec<FetchPartReply>, Error>),
+    Fetched(u64, Result<SessionRecords, Error>),
     Layout(Vec<TopicName>, Result<Topics, Error>),
     LookedUp(
         u64,
@@ -79,6 +93,7 @@ impl Fetcher {
         Self {
             connections: Connections::new(Arc::clone(&shared.client.core.dialler)),
             fetches: BTreeMap::new(),
+            sessions: Sessions::default(),
             busy: BTreeMap::new(),
             events: FuturesUnordered::new(),
             unknown: BTreeSet::new(),
@@ -168,6 +183,11 @@ impl Fetcher {
             }
             self.start_lookup(id, &topic, starts);
         }
+        if has_budget {
+            for node in self.sessions.idle_nodes() {
+                fetches.entry(node).or_default();
+            }
+        }
         for (node, keys) in fetches {
             self.start_fetch(&mut holding, node, keys, now);
         }
@@ -181,13 +201,74 @@ impl Fetcher {
         mut keys: Vec<PartitionKey>,
         now: Duration,
     ) {
+        let idle = self.sessions.take(node);
         let Some(addr) = self.shared.client.core.layouts.addr(node) else {
+            if let Some(session) = idle {
+                session.end(holding);
+            }
             return;
         };
+
+        let kind = match idle {
+            Some(_) => FetchKind::ContinuesSession,
+            None if keys.len() > 1 && self.sessions.are_supported(node, now) => {
+                FetchKind::BeginsSession
+            }
+            None => FetchKind::Full,
+        };
+        let mut session = idle.unwrap_or_else(|| Session {
+            id: holding.number(),
+            keys: BTreeSet::new(),
+        });
+        let id = session.id;
+
         self.turn += 1;
         let turn = self.turn % keys.len().max(1);
         keys.rotate_left(turn);
-        let id = holding.number();
+        let parts = self.ask_for(holding, id, &keys);
+        let forgotten = session.update(holding, &parts);
+        if session.keys.is_empty() {
+            return;
+        }
+
+        let wait = self.shared.fetch.wait;
+        let request = SessionFetch {
+            session_id: id,
+            is_new: kind == FetchKind::BeginsSession,
+            changes: Fetch {
+                wait_ms_max: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
+                min_bytes: 1,
+                bytes_max: narrow(FETCH_BYTES_MAX.min(self.shared.fetch.prefetch_bytes)),
+                parts,
+            },
+            forgotten,
+        };
+        let in_flight = InFlight {
+            node,
+            sent_at: now,
+            wait,
+            keys: session.keys,
+            kind,
+        };
+        self.fetches.insert(id, in_flight);
+        *self.busy.entry(node).or_default() += 1;
+
+        let connections = self.connections.clone();
+        let fetch = async move {
+            let ask = |call| send(call, kind, request);
+            let outcome = connections.ask(&addr, wait + ANSWER_SLACK, false, ask);
+            Event::Fetched(id, outcome.await)
+        };
+        self.events.push(fetch.boxed());
+    }
+
+    /// Assigns partitions to the fetch `id`, and returns their positions.
+    fn ask_for(
+        &self,
+        holding: &mut HeldPartitions,
+        id: u64,
+        keys: &[PartitionKey],
+    ) -> Vec<FetchPart> {
         let generation = holding.generation;
         let group = self
             .shared
@@ -195,7 +276,7 @@ impl Fetcher {
             .as_ref()
             .map(|group| &group.coordinator.group);
         let mut parts = Vec::with_capacity(keys.len());
-        for key in &keys {
+        for key in keys {
             let Some(partition) = holding.partitions.get_mut(key) else {
                 continue;
             };
@@ -217,30 +298,7 @@ impl Fetcher {
                 owner,
             });
         }
-        let wait = self.shared.fetch.wait;
-        let fetch = Fetch {
-            wait_ms_max: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
-            min_bytes: 1,
-            bytes_max: narrow(FETCH_BYTES_MAX.min(self.shared.fetch.prefetch_bytes)),
-            parts,
-        };
-        let in_flight = InFlight {
-            node,
-            sent_at: now,
-            wait,
-            keys,
-        };
-        self.fetches.insert(id, in_flight);
-        *self.busy.entry(node).or_default() += 1;
-        let connections = self.connections.clone();
-        let send = async move {
-            let ask = |call: Call| call.fetch(fetch);
-            let outcome = connections
-                .ask(&addr, wait + ANSWER_SLACK, false, ask)
-                .await;
-            Event::Fetched(id, outcome)
-        };
-        self.events.push(send.boxed());
+        parts
     }
 
     /// Asks each leader separately, so that an unavailable partition does not delay the others.
@@ -309,6 +367,22 @@ impl Fetcher {
     fn now(&self) -> Duration {
         self.shared.client.core.env.clock.now()
     }
+}
+
+async fn send(
+    call: Call,
+    kind: FetchKind,
+    request: SessionFetch,
+) -> Result<Result<SessionRecords, Failure>, RpcError> {
+    if kind != FetchKind::Full {
+        return call.api.fetch_in_session(call.context, request).await;
+    }
+
+    let reply = call.fetch(request.changes).await?;
+    Ok(reply.map(|parts| SessionRecords {
+        is_kept: false,
+        parts,
+    }))
 }
 
 fn narrow(bytes: usize) -> u32 {

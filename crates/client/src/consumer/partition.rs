@@ -62,7 +62,7 @@ pub(super) struct Partition {
     pub(super) fetch_from: Option<Offset>,
     pub(super) ahead: VecDeque<StampedBatch>,
     pub(super) ahead_bytes: usize,
-    /// The id of the fetch or offset lookup in flight.
+    /// The id of the fetch or offset lookup in flight, or of the fetch session that has the current position.
     pub(super) asked: Option<u64>,
     pub(super) asked_epoch: LeaderEpoch,
     /// Where this consumer began.

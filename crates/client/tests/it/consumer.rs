@@ -385,3 +385,61 @@ async fn a_reader_has_nothing_to_commit_to() {
     assert_eq!(error.kind(), ErrorKind::InvalidInput);
     reader.close().await.unwrap();
 }
+
+/// Reads three records, one after the other, from a topic with five partitions on one node.
+async fn read_live(cluster: &Cluster) -> (TopicName, Consumer) {
+    let orders = cluster.topic("orders", 5);
+    let client = cluster.client().await;
+    let builder = client.reader().topic("orders", Start::Start);
+    let mut reader = builder.build().await.unwrap();
+
+    for partition in [3, 1, 3] {
+        cluster.partition(&orders, partition, |log| log.fill(&["a"]));
+        assert_eq!(next(&mut reader).await.partition.0, partition);
+    }
+    (orders, reader)
+}
+
+#[tokio::test]
+async fn a_session_sends_only_the_positions_that_have_moved() {
+    let cluster = Cluster::start(1).await;
+    let (orders, mut reader) = read_live(&cluster).await;
+    let requests = || cluster.shared.state.lock().session_fetches.clone();
+    assert_eq!(requests()[0].changes.parts.len(), 5);
+    assert!(
+        requests()[1..]
+            .iter()
+            .all(|it| !it.is_new && it.changes.parts.len() <= 1)
+    );
+
+    reader.pause(&[place(&orders, 0)]);
+    for partition in [0, 2, 2] {
+        cluster.partition(&orders, partition, |log| log.fill(&["b"]));
+        if partition != 0 {
+            assert_eq!(next(&mut reader).await.partition.0, partition);
+        }
+    }
+    let forgotten = requests().into_iter().flat_map(|it| it.forgotten);
+    assert_eq!(
+        forgotten.map(|key| key.partition.0).collect::<Vec<_>>(),
+        [0]
+    );
+
+    reader.resume(&[place(&orders, 0)]);
+    assert_eq!(next(&mut reader).await.partition.0, 0);
+    reader.seek(&place(&orders, 1), at(0)).unwrap();
+    assert_eq!(next(&mut reader).await.partition.0, 1);
+}
+
+#[tokio::test]
+async fn a_node_of_an_older_release_gets_full_fetches() {
+    let cluster = Cluster::start(1).await;
+    cluster
+        .shared
+        .state
+        .lock()
+        .older
+        .insert(floe_client::NodeId(1));
+    read_live(&cluster).await;
+    assert_eq!(cluster.shared.state.lock().session_fetches.len(), 1);
+}

@@ -92,6 +92,8 @@ pub(crate) struct State {
     pub(crate) old_news: BTreeMap<NodeId, (Topics, NodeId)>,
     /// Nodes of a build that does not know what findings are: it ends the connection.
     pub(crate) older: BTreeSet<NodeId>,
+    /// The requests that belong to fetch sessions, in order of arrival.
+    pub(crate) session_fetches: Vec<floe_rpc::SessionFetch>,
 }
 
 pub(crate) struct FakeCore {
@@ -137,6 +139,7 @@ impl Cluster {
                 coordinator: NodeId(1),
                 old_news: BTreeMap::new(),
                 older: BTreeSet::new(),
+                session_fetches: Vec::new(),
             }),
             changed: Notify::new(),
         });
@@ -360,7 +363,11 @@ async fn serve(
         peer_addr: String::new(),
     };
     let cut = shared.state.lock().cuts[&id].clone();
-    let service = Service { shared, id };
+    let service = Service {
+        shared,
+        id,
+        sessions: Arc::default(),
+    };
     let handler = move |_, request| {
         let (service, mut paused) = (service.clone(), paused.clone());
         async move {

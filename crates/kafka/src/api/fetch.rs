@@ -11,34 +11,28 @@
 //! A leader redirects a consumer in another rack to a follower in that rack, with a response that has no records
 //! (KIP-392). A follower that cannot serve the consumer redirects it back in the same way.
 
+mod admission;
 mod locality;
 pub(crate) mod redirects;
 pub(crate) mod sessions;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
+use std::collections::BTreeMap;
 
 use floe_access::QuotaKey;
-use floe_broker::api::{
-    EpochEnd, Error, Fetch, FetchPart, Isolation, LogEnds, PartitionKey, PartitionRead,
-};
+use floe_broker::api::{FetchOptions, FetchSession, Isolation, PartitionRead, SessionReads};
 use floe_kafka_codec::messages::{
     AbortedTransaction, FetchDivergingEpoch, FetchPartitionResponse, FetchRequest, FetchResponse,
     FetchTopicResponse,
 };
-use floe_kafka_codec::{ApiKey, KafkaError, RecordSlices};
-use floe_model::{LeaderEpoch, NodeId, Offset};
+use floe_kafka_codec::{KafkaError, RecordSlices};
 
+use crate::api::fetch::admission::{Checks, Fault};
 use crate::api::fetch::locality::Locality;
-use crate::api::fetch::sessions::{
-    FetchedTopic, KnownBounds, Outcome, PartitionFetch, SessionFetch,
-};
+use crate::api::fetch::sessions::{FetchedTopic, PartitionFetch, Requester, SessionFetch};
 use crate::context::RequestContext;
 use crate::errors::{RequestFamily, kafka_error};
 use crate::lookup::endpoints::kafka_id;
 use crate::lookup::leader_hints::LeaderHints;
-use crate::lookup::topic_lookup::{self, partition_key};
-use crate::offsets_topic;
 
 /// From this version on, topics are identified by id instead of by name.
 const IDS_FROM: i16 = 13;
@@ -55,9 +49,15 @@ pub(crate) async fn handle(
     if throttle_ms > 0 && !is_session {
         return throttled(throttle_ms, 0);
     }
+
+    let requester = Requester {
+        principal: &cx.principal,
+        connection: &cx.connection.fetched,
+        has_ids: version >= IDS_FROM,
+    };
     let now = cx.env().clock.now();
     let sessions = &cx.shared.fetch_sessions;
-    let opened = match sessions.open(&request, version >= IDS_FROM, now, &cx.env().rng) {
+    let mut opened = match sessions.open(&request, &requester, now, &cx.env().rng) {
         Ok(opened) => opened,
         Err(error_code) => {
             return FetchResponse {
@@ -66,39 +66,94 @@ pub(crate) async fn handle(
             };
         }
     };
-    let SessionFetch { session_id, wanted } = opened;
+
     if throttle_ms > 0 {
-        return throttled(throttle_ms, session_id);
+        let response = throttled(throttle_ms, opened.session_id);
+        sessions.put_back(opened);
+        return response;
     }
-    let replies = read_while_allowed(cx, &request, &wanted).await;
-    let mut hints = LeaderHints::new(cx);
+
+    let reads = read(cx, &request, &mut opened.partitions).await;
+    respond(cx, &request, opened, reads)
+}
+
+/// Reads the partitions that have changed. Fails if the user is deleted, or its token expires, during the long poll.
+async fn read(
+    cx: &RequestContext,
+    request: &FetchRequest,
+    partitions: &mut FetchSession<PartitionFetch>,
+) -> Result<SessionReads<Fault>, KafkaError> {
+    let broker = cx.broker();
+    let client_id = cx.client_id.as_deref().unwrap_or_default();
+    let bytes_max =
+        broker.fetch_bytes_max(cx.principal.name(), client_id, unsigned(request.max_bytes));
+
+    let checks = Checks {
+        cx,
+        locality: Locality::of(cx, &request.rack_id),
+        view_bytes_max: bytes_max / u32::try_from(partitions.len().max(1)).unwrap_or(u32::MAX),
+    };
+    let options = FetchOptions {
+        wait_ms_max: match partitions.is_empty() {
+            true => 0,
+            false => unsigned(request.max_wait_ms),
+        },
+        min_bytes: unsigned(request.min_bytes),
+        bytes_max,
+        isolation: isolation_of(request.isolation_level),
+        source: checks.locality.source(),
+    };
+
+    let reading = broker.fetch_in_session(&checks, partitions, options);
+    match cx
+        .connection
+        .session_ended
+        .run_until_cancelled(reading)
+        .await
+    {
+        Some(reads) if !cx.principal.has_session_ended() => Ok(reads),
+        // A client whose token has expired reconnects with a new one, so its error must be retriable.
+        _ if cx.principal.token.is_some() => Err(KafkaError::NOT_LEADER_OR_FOLLOWER),
+        _ => Err(KafkaError::TOPIC_AUTHORIZATION_FAILED),
+    }
+}
+
+/// Builds the response, and keeps the partitions for the next request.
+fn respond(
+    cx: &RequestContext,
+    request: &FetchRequest,
+    mut opened: SessionFetch,
+    reads: Result<SessionReads<Fault>, KafkaError>,
+) -> FetchResponse {
     let read_committed = isolation_of(request.isolation_level) == Isolation::ReadCommitted;
     let uses_racks = !request.rack_id.is_empty() && cx.broker().config().rack.is_some();
+    let reads = reads.unwrap_or_else(|error| opened.partitions.refuse_all(|| Fault::Here(error)));
+
+    let mut hints = LeaderHints::new(cx);
     let mut answer = TopicResponses::default();
-    let mut outcomes = Vec::with_capacity(wanted.len());
-    for (one, reply) in wanted.into_iter().zip(replies) {
-        let mut response = match reply {
-            Ok(reply) => answered(reply, &mut hints),
+    opened.partitions.respond(reads, |one, result| {
+        let mut response = match result {
+            Ok(read) => answered(read, &mut hints),
             Err(fault) => failed(&fault, &mut hints),
         };
         if uses_racks {
             locality::redirect_to_leader(&mut response, one.position.current_leader_epoch);
         }
+
         response.partition_index = one.partition.1;
         let aborted = response.aborted_transactions.take();
         response.aborted_transactions = read_committed.then(|| aborted.unwrap_or_default());
-        let outcome = outcome_of(&one, &response);
-        // Within a session, the response omits partitions that have not changed.
-        let is_news =
-            outcome.had_records || outcome.reported.is_none() || outcome.reported != one.reported;
-        if is_news || session_id == 0 {
-            answer.push(one.partition.0, response);
-        }
-        outcomes.push(outcome);
+        answer.push(&one.partition.0, response);
+    });
+
+    let session_id = opened.session_id;
+    if session_id == 0 {
+        cx.broker()
+            .keep_fetch_session(&cx.connection.fetched, None, opened.partitions);
+    } else {
+        cx.shared.fetch_sessions.put_back(opened);
     }
-    if session_id != 0 {
-        sessions.record_response(session_id, outcomes);
-    }
+
     let read_bytes = answer.size_bytes();
     FetchResponse {
         throttle_time_ms: match read_bytes {
@@ -129,229 +184,9 @@ fn throttled(throttle_time_ms: i32, session_id: i32) -> FetchResponse {
     }
 }
 
-/// Why a partition returns no records.
-#[derive(Clone)]
-enum Fault {
-    /// The gateway detected the error.
-    Here(KafkaError),
-    /// The broker returned the error.
-    Node(Error),
-    /// The client's log has diverged from the leader's.
-    Diverged { end: EpochEnd, log: LogEnds },
-    /// The client should fetch from the follower on this node.
-    Redirected { node: NodeId, log: LogEnds },
-}
-
-/// Reads the partitions. Withholds the records of topics whose read permission was revoked during
-/// the long poll.
-async fn read_while_allowed(
-    cx: &RequestContext,
-    request: &FetchRequest,
-    wanted: &[PartitionFetch],
-) -> Vec<Result<PartitionRead, Fault>> {
-    let version = cx.broker().access().version();
-    let locality = Locality::of(cx, &request.rack_id);
-    let keys = find_keys(cx, wanted, &locality).await;
-    let reading = pin!(read(cx, request, wanted, keys, &locality));
-    let session_ended = &cx.connection.session_ended;
-    let replies = session_ended.run_until_cancelled(reading).await;
-    let Some(mut replies) = replies.filter(|_| !cx.principal.has_session_ended()) else {
-        // A client whose token has expired reconnects with a new one, so its error must be retriable.
-        let error = match cx.principal.token {
-            Some(_) => KafkaError::NOT_LEADER_OR_FOLLOWER,
-            None => KafkaError::TOPIC_AUTHORIZATION_FAILED,
-        };
-        return vec![Err(Fault::Here(error)); wanted.len()];
-    };
-    if cx.broker().access().version() != version && cx.broker().seems_closed() {
-        let allowed = allowed_topics(cx, wanted).await;
-        for (one, reply) in wanted.iter().zip(&mut replies) {
-            if !allowed.contains(&one.partition.0) {
-                *reply = Err(Fault::Here(allowed.error));
-            }
-        }
-    }
-    replies
-}
-
-async fn find_keys(
-    cx: &RequestContext,
-    wanted: &[PartitionFetch],
-    locality: &Locality,
-) -> Vec<Result<PartitionKey, Fault>> {
-    let allowed = allowed_topics(cx, wanted).await;
-    let mut topics = BTreeMap::new();
-    let mut keys = Vec::with_capacity(wanted.len());
-    for one in wanted {
-        let (topic, index) = &one.partition;
-        let topic_id = match topics.get(topic) {
-            Some(&found) => found,
-            None => {
-                let found = match topic {
-                    _ if !allowed.contains(topic) => Err(allowed.error),
-                    FetchedTopic::Named(name) if &**name == offsets_topic::NAME => {
-                        Ok(offsets_topic::ID)
-                    }
-                    FetchedTopic::Identified(offsets_topic::ID) => Ok(offsets_topic::ID),
-                    FetchedTopic::Named(name) => topic_lookup::by_name(cx, name).await,
-                    FetchedTopic::Identified(id) if cx.broker().has_topic(id) => Ok(*id),
-                    FetchedTopic::Identified(_) => Err(KafkaError::UNKNOWN_TOPIC_ID),
-                };
-                topics.insert(topic, found);
-                found
-            }
-        };
-        let key = topic_id.and_then(|topic_id| partition_key(topic_id, *index));
-        keys.push(match key {
-            Ok(key) => check_position(cx, one, key, locality).await.map(|()| key),
-            Err(error) => Err(Fault::Here(error)),
-        });
-    }
-    keys
-}
-
-/// The topics that the client may read.
-struct ReadableTopics {
-    denied: BTreeSet<FetchedTopic>,
-    error: KafkaError,
-}
-
-impl ReadableTopics {
-    fn contains(&self, topic: &FetchedTopic) -> bool {
-        !self.denied.contains(topic)
-    }
-}
-
-async fn allowed_topics(cx: &RequestContext, wanted: &[PartitionFetch]) -> ReadableTopics {
-    let mut readable = ReadableTopics {
-        denied: BTreeSet::new(),
-        error: KafkaError::NONE,
-    };
-    if cx.is_open() {
-        return readable;
-    }
-    let state = cx.broker().metadata_state();
-    let topics: BTreeSet<&FetchedTopic> = wanted.iter().map(|one| &one.partition.0).collect();
-    let named = topics.into_iter().filter_map(|topic| {
-        let name = match topic {
-            FetchedTopic::Named(name) => &**name,
-            FetchedTopic::Identified(offsets_topic::ID) => offsets_topic::NAME,
-            // An unknown topic id needs no authorization, and is reported as unknown.
-            FetchedTopic::Identified(id) => state.topic(id)?.name.as_str(),
-        };
-        Some((topic, name))
-    });
-    let named: Vec<(&FetchedTopic, &str)> = named.collect();
-    let names = named.iter().map(|(_, name)| *name);
-    let allowed = cx.may_use_topics(ApiKey::Fetch, names).await;
-    for (topic, name) in named {
-        if let Err(error) = allowed.check(name) {
-            readable.error = error;
-            readable.denied.insert(topic.clone());
-        }
-    }
-    readable
-}
-
-/// Fails if the client's leader epoch is not the current one, if its log has diverged from the
-/// leader's, or if a follower in its rack should serve it.
-async fn check_position(
-    cx: &RequestContext,
-    one: &PartitionFetch,
-    key: PartitionKey,
-    locality: &Locality,
-) -> Result<(), Fault> {
-    let Some(log) = cx.broker().log_ends(key) else {
-        return Ok(());
-    };
-    check_epoch(one, log.serving_epoch).map_err(Fault::Here)?;
-    let offset = Offset(one.position.offset);
-    if let Some(last) = topic_lookup::stated_epoch(one.position.last_fetched_epoch)
-        && !(locality.is_same_rack() && cx.broker().follower_confirms(key, last, offset))
-    {
-        let diverging = cx.broker().diverging_epoch(key, last, offset).await;
-        if let Some(end) = diverging.map_err(Fault::Node)? {
-            return Err(Fault::Diverged { end, log });
-        }
-    }
-    match locality.preferred_replica(cx, key, offset) {
-        Some(node) => Err(Fault::Redirected { node, log }),
-        None => Ok(()),
-    }
-}
-
-/// Fails if the leader epoch in the client's request differs from `serving`, the partition's current leader
-/// epoch.
-fn check_epoch(one: &PartitionFetch, serving: Option<LeaderEpoch>) -> Result<(), KafkaError> {
-    let asked = topic_lookup::stated_epoch(one.position.current_leader_epoch);
-    match serving.zip(asked) {
-        Some((epoch, asked)) if asked < epoch => Err(KafkaError::FENCED_LEADER_EPOCH),
-        Some((epoch, asked)) if asked > epoch => Err(KafkaError::UNKNOWN_LEADER_EPOCH),
-        Some(_) | None => Ok(()),
-    }
-}
-
-async fn read(
-    cx: &RequestContext,
-    request: &FetchRequest,
-    wanted: &[PartitionFetch],
-    keys: Vec<Result<PartitionKey, Fault>>,
-    locality: &Locality,
-) -> Vec<Result<PartitionRead, Fault>> {
-    let unsigned = |number: i32| u32::try_from(number).unwrap_or(0);
-    let readable = wanted.iter().zip(&keys);
-    let parts: Vec<_> = readable
-        .filter_map(|(one, key)| {
-            Some(FetchPart {
-                key: *key.as_ref().ok()?,
-                offset: Offset(one.position.offset),
-                bytes_max: unsigned(one.position.bytes_max),
-                owner: None,
-            })
-        })
-        .collect();
-    // Answer at once if a partition has already failed or is redirected, or if there is no partition to wait for.
-    let at_once = parts.len() < wanted.len() || parts.is_empty();
-    let (user, client_id) = (
-        cx.principal.name(),
-        cx.client_id.as_deref().unwrap_or_default(),
-    );
-    let bytes_max = unsigned(request.max_bytes);
-    let fetch = Fetch {
-        wait_ms_max: if at_once {
-            0
-        } else {
-            unsigned(request.max_wait_ms)
-        },
-        min_bytes: unsigned(request.min_bytes),
-        bytes_max: cx.broker().fetch_bytes_max(user, client_id, bytes_max),
-        isolation: isolation_of(request.isolation_level),
-        parts,
-    };
-    let from_logs = |fetch| async move {
-        match locality.is_same_rack() {
-            true => cx.broker().fetch_from_replicas(fetch).await,
-            false => cx.broker().fetch(fetch).await,
-        }
-    };
-    let fetched = match fetch.parts.iter().any(offsets_topic::is_part) {
-        true => Box::pin(offsets_topic::fetch(cx, fetch, from_logs)).await,
-        false => from_logs(fetch).await,
-    };
-    let (mut replies, refused) = match fetched {
-        Ok(replies) => (replies.into_iter(), None),
-        Err(failure) => (Vec::new().into_iter(), Some(failure)),
-    };
-    let reply_to = |(one, key): (&PartitionFetch, Result<PartitionKey, Fault>)| {
-        key?;
-        let missing = || refused.clone().unwrap_or(Error::Internal);
-        let reply = replies.next().ok_or_else(|| Fault::Node(missing()))?;
-        // The leader may have changed during a long poll.
-        let epoch = reply.outcome.is_ok().then_some(reply.leader_epoch);
-        check_epoch(one, epoch).map_err(Fault::Here)?;
-        Ok(reply)
-    };
-    wanted.iter().zip(keys).map(reply_to).collect()
+/// Converts a size or a time, for which a negative value means zero.
+fn unsigned(number: i32) -> u32 {
+    u32::try_from(number).unwrap_or(0)
 }
 
 fn answered(read: PartitionRead, hints: &mut LeaderHints<'_>) -> FetchPartitionResponse {
@@ -416,22 +251,6 @@ fn failed(fault: &Fault, hints: &mut LeaderHints<'_>) -> FetchPartitionResponse 
     }
 }
 
-fn outcome_of(one: &PartitionFetch, response: &FetchPartitionResponse) -> Outcome {
-    let reported = KnownBounds {
-        high_watermark: response.high_watermark,
-        last_stable_offset: response.last_stable_offset,
-        log_start_offset: response.log_start_offset,
-    };
-    let is_read = response.error_code == KafkaError::NONE
-        && response.diverging_epoch.epoch < 0
-        && response.preferred_read_replica < 0;
-    Outcome {
-        partition: one.partition.clone(),
-        reported: is_read.then_some(reported),
-        had_records: response.records.as_ref().is_some_and(|r| !r.is_empty()),
-    }
-}
-
 /// The partition responses, grouped by topic in order of first appearance.
 #[derive(Default)]
 struct TopicResponses {
@@ -446,11 +265,11 @@ impl TopicResponses {
         records.map(RecordSlices::size_bytes).sum()
     }
 
-    fn push(&mut self, topic: FetchedTopic, partition: FetchPartitionResponse) {
-        let position = match self.positions.get(&topic) {
+    fn push(&mut self, topic: &FetchedTopic, partition: FetchPartitionResponse) {
+        let position = match self.positions.get(topic) {
             Some(&position) => position,
             None => {
-                self.topics.push(match &topic {
+                self.topics.push(match topic {
                     FetchedTopic::Named(name) => FetchTopicResponse {
                         topic: name.to_string(),
                         ..FetchTopicResponse::default()
@@ -460,7 +279,7 @@ impl TopicResponses {
                         ..FetchTopicResponse::default()
                     },
                 });
-                self.positions.insert(topic, self.topics.len() - 1);
+                self.positions.insert(topic.clone(), self.topics.len() - 1);
                 self.topics.len() - 1
             }
         };

@@ -9,6 +9,7 @@ mod compatibility_page;
 mod heavy_batches;
 mod hostile;
 mod hung_nodes;
+mod incremental_fetch;
 mod listeners;
 mod login;
 mod metadata;

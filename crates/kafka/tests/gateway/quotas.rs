@@ -13,14 +13,14 @@ use floe_kafka_codec::messages::{
 use crate::access::password;
 use crate::server::{Client, Server, batch, fetch_request, produce_request, produced};
 
-fn entity(entity_type: &str, name: Option<&str>) -> ClientQuotaEntity {
+pub(crate) fn entity(entity_type: &str, name: Option<&str>) -> ClientQuotaEntity {
     ClientQuotaEntity {
         entity_type: entity_type.to_owned(),
         entity_name: name.map(str::to_owned),
     }
 }
 
-async fn limit(
+pub(crate) async fn limit(
     client: &mut Client,
     entity: ClientQuotaEntity,
     key: &str,

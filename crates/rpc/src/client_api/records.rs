@@ -72,6 +72,30 @@ pub struct Fetch {
     pub parts: Vec<FetchPart>,
 }
 
+/// A fetch on a set of partitions that the node keeps for the connection.
+///
+/// A client continues a session only after a response that has [`SessionRecords::is_kept`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionFetch {
+    /// The client's id for the session.
+    pub session_id: u64,
+    /// Whether this request begins the session.
+    pub is_new: bool,
+    /// The limits of this fetch, and the partitions that are new or have a new position.
+    pub changes: Fetch,
+    /// The partitions that leave the session.
+    pub forgotten: Vec<PartitionKey>,
+}
+
+/// The response to a [`SessionFetch`]. It is empty if the node does not have the session.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionRecords {
+    /// Whether the session can be continued.
+    pub is_kept: bool,
+    /// The partitions that the request lists, and those that have records, an error or new bounds.
+    pub parts: Vec<FetchPartReply>,
+}
+
 /// Where to read one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchPart {

@@ -6,6 +6,7 @@
 mod classic;
 mod consumer;
 mod fetch;
+mod fetch_session;
 mod member;
 mod produce;
 mod tally;

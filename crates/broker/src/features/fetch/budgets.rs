@@ -1,4 +1,4 @@
-//! The budgets of fetch sessions, which the Kafka gateway enforces.
+//! The budgets of fetch sessions. The Kafka gateway enforces those of the sessions that its clients create.
 
 use super::Fetching;
 use crate::report::budget::{Budget, BudgetUsage};
@@ -17,8 +17,23 @@ const SESSION_PARTITIONS: Budget = Budget {
     ..FETCH_SESSIONS
 };
 
+const CONNECTION_SESSIONS: Budget = Budget {
+    kind: "connection_fetch_sessions_bytes",
+    what: "the fetch sessions of connections",
+    at_limit: "each fetch of further consumers reads all their partitions, which costs more CPU",
+    ..FETCH_SESSIONS
+};
+
 pub(super) fn all(fetching: &Fetching) -> Vec<BudgetUsage> {
     let sessions = fetching.sessions.usage(&FETCH_SESSIONS);
     let partitions = fetching.session_partitions.usage(&SESSION_PARTITIONS);
-    sessions.into_iter().chain(partitions).collect()
+
+    let memory = &fetching.connection_sessions;
+    let connections =
+        CONNECTION_SESSIONS.usage(memory.bytes_in_use() as u64, memory.bytes_max() as u64);
+
+    [sessions, partitions, Some(connections)]
+        .into_iter()
+        .flatten()
+        .collect()
 }

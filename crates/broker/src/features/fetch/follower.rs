@@ -7,14 +7,15 @@
 //! - Whatever a follower cannot serve fails with `NotLeader`, which makes the consumer return to the leader. It never
 //!   reports an offset as out of range, because the consumer would reset its position.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_model::{LeaderEpoch, NodeId, Offset};
 use floe_raft::RoleState;
 
 use super::leases::LEASE_TIMEOUT;
-use super::read_pass::failed;
+use super::read_pass::{Target, failed};
+use super::session::Place;
 use super::{FetchPart, Fetching, PartitionRead};
 use crate::core::Core;
 use crate::core::locating::Location;
@@ -31,17 +32,17 @@ pub(super) fn leader_of(partition: &Partition) -> Option<(NodeId, LeaderEpoch)> 
     Some((leader, role.epoch))
 }
 
-/// Records that the followers among `found` have a reader for up to `wait`. If one of them has only now requested its
+/// Records that the followers among `targets` have a reader for up to `wait`. If one of them has only now requested its
 /// lease, waits for the leader's response.
 pub(super) async fn acquire_leases(
     fetching: &Fetching,
-    found: &[Result<Arc<Partition>, Error>],
+    targets: &BTreeMap<Place, Target>,
     wait: Duration,
 ) {
     let leases = &fetching.read_leases;
     let fetch_end = fetching.core.env.clock.now() + wait;
     let mut requested = Vec::new();
-    for partition in found.iter().flatten() {
+    for partition in targets.values().flat_map(|target| &target.partition) {
         if let Some((_, epoch)) = leader_of(partition)
             && leases.held.lock().want(partition.group(), epoch, fetch_end)
         {
@@ -90,6 +91,7 @@ pub(super) fn refer_to_leader(
 ) -> Error {
     if matches!(failure, Error::StorageFailed) {
         fetching.read_leases.held.lock().suspend(partition.group());
+        partition.announce();
     }
     referral(partition)
 }
@@ -100,35 +102,24 @@ pub(super) fn referral(partition: &Partition) -> Error {
     not_leader(role.other_leader(), role.epoch)
 }
 
-/// Responds for a node that no longer serves. Partitions that another node leads name that leader instead of `failure`.
-pub(super) fn refuse_all(
-    fetching: &Fetching,
-    parts: &[FetchPart],
-    failure: &Error,
-) -> Vec<PartitionRead> {
-    let refuse = |part: &FetchPart| {
-        let referral = match fetching.core.locate(part.key) {
-            Location::Here(partition) => {
-                let role = partition.role();
-                Some(not_leader(role.other_leader(), role.epoch))
-            }
-            Location::Elsewhere(error) => Some(error),
-            Location::Unknown => None,
-        };
-        let referral = referral.filter(|error| error.leader().is_some());
-        failed(part, referral.unwrap_or_else(|| failure.clone()))
+/// Responds for a node that no longer serves. A partition that another node leads names that leader instead of `failure`.
+pub(super) fn refuse(fetching: &Fetching, part: &FetchPart, failure: &Error) -> PartitionRead {
+    let referral = match fetching.core.locate(part.key) {
+        Location::Here(partition) => {
+            let role = partition.role();
+            Some(not_leader(role.other_leader(), role.epoch))
+        }
+        Location::Elsewhere(error) => Some(error),
+        Location::Unknown => None,
     };
-    parts.iter().map(refuse).collect()
+    let referral = referral.filter(|error| error.leader().is_some());
+    failed(part, referral.unwrap_or_else(|| failure.clone()))
 }
 
 /// Delays a stopping node's referrals, because the leader would otherwise redirect the consumers straight back. Some
 /// clients do not leave a preferred replica that they cannot reach.
-pub(super) async fn delay_if_stopping(core: &Core, replies: &[PartitionRead]) {
-    if core.draining.is_cancelled() && replies.iter().any(names_leader) {
+pub(super) async fn delay_if_stopping(core: &Core) {
+    if core.draining.is_cancelled() {
         tokio::time::sleep(STOP_NOTICE).await;
     }
-}
-
-fn names_leader(reply: &PartitionRead) -> bool {
-    matches!(reply.outcome, Err(Error::NotLeader(Some(_))))
 }

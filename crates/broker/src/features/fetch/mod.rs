@@ -3,39 +3,50 @@
 //! Invariants:
 //! - Only a leader that is ready to serve returns records, or on request a follower that holds a read lease.
 //! - A reader of committed records receives nothing at or beyond the last stable offset.
+//! - A fetch on a session reads only the partitions that have changed (ADR 84).
 //! - A long poll wakes up when a high watermark, a replica's role or a read lease changes. It does not poll on a timer.
 //! - A member of a native group receives records only if metadata that was confirmed after the fetch arrived
 //!   still shows it as the partition's owner.
 
 mod budgets;
+mod connection_sessions;
 mod follower;
 mod leases;
+mod long_poll;
 mod metrics;
 mod range;
 mod read_leases;
 mod read_pass;
 pub(crate) mod redirect;
+mod session;
 mod tiers;
 
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_access::Phase;
 use floe_metadata::State;
-use floe_model::{FencingToken, GroupName, LeaderEpoch, Offset};
+use floe_model::{FencingToken, GroupName, LeaderEpoch, Offset, RaftGroupId};
 use floe_record::StampedBatch;
 use floe_rpc::PartitionKey;
-use futures::StreamExt as _;
-use futures::future::{Either, OptionFuture};
-use futures::stream::FuturesUnordered;
-use tokio::sync::watch;
+use futures::future::BoxFuture;
 
+pub use self::connection_sessions::ConnectionSessions;
+use self::long_poll::LongPoll;
+pub use self::long_poll::{Admission, FetchProtocol};
 use self::metrics::Counters;
 use self::read_leases::ReadLeases;
-use self::read_pass::ReadPass;
-use crate::core::remote::Load;
+use self::read_pass::{ReadPass, Target};
+use self::session::Place;
+pub use self::session::{
+    FetchSession, SESSION_PARTITION_BYTES, SessionReads, Wanted, session_partitions_max,
+};
+use crate::core::byte_budget::ByteBudget;
 use crate::core::{Core, Feature};
 use crate::error::Error;
-use crate::partition::{AbortedTransaction, Partition};
+use crate::partition::{AbortedTransaction, Partition, PartitionEvent};
 use crate::report::budget::{BudgetUsage, GatewayUsage};
 use crate::report::gauges::Scrape;
 
@@ -51,16 +62,20 @@ pub(crate) struct Fetching {
     pub(crate) metrics: Counters,
     pub(crate) sessions: GatewayUsage,
     pub(crate) session_partitions: GatewayUsage,
+    /// The memory of all [`ConnectionSessions`].
+    pub(crate) connection_sessions: ByteBudget,
 }
 
 impl Fetching {
     pub(crate) fn new(core: &Arc<Core>) -> Arc<Self> {
+        let partitions_max = session_partitions_max(core.config.memory);
         Arc::new(Self {
             core: Arc::clone(core),
             read_leases: ReadLeases::default(),
             metrics: Counters::default(),
             sessions: GatewayUsage::default(),
             session_partitions: GatewayUsage::default(),
+            connection_sessions: ByteBudget::new(partitions_max * SESSION_PARTITION_BYTES),
         })
     }
 }
@@ -68,6 +83,17 @@ impl Fetching {
 impl Feature for Fetching {
     fn start(self: Arc<Self>) {
         self.core.spawn_until_stop(leases::run(Arc::clone(&self)));
+    }
+
+    fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
+        // These can move the log start offset or the last stable offset without moving the high watermark.
+        let moves_bounds = matches!(
+            event,
+            PartitionEvent::Command | PartitionEvent::CommandSkipped | PartitionEvent::Restored
+        );
+        if moves_bounds && let Some(partition) = self.core.partitions.by_group(group) {
+            partition.announce();
+        }
     }
 
     fn metrics(&self, scrape: &mut Scrape<'_>) {
@@ -93,9 +119,28 @@ pub enum Isolation {
 
 /// Which replicas may serve a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Source {
+pub enum Source {
+    /// Only leaders.
     Leader,
+    /// Only leaders, and the protocol sends the consumer to a follower in another rack once that can serve it.
+    LeaderOrRedirect,
+    /// Leaders, and followers that hold a read lease.
     LeaderOrFollower,
+}
+
+/// The parameters of a fetch that apply to all its partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FetchOptions {
+    /// How long to wait for `min_bytes` to become available.
+    pub wait_ms_max: u32,
+    /// The response is sent as soon as it has this many bytes of records.
+    pub min_bytes: u32,
+    /// The size limit of the response. The first batch is returned even if it is larger.
+    pub bytes_max: u32,
+    /// Which records of transactions are returned.
+    pub isolation: Isolation,
+    /// Which replicas may serve the fetch.
+    pub source: Source,
 }
 
 /// A request to read record batches from partitions.
@@ -111,6 +156,18 @@ pub struct Fetch {
     pub parts: Vec<FetchPart>,
     /// Which records of transactions are returned.
     pub isolation: Isolation,
+}
+
+impl Fetch {
+    pub(crate) fn options(&self, source: Source) -> FetchOptions {
+        FetchOptions {
+            wait_ms_max: self.wait_ms_max,
+            min_bytes: self.min_bytes,
+            bytes_max: self.bytes_max,
+            isolation: self.isolation,
+            source,
+        }
+    }
 }
 
 /// One partition of a [`Fetch`] request.
@@ -154,94 +211,90 @@ pub struct PartitionRead {
     pub outcome: Result<Vec<StampedBatch>, Error>,
 }
 
-impl Fetching {
-    /// Reads record batches, waiting for `min_bytes` up to `wait_ms_max`.
-    ///
-    /// # Errors
-    /// The node is stopping or has failed.
-    pub(crate) async fn fetch(&self, request: Fetch) -> Result<Vec<PartitionRead>, Error> {
-        self.fetch_from(request, Source::Leader).await
+impl PartitionRead {
+    fn has_records(&self) -> bool {
+        self.outcome
+            .as_ref()
+            .is_ok_and(|batches| !batches.is_empty())
     }
 
-    /// Like [`fetch`](Self::fetch), but followers that are in sync serve their partitions too. A follower that lags or
-    /// cannot reach its leader reports `NotLeader`, and so do the followers of a node that is stopping or has failed.
-    ///
-    /// # Errors
-    /// The node began to stop or failed just as the request arrived.
-    pub(crate) async fn fetch_from_replicas(
-        &self,
-        request: Fetch,
-    ) -> Result<Vec<PartitionRead>, Error> {
-        let replies = match self.core.check_serving() {
-            Ok(()) => self.fetch_from(request, Source::LeaderOrFollower).await?,
-            Err(failure) => follower::refuse_all(self, &request.parts, &failure),
+    /// Whether a read at `offset` returns nothing else until the partition changes.
+    fn is_quiet(&self, offset: Offset, isolation: Isolation) -> bool {
+        let end = match isolation {
+            Isolation::ReadUncommitted => self.high_watermark,
+            Isolation::ReadCommitted | Isolation::HideAborted => self.last_stable_offset,
         };
-        Box::pin(follower::delay_if_stopping(&self.core, &replies)).await;
-        Ok(replies)
+        self.outcome.is_ok() && (end..=self.high_watermark).contains(&offset)
     }
+}
 
-    async fn fetch_from(
+/// The protocol of callers that have authorized their partitions themselves.
+struct Authorized;
+
+impl FetchProtocol for Authorized {
+    type Wanted = FetchPart;
+    type Fault = Infallible;
+
+    async fn admit(&self, parts: Vec<FetchPart>) -> Vec<Admission<Infallible>> {
+        parts.into_iter().map(Admission::Granted).collect()
+    }
+}
+
+impl Fetching {
+    /// Serves a single fetch, on a session that ends with it.
+    ///
+    /// # Errors
+    /// The node is stopping or has failed. If followers may serve, each partition reports that or its leader instead.
+    pub(crate) async fn fetch(
         &self,
         request: Fetch,
         source: Source,
     ) -> Result<Vec<PartitionRead>, Error> {
-        self.core.check_serving()?;
-        let mut found = Vec::with_capacity(request.parts.len());
-        for part in &request.parts {
-            let partition = match self.check_owner(part) {
-                Ok(()) => self.core.resolve(part.key).await,
-                Err(failure) => Err(failure),
-            };
-            found.push(partition);
+        if source != Source::LeaderOrFollower {
+            self.core.check_serving()?;
         }
-        let wait = Duration::from_millis(request.wait_ms_max.into()).min(WAIT_MAX);
-        let end = tokio::time::sleep(wait);
-        tokio::pin!(end);
-        if source == Source::LeaderOrFollower {
-            Box::pin(follower::acquire_leases(self, &found, wait)).await;
-        }
-        let (mut expired, mut permit) = (wait.is_zero(), None);
-        let pass = loop {
-            let changes = watch_changes(self, &found, source);
-            let mut pass =
-                ReadPass::run(self, &request, &found, source, permit.take(), expired).await;
-            if pass.is_enough() || expired {
-                break pass;
-            }
-            let lacking_bytes = pass.lacking_bytes;
-            let mut loads: FuturesUnordered<_> = pass.loads.drain(..).map(Load::ended).collect();
-            // The records are read again after the wait, so release their memory for other fetches.
-            drop(pass);
-            let memory = async {
-                match lacking_bytes {
-                    Some(bytes) => self.core.fetch_budget.wait(bytes).await,
-                    None => std::future::pending().await,
-                }
-            };
-            tokio::select! {
-                biased;
-                reserved = memory => permit = Some(reserved),
-                // New records end the wait only if the fetch is not waiting for memory. A fetch that waits for memory
-                // ignores new records, so that it keeps its position in the queue for memory.
-                () = changes, if lacking_bytes.is_none() => {}
-                Some(()) = loads.next(), if lacking_bytes.is_none() => {}
-                () = &mut end => expired = true,
-                () = self.core.draining.cancelled() => expired = true,
-            }
-        };
+
+        let options = request.options(source);
+        let mut session = FetchSession::default();
+        session.replace(request.parts);
+        let reads = self
+            .fetch_in_session(&Authorized, &mut session, options, None)
+            .await;
+
+        let mut replies = Vec::with_capacity(session.len());
+        session.respond(reads, |_, Ok(read)| replies.push(read));
+        Ok(replies)
+    }
+
+    /// Reads the partitions of a session that have changed, waiting for `min_bytes` up to `wait_ms_max`.
+    pub(crate) fn fetch_in_session<'a, P: FetchProtocol>(
+        &'a self,
+        protocol: &'a P,
+        session: &'a mut FetchSession<P::Wanted>,
+        options: FetchOptions,
+        access_phase: Option<Phase>,
+    ) -> BoxFuture<'a, SessionReads<P::Fault>> {
+        Box::pin(LongPoll::new(self, protocol, session, options).run(access_phase))
+    }
+
+    async fn resolve(&self, part: &FetchPart) -> Result<Arc<Partition>, Error> {
+        self.check_owner(part)?;
+        self.core.resolve(part.key).await
+    }
+
+    /// Adds the pass that makes a response to the metrics.
+    fn count(&self, pass: &ReadPass) {
         self.metrics.fetch_bytes.inc_by(pass.bytes as u64);
         if pass.follower_bytes > 0 {
             let counter = &self.metrics.follower_fetch_bytes;
             counter.inc_by(pass.follower_bytes as u64);
         }
-        let replies = self.confirm_owners(&request, pass).await;
-        for failure in replies
-            .iter()
-            .filter_map(|reply| reply.outcome.as_ref().err())
-        {
-            self.core.metrics.failed("fetch", failure);
+
+        for reply in &pass.replies {
+            if let Err(failure) = &reply.outcome {
+                self.core.metrics.failed("fetch", failure);
+            }
         }
-        Ok(replies)
     }
 
     /// Refuses a fetch from a consumer group member whose fencing token for the partition is older than the token in
@@ -262,24 +315,28 @@ impl Fetching {
 
     /// Confirms with the controller that the fetching group member still owns each partition. For a partition whose
     /// ownership is not confirmed, the records are replaced with an error.
-    async fn confirm_owners(&self, request: &Fetch, pass: ReadPass) -> Vec<PartitionRead> {
-        let mut replies = pass.replies;
-        let owned = |reply: &PartitionRead| reply.outcome.as_ref().is_ok_and(|b| !b.is_empty());
-        let asked = request.parts.iter().zip(&replies);
-        if !asked
-            .into_iter()
-            .any(|(part, reply)| part.owner.is_some() && owned(reply))
-        {
-            return replies;
+    async fn confirm_owners(
+        &self,
+        targets: &BTreeMap<Place, Target>,
+        replies: &mut [PartitionRead],
+    ) {
+        let mut owned = Vec::new();
+        for (target, reply) in targets.values().zip(replies) {
+            if let Some(owner) = &target.part.owner
+                && reply.has_records()
+            {
+                owned.push((owner, reply));
+            }
         }
+        if owned.is_empty() {
+            return;
+        }
+
         let confirmed = self.core.confirmer.confirm(CONFIRM).await;
-        for (part, reply) in request.parts.iter().zip(&mut replies) {
-            let Some(owner) = part.owner.as_ref().filter(|_| owned(reply)) else {
-                continue;
-            };
+        for (owner, reply) in owned {
             let token = confirmed
                 .as_ref()
-                .map(|state| state.token(&owner.group, &part.key));
+                .map(|state| state.token(&owner.group, &reply.key));
             match token {
                 Ok(Some(token)) if token == owner.token => {}
                 Ok(current) => {
@@ -290,42 +347,6 @@ impl Fetching {
                 }
                 Err(failure) => reply.outcome = Err((*failure).clone()),
             }
-        }
-        replies
-    }
-}
-
-/// Resolves when the high watermark or the role of one of the partitions changes, or a read lease that may matter.
-fn watch_changes(
-    fetching: &Fetching,
-    found: &[Result<Arc<Partition>, Error>],
-    source: Source,
-) -> impl Future<Output = ()> + Send + use<> {
-    let may_follow = source == Source::LeaderOrFollower;
-    let leases = may_follow.then(|| fetching.read_leases.changed.subscribe());
-    let changes: FuturesUnordered<_> = found
-        .iter()
-        .flatten()
-        .flat_map(|partition| {
-            let mut high_watermark = partition.log().watch_high_watermark();
-            let mut role = partition.raft().watch_role();
-            high_watermark.mark_unchanged();
-            role.mark_unchanged();
-            // A receive error means that the replica has closed, which also counts as a change that wakes the fetch.
-            [
-                Either::Left(async move { drop(high_watermark.changed().await) }),
-                Either::Right(async move { drop(role.changed().await) }),
-            ]
-        })
-        .collect();
-    async move {
-        let (mut changes, mut leases) = (changes, leases);
-        let lease_change = OptionFuture::from(leases.as_mut().map(watch::Receiver::changed));
-        tokio::select! {
-            biased;
-            Some(()) = changes.next() => {}
-            Some(_) = lease_change => {}
-            else => std::future::pending::<()>().await,
         }
     }
 }

@@ -1,16 +1,18 @@
-//! One pass over the partitions of a fetch request, which reads the records that are available now.
+//! One pass over the partitions of a fetch that are due, which reads the records that are available now.
 //!
 //! A long poll makes several passes and responds with the last one.
 //!
 //! Invariant: records are read only after their memory has been reserved in the node's fetch budget.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use floe_model::{LeaderEpoch, Offset};
 use floe_record::StampedBatch;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Fetch, FetchPart, Fetching, Isolation, PartitionRead, Source, follower};
+use super::session::Place;
+use super::{FetchOptions, FetchPart, Fetching, Isolation, PartitionRead, Source, follower};
 use crate::core::remote::{Load, NotLoaded, RemoteLog, StoredRecords};
 use crate::core::{Core, hold};
 use crate::error::{Error, out_of_range};
@@ -18,6 +20,12 @@ use crate::partition::{Partition, StableView, read_failure, replace_gaps};
 
 /// The size limit of a fetch response, whatever the client asks for. The response must fit into one network frame.
 const BYTES_MAX: usize = 12 << 20;
+
+/// A partition to read, with its local replica.
+pub(super) struct Target {
+    pub(super) part: FetchPart,
+    pub(super) partition: Result<Arc<Partition>, Error>,
+}
 
 /// The result of one pass.
 pub(super) struct ReadPass {
@@ -31,7 +39,7 @@ pub(super) struct ReadPass {
     /// towards `min_bytes`, because waiting cannot fill them.
     unfillable_bytes: usize,
     /// Whether some partition was read up to its end, so that waiting can add records to the response.
-    can_grow: bool,
+    pub(super) can_grow: bool,
     failed: bool,
     /// The number of bytes that the next batch needs, if the node's memory limit for fetch responses prevented reading
     /// that batch.
@@ -62,7 +70,7 @@ impl ReadBounds {
         // The epoch is read first, because only a serving leader has a current high watermark.
         let (leader_epoch, leader_end) = match (partition.serving_epoch(), source) {
             (Ok(epoch), _) => (epoch, None),
-            (Err(error), Source::Leader) => return Err(error),
+            (Err(error), Source::Leader | Source::LeaderOrRedirect) => return Err(error),
             (Err(error), Source::LeaderOrFollower) => {
                 let (epoch, leader_end) = follower::lease(fetching, partition).ok_or(error)?;
                 (epoch, Some(leader_end))
@@ -83,13 +91,12 @@ impl ReadBounds {
 }
 
 impl ReadPass {
-    /// Reads each partition of the fetch request once. `waited_for` is memory that is already reserved for one batch,
+    /// Reads each of the targets once. `waited_for` is memory that is already reserved for one batch,
     /// if the previous attempt had to wait for memory. `is_last` means that the fetch's maximum wait time has passed.
     pub(super) async fn run(
         fetching: &Fetching,
-        request: &Fetch,
-        found: &[Result<Arc<Partition>, Error>],
-        source: Source,
+        request: FetchOptions,
+        targets: &BTreeMap<Place, Target>,
         mut waited_for: Option<OwnedSemaphorePermit>,
         is_last: bool,
     ) -> Self {
@@ -100,7 +107,7 @@ impl ReadPass {
         };
         let bytes_max = BYTES_MAX.min(request.bytes_max as usize).min(share_bytes);
         let mut pass = Self {
-            replies: Vec::with_capacity(found.len()),
+            replies: Vec::with_capacity(targets.len()),
             bytes: 0,
             follower_bytes: 0,
             // Cap `min_bytes` at half of the size limit. Whole batches seldom fill a response exactly, so a minimum
@@ -112,13 +119,14 @@ impl ReadPass {
             lacking_bytes: None,
             loads: Vec::new(),
         };
-        for (part, found) in request.parts.iter().zip(found) {
+        for Target { part, partition } in targets.values() {
             let left = bytes_max.saturating_sub(pass.bytes);
             // The first batch is always allowed. Otherwise a batch larger than the limit could never be read.
             let left = if pass.bytes == 0 { left.max(1) } else { left };
-            let found = found.as_ref().map_err(Error::clone);
+            let found = partition.as_ref().map_err(Error::clone);
             let served = found.and_then(|partition| {
-                let bounds = ReadBounds::of(fetching, partition, request.isolation, source)?;
+                let bounds =
+                    ReadBounds::of(fetching, partition, request.isolation, request.source)?;
                 if bounds.leader_end.is_some() {
                     follower::check_compacted(partition, part.offset)?;
                 }

@@ -62,6 +62,7 @@ fn expected(request: &Request) -> Answer {
         | Request::InitProducer { .. }
         | Request::Produce { .. }
         | Request::Fetch { .. }
+        | Request::FetchInSession { .. }
         | Request::ListOffsets { .. }
         | Request::Trim { .. }
         | Request::FindCoordinator { .. }
@@ -196,16 +197,14 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
             },
         },
         Request::Fetch {
-            request: Fetch {
-                wait_ms_max: 0,
-                min_bytes: 0,
-                bytes_max: 1000,
-                parts: vec![FetchPart {
-                    key,
-                    offset: Offset(0),
-                    bytes_max: 1000,
-                    owner: None,
-                }],
+            request: fetch_of(key),
+        },
+        Request::FetchInSession {
+            request: floe_rpc::SessionFetch {
+                session_id: 1,
+                is_new: true,
+                changes: fetch_of(key),
+                forgotten: Vec::new(),
             },
         },
         Request::ListOffsets {
@@ -419,6 +418,7 @@ fn answer_of(response: &Response) -> Answer {
     let failure = match response {
         Response::Produce(Ok(parts)) => parts[0].outcome.as_ref().err(),
         Response::Fetch(Ok(parts)) => parts[0].outcome.as_ref().err(),
+        Response::FetchInSession(Ok(records)) => records.parts[0].outcome.as_ref().err(),
         Response::ListOffsets(Ok(parts)) => parts[0].outcome.as_ref().err(),
         Response::RecordTimes(Ok(parts)) => parts[0].outcome.as_ref().err(),
         Response::Topics(Ok(found)) if found.topics.is_empty() => return Answer::Nothing,
@@ -543,6 +543,7 @@ async fn a_user_without_rights_gets_nothing_and_learns_nothing() {
             request,
             Request::Topics { .. }
                 | Request::Fetch { .. }
+                | Request::FetchInSession { .. }
                 | Request::ListOffsets { .. }
                 | Request::RecordTimes { .. }
                 | Request::UnreadRecords { .. }
@@ -629,4 +630,18 @@ async fn who_may_only_describe_the_cluster_sees_no_positions_and_writes_no_metad
     }
     assert_eq!(broker.newest_access().await.unwrap().version(), version);
     node.shutdown(Duration::from_secs(5)).await.unwrap();
+}
+
+fn fetch_of(key: PartitionKey) -> Fetch {
+    Fetch {
+        wait_ms_max: 0,
+        min_bytes: 0,
+        bytes_max: 1000,
+        parts: vec![FetchPart {
+            key,
+            offset: Offset(0),
+            bytes_max: 1000,
+            owner: None,
+        }],
+    }
 }

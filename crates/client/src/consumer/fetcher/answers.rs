@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use floe_model::{ErrorCode, Offset, TopicName};
 use floe_record::StampedBatch;
-use floe_rpc::{Failure, FetchPartReply, PartitionKey, Topics};
+use floe_rpc::{Failure, FetchPartReply, PartitionKey, SessionRecords, Topics};
 
-use super::{Event, Fetcher, REFRESH_INTERVAL_MIN, SLOW_AFTER};
+use super::sessions::Session;
+use super::{Event, FetchKind, Fetcher, InFlight, REFRESH_INTERVAL_MIN, SLOW_AFTER};
 use crate::consumer::OutOfRange;
 use crate::error::Cause;
 use crate::{Error, ErrorKind};
@@ -35,36 +36,68 @@ impl Fetcher {
         }
     }
 
-    fn fetched(&mut self, id: u64, outcome: Result<Vec<FetchPartReply>, Error>, now: Duration) {
+    fn fetched(&mut self, id: u64, outcome: Result<SessionRecords, Error>, now: Duration) {
         let Some(fetch) = self.fetches.remove(&id) else {
             return;
         };
         if let Some(count) = self.busy.get_mut(&fetch.node) {
             *count -= 1;
         }
-        let mut answers = BTreeMap::new();
-        let missing: Error = match outcome {
-            Ok(replies) => {
-                answers.extend(replies.into_iter().map(|reply| (reply.key, reply)));
-                Cause::Answer.into()
-            }
-            Err(error) => error,
+
+        let records = match outcome {
+            Ok(records) => records,
+            Err(error) => return self.fail_unanswered(id, fetch, &error, now),
         };
-        self.report_rejected_login(&missing);
+
+        for reply in records.parts {
+            // Without records the position has not moved, so the session needs no update.
+            let stays = records.is_kept && reply.outcome.as_ref().is_ok_and(Vec::is_empty);
+            if let Some(version) = self.answered(id, reply.key, stays) {
+                self.take_reply(reply, version, now);
+            }
+        }
+
+        if fetch.kind == FetchKind::Full {
+            return self.fail_unanswered(id, fetch, &Cause::Answer.into(), now);
+        }
+
+        let session = Session {
+            id,
+            keys: fetch.keys,
+        };
+        let mut holding = self.shared.holding.lock();
+        if records.is_kept {
+            self.sessions.put_back(fetch.node, session, &mut holding);
+        } else {
+            session.end(&mut holding);
+        }
+    }
+
+    /// If the partition still waits for the fetch `id`, returns its version. It leaves that fetch unless it `stays`.
+    fn answered(&self, id: u64, key: PartitionKey, stays: bool) -> Option<u64> {
+        let mut holding = self.shared.holding.lock();
+        let partition = holding.partitions.get_mut(&key)?;
+        if partition.asked != Some(id) {
+            return None;
+        }
+
+        if !stays {
+            partition.asked = None;
+        }
+        Some(partition.version)
+    }
+
+    fn fail_unanswered(&mut self, id: u64, fetch: InFlight, error: &Error, now: Duration) {
+        self.report_rejected_login(error);
+
+        let is_closed = matches!(error.cause(), Cause::ConnectionLost { .. });
+        if is_closed && fetch.kind == FetchKind::BeginsSession {
+            self.sessions.note_unsupported(fetch.node, now);
+        }
+
         for key in fetch.keys {
-            let version = {
-                let mut holding = self.shared.holding.lock();
-                let partition = holding.partitions.get_mut(&key);
-                let awaited = partition.filter(|partition| partition.asked == Some(id));
-                awaited.map(|partition| {
-                    partition.asked = None;
-                    partition.version
-                })
-            };
-            match (version, answers.remove(&key)) {
-                (None, _) => {}
-                (Some(version), Some(reply)) => self.take_reply(reply, version, now),
-                (Some(_), None) => self.failed(key, &missing, now),
+            if self.answered(id, key, false).is_some() {
+                self.failed(key, error, now);
             }
         }
     }

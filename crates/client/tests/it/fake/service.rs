@@ -1,5 +1,6 @@
 //! What a fake node answers.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,12 +14,13 @@ use floe_model::{NodeAddress, ProducerEpoch, ProducerId};
 use floe_record::StampedBatch;
 use floe_rpc::{
     ClientApiRequest, ClientApiResponse, ClusterLevel, CommitOffsets, CreateTopic, Failure, Fetch,
-    FetchOffsets, FetchPartReply, GroupHeartbeat, GroupHeartbeatReply, JoinGroup, JoinGroupReply,
-    LeaderHint, LeaveGroup, ListOffsets, ListedOffset, MovePlan, NodeState, OffsetAt, OrderMoves,
-    PositionsPage, PositionsRequest, Produce, ProducePart, ProducePartReply, ProduceReceipt,
-    ProducerIdentity, RecordTime, RecordTimes, ServerError, Topics, TopicsRequest, Trim,
-    UpgradeCluster, WireBatch,
+    FetchOffsets, FetchPart, FetchPartReply, GroupHeartbeat, GroupHeartbeatReply, JoinGroup,
+    JoinGroupReply, LeaderHint, LeaveGroup, ListOffsets, ListedOffset, MovePlan, NodeState,
+    OffsetAt, OrderMoves, PositionsPage, PositionsRequest, Produce, ProducePart, ProducePartReply,
+    ProduceReceipt, ProducerIdentity, RecordTime, RecordTimes, ServerError, SessionFetch,
+    SessionRecords, Topics, TopicsRequest, Trim, UpgradeCluster, WireBatch,
 };
+use parking_lot::Mutex;
 
 use super::{CLUSTER, FakeCore, Fault, SeenRequest, State, Topic};
 
@@ -26,6 +28,8 @@ use super::{CLUSTER, FakeCore, Fault, SeenRequest, State, Topic};
 pub(super) struct Service {
     pub(super) shared: Arc<FakeCore>,
     pub(super) id: NodeId,
+    /// The fetch sessions of the connection.
+    pub(super) sessions: Arc<Mutex<BTreeMap<u64, Vec<FetchPart>>>>,
 }
 
 impl State {
@@ -238,6 +242,7 @@ impl Service {
             InitProducer => init_producer(),
             Produce => produce(request),
             Fetch => fetch(request),
+            FetchInSession => fetch_in_session(request),
             ListOffsets => list_offsets(request),
             Trim => trim(request),
             FindCoordinator => find_coordinator(group),
@@ -397,6 +402,38 @@ impl Service {
                 return Ok(replies);
             }
         }
+    }
+
+    async fn fetch_in_session(self, request: SessionFetch) -> Result<SessionRecords, Failure> {
+        self.shared
+            .state
+            .lock()
+            .session_fetches
+            .push(request.clone());
+        self.end_if_older().await;
+
+        let known = self.sessions.lock().remove(&request.session_id);
+        let Some(mut parts) = request.is_new.then(Vec::new).or(known) else {
+            return Ok(SessionRecords::default());
+        };
+        let listed: Vec<_> = request.changes.parts.iter().map(|it| it.key).collect();
+        parts.retain(|it| !listed.contains(&it.key) && !request.forgotten.contains(&it.key));
+        parts.extend(request.changes.parts);
+        self.sessions
+            .lock()
+            .insert(request.session_id, parts.clone());
+
+        let mut parts = self
+            .fetch(Fetch {
+                parts,
+                ..request.changes
+            })
+            .await?;
+        parts.retain(|it| listed.contains(&it.key) || it.outcome != Ok(Vec::new()));
+        Ok(SessionRecords {
+            is_kept: true,
+            parts,
+        })
     }
 
     async fn list_offsets(self, request: ListOffsets) -> Result<Vec<ListedOffset>, Failure> {

@@ -4,7 +4,7 @@
 //! - A consumer that names no rack reads only from leaders, and costs no lookup.
 //! - A consumer is redirected only to a live node that has the listener through which the consumer connected.
 
-use floe_broker::api::PartitionKey;
+use floe_broker::api::{PartitionKey, Source};
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::FetchPartitionResponse;
 use floe_model::{NodeId, Offset};
@@ -43,6 +43,14 @@ impl Locality {
 
     pub(super) fn is_same_rack(&self) -> bool {
         matches!(self, Self::SameRack)
+    }
+
+    pub(super) fn source(&self) -> Source {
+        match self {
+            Self::Unknown => Source::Leader,
+            Self::SameRack => Source::LeaderOrFollower,
+            Self::OtherRack(_) => Source::LeaderOrRedirect,
+        }
     }
 
     /// The follower that should serve the consumer instead of this node.

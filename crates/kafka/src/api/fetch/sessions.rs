@@ -6,11 +6,16 @@
 //! - A session contains every partition that its client added. If the added partitions exceed the bound, idle
 //!   sessions are evicted. If eviction frees too little, the session ends and its client falls back to full
 //!   fetches.
+//! - A fetch takes the partitions out of its session. If it is cancelled, the client must create a new session.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use floe_access::Principal;
+use floe_broker::api::{
+    ConnectionSessions, FetchSession, SESSION_PARTITION_BYTES, Wanted, session_partitions_max,
+};
 use floe_broker::{Broker, GatewayBudget, MemoryBound};
 use floe_env::{Clock, Rng};
 use floe_kafka_codec::KafkaError;
@@ -20,10 +25,6 @@ use parking_lot::Mutex;
 
 /// The maximum number of fetch sessions per node, the same as Kafka's default.
 const SESSIONS_MAX: usize = 1000;
-/// The maximum number of partitions in all sessions together.
-const PARTITIONS_MAX: usize = 200_000;
-/// The memory of one partition of a session. A longer topic name counts as further partitions.
-const PARTITION_BYTES: usize = 192;
 /// The idle time after which a session may be evicted, the same as Kafka's default.
 const DISUSE: Duration = Duration::from_secs(120);
 /// The special epochs that create a session and close a session.
@@ -50,48 +51,42 @@ pub(crate) struct Position {
     pub(crate) last_fetched_epoch: i32,
 }
 
-/// The partition offsets that were last reported to the client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KnownBounds {
-    pub(crate) high_watermark: i64,
-    pub(crate) last_stable_offset: i64,
-    pub(crate) log_start_offset: i64,
-}
-
-/// One partition to read, with the offsets that were last reported to the client.
-/// If no offsets were reported, the response always includes the partition.
+/// One partition of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionFetch {
     pub(crate) partition: FetchedPartition,
     pub(crate) position: Position,
-    pub(crate) reported: Option<KnownBounds>,
 }
 
-/// The full set of partitions to read, after applying a request to its session.
-#[derive(Debug, PartialEq, Eq)]
+impl Wanted for PartitionFetch {
+    type Name = FetchedPartition;
+
+    fn name(&self) -> &FetchedPartition {
+        &self.partition
+    }
+
+    fn weight(&self) -> usize {
+        match &self.partition.0 {
+            FetchedTopic::Named(name) => 1 + name.len() / SESSION_PARTITION_BYTES,
+            FetchedTopic::Identified(_) => 1,
+        }
+    }
+}
+
+/// The partitions to fetch, after applying a request to its session.
 pub(crate) struct SessionFetch {
-    /// 0 without a session.
+    /// 0 if the client has no session.
     pub(crate) session_id: i32,
-    /// The partitions, in the order in which they fill the response.
-    pub(crate) wanted: Vec<PartitionFetch>,
+    pub(crate) partitions: FetchSession<PartitionFetch>,
 }
 
-/// The fetch result for one partition of a session.
-pub(crate) struct Outcome {
-    pub(crate) partition: FetchedPartition,
-    /// The offsets that the response reports. `None` if reading the partition
-    /// failed, so that the next response includes the partition again.
-    pub(crate) reported: Option<KnownBounds>,
-    pub(crate) had_records: bool,
-}
-
-#[derive(Clone, Copy)]
-struct Entry {
-    position: Position,
-    reported: Option<KnownBounds>,
-    /// The partition's position in the session's read order. The value increases whenever the partition returns
-    /// records, so that the next fetch reads the other partitions first.
-    turn: u64,
+/// The sender of a request.
+pub(crate) struct Requester<'a> {
+    pub(crate) principal: &'a Arc<Principal>,
+    /// Where the partitions of its connection are kept while it has no session.
+    pub(crate) connection: &'a ConnectionSessions<PartitionFetch>,
+    /// Whether it identifies topics by id.
+    pub(crate) has_ids: bool,
 }
 
 struct Session {
@@ -99,8 +94,10 @@ struct Session {
     epoch: i32,
     has_ids: bool,
     used_at: Duration,
-    turns: u64,
-    partitions: BTreeMap<FetchedPartition, Entry>,
+    /// Who sent the last request. Any connection can continue a session.
+    principal: Weak<Principal>,
+    /// `None` during a fetch.
+    partitions: Option<FetchSession<PartitionFetch>>,
     /// How many partitions the session counts as.
     weight: usize,
 }
@@ -120,11 +117,10 @@ pub(crate) struct FetchSessions {
 
 impl FetchSessions {
     pub(crate) fn new(memory: MemoryBound) -> Self {
-        let limit_bytes = memory.share_bytes(64, PARTITIONS_MAX * PARTITION_BYTES);
         let cache = Cache {
             sessions: BTreeMap::new(),
             partitions: 0,
-            partitions_max: limit_bytes / PARTITION_BYTES,
+            partitions_max: session_partitions_max(memory),
         };
         Self {
             cache: Mutex::new(cache),
@@ -158,41 +154,39 @@ impl FetchSessions {
     pub(crate) fn open(
         &self,
         request: &FetchRequest,
-        has_ids: bool,
+        requester: &Requester<'_>,
         now: Duration,
         rng: &Rng,
     ) -> Result<SessionFetch, KafkaError> {
-        let mut cache = self.cache.lock();
-        if matches!(request.session_epoch, FINAL_EPOCH | INITIAL_EPOCH) {
-            if request.session_id != 0 {
-                cache.remove(request.session_id);
-            }
-            let wanted = all_of(request, has_ids);
-            let session_id = if request.session_epoch == INITIAL_EPOCH {
-                cache.make(&wanted, has_ids, now, rng).unwrap_or(0)
-            } else {
-                0
-            };
-            return Ok(SessionFetch { session_id, wanted });
+        if !matches!(request.session_epoch, FINAL_EPOCH | INITIAL_EPOCH) {
+            return self.cache.lock().next(request, requester, now);
         }
-        cache.next(request, has_ids, now)
+
+        if request.session_id != 0 {
+            self.cache.lock().remove(request.session_id);
+        }
+
+        let partitions = requester
+            .connection
+            .take_for(all_of(request, requester.has_ids));
+        let session_id = if request.session_epoch == INITIAL_EPOCH && !partitions.is_empty() {
+            let mut cache = self.cache.lock();
+            cache
+                .make(partitions.weight(), requester, now, rng)
+                .unwrap_or(0)
+        } else {
+            0
+        };
+        Ok(SessionFetch {
+            session_id,
+            partitions,
+        })
     }
 
-    /// Stores in the fetch session what a response reports for each partition, so that later responses can omit
-    /// unchanged partitions.
-    pub(crate) fn record_response(&self, session_id: i32, outcomes: Vec<Outcome>) {
-        let mut cache = self.cache.lock();
-        let Some(session) = cache.sessions.get_mut(&session_id) else {
-            return;
-        };
-        for outcome in outcomes {
-            if let Some(entry) = session.partitions.get_mut(&outcome.partition) {
-                entry.reported = outcome.reported;
-                if outcome.had_records {
-                    session.turns += 1;
-                    entry.turn = session.turns;
-                }
-            }
+    /// Returns the partitions to their session after a fetch, unless the session has ended.
+    pub(crate) fn put_back(&self, fetch: SessionFetch) {
+        if let Some(session) = self.cache.lock().sessions.get_mut(&fetch.session_id) {
+            session.partitions = Some(fetch.partitions);
         }
     }
 
@@ -232,21 +226,13 @@ impl Cache {
 
     fn make(
         &mut self,
-        wanted: &[PartitionFetch],
-        has_ids: bool,
+        weight: usize,
+        requester: &Requester<'_>,
         now: Duration,
         rng: &Rng,
     ) -> Option<i32> {
-        if wanted.is_empty() {
-            return None;
-        }
-        let weight = weight_of(wanted.iter().map(|one| &one.partition));
         self.evict_for(weight, now)?;
-        let partitions: BTreeMap<_, _> = wanted
-            .iter()
-            .zip(0..)
-            .map(|(one, turn)| (one.partition.clone(), Entry::new(one.position, turn)))
-            .collect();
+
         let id = loop {
             let random = (rng.next_u64() & 0x7fff_ffff) as i32;
             if random != 0 && !self.sessions.contains_key(&random) {
@@ -255,10 +241,10 @@ impl Cache {
         };
         let session = Session {
             epoch: 1,
-            has_ids,
+            has_ids: requester.has_ids,
             used_at: now,
-            turns: wanted.len() as u64,
-            partitions,
+            principal: Arc::downgrade(requester.principal),
+            partitions: None,
             weight,
         };
         self.insert(id, session);
@@ -268,87 +254,64 @@ impl Cache {
     fn next(
         &mut self,
         request: &FetchRequest,
-        has_ids: bool,
+        requester: &Requester<'_>,
         now: Duration,
     ) -> Result<SessionFetch, KafkaError> {
+        const NOT_FOUND: KafkaError = KafkaError::FETCH_SESSION_ID_NOT_FOUND;
+
         let session_id = request.session_id;
-        let known = self.sessions.get(&session_id);
-        let known = known.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)?;
-        if known.has_ids != has_ids {
+        let known = self.sessions.get(&session_id).ok_or(NOT_FOUND)?;
+        if known.has_ids != requester.has_ids {
             return Err(KafkaError::FETCH_SESSION_TOPIC_ID_ERROR);
         }
         if known.epoch != request.session_epoch {
             return Err(KafkaError::INVALID_FETCH_SESSION_EPOCH);
         }
-        let session = self.remove(session_id);
-        let mut session = session.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)?;
-        session.change(request, has_ids);
-        if session.partitions.is_empty() {
-            let (session_id, wanted) = (0, Vec::new());
-            return Ok(SessionFetch { session_id, wanted });
+
+        let mut session = self.remove(session_id).ok_or(NOT_FOUND)?;
+        let mut partitions = session.partitions.take().ok_or(NOT_FOUND)?;
+        change(&mut partitions, request, requester.has_ids);
+        if partitions.is_empty() {
+            return Ok(SessionFetch {
+                session_id: 0,
+                partitions,
+            });
         }
+
+        let principal = Arc::downgrade(requester.principal);
+        if !principal.ptr_eq(&session.principal) {
+            session.principal = principal;
+            partitions.invalidate();
+        }
+
         // If the cache has no room for the session's partitions, the session ends and the client falls back to
         // full fetches.
-        session.weight = weight_of(session.partitions.keys());
-        let evicted = self.evict_for(session.weight, now);
-        evicted.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)?;
+        session.weight = partitions.weight();
+        self.evict_for(session.weight, now).ok_or(NOT_FOUND)?;
+
         session.epoch = session.epoch.checked_add(1).unwrap_or(1);
         session.used_at = now;
-        let wanted = session.wanted();
         self.insert(session_id, session);
-        Ok(SessionFetch { session_id, wanted })
+        Ok(SessionFetch {
+            session_id,
+            partitions,
+        })
     }
 }
 
-impl Session {
-    fn change(&mut self, request: &FetchRequest, has_ids: bool) {
-        for one in all_of(request, has_ids) {
-            if let Some(entry) = self.partitions.get_mut(&one.partition) {
-                entry.position = one.position;
-            } else {
-                self.turns += 1;
-                let entry = Entry::new(one.position, self.turns);
-                self.partitions.insert(one.partition, entry);
-            }
-        }
-        for topic in &request.forgotten_topics_data {
-            let name = fetched_topic(&topic.topic, topic.topic_id, has_ids);
-            for &index in &topic.partitions {
-                self.partitions.remove(&(name.clone(), index));
-            }
-        }
+/// Applies an incremental request.
+fn change(partitions: &mut FetchSession<PartitionFetch>, request: &FetchRequest, has_ids: bool) {
+    for one in all_of(request, has_ids) {
+        partitions.set(one);
     }
 
-    fn wanted(&self) -> Vec<PartitionFetch> {
-        let mut in_turn: Vec<_> = self.partitions.iter().collect();
-        in_turn.sort_by_key(|(_, entry)| entry.turn);
-        let wanted = in_turn
-            .into_iter()
-            .map(|(partition, entry)| PartitionFetch {
-                partition: partition.clone(),
-                position: entry.position,
-                reported: entry.reported,
-            });
-        wanted.collect()
-    }
-}
-
-impl Entry {
-    fn new(position: Position, turn: u64) -> Self {
-        Self {
-            position,
-            reported: None,
-            turn,
+    for topic in &request.forgotten_topics_data {
+        let name = fetched_topic(&topic.topic, topic.topic_id, has_ids);
+        for &index in &topic.partitions {
+            partitions.forget(&(name.clone(), index));
         }
     }
-}
-
-fn weight_of<'a>(partitions: impl Iterator<Item = &'a FetchedPartition>) -> usize {
-    let weights = partitions.map(|(topic, _)| match topic {
-        FetchedTopic::Named(name) => 1 + name.len() / PARTITION_BYTES,
-        FetchedTopic::Identified(_) => 1,
-    });
-    weights.sum()
+    partitions.release_memory();
 }
 
 fn fetched_topic(name: &str, topic_id: TopicId, has_ids: bool) -> FetchedTopic {
@@ -359,17 +322,17 @@ fn fetched_topic(name: &str, topic_id: TopicId, has_ids: bool) -> FetchedTopic {
     }
 }
 
-fn all_of(request: &FetchRequest, has_ids: bool) -> Vec<PartitionFetch> {
-    let mut wanted = Vec::new();
-    for topic in &request.topics {
+fn all_of(request: &FetchRequest, has_ids: bool) -> impl Iterator<Item = PartitionFetch> {
+    request.topics.iter().flat_map(move |topic| {
         let name = fetched_topic(&topic.topic, topic.topic_id, has_ids);
-        wanted.extend(topic.partitions.iter().map(|partition| PartitionFetch {
-            partition: (name.clone(), partition.partition),
-            position: position(partition),
-            reported: None,
-        }));
-    }
-    wanted
+        topic
+            .partitions
+            .iter()
+            .map(move |partition| PartitionFetch {
+                partition: (name.clone(), partition.partition),
+                position: position(partition),
+            })
+    })
 }
 
 fn position(partition: &FetchPartition) -> Position {

@@ -10,6 +10,7 @@ use super::{
     ID, NONE, Producer, READ_COMMITTED, READ_UNCOMMITTED, TV1, TV2, fetch, isolated_fetch, start,
     until_stable,
 };
+use crate::incremental_fetch::{Reader, cases};
 use crate::server::{Client, batch};
 
 const LATEST: i64 = -1;
@@ -129,6 +130,31 @@ async fn a_waiting_committed_fetch_wakes_when_the_transaction_commits() {
     assert_eq!(producer.end(&mut client, true).await, NONE);
     let (_, response) = reader.answer::<FetchRequest>(12).await;
     assert!(has_records(&response.responses[0].partitions[0]));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_commit_reaches_the_readers_for_which_its_partition_was_quiet() {
+    let (server, mut client) = start().await;
+    server.topic("wide", 2, &[]).await;
+    let mut producer = Producer::start(&mut client, ID, TV2).await;
+    producer.send(&mut client, "wide").await;
+
+    let mut readers = Vec::new();
+    for case in cases() {
+        let mut reader = Reader::new(server.connect().await, "wide", case);
+        reader.request.isolation_level = READ_COMMITTED;
+        reader.settle(&mut client).await;
+        readers.push(reader);
+    }
+
+    assert_eq!(producer.end(&mut client, true).await, NONE);
+    until_stable(&mut client, "wide", 2).await;
+    for mut reader in readers {
+        let news = reader.news().await;
+        assert!(has_records(&news));
+        assert_eq!(news.last_stable_offset, 2);
+    }
     server.stop().await;
 }
 

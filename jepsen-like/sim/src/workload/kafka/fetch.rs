@@ -12,6 +12,7 @@ use floe_kafka_codec::{KafkaError, RecordSlices};
 use floe_model::Offset;
 use floe_record::{Limits, StampedBatch, records};
 
+use super::fetch_session::FetchSession;
 use super::wire::{TIMEOUT, Wire};
 use crate::workload::contents::value_in;
 use crate::workload::{Topic, Workload};
@@ -33,6 +34,7 @@ pub const LIMITS: Limits = Limits {
 pub async fn fetch(
     workload: &Workload,
     wire: &mut Wire<'_>,
+    sessions: &mut BTreeMap<u32, FetchSession>,
     positions: &mut BTreeMap<u32, Offset>,
 ) -> PolledValues {
     let topic = &workload.topic;
@@ -44,13 +46,21 @@ pub async fn fetch(
     }
     let mut polled = PolledValues::new();
     for (leader, partitions) in of_leaders {
-        let request = request(topic, &partitions, positions);
+        let mut request = request(topic, &partitions, positions);
+        let mut session = sessions.remove(&leader).unwrap_or_default();
+        // The other nodes get full requests, as from librdkafka.
+        if leader % 2 == 1 {
+            session.shorten(&mut request);
+        }
+
         let Ok(response) = wire.call(leader, VERSION, &request, TIMEOUT).await else {
             for partition in partitions {
                 wire.is_not_leader(partition, None);
             }
             continue;
         };
+        sessions.insert(leader, session.answered(response.session_id));
+
         let topics = response.responses.into_iter();
         for answer in topics.flat_map(|topic| topic.partitions) {
             let partition = u32::try_from(answer.partition_index).unwrap_or(u32::MAX);

@@ -21,6 +21,7 @@ use floe_kafka_codec::messages::{
 use floe_model::Offset;
 
 use super::fetch::fetch;
+use super::fetch_session::FetchSession;
 use super::tally::Tally;
 use super::wire::{TIMEOUT, Wire};
 use super::{GroupProtocol, classic, consumer};
@@ -60,6 +61,8 @@ pub struct Member<'a> {
     /// The member's positions and epoch in the partitions that were last revoked from it.
     revoked: Option<Claim>,
     coordinator: Option<u32>,
+    /// The fetch session with each node.
+    sessions: BTreeMap<u32, FetchSession>,
 }
 
 /// Consumes until the run is over.
@@ -77,6 +80,7 @@ pub async fn run(workload: &Workload, env: &Env, rng: &Rng) {
             positions: BTreeMap::new(),
             revoked: None,
             coordinator: None,
+            sessions: BTreeMap::new(),
         };
         let is_over = match workload.group_protocol {
             GroupProtocol::Classic => classic::live(&mut member, rng, &mut tally).await,
@@ -175,7 +179,13 @@ impl Member<'_> {
         if !self.positions.is_empty() {
             let book = &self.workload.book;
             let open = book.begin(self.process, Action::Poll(PolledValues::new()));
-            let polled = fetch(self.workload, &mut self.wire, &mut self.positions).await;
+            let polled = fetch(
+                self.workload,
+                &mut self.wire,
+                &mut self.sessions,
+                &mut self.positions,
+            )
+            .await;
             book.end(open, Stage::Ok, Action::Poll(polled), None);
         }
         let is_asleep = self.workload.signals.phase() == Phase::Faults && rng.chance(0.02);

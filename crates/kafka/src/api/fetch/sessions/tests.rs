@@ -38,13 +38,46 @@ impl Fixture {
         }
     }
 
-    fn open(&self, at_s: u64, request: &FetchRequest) -> Result<SessionFetch, KafkaError> {
+    fn open(&self, at_s: u64, request: &FetchRequest) -> Result<Opened, KafkaError> {
+        self.open_with(at_s, request, false)
+    }
+
+    fn open_with(
+        &self,
+        at_s: u64,
+        request: &FetchRequest,
+        has_ids: bool,
+    ) -> Result<Opened, KafkaError> {
+        let requester = Requester {
+            principal: &Arc::new(Principal::anonymous([127, 0, 0, 1].into())),
+            connection: &ConnectionSessions::default(),
+            has_ids,
+        };
         let now = Duration::from_secs(at_s);
-        self.sessions.open(request, false, now, &self.rng)
+        let mut fetch = self.sessions.open(request, &requester, now, &self.rng)?;
+
+        let mut wanted = Vec::new();
+        let reads = fetch.partitions.refuse_all(|| ());
+        fetch
+            .partitions
+            .respond(reads, |one, _| wanted.push(one.clone()));
+
+        let opened = Opened {
+            session_id: fetch.session_id,
+            wanted,
+        };
+        self.sessions.put_back(fetch);
+        Ok(opened)
     }
 }
 
-fn indexes(opened: &SessionFetch) -> Vec<i32> {
+#[derive(Debug, PartialEq)]
+struct Opened {
+    session_id: i32,
+    wanted: Vec<PartitionFetch>,
+}
+
+fn indexes(opened: &Opened) -> Vec<i32> {
     opened.wanted.iter().map(|one| one.partition.1).collect()
 }
 
@@ -77,32 +110,6 @@ fn a_session_keeps_its_partitions_and_takes_changes() {
 }
 
 #[test]
-fn a_partition_that_gave_records_is_read_last() {
-    let fixture = Fixture::new();
-    let first = fixture
-        .open(0, &request(0, 0, vec![topic("t", &[0, 1])]))
-        .unwrap();
-    let reported = KnownBounds {
-        high_watermark: 5,
-        last_stable_offset: 5,
-        log_start_offset: 0,
-    };
-    fixture.sessions.record_response(
-        first.session_id,
-        vec![Outcome {
-            partition: first.wanted[0].partition.clone(),
-            reported: Some(reported),
-            had_records: true,
-        }],
-    );
-    let next = fixture
-        .open(0, &request(first.session_id, 1, Vec::new()))
-        .unwrap();
-    assert_eq!(indexes(&next), [1, 0]);
-    assert_eq!(next.wanted[1].reported, Some(reported));
-}
-
-#[test]
 fn unknown_sessions_and_wrong_epochs_are_refused() {
     let fixture = Fixture::new();
     let unknown = fixture.open(0, &request(7, 1, Vec::new()));
@@ -113,12 +120,7 @@ fn unknown_sessions_and_wrong_epochs_are_refused() {
         .session_id;
     let early = fixture.open(0, &request(id, 2, Vec::new()));
     assert_eq!(early, Err(KafkaError::INVALID_FETCH_SESSION_EPOCH));
-    let other_form = fixture.sessions.open(
-        &request(id, 1, Vec::new()),
-        true,
-        Duration::ZERO,
-        &fixture.rng,
-    );
+    let other_form = fixture.open_with(0, &request(id, 1, Vec::new()), true);
     assert_eq!(other_form, Err(KafkaError::FETCH_SESSION_TOPIC_ID_ERROR));
 }
 
@@ -167,7 +169,8 @@ fn a_session_that_lost_all_partitions_is_gone() {
 #[test]
 fn a_partition_that_does_not_fit_into_its_session_is_read_without_one() {
     let fixture = Fixture::new();
-    let all: Vec<i32> = (0..PARTITIONS_MAX as i32 - 1).collect();
+    let partitions_max = session_partitions_max(MemoryBound::default());
+    let all: Vec<i32> = (0..partitions_max as i32 - 1).collect();
     let large = request(0, 0, vec![topic("large", &all)]);
     assert_ne!(fixture.open(0, &large).unwrap().session_id, 0);
     let small = |partitions: &[i32]| request(0, 0, vec![topic("small", partitions)]);

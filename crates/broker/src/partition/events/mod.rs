@@ -2,6 +2,8 @@
 //!
 //! Invariant: applying records publishes nothing unless the partition was empty, so producers do not pay for listeners.
 
+pub(crate) mod news;
+
 use floe_model::RaftGroupId;
 
 /// Something that has happened to a partition replica on this node, whether it leads or follows.
