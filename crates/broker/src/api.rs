@@ -46,6 +46,7 @@ pub use crate::features::list_offsets::{FoundOffset, ListOffset, OffsetSought};
 pub use crate::features::operations::reassignment::PartitionMove;
 pub use crate::features::produce::transactions::ProduceTransaction;
 pub use crate::features::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
+pub use crate::features::queues::assignment::ShareAssignment;
 pub use crate::features::queues::fetch::{LockedRecords, ShareFetch, ShareReads};
 pub use crate::features::queues::sessions::ShareSession;
 pub use crate::features::schemas::RegistryFailure;

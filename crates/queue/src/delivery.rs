@@ -167,6 +167,12 @@ impl Delivery {
         self.deadline_ms
     }
 
+    /// Whether no record is due again, and none below `end` is new. The limits of [`Rules`] play no part in this.
+    #[must_use]
+    pub fn is_drained(&self, end: Offset) -> bool {
+        self.cursor >= end && self.available.offset_count() == 0
+    }
+
     /// The number of records in each state.
     #[must_use]
     pub fn counts(&self) -> Counts {

@@ -45,7 +45,8 @@ impl Broker {
         self.core().state_budgets.usage()
     }
 
-    /// How many topics, Raft groups and consumer groups this node has examined in reaction to metadata changes.
+    /// How many topics, Raft groups and consumer groups this node has examined in reaction to metadata changes, and how
+    /// many partitions for share fetches.
     #[must_use]
     pub fn examined(&self) -> usize {
         self.core().examined.load(Ordering::Relaxed)

@@ -88,12 +88,25 @@ impl ClientService {
         request: QueueFetch,
     ) -> Result<QueueRecords, Failure> {
         let (session, broker) = (self.session_of(request.member).await?, self.for_all());
-        let ids = request.partitions.iter().map(|key| key.topic_id).collect();
+        let partitions = if request.partitions.is_empty() {
+            session.partitions()
+        } else {
+            Some(session.set_partitions(request.partitions)?)
+        };
+        let Some(mut partitions) = partitions else {
+            return Ok(QueueRecords::LIST_AGAIN);
+        };
+
+        let ids = partitions.topics().iter().copied().collect();
         let refused = self.refused_topics(Operation::Read, ids).await;
-        let (denied, partitions): (Vec<_>, Vec<_>) = request
-            .partitions
-            .iter()
-            .partition(|key| refused.contains_key(&key.topic_id));
+        let mut denied = Vec::new();
+        if !refused.is_empty() {
+            let allowed;
+            let keys = partitions.keys().iter().copied();
+            (denied, allowed) = keys.partition(|key| refused.contains_key(&key.topic_id));
+            partitions = session.assignment_of(allowed)?;
+        }
+
         let fetch = ShareFetch {
             partitions,
             records_max: request.records_max,
@@ -157,9 +170,11 @@ impl ClientService {
                 .collect())
         };
         let replies = self
-            .while_readable(fetch.partitions.clone(), pin!(fetching), |key, failure| {
-                reply(key, Err(failure))
-            })
+            .while_readable(
+                fetch.partitions.keys().to_vec(),
+                pin!(fetching),
+                |key, failure| reply(key, Err(failure)),
+            )
             .await?;
         let part = |it: FetchPartReply| {
             let locked = locked.remove(&it.key).unwrap_or_default();

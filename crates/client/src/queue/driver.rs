@@ -11,16 +11,18 @@ use std::time::Duration;
 
 use floe_model::{ErrorCode, GroupName, Offset, TopicName};
 use floe_rpc::{
-    ClientConnection, Failure, JobOutcome, PartitionKey, QueueAcknowledge, QueueFetch,
-    QueueHeartbeat, QueueMember, QueuePart, QueueRecords,
+    ClientConnection, Failure, JobOutcome, PartitionKey, PeerIdentity, QueueAcknowledge,
+    QueueFetch, QueueHeartbeat, QueueMember, QueuePart, QueueRecords,
 };
 use futures::StreamExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::Job;
 use super::fetches::{Fetches, Planned};
+use super::listing::Listing;
+use super::routes::Routes;
 use crate::connection::Connections;
 use crate::consumer::records_of;
 use crate::error::Cause;
@@ -84,6 +86,9 @@ pub(super) struct Driver {
     commands: mpsc::Sender<Command>,
     calls: FuturesUnordered<BoxFuture<'static, Event>>,
     fetches: Fetches,
+    routes: Routes,
+    /// By the address of a node. Each is locked by the one fetch that is in progress there.
+    listings: BTreeMap<String, Arc<Mutex<Listing<PeerIdentity>>>>,
     locks: BTreeMap<u64, Lock>,
     last_id: u64,
     unseen: VecDeque<(u64, Message, u16)>,
@@ -120,6 +125,8 @@ impl Driver {
             commands,
             calls: FuturesUnordered::new(),
             fetches: Fetches::default(),
+            routes: Routes::default(),
+            listings: BTreeMap::new(),
             locks: BTreeMap::new(),
             last_id: 0,
             unseen: VecDeque::new(),
@@ -316,47 +323,57 @@ impl Driver {
         if self.waiting.is_none() || room == 0 || self.acknowledging > 2 * self.in_flight + 2 {
             return;
         }
-        let (layouts, mut led) = (&self.client.core.layouts, BTreeMap::<_, Vec<_>>::new());
-        for layout in self.topics.iter().filter_map(|topic| layouts.topic(topic)) {
-            for key in layout.keys() {
-                match layouts.leader(key) {
-                    Some((_, _, addr)) => led.entry(addr).or_default().push(key),
-                    None => self.is_layout_suspect = true,
-                }
+
+        let layouts = &self.client.core.layouts;
+        let mut led = BTreeMap::new();
+        for (leader, keys) in self.routes.by_leader(layouts, &self.topics) {
+            match leader.and_then(|node| layouts.addr(node)) {
+                Some(addr) => drop(led.insert(addr, Arc::clone(keys))),
+                None => self.is_layout_suspect = true,
             }
         }
-        for Planned {
-            addr,
-            partitions,
-            records_max,
-            wait,
-        } in self.fetches.plan(led, room, self.now())
-        {
-            let request = QueueFetch {
-                member: self.member.clone(),
-                partitions,
-                records_max: records_max as u32,
-                bytes_max: FETCH_BYTES_MAX,
-                wait_ms_max: wait.as_millis() as u32,
-            };
-            let connections = self.connections.clone();
-            self.calls.push(Box::pin(async move {
-                let connection = connections
-                    .get_within(&addr, ATTEMPT_TIMEOUT)
-                    .await
-                    .ok()
-                    .map(Arc::new);
-                let timeout = if connection.is_some() {
-                    CALL_TIMEOUT
-                } else {
-                    TICK
-                };
+
+        self.listings
+            .retain(|addr, _| led.contains_key(addr) || layouts.addrs().contains(addr));
+        for planned in self.fetches.plan(led, room, self.now()) {
+            self.start_fetch(planned);
+        }
+    }
+
+    fn start_fetch(&mut self, planned: Planned) {
+        let mut request = QueueFetch {
+            member: self.member.clone(),
+            partitions: Vec::new(),
+            records_max: planned.records_max as u32,
+            bytes_max: FETCH_BYTES_MAX,
+            wait_ms_max: planned.wait.as_millis() as u32,
+        };
+        let Planned {
+            addr, partitions, ..
+        } = planned;
+        let connections = self.connections.clone();
+        let listing = Arc::clone(self.listings.entry(addr.clone()).or_default());
+
+        self.calls.push(Box::pin(async move {
+            let send = |request, timeout| {
                 let ask =
                     |call: Call| async move { call.api.queue_fetch(call.context, request).await };
-                let records = connections.ask(&addr, timeout, false, ask).await;
-                Event::Fetched(addr, connection, records)
-            }));
-        }
+                connections.ask(&addr, timeout, false, ask)
+            };
+            let Ok(connection) = connections.get_within(&addr, ATTEMPT_TIMEOUT).await else {
+                *listing.lock().await = Listing::default();
+                request.partitions = partitions.to_vec();
+                let records = send(request, TICK).await;
+                return Event::Fetched(addr, None, records);
+            };
+
+            let process = connection.server().clone();
+            let mut listing = listing.lock().await;
+            let records = listing
+                .fetch(process, request, partitions, |it| send(it, CALL_TIMEOUT))
+                .await;
+            Event::Fetched(addr, Some(Arc::new(connection)), records)
+        }));
     }
 
     fn handle(&mut self, event: Event) {

@@ -7,6 +7,7 @@
 //! Invariant: at most one fetch per leader is in progress.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_rpc::PartitionKey;
@@ -33,7 +34,7 @@ struct Leader {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Planned {
     pub(super) addr: String,
-    pub(super) partitions: Vec<PartitionKey>,
+    pub(super) partitions: Arc<[PartitionKey]>,
     pub(super) records_max: usize,
     pub(super) wait: Duration,
 }
@@ -41,7 +42,7 @@ pub(super) struct Planned {
 impl Fetches {
     pub(super) fn plan(
         &mut self,
-        led: BTreeMap<String, Vec<PartitionKey>>,
+        led: BTreeMap<String, Arc<[PartitionKey]>>,
         room: usize,
         now: Duration,
     ) -> Vec<Planned> {
@@ -113,7 +114,7 @@ mod tests {
     use super::*;
 
     fn plan(fetches: &mut Fetches, room: usize, now: Duration) -> Vec<(String, usize)> {
-        let led = ["a", "b", "c"].map(|addr| (addr.to_owned(), Vec::new()));
+        let led = ["a", "b", "c"].map(|addr| (addr.to_owned(), Arc::default()));
         fetches
             .plan(led.into(), room, now)
             .into_iter()

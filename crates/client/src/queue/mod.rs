@@ -3,6 +3,8 @@
 mod driver;
 mod fetches;
 mod job;
+mod listing;
+mod routes;
 
 use std::time::Duration;
 

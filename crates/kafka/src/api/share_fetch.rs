@@ -4,17 +4,20 @@
 //! and `BatchSize` are ignored. Within a session, it omits the partitions that have nothing to report.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::QuotaKey;
 use floe_broker::api::{
-    Acknowledgement, Error, LockedRecords, Outcome, PartitionKey, ShareFetch, ShareSession,
+    Acknowledgement, Error, LockedRecords, Outcome, PartitionKey, ShareAssignment, ShareFetch,
+    ShareSession,
 };
 use floe_kafka_codec::messages::{
     AcquiredRecords, ShareFetchPartitionResponse, ShareFetchRequest, ShareFetchResponse,
     ShareFetchTopicResponse,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
+use floe_model::TopicId;
 
 use crate::context::RequestContext;
 use crate::errors::admin::AdminError;
@@ -92,18 +95,21 @@ async fn serve(
     validate(request)?;
     let session = sessions::advance(cx, &member, epoch).await?;
     let (named, forgotten) = named_and_forgotten(request);
-    let keys = session.update_partitions(named.iter().copied(), forgotten);
-    let keys = keys.inspect_err(|_| cx.connection.share_sessions.remove(&member))?;
-    let denied = denied_topics(
-        cx,
-        API,
-        keys.iter()
-            .chain(&named)
-            .map(|it| it.topic_id)
-            .collect::<Vec<_>>()
-            .into_iter(),
-    )
-    .await;
+    let forget_session = |_: &Error| cx.connection.share_sessions.remove(&member);
+    let assigned = session.update_partitions(&named, &forgotten);
+    let assigned = assigned.inspect_err(forget_session)?;
+
+    let mut topics = assigned.topics().to_vec();
+    topics.extend(request.topics.iter().map(|topic| topic.topic_id));
+    let denied = denied_topics(cx, API, topics.into_iter()).await;
+    let mut refused = refusals(&assigned, &denied);
+    let mut allowed = assigned;
+    if !refused.is_empty() {
+        let mut keys = allowed.keys().to_vec();
+        keys.retain(|key| !denied.contains_key(&key.topic_id));
+        allowed = session.assignment_of(keys).inspect_err(forget_session)?;
+    }
+
     let commits =
         acknowledgements::apply(cx, &session, &request.topics, &denied, request.is_renew_ack).await;
     let mut throttle_time_ms = cx.charge(QuotaKey::ConsumerByteRate, 0.0);
@@ -111,16 +117,10 @@ async fn serve(
     if epoch == CLOSE_EPOCH {
         session.release_all();
     } else if throttle_time_ms == 0 && request.max_records > 0 && request.max_bytes > 0 {
-        let (refused, allowed): (Vec<_>, Vec<_>) = keys
-            .iter()
-            .partition(|it| denied.contains_key(&it.topic_id));
         reads = read_while_allowed(cx, &session, request, allowed, refused.is_empty()).await;
-        reads.extend(
-            refused
-                .into_iter()
-                .filter_map(|key| Some((key, Err(denied.get(&key.topic_id)?.clone())))),
-        );
+        reads.append(&mut refused);
     }
+
     let mut response = Response {
         hints: LeaderHints::new(cx),
         partitions: BTreeMap::new(),
@@ -151,6 +151,16 @@ async fn serve(
     })
 }
 
+/// The errors of the session's partitions that the client may not read.
+fn refusals(assigned: &ShareAssignment, denied: &BTreeMap<TopicId, Fault>) -> Reads {
+    let mut refused = Reads::new();
+    for (topic_id, fault) in denied {
+        let keys = assigned.keys_of(*topic_id).iter();
+        refused.extend(keys.map(|key| (*key, Err(fault.clone()))));
+    }
+    refused
+}
+
 fn named_and_forgotten(request: &ShareFetchRequest) -> (Vec<PartitionKey>, Vec<PartitionKey>) {
     let named = request.topics.iter().flat_map(|topic| {
         topic
@@ -172,7 +182,7 @@ async fn read_while_allowed(
     cx: &RequestContext,
     session: &ShareSession,
     request: &ShareFetchRequest,
-    partitions: Vec<PartitionKey>,
+    partitions: Arc<ShareAssignment>,
     may_wait: bool,
 ) -> Reads {
     let (broker, connection, version) =

@@ -1,6 +1,6 @@
 //! The share sessions of one connection, and their epochs.
 //!
-//! Invariant: the requests of a connection are handled one at a time, so a session needs no lock across a request.
+//! Invariant: the share requests of a connection are handled one at a time, so a session needs no lock across a request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

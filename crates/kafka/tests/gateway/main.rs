@@ -23,6 +23,7 @@ mod rules;
 mod server;
 mod sessions;
 mod share_groups;
+mod share_sessions;
 mod slow_readers;
 mod tls;
 mod tokens;

@@ -31,7 +31,7 @@ pub struct QueueHeartbeat {
 pub struct QueueFetch {
     /// The consumer.
     pub member: QueueMember,
-    /// Partitions that the receiver leads.
+    /// Partitions that the receiver leads. If there are none, those of the connection's previous fetch are meant.
     pub partitions: Vec<PartitionKey>,
     /// The most records to lock.
     pub records_max: u32,
@@ -48,6 +48,15 @@ pub struct QueueRecords {
     pub lock_ms: u32,
     /// The partitions that have records or an error.
     pub parts: Vec<(PartitionKey, Result<QueuePart, Failure>)>,
+}
+
+impl QueueRecords {
+    /// The response to a fetch without partitions if the node remembers none. Releases that never remember partitions do
+    /// not send it, because no queue has locks of this duration.
+    pub const LIST_AGAIN: Self = Self {
+        lock_ms: 0,
+        parts: Vec::new(),
+    };
 }
 
 /// The records that were locked in one partition.

@@ -66,7 +66,7 @@ impl Queues {
             return Err(ShareError::NotLocked.into());
         };
         if has(Outcome::Return) {
-            led.changed.send_replace(());
+            led.changed.announce();
         }
         Ok(commit.wait())
     }

@@ -5,11 +5,10 @@
 //! - Within a partition, a response has its batches in offset order, and each batch once.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use floe_metadata::ShareStart;
-use floe_model::{Offset, SubscriptionId};
+use floe_model::{GroupName, Offset, SubscriptionId};
 use floe_queue::{Acquired, Demand};
 use floe_record::StampedBatch;
 use floe_rpc::PartitionKey;
@@ -18,12 +17,14 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::time::timeout;
 
+use super::assignment::{ShareAssignment, SlotState};
 use super::led::Led;
 use super::sessions::{Member, ShareSession};
 use super::{Queues, reading};
 use crate::core::hold;
 use crate::error::Error;
 use crate::features::fetch::{Isolation, WAIT_MAX};
+use crate::partition::Partition;
 
 /// The size limit of a response, whatever the client asks for. The response must fit into one network frame.
 const BYTES_MAX: usize = 6 << 20;
@@ -33,10 +34,10 @@ const RECORD_BYTES_GUESS: usize = 4 << 10;
 const READS_MAX: usize = 64;
 
 /// A request for records.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct ShareFetch {
-    /// The partitions to take them from. A partition that is named twice counts once.
-    pub partitions: Vec<PartitionKey>,
+    /// The partitions to take them from.
+    pub partitions: Arc<ShareAssignment>,
     /// How many records are wanted.
     pub records_max: u32,
     /// Whether `records_max` is a strict limit. Otherwise it may be exceeded to complete a batch.
@@ -66,13 +67,14 @@ pub(super) struct Source {
     pub(super) led: Arc<Led>,
     pub(super) id: SubscriptionId,
     /// The number with which it must have begun.
-    number: u64,
+    pub(super) number: u64,
 }
 
 /// One attempt to fill a response.
 struct Pass<'a> {
     queues: &'a Arc<Queues>,
     member: &'a Member,
+    assignment: &'a ShareAssignment,
     isolation: Isolation,
     /// By the node's monotonic clock.
     deadline: Duration,
@@ -87,16 +89,27 @@ impl Queues {
     /// Finds a group's share partition, or returns `None` if the group has not subscribed to the topic.
     pub(super) async fn source(
         self: &Arc<Self>,
-        group: &floe_model::GroupName,
+        group: &GroupName,
         key: PartitionKey,
     ) -> Result<Option<Source>, Error> {
         self.core.check_serving()?;
-        let (partition, state) = (self.core.resolve(key).await?, self.core.metadata.state());
+        let partition = self.core.resolve(key).await?;
+        self.source_in(group, &partition)
+    }
+
+    /// Like [`Self::source`], for a replica that has been found.
+    pub(super) fn source_in(
+        self: &Arc<Self>,
+        group: &GroupName,
+        partition: &Arc<Partition>,
+    ) -> Result<Option<Source>, Error> {
+        let state = self.core.metadata.state();
+        let key = partition.key;
         let Some(subscription) = state.shares().subscription(group, &key.topic_id) else {
             return partition.serving_epoch().map(|_| None);
         };
         let (led, id, (number, _)) = (
-            self.led(&partition)?,
+            self.led(partition)?,
             subscription.id,
             subscription.start_of(key.partition),
         );
@@ -106,40 +119,33 @@ impl Queues {
         Ok(Some(Source { led, id, number }))
     }
 
-    /// The request's share partitions. A topic to which the group cannot subscribe yet is left out.
-    async fn sources(
-        self: &Arc<Self>,
-        member: &Member,
-        request: &ShareFetch,
-        failed: &mut ShareReads,
-    ) -> Vec<Source> {
-        let (mut keys, mut sources) = (request.partitions.clone(), Vec::new());
-        keys.sort_unstable();
-        keys.dedup();
+    /// Subscribes the group to the request's topics of which this node leads a partition. Returns the refusals.
+    async fn subscribe_to_new_topics(&self, group: &GroupName, request: &ShareFetch) -> ShareReads {
         let start = if request.is_native {
             ShareStart::Earliest
         } else {
             ShareStart::Latest
         };
-        for of_topic in keys.chunk_by(|one, other| one.topic_id == other.topic_id) {
-            let mut subscribed = None;
-            for &key in of_topic {
-                let mut found = self.source(&member.group, key).await;
-                if matches!(found, Ok(None)) && subscribed.is_none() {
-                    subscribed =
-                        Some(Box::pin(self.subscribe(&member.group, key.topic_id, start)).await);
-                    found = self.source(&member.group, key).await;
-                }
-                match (found, &subscribed) {
-                    (Ok(None), Some(Err(error))) => failed.push((key, Err(error.clone()))),
-                    (Ok(source), _) => sources.extend(source),
-                    (Err(error), _) => failed.push((key, Err(error))),
-                }
+        let is_led = |key: &PartitionKey| {
+            let partition = self.core.partitions.get(key);
+            partition.is_some_and(|it| it.serving_epoch().is_ok())
+        };
+
+        let state = self.core.metadata.state();
+        let mut refused = ShareReads::new();
+        for &topic_id in request.partitions.topics() {
+            if state.shares().subscription(group, &topic_id).is_some() {
+                continue;
+            }
+
+            let keys = request.partitions.keys_of(topic_id);
+            if keys.iter().any(is_led)
+                && let Err(error) = Box::pin(self.subscribe(group, topic_id, start)).await
+            {
+                refused.extend(keys.iter().map(|key| (*key, Err(error.clone()))));
             }
         }
-        let first = member.turn.fetch_add(1, Ordering::Relaxed) % sources.len().max(1);
-        sources.rotate_left(first);
-        sources
+        refused
     }
 
     pub(crate) async fn fetch(
@@ -149,8 +155,14 @@ impl Queues {
     ) -> ShareReads {
         let deadline = self.core.env.clock.now()
             + Duration::from_millis(request.wait_ms_max.into()).min(WAIT_MAX);
-        let (member, mut reads) = (&*session.member, ShareReads::new());
-        let sources = self.sources(member, request, &mut reads).await;
+        let member = &*session.member;
+        let assignment = &*request.partitions;
+        if let Err(error) = self.core.check_serving() {
+            let keys = assignment.keys().iter();
+            return keys.map(|key| (*key, Err(error.clone()))).collect();
+        }
+
+        let mut refused = self.subscribe_to_new_topics(&member.group, request).await;
         let is_committed = request.is_native
             || self
                 .core
@@ -162,6 +174,7 @@ impl Queues {
         let mut pass = Pass {
             queues: self,
             member,
+            assignment,
             isolation: if is_committed {
                 Isolation::HideAborted
             } else {
@@ -176,10 +189,18 @@ impl Queues {
             bytes: 0,
             waits: FuturesUnordered::new(),
         };
-        pass.run(&sources, &mut reads).await;
+
+        let mut reads = ShareReads::new();
+        assignment.refresh(self);
+        pass.run(&mut reads).await;
+
+        // Another member may have subscribed meanwhile.
+        refused.retain(|(key, _)| reads.iter().all(|(read, _)| read != key));
+        reads.append(&mut refused);
         if reads.is_empty() && request.wait_ms_max > 0 {
-            Box::pin(pass.wait(&sources, &mut reads)).await;
+            Box::pin(pass.wait(&mut reads)).await;
         }
+
         self.fetching.metrics.fetch_bytes.inc_by(pass.bytes as u64);
         reads
     }
@@ -187,55 +208,85 @@ impl Queues {
 
 impl Pass<'_> {
     /// Repeats the pass whenever a partition changes, until it has a result or the deadline comes.
-    async fn wait(&mut self, sources: &[Source], reads: &mut ShareReads) {
-        let queues = self.queues;
-        let place = queues.waiters.enter(
-            sources
-                .iter()
-                .map(|it| (it.led.partition.group(), it.id))
-                .collect(),
-        );
-        let draining = &queues.core.draining;
-        let Ok(Some(_turn)) =
-            timeout(self.left(), draining.run_until_cancelled(place.line.lock())).await
-        else {
+    async fn wait(&mut self, reads: &mut ShareReads) {
+        let assignment = self.assignment;
+        let draining = &self.queues.core.draining;
+        let turn = draining.run_until_cancelled(assignment.line.lock());
+        let Ok(Some(_turn)) = timeout(self.left(), turn).await else {
             return;
         };
-        while reads.is_empty() {
-            self.waits = sources.iter().map(|source| watch(&source.led)).collect();
-            self.waits.push(std::future::pending().boxed());
-            self.run(sources, reads).await;
+
+        loop {
+            self.waits.clear();
+            assignment.refresh(self.queues);
+            let changed = assignment.changed();
+            self.run(reads).await;
+
             let left = self.left();
-            let changed = timeout(left, draining.run_until_cancelled(self.waits.next()));
-            if reads.is_empty() && (left.is_zero() || !matches!(changed.await, Ok(Some(_)))) {
+            if !reads.is_empty() || left.is_zero() {
                 return;
+            }
+            tokio::select! {
+                biased;
+                () = draining.cancelled() => return,
+                () = changed => {}
+                Some(()) = self.waits.next() => {}
+                () = tokio::time::sleep(left) => return,
             }
         }
     }
 
-    async fn run(&mut self, sources: &[Source], reads: &mut ShareReads) {
-        let core = &self.queues.core;
+    /// Reports the partitions that this node does not serve, and takes records from the others until the response is full.
+    async fn run(&mut self, reads: &mut ShareReads) {
+        let assignment = self.assignment;
+        let unresolved = assignment.unresolved();
+        for &slot in &unresolved {
+            self.report_unresolved(slot, reads).await;
+        }
+
         // No acknowledgement could be stored.
-        let is_disk_full = core.has_full_disk(core.config.node_id);
-        for source in sources {
-            let (partition, mut locked) = (&source.led.partition, LockedRecords::default());
-            let outcome = match partition.serving_epoch() {
-                Ok(epoch) if epoch != source.led.epoch => Err(Error::NotLeader(None)),
-                Ok(_) if is_disk_full => Ok(()),
-                Ok(_) => self.take_from(source, &mut locked).await,
-                Err(error) => Err(error),
-            };
-            match outcome {
-                _ if !locked.acquired.is_empty() => reads.push((partition.key, Ok(locked))),
-                Ok(()) => {}
-                // A trim or an upload has overtaken the read.
-                Err(Error::OffsetRemoved | Error::OffsetNotAvailable) => self.retry_soon(),
-                // Other partitions may have records, and clients would repeat a failed fetch in a tight loop.
-                Err(Error::StorageFailed) if RETRY_PAUSE < self.left() => self.retry_soon(),
-                Err(error) => {
-                    core.metrics.failed("share_fetch", &error);
-                    reads.push((partition.key, Err(error)));
-                }
+        let core = &self.queues.core;
+        if core.has_full_disk(core.config.node_id) {
+            return;
+        }
+
+        for slot in assignment.pending() {
+            if !self.has_room() {
+                break;
+            }
+            if unresolved.contains(&slot) {
+                continue;
+            }
+            match assignment.examine(self.queues, slot) {
+                SlotState::Pending(source) => self.read(&source, reads).await,
+                SlotState::Unresolved => self.report_unresolved(slot, reads).await,
+                SlotState::Unsubscribed => self.retry_soon(),
+                SlotState::Drained => {}
+            }
+        }
+    }
+
+    async fn report_unresolved(&mut self, slot: usize, reads: &mut ShareReads) {
+        let key = self.assignment.keys()[slot];
+        match self.queues.source(&self.member.group, key).await {
+            Ok(_) => self.retry_soon(),
+            Err(error) => reads.push((key, Err(error))),
+        }
+    }
+
+    async fn read(&mut self, source: &Source, reads: &mut ShareReads) {
+        let key = source.led.partition.key;
+        let mut locked = LockedRecords::default();
+        match self.take_from(source, &mut locked).await {
+            _ if !locked.acquired.is_empty() => reads.push((key, Ok(locked))),
+            Ok(()) => {}
+            // A trim or an upload has overtaken the read.
+            Err(Error::OffsetRemoved | Error::OffsetNotAvailable) => self.retry_soon(),
+            // Other partitions may have records, and clients would repeat a failed fetch in a tight loop.
+            Err(Error::StorageFailed) if RETRY_PAUSE < self.left() => self.retry_soon(),
+            Err(error) => {
+                self.queues.core.metrics.failed("share_fetch", &error);
+                reads.push((key, Err(error)));
             }
         }
     }
@@ -260,7 +311,7 @@ impl Pass<'_> {
     ) -> Result<(), Error> {
         let (queues, Source { led, id, number }) = (self.queues, source);
         let (core, partition) = (&*queues.core, &*led.partition);
-        let Some(reading) = led.reading(*id, *number).filter(|_| self.has_room()) else {
+        let Some(reading) = led.reading(*id, *number) else {
             return Ok(());
         };
         let (_turn, mut floor) = (reading.lock().await, Offset::ZERO);
@@ -339,23 +390,4 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 fn size_of_all(batches: &[StampedBatch]) -> usize {
     batches.iter().map(StampedBatch::size_bytes).sum()
-}
-
-/// Resolves when the partition gets records, changes its role or has records that are deliverable again.
-fn watch(led: &Led) -> BoxFuture<'static, ()> {
-    let (mut end, mut role) = (
-        led.partition.log().watch_high_watermark(),
-        led.partition.raft().watch_role(),
-    );
-    let mut changed = led.changed.subscribe();
-    end.mark_unchanged();
-    role.mark_unchanged();
-    Box::pin(async move {
-        tokio::select! {
-            biased;
-            _ = end.changed() => {}
-            _ = changed.changed() => {}
-            _ = role.changed() => {}
-        }
-    })
 }

@@ -14,10 +14,11 @@ use floe_model::{GroupName, LeaderEpoch, Offset, SubscriptionId};
 use floe_queue::{Counts, Delivery, Holder, Now, Rules, Step};
 use floe_raft::RoleState;
 use parking_lot::Mutex;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 use super::{Queues, dead_letters};
 use crate::error::Error;
+use crate::partition::news::Watchers;
 use crate::partition::{Control, Partition};
 
 /// An entry takes no further decision once it has this many steps.
@@ -76,7 +77,7 @@ pub(super) struct Led {
     pub(super) epoch: LeaderEpoch,
     inner: Mutex<Inner>,
     /// Signals that records may have become deliverable, other than by being appended.
-    pub(super) changed: watch::Sender<()>,
+    pub(super) changed: Arc<Watchers>,
     /// Why dead letters cannot be written, and since when.
     pub(super) dead_letter_failures: Mutex<BTreeMap<SubscriptionId, (String, Duration)>>,
 }
@@ -87,7 +88,7 @@ impl Led {
             partition,
             epoch,
             inner: Mutex::default(),
-            changed: watch::Sender::new(()),
+            changed: Arc::default(),
             dead_letter_failures: Mutex::default(),
         })
     }
@@ -139,6 +140,15 @@ impl Led {
         let inner = self.inner.lock();
         let share = inner.shares.get(&id).filter(|it| it.number >= number)?;
         Some(Arc::clone(&share.reading))
+    }
+
+    /// Whether a share partition has begun with `number` or a later one, and has handed out all of its records.
+    pub(super) fn is_drained(&self, id: SubscriptionId, number: u64) -> bool {
+        let end = self.partition.log().high_watermark();
+        let inner = self.inner.lock();
+        let share = inner.shares.get(&id).filter(|it| it.number >= number);
+        let delivery = share.and_then(|it| it.delivery.as_ref());
+        delivery.is_some_and(|it| it.is_drained(end))
     }
 
     /// Starts a group again at an offset. Its locks end without any effect.
@@ -261,7 +271,7 @@ impl Led {
         for (id, ..) in self.shares() {
             drop(self.decide(queues, id, |it, rules, now| ((), it.tick(rules, now))));
         }
-        self.changed.send_replace(());
+        self.changed.announce();
     }
 
     fn submit(
@@ -346,6 +356,13 @@ impl Led {
             self.start_tasks(queues, &mut inner, id);
             drop(done.map(|done| done.send(Ok(()))));
         }
-        self.changed.send_replace(());
+        self.changed.announce();
+    }
+}
+
+impl Drop for Led {
+    /// An unused value can be replaced within its epoch, and its watchers must then watch the replacement.
+    fn drop(&mut self) {
+        self.changed.announce();
     }
 }

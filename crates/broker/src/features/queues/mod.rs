@@ -8,6 +8,7 @@
 
 mod acknowledgements;
 mod administration;
+pub(crate) mod assignment;
 mod dead_letters;
 pub(crate) mod fetch;
 mod led;
@@ -18,7 +19,6 @@ mod report;
 pub(crate) mod sessions;
 mod starts;
 mod subscriptions;
-mod waiters;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,11 +30,11 @@ use floe_queue::{Now, Rules};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use self::assignment::Assignments;
 use self::led::Led;
 use self::report::Counters;
 use self::sessions::Sessions;
 pub(crate) use self::starts::{ShareStarts, saved_share_starts, with_share_starts};
-use self::waiters::Waiters;
 use crate::core::{Core, Feature};
 use crate::error::{Error, ShareError};
 use crate::features::fetch::Fetching;
@@ -65,7 +65,7 @@ pub(crate) struct Queues {
     /// When a lock or a backoff ends, in milliseconds of the monotonic clock.
     timers: Schedule,
     sessions: Sessions,
-    waiters: Waiters,
+    assignments: Arc<Assignments>,
     dead_letter_writers: Semaphore,
     counters: Counters,
 }
@@ -88,7 +88,7 @@ impl Queues {
             changed: Schedule::default(),
             timers: Schedule::default(),
             sessions: Sessions::default(),
-            waiters: Waiters::default(),
+            assignments: Arc::default(),
             dead_letter_writers: Semaphore::new(DEAD_LETTER_WRITERS),
             counters: Counters::default(),
         })

@@ -12,7 +12,8 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 
 use super::Queues;
-use super::sessions::{SESSION_PARTITIONS_MAX, SESSIONS_MAX};
+use super::assignment::ASSIGNED_PARTITIONS_MAX;
+use super::sessions::SESSIONS_MAX;
 use crate::report::budget::{Budget, BudgetUsage};
 use crate::report::gauges::{Scrape, family};
 use crate::report::message::Message;
@@ -175,8 +176,8 @@ pub(super) fn budgets(queues: &Queues) -> Vec<BudgetUsage> {
             SESSIONS_MAX as u64,
         ),
         SESSION_PARTITIONS.usage(
-            sessions.partitions.load(Ordering::Relaxed) as u64,
-            SESSION_PARTITIONS_MAX as u64,
+            queues.assignments.partitions.load(Ordering::Relaxed) as u64,
+            ASSIGNED_PARTITIONS_MAX as u64,
         ),
     ]
 }

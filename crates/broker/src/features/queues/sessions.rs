@@ -13,18 +13,16 @@ use floe_queue::Holder;
 use parking_lot::Mutex;
 
 use super::Queues;
+use super::assignment::ShareAssignment;
 use crate::error::{Error, ShareError};
 use crate::metadata::METADATA_TIMEOUT;
 
 pub(super) const SESSIONS_MAX: usize = 10_000;
-/// The limit on the partitions of all sessions together.
-pub(super) const SESSION_PARTITIONS_MAX: usize = 500_000;
 
 #[derive(Default)]
 pub(super) struct Sessions {
     members: Mutex<BTreeMap<(GroupName, MemberId), Weak<Member>>>,
     pub(super) count: AtomicUsize,
-    pub(super) partitions: AtomicUsize,
     last_holder: AtomicU64,
 }
 
@@ -36,8 +34,8 @@ pub(super) struct Member {
     pub(super) holder: Holder,
     /// The partitions in which it has taken locks.
     pub(super) partitions: Mutex<BTreeSet<RaftGroupId>>,
-    /// Counts the fetches, each of which begins with another partition.
-    pub(super) turn: AtomicUsize,
+    /// Counts its assignments, each of which begins with another partition.
+    turn: AtomicUsize,
 }
 
 impl Member {
@@ -79,7 +77,7 @@ impl Drop for Member {
 /// One member's session on one connection. The member's locks end when its last session is dropped.
 pub struct ShareSession {
     pub(super) member: Arc<Member>,
-    partitions: Mutex<BTreeSet<TopicIdPartition>>,
+    assignment: Mutex<Option<Arc<ShareAssignment>>>,
 }
 
 impl ShareSession {
@@ -95,26 +93,58 @@ impl ShareSession {
     /// The node's sessions have too many partitions. The session should be dropped then.
     pub fn update_partitions(
         &self,
-        added: impl IntoIterator<Item = TopicIdPartition>,
-        removed: impl IntoIterator<Item = TopicIdPartition>,
-    ) -> Result<Vec<TopicIdPartition>, Error> {
-        let queues = self.member.queues.upgrade().ok_or(Error::ShuttingDown)?;
-        let mut partitions = self.partitions.lock();
-        let before = partitions.len();
-        partitions.extend(added);
+        added: &[TopicIdPartition],
+        removed: &[TopicIdPartition],
+    ) -> Result<Arc<ShareAssignment>, Error> {
+        let mut keys = BTreeSet::<TopicIdPartition>::new();
+        if let Some(current) = &*self.assignment.lock() {
+            let is_assigned = |key| current.contains(key);
+            if added.iter().all(is_assigned) && !removed.iter().any(is_assigned) {
+                return Ok(Arc::clone(current));
+            }
+            keys.extend(current.keys());
+        }
+
+        keys.extend(added);
         for key in removed {
-            partitions.remove(&key);
+            keys.remove(key);
         }
-        let change = partitions.len().wrapping_sub(before);
-        let total = queues
-            .sessions
-            .partitions
-            .fetch_add(change, Ordering::Relaxed)
-            .wrapping_add(change);
-        match total > SESSION_PARTITIONS_MAX && partitions.len() > before {
-            true => Err(ShareError::TooManySessions.into()),
-            false => Ok(partitions.iter().copied().collect()),
-        }
+        self.set_partitions(keys.into_iter().collect())
+    }
+
+    /// The partitions that the session remembers.
+    pub(crate) fn partitions(&self) -> Option<Arc<ShareAssignment>> {
+        self.assignment.lock().clone()
+    }
+
+    /// Replaces the partitions that the session remembers. A partition that is named twice counts once.
+    pub(crate) fn set_partitions(
+        &self,
+        mut keys: Vec<TopicIdPartition>,
+    ) -> Result<Arc<ShareAssignment>, Error> {
+        keys.sort_unstable();
+        keys.dedup();
+
+        // The old assignment ends first, so that it does not count against the new one.
+        let mut current = self.assignment.lock();
+        let assignment = match current.take().filter(|it| it.keys() == keys) {
+            Some(unchanged) => unchanged,
+            None => self.assignment_of(keys)?,
+        };
+        Ok(Arc::clone(current.insert(assignment)))
+    }
+
+    /// Returns an assignment of the member's group, which the session does not remember.
+    ///
+    /// # Errors
+    /// The node's sessions have too many partitions.
+    pub fn assignment_of(
+        &self,
+        keys: Vec<TopicIdPartition>,
+    ) -> Result<Arc<ShareAssignment>, Error> {
+        let queues = self.member.queues.upgrade().ok_or(Error::ShuttingDown)?;
+        let turn = self.member.turn.fetch_add(1, Ordering::Relaxed);
+        queues.assignments.get(self.group(), keys, turn)
     }
 
     /// Whether the member holds a lock on this node.
@@ -142,9 +172,7 @@ impl ShareSession {
 impl Drop for ShareSession {
     fn drop(&mut self) {
         if let Some(queues) = self.member.queues.upgrade() {
-            let (sessions, partitions) = (&queues.sessions, self.partitions.get_mut().len());
-            sessions.count.fetch_sub(1, Ordering::Relaxed);
-            sessions.partitions.fetch_sub(partitions, Ordering::Relaxed);
+            queues.sessions.count.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }
@@ -189,7 +217,7 @@ impl Queues {
         members.insert(key, Arc::downgrade(&member));
         Ok(ShareSession {
             member,
-            partitions: Mutex::default(),
+            assignment: Mutex::default(),
         })
     }
 }
