@@ -100,3 +100,30 @@ async fn send_growing_requests(cluster: &Cluster, key: PartitionKey, heavy: &Byt
         count *= 2;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_that_times_out_during_its_validation_is_not_written() {
+    let cluster = Cluster::start_with(1, |_| ()).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    cluster.produce(key, &batch(&["first"], None)).await;
+
+    let client = cluster.connect(NodeId(1)).await;
+    let send = async |batch: Bytes, count: usize, timeout_ms: u32| {
+        let batches = vec![batch.into(); count];
+        let request = Produce {
+            acks: Acks::Quorum,
+            timeout_ms,
+            parts: vec![ProducePart { key, batches }],
+        };
+        let replies = client.call(PATIENCE, |api, context| async move {
+            api.produce(context, request).await
+        });
+        replies.await.unwrap()
+    };
+
+    assert!(send(expanding_batch(), 200, 1).await.is_err());
+
+    let mut replies = send(batch(&["second"], None), 1, 30_000).await.unwrap();
+    assert_eq!(replies.remove(0).outcome.unwrap().base_offsets[0].0, 1);
+    cluster.stop().await;
+}

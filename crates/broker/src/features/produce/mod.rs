@@ -182,7 +182,7 @@ impl StartedProduce {
     /// Waits for the results, which are in request order. Each part succeeds or fails on its own.
     ///
     /// # Errors
-    /// The node is stopping, or the request timed out while it waited for memory. Nothing was written.
+    /// The node is stopping, or the request timed out before it was validated. Nothing was written.
     pub async fn replies(self) -> Result<Vec<ProducePartReply>, Error> {
         Ok(self
             .producing
@@ -278,8 +278,21 @@ impl Producing {
             acks => acks,
         };
 
+        let clock = &self.core.env.clock;
+        let deadline =
+            clock.now() + timeout_of(request.timeout_ms).saturating_sub(admission.waited);
+        // A producer that awaits no result would not send its records again.
+        let validation_deadline = match acks == Acks::None || request.timeout_ms == 0 {
+            true => Duration::MAX,
+            false => deadline,
+        };
+
         let validated = match self.prepare(request.parts, acks, admission.memory) {
-            Ok(validation) => self.scheduler.validate(&self.core, validation).await,
+            Ok(validation) => {
+                self.scheduler
+                    .validate(&self.core, validation, validation_deadline)
+                    .await
+            }
             Err(error) => Err(error),
         };
         if let Err(error) = &validated {
@@ -291,7 +304,7 @@ impl Producing {
             idle: validated.as_ref().map_or(Duration::ZERO, |it| it.idle),
             parts: validated.map(|it| self.append_parts(it.parts, request.transaction)),
             acks,
-            limit: timeout_of(request.timeout_ms).saturating_sub(admission.waited),
+            limit: deadline.saturating_sub(clock.now()),
         }
     }
 

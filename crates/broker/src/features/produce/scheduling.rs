@@ -17,10 +17,11 @@ use floe_model::{Acks, ProducerIdentity, TransactionError};
 use floe_rpc::PartitionKey;
 use tokio::sync::Semaphore;
 
-use super::Refusal;
 use super::validation::{BatchValidator, Interruption};
 use super::work::{OverBudget, WorkBudget};
+use super::{Refusal, identities};
 use crate::core::Core;
+use crate::core::locating::Location;
 use crate::error::Error;
 use crate::partition::{NewBatch, ProduceMemory};
 
@@ -142,6 +143,19 @@ impl RequestValidation {
         }
     }
 
+    /// Keeps later batches of the same producers from overtaking these.
+    fn remember_refused(&self, core: &Core) {
+        for part in &self.parts {
+            if let Ok(validation) = &part.validation
+                && let Location::Here(partition) = core.locate(part.key)
+            {
+                let valid = validation.valid.iter().filter_map(|it| it.identity);
+                partition
+                    .remember_refused(valid.chain(identities(validation.remaining.as_slice())));
+            }
+        }
+    }
+
     fn is_finished(&self) -> bool {
         self.finished_parts == self.parts.len()
     }
@@ -172,16 +186,23 @@ impl Scheduler {
         }
     }
 
-    /// Completes the validation of `request`. Fails only if the node is stopping.
+    /// Completes the validation of `request`. Fails if the node is stopping, or at `deadline`, because the client
+    /// then sends the request again.
     pub(super) async fn validate(
         &self,
         core: &Core,
         mut request: RequestValidation,
+        deadline: Duration,
     ) -> Result<RequestValidation, Error> {
         self.validate_inline(core, &mut request).await;
 
         while !request.is_finished() {
             core.check_serving()?;
+            if core.env.clock.now() >= deadline {
+                request.remember_refused(core);
+                return Err(Error::Timeout);
+            }
+
             request = Box::pin(take_turn(core, request)).await?;
         }
         Ok(request)
