@@ -71,6 +71,8 @@ pub(crate) struct Core {
     pub(crate) partitions: Partitions,
     pub(crate) offsets_partitions: OffsetsPartitions,
     pub(crate) fetch_budget: FetchBudget,
+    /// A search by timestamp holds a permit while it has batches from the disk, which may wait for a compute thread.
+    pub(crate) search_permits: tokio::sync::Semaphore,
     pub(crate) remote: Arc<RemoteReads>,
     pub(crate) metrics: RequestMetrics,
     pub(crate) process: Process,
@@ -125,6 +127,7 @@ impl Core {
             partitions: Partitions::default(),
             offsets_partitions: OffsetsPartitions::default(),
             fetch_budget: FetchBudget::new(config.answer_bytes_max),
+            search_permits: tokio::sync::Semaphore::new(4 * env.spawn.cores()),
             remote: RemoteReads::new(&config, &env, &tasks, &stop),
             metrics: RequestMetrics::default(),
             process: Process::new(&config, &env, identity, registration, recovered_in),

@@ -113,6 +113,11 @@ impl Output {
 
     pub(super) fn into_written(mut self) -> Vec<u8> {
         self.buffer.truncate(self.written_bytes);
+
+        // Decoded records keep the whole buffer alive, and its size was only an estimate.
+        if self.buffer.capacity() > 2 * self.written_bytes {
+            self.buffer.shrink_to_fit();
+        }
         self.buffer
     }
 

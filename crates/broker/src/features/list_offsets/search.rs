@@ -142,6 +142,8 @@ async fn local_record_at(
     start: Offset,
     at_ms: i64,
 ) -> Result<Option<(Offset, i64)>, Error> {
+    let _permit = core.search_permits.acquire().await;
+
     let log = partition.log();
     let found = log.offset_for_timestamp(at_ms).await;
     let found = found.map_err(|error| read_failure(partition, &error))?;
@@ -323,6 +325,8 @@ async fn latest_remote(core: &Core, partition: &Partition) -> Result<i64, Error>
 /// The largest timestamp in the partition's segment files, ignoring records below the local start offset. If the local
 /// start offset lies inside a segment, the remaining records of that segment are scanned.
 async fn latest_written(core: &Core, partition: &Partition) -> Result<i64, Error> {
+    let _permit = core.search_permits.acquire().await;
+
     let (log, start) = (partition.log(), partition.local_start_offset());
     let (segments, compacted_end) = (log.segments(), log.compacted_end());
     let mut latest_ms = i64::MIN;
