@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use floe_access::{Credential, Mechanism, Principal, Protocol, UserName, VerifiedToken};
@@ -111,6 +111,8 @@ pub(crate) struct ConnectionMemory {
     pub(crate) redirects: Redirects,
     /// The partitions of the last fetch that had no session.
     pub(crate) fetched: ConnectionSessions<PartitionFetch>,
+    /// The user for whom those partitions were authorized.
+    pub(crate) fetched_by: parking_lot::Mutex<Weak<Principal>>,
     /// Cancelled when the connection's user is deleted, or its token expires.
     pub(crate) session_ended: CancellationToken,
     /// Cancelled when the client can send no more requests, so that a waiting fetch locks no records for it.
@@ -183,7 +185,6 @@ impl RequestContext {
             .open_session(principal, credential, mechanism, ended);
         self.principal = Arc::new(session.principal().clone());
         self.session = Some(Arc::new(session));
-        self.connection.fetched.clear();
     }
 
     /// Makes the changes that this client has been authorized for.

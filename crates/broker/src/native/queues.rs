@@ -88,7 +88,10 @@ impl ClientService {
         request: QueueFetch,
     ) -> Result<QueueRecords, Failure> {
         let (session, broker) = (self.session_of(request.member).await?, self.for_all());
-        let partitions = if request.partitions.is_empty() {
+        let is_probe = request.partitions.is_empty() && request.records_max == 0;
+        let partitions = if is_probe {
+            None
+        } else if request.partitions.is_empty() {
             session.partitions()
         } else {
             Some(session.set_partitions(request.partitions)?)

@@ -17,6 +17,7 @@ pub(crate) mod redirects;
 pub(crate) mod sessions;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use floe_access::QuotaKey;
 use floe_broker::api::{FetchOptions, FetchSession, Isolation, PartitionRead, SessionReads};
@@ -48,6 +49,13 @@ pub(crate) async fn handle(
     let is_session = request.session_epoch > 0;
     if throttle_ms > 0 && !is_session {
         return throttled(throttle_ms, 0);
+    }
+
+    // A client can authenticate again while an earlier fetch still has the connection's session.
+    let user = Arc::downgrade(&cx.principal);
+    let previous = std::mem::replace(&mut *cx.connection.fetched_by.lock(), user.clone());
+    if !previous.ptr_eq(&user) {
+        cx.connection.fetched.clear();
     }
 
     let requester = Requester {
