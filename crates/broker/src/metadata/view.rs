@@ -49,6 +49,7 @@ struct KnownPhase {
     is_trusted: watch::Sender<bool>,
     /// A copy of `is_trusted` that is cheap to read in every request.
     is_trusted_flag: AtomicBool,
+    is_replaying: AtomicBool,
 }
 
 impl KnownPhase {
@@ -154,6 +155,16 @@ impl MetadataWatch {
     pub(crate) fn trust_access(&self, is_trusted: bool) {
         self.1.is_trusted_flag.store(is_trusted, Ordering::Release);
         self.1.is_trusted.send_replace(is_trusted);
+    }
+
+    /// Whether a starting node is replaying its metadata log. The published states can then be from before the cluster
+    /// required authentication.
+    pub(crate) fn is_replaying(&self) -> bool {
+        self.1.is_replaying.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_replaying(&self, is_replaying: bool) {
+        self.1.is_replaying.store(is_replaying, Ordering::Release);
     }
 
     /// Waits until the [`access_phase`](Self::access_phase) is known. Callers must apply a timeout.

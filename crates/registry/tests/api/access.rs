@@ -292,10 +292,20 @@ async fn a_restarted_node_serves_no_schema_until_it_knows_that_its_acls_are_curr
         cluster.stop_node(node).await;
     }
     cluster.start_node(NodeId(1)).await;
-    eventually("the stored schema", async || {
-        cluster.broker(1).metadata_state().schemas().version_count() == 1
-    })
-    .await;
+
+    // Without pauses, this also sees the states that the replay of the log passes through.
+    let broker = cluster.broker(1);
+    let replay = async {
+        while broker.metadata_state().schemas().version_count() == 0 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(floe_test_cluster::PATIENCE, replay)
+        .await
+        .unwrap();
+    assert!(!broker.allows_anonymous_describe());
+    drop(broker);
+
     let refused = read(&cluster).await;
     assert!(
         matches!(refused, Err(RegistryFailure::Node(Error::NotController(_)))),

@@ -82,8 +82,13 @@ async fn join(lifecycle: &Lifecycle, publisher: MetadataPublisher) -> Result<(),
     if !starts.is_all_outdated() {
         healing::wait_for_metadata(core).await;
     }
+
     let machine = Box::new(MetadataMachine::new(publisher));
-    match core.raft.open_group(spec, machine).await {
+    core.metadata.set_replaying(true);
+    let opened = core.raft.open_group(spec, machine).await;
+    core.metadata.set_replaying(false);
+
+    match opened {
         Ok(group) => {
             core.controller.set_group(Some(group));
             Ok(())

@@ -169,10 +169,12 @@ impl Registry {
                 .find(|id| self.sees_id(principal, schemas, *id))?;
             registered(schemas, id).ok()
         };
+        let known = visible(&self.local());
+
         // After a restart, the local users and ACLs may be stale.
         let is_trusted =
             self.security.access_phase().is_some() || self.security.allows_anonymous_describe();
-        if let Some(known) = visible(&self.local()).filter(|_| is_trusted) {
+        if is_trusted && let Some(known) = known {
             return Ok(known);
         }
         let schemas = self.confirmed().await?;

@@ -248,7 +248,7 @@ impl Security {
     /// required. The last known setting decides, because operators need the cluster status most when there is no
     /// controller.
     pub(crate) fn allows_anonymous_describe(&self) -> bool {
-        self.access_phase().is_none() && !self.was_closed()
+        self.access_phase().is_none() && !self.core.metadata.is_replaying() && !self.was_closed()
     }
 
     /// Whether the cluster requires authentication and enforces ACLs, according to the latest information that this
@@ -284,8 +284,9 @@ impl Security {
         match self.access_phase() {
             Some(_) => is_granted(access, principal, required),
             None => {
+                let is_outdated = self.core.metadata.is_replaying() || self.is_access_outdated();
                 is_describe
-                    && (principal.is_local_administrator || !self.is_access_outdated())
+                    && (principal.is_local_administrator || !is_outdated)
                     && (is_granted(access, principal, required) || self.allows_anonymous_describe())
             }
         }

@@ -69,7 +69,8 @@ async fn catch_up(security: &Security) {
     let begun = core.env.clock.now();
     while core.confirmer.confirm(PATIENCE).await.is_err() {
         let waited = core.env.clock.now().saturating_sub(begun);
-        let may_have_users = security.access().had_users()
+        let may_have_users = core.metadata.is_replaying()
+            || security.access().had_users()
             || security.is_access_outdated()
             || core.config.starts_closed;
         core.metadata
