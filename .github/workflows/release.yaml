@@ -26,8 +26,10 @@ jobs:
         with:
           persist-credentials: false
       - run: scripts/release check "$GITHUB_REF_NAME"
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
       - run: scripts/release build
+        env:
+          FLOE_PGO: "on"
       - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.runner }}
