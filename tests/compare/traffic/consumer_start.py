@@ -19,8 +19,22 @@ QUERIES = 15
 LIMIT_S = 60
 
 
+def await_leaders(admin: AdminClient, topic: str) -> None:
+    """librdkafka fails a query at once if it knows no leader, as just after the topic's creation."""
+    deadline = time.monotonic() + LIMIT_S
+    while time.monotonic() < deadline:
+        partitions = admin.list_topics(topic, timeout=LIMIT_S).topics[topic].partitions.values()
+        if partitions and all(partition.leader >= 0 for partition in partitions):
+            return
+        time.sleep(0.1)
+
+    sys.exit(f"some partitions have no leader after {LIMIT_S} s")
+
+
 def median_query_s(bootstrap: str, topic: str) -> float:
     admin = AdminClient({"bootstrap.servers": bootstrap})
+    await_leaders(admin, topic)
+
     times_s = []
     for partition in range(QUERIES):
         began = time.monotonic()
