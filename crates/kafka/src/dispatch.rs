@@ -222,7 +222,8 @@ pub(crate) async fn begin(
         return std::future::ready(Answer::Close).boxed();
     }
     if api == ApiKey::Produce {
-        return begin_produce(&cx, received, producer).await;
+        // Boxed, because the state of a validation would otherwise enlarge every idle connection.
+        return Box::pin(begin_produce(&cx, received, producer)).await;
     }
     if lists_state(api) {
         return answer_within_budget(api, cx, received, turn).boxed();
@@ -393,5 +394,15 @@ mod tests {
     #[test]
     fn the_table_ascends_and_so_has_no_api_twice() {
         assert!(SERVED.is_sorted_by(|a, b| a < b));
+    }
+
+    #[test]
+    fn an_idle_connection_reserves_little_memory_for_starting_a_request() {
+        fn size_of_result<A, B, C, D, R>(_: impl Fn(A, B, C, D) -> R) -> usize {
+            size_of::<R>()
+        }
+
+        let size_bytes = size_of_result(begin);
+        assert!(size_bytes <= 1024, "{size_bytes}");
     }
 }
