@@ -29,7 +29,7 @@ impl Server {
     }
 
     /// The kind of a log and its first entry that no durable checkpoint covers, if one lists the log.
-    pub(super) fn uncovered(&self, group: RaftGroupId) -> Option<(LogKind, LogIndex)> {
+    pub fn uncovered(&self, group: RaftGroupId) -> Option<(LogKind, LogIndex)> {
         let durable = self.vfs.snapshot();
         let read = |name: &str| {
             let path = Path::new(DATA_DIR).join(name);

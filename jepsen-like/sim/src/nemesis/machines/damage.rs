@@ -3,6 +3,7 @@
 //! One node of such a run is fragile: its disk may be replaced, and its votes and log ends may be damaged. Floe must
 //! lose nothing and need no operator, because of these invariants:
 //! - The other nodes keep their votes and log ends, which include written-through entries that no checkpoint covers.
+//!   For a bad sector, they include every such entry, because a restart cannot rewrite what it cannot read.
 //! - An entry is damaged on one of them only if the other one has it, and has never had it damaged.
 
 use std::ops::Range;
@@ -60,8 +61,15 @@ impl Machines {
             let Some(byte) = written_byte(&contents, &rng) else {
                 continue;
             };
-            let is_allowed = !server.disk().is_latest_write(path, byte)
-                && self.keeps_a_copy(node, kind, path, &contents, reach(byte, is_unreadable));
+
+            let bytes = reach(byte, is_unreadable);
+            let costs_log_end = is_unreadable
+                && kind == FileKind::Segment
+                && self.fragile != Some(node)
+                && !is_checkpointed(server, path, &indexes_in(&contents, &bytes));
+            let is_allowed = !costs_log_end
+                && !server.disk().is_latest_write(path, byte)
+                && self.keeps_a_copy(node, kind, path, &contents, bytes);
             if is_allowed && server.damage(path, byte, is_unreadable) {
                 if kind.is_vital() {
                     server.note_rot();
@@ -180,6 +188,12 @@ pub fn reach(byte: u64, is_unreadable: bool) -> Range<u64> {
         true => page..page + PAGE_BYTES,
         false => byte..byte + 1,
     }
+}
+
+/// Whether a durable checkpoint covers these entries of a segment.
+fn is_checkpointed(server: &Server, segment: &Path, indexes: &Range<u64>) -> bool {
+    let uncovered = group_of(segment).and_then(|group| server.uncovered(group));
+    uncovered.is_some_and(|(_, first)| indexes.end <= first.0)
 }
 
 fn below(rng: &Rng, bound: usize) -> usize {
