@@ -15,11 +15,12 @@
 //! header and each group end with a journal position (seg_seq u64 | offset_bytes u64), and the deleted groups are ranges
 //! (first u64 | last u64).
 //!
-//! A group: id u64 | kind u8 | flags u8 (1 vote, 2 growing, 4 state, 8 damaged, 16 points) | reserved u16 |
+//! A group: id u64 | kind u8 | flags u8 (1 vote, 2 growing, 4 state, 8 damaged, 16 points, 32 control) | reserved u16 |
 //! meta_len u32 | meta | [vote_len u32 | vote] | start position | synced position | applied u64 (index + 1) | [growing:
 //! first_index u64 | len_bytes u64 | max_timestamp_ms i64 | term_count u32 | {index u64, term u64}... | [points, from
-//! format 7 on: count u32 | {base_offset i64, index u64, max_timestamp_ms i64, position u64}...]] | [state: position |
-//! len u32 | bytes]. A position: has_id u8 | term u64 | index u64 | next_offset i64 | appended_at_ms i64.
+//! format 7 on: count u32 | {base_offset i64, index u64, max_timestamp_ms i64, position u64}...] | [control, from
+//! format 17 on: control_bytes u64]] | [state: position | len u32 | bytes].
+//! A position: has_id u8 | term u64 | index u64 | next_offset i64 | appended_at_ms i64.
 
 use bytes::{Buf, BufMut as _, Bytes};
 use floe_model::{Level, LogId, LogIndex, Offset, RaftGroupId, Term};
@@ -40,6 +41,7 @@ const FLAG_GROWING: u8 = 2;
 const FLAG_STATE: u8 = 4;
 const FLAG_DAMAGED: u8 = 8;
 const FLAG_POINTS: u8 = 16;
+const FLAG_CONTROL: u8 = 32;
 
 /// The contents of one checkpoint image file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,6 +85,8 @@ pub(crate) struct RaftGroupImage {
 pub(crate) struct GrowingImage {
     pub(crate) first_index: LogIndex,
     pub(crate) len_bytes: u64,
+    /// The part of `len_bytes` that control entries take. Version 1 does not store it.
+    pub(crate) control_bytes: u64,
     pub(crate) max_timestamp_ms: i64,
     pub(crate) terms: Vec<(LogIndex, Term)>,
     /// The last points of the segment's sparse index. They let a restart find the entries that it replays without
@@ -124,7 +128,7 @@ impl CheckpointImage {
         }
 
         for group in &self.groups {
-            group.put(&mut out);
+            group.put(&mut out, is_legacy);
             if !is_legacy {
                 group.replay_from.put(&mut out);
             }
@@ -213,18 +217,23 @@ impl CheckpointImage {
 }
 
 impl RaftGroupImage {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Vec<u8>, is_legacy: bool) {
         out.put_u64_le(self.id.0);
         out.put_u8(self.kind as u8);
         let flag = |set: bool, flag: u8| if set { flag } else { 0 };
         let points = self.growing.as_ref().map(|growing| &growing.last_points);
         let points = points.filter(|points| !points.is_empty());
+        let control_bytes = match &self.growing {
+            Some(growing) if !is_legacy => growing.control_bytes,
+            Some(_) | None => 0,
+        };
         out.put_u8(
             flag(self.vote.is_some(), FLAG_VOTE)
                 | flag(self.growing.is_some(), FLAG_GROWING)
                 | flag(self.state.is_some(), FLAG_STATE)
                 | flag(self.damaged, FLAG_DAMAGED)
-                | flag(points.is_some(), FLAG_POINTS),
+                | flag(points.is_some(), FLAG_POINTS)
+                | flag(control_bytes > 0, FLAG_CONTROL),
         );
         out.put_u16_le(0);
         put_bytes(&self.meta, out);
@@ -249,6 +258,9 @@ impl RaftGroupImage {
             for point in points {
                 point.put(out);
             }
+        }
+        if control_bytes > 0 {
+            out.put_u64_le(control_bytes);
         }
         if let Some((position, state)) = &self.state {
             put_position(position, out);
@@ -277,7 +289,7 @@ impl RaftGroupImage {
             synced: read_position(fields)?,
             applied: fields.try_get_u64_le().ok()?,
             growing: if has(FLAG_GROWING) {
-                Some(GrowingImage::read(fields, has(FLAG_POINTS))?)
+                Some(GrowingImage::read(fields, flags)?)
             } else {
                 None
             },
@@ -291,11 +303,12 @@ impl RaftGroupImage {
 }
 
 impl GrowingImage {
-    fn read(fields: &mut &[u8], has_points: bool) -> Option<Self> {
+    fn read(fields: &mut &[u8], flags: u8) -> Option<Self> {
         let mut growing = Self {
             first_index: LogIndex(fields.try_get_u64_le().ok()?),
             len_bytes: fields.try_get_u64_le().ok()?,
             max_timestamp_ms: fields.try_get_i64_le().ok()?,
+            control_bytes: 0,
             terms: Vec::new(),
             last_points: Vec::new(),
         };
@@ -305,10 +318,13 @@ impl GrowingImage {
                 .terms
                 .push((index, Term(fields.try_get_u64_le().ok()?)));
         }
-        if has_points {
+        if flags & FLAG_POINTS != 0 {
             for _ in 0..fields.try_get_u32_le().ok()? {
                 growing.last_points.push(IndexPoint::read(fields)?);
             }
+        }
+        if flags & FLAG_CONTROL != 0 {
+            growing.control_bytes = fields.try_get_u64_le().ok()?;
         }
         Some(growing)
     }
@@ -372,6 +388,7 @@ mod tests {
             growing: Some(GrowingImage {
                 first_index: LogIndex(0),
                 len_bytes: 999,
+                control_bytes: 0,
                 max_timestamp_ms: 6,
                 terms: vec![(LogIndex(0), Term(2))],
                 last_points: Vec::new(),
@@ -455,6 +472,21 @@ mod tests {
 
         bytes.extend([7; 100]);
         assert_eq!(CheckpointImage::decode(&bytes), Ok(image));
+    }
+
+    #[test]
+    fn only_version_2_has_the_size_of_control_entries() {
+        let mut counted = image();
+        counted.groups[0].growing.as_mut().unwrap().control_bytes = 258;
+        assert_eq!(
+            counted.encode(Level::SCHEMAS),
+            image().encode(Level::SCHEMAS)
+        );
+
+        let bytes = counted.encode(Level::INTEGRITY);
+        let after_term = "020000000000000002010000000000000102";
+        assert!(floe_model::to_hex(&bytes).contains(after_term));
+        assert_eq!(CheckpointImage::decode(&bytes), Ok(counted));
     }
 
     #[test]

@@ -418,6 +418,7 @@ fn growing_image(state: &LogState) -> Option<GrowingImage> {
     Some(GrowingImage {
         first_index,
         len_bytes: last.len_bytes,
+        control_bytes: last.control_bytes,
         max_timestamp_ms: last.max_timestamp_ms,
         terms: state.terms.between(first_index, last.end.next_index()),
         last_points: Vec::new(),

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use floe_env::OpenMode;
 use floe_model::{LogIndex, Term};
-use floe_record::Entry;
+use floe_record::{Entry, EntryBody};
 
 use crate::background::direct_write::{DirectWriter, direct_bytes_min};
 use crate::background::index_fill::{Fill, keep_pace};
@@ -234,6 +234,7 @@ fn sealed_summary(state: &LogState) -> Option<(SegmentSummary, SparseIndex)> {
     let summary = SegmentSummary {
         first_index: last.first.next_index(),
         log_len: last.len_bytes,
+        control_bytes: last.control_bytes,
         end: last.end,
         max_timestamp_ms: last.max_timestamp_ms,
         terms: terms_between(state, last.first.next_index(), last.end.next_index()),
@@ -424,7 +425,13 @@ pub(crate) fn note_entry(segment: &mut SegmentMeta, entry: &Entry) {
         .iter()
         .map(|batch| batch.header().max_timestamp_ms);
     segment.max_timestamp_ms = timestamps.fold(segment.max_timestamp_ms, i64::max);
-    segment.len_bytes += entry.encoded_len() as u64;
+
+    let size_bytes = entry.encoded_len() as u64;
+    segment.len_bytes += size_bytes;
+    if matches!(entry.body, EntryBody::Control(_)) {
+        segment.control_bytes += size_bytes;
+    }
+
     segment.end = LogPosition {
         id: Some(entry.log_id()),
         next_offset: entry.next_offset(),
@@ -435,7 +442,6 @@ pub(crate) fn note_entry(segment: &mut SegmentMeta, entry: &Entry) {
 #[cfg(test)]
 mod tests {
     use floe_model::{LogId, Offset};
-    use floe_record::EntryBody;
 
     use super::*;
     use crate::log::start::move_start;

@@ -191,6 +191,7 @@ impl RaftGroupCore {
             first_index: LogIndex(0),
             next_offset: segment.summary.next_offset,
             size_bytes: segment.summary.len_bytes,
+            record_bytes: segment.summary.len_bytes,
             max_timestamp_ms: segment.summary.max_timestamp_ms,
             last_appended_at_ms: segment.summary.last_appended_at_ms,
         });
@@ -224,6 +225,7 @@ pub(super) fn part_from(segment: SegmentInfo, from: Offset) -> SegmentInfo {
         base_offset: from,
         next_offset,
         size_bytes: (segment.size_bytes as f64 * share).ceil() as u64,
+        record_bytes: (segment.record_bytes as f64 * share).ceil() as u64,
         max_timestamp_ms: match next_offset > from {
             true => segment.max_timestamp_ms,
             false => i64::MIN,

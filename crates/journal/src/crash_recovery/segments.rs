@@ -288,6 +288,7 @@ impl Recovery<'_> {
         if let Some(growing) = growing {
             meta.end = self.image.synced;
             meta.len_bytes = growing.len_bytes;
+            meta.control_bytes = growing.control_bytes;
             meta.index = Some(SparseIndex::from_last_points(
                 SEGMENT_HEADER_BYTES..growing.len_bytes,
                 &growing.last_points,
@@ -364,6 +365,7 @@ impl Recovery<'_> {
         meta.end = summary.end;
         meta.len_bytes = len_bytes;
         meta.max_timestamp_ms = summary.max_timestamp_ms;
+        meta.control_bytes = summary.control_bytes;
         meta.sealed = true;
         meta.index = None;
         Ok(true)

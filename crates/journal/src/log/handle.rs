@@ -34,6 +34,8 @@ pub struct SegmentInfo {
     pub next_offset: Offset,
     /// Bytes written to it.
     pub size_bytes: u64,
+    /// Its size without control entries, such as the acknowledgements of queues.
+    pub record_bytes: u64,
     /// The largest record timestamp in milliseconds, or `i64::MIN` if the segment has no records.
     pub max_timestamp_ms: i64,
     /// The append time of the segment's last entry, in milliseconds.
@@ -50,9 +52,9 @@ impl SegmentInfo {
             offsets.start.max(self.base_offset),
             offsets.end.min(self.next_offset),
         );
-        let bytes =
-            u128::from(self.size_bytes) * within / count(self.base_offset, self.next_offset).max(1);
-        u64::try_from(bytes).unwrap_or(self.size_bytes)
+        let bytes = u128::from(self.record_bytes) * within
+            / count(self.base_offset, self.next_offset).max(1);
+        u64::try_from(bytes).unwrap_or(self.record_bytes)
     }
 }
 

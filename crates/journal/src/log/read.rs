@@ -183,6 +183,7 @@ impl RaftGroupCore {
                 first_index: segment.first.next_index(),
                 next_offset: segment.end.next_offset,
                 size_bytes: segment.len_bytes,
+                record_bytes: segment.record_bytes(),
                 max_timestamp_ms: segment.max_timestamp_ms,
                 last_appended_at_ms: segment.end.appended_at_ms,
             })

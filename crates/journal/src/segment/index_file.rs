@@ -1,10 +1,11 @@
 //! The index file format of a sealed partition segment: a summary followed by the sparse index.
 //!
-//! Little-endian: magic "FIDX" u32 | version u16 | reserved u16 | group u64 | first_index u64 |
+//! Little-endian: magic "FIDX" u32 | version u16 | flags u16 | group u64 | first_index u64 |
 //! log_len u64 | last_term u64 | last_index u64 | next_offset i64 | last_appended_at_ms i64 |
 //! max_timestamp_ms i64 | term_count u32 | point_count u32 (80 bytes), then `term_count` x {index
 //! u64, term u64}, crc32c u32 of all that, then `point_count` x {base_offset i64, index u64,
-//! max_timestamp_ms i64, position u64}, crc32c u32 of the points.
+//! max_timestamp_ms i64, position u64}, crc32c u32 of the points. With flag 1, control_bytes u64 and its crc32c u32
+//! follow. Older releases ignore both the flags and whatever follows the points.
 //!
 //! Crash recovery decodes only the summary. A missing or corrupt index is rebuilt by scanning the
 //! segment.
@@ -17,6 +18,7 @@ use crate::segment::sparse_index::{IndexPoint, SparseIndex};
 
 const MAGIC: u32 = u32::from_le_bytes(*b"FIDX");
 const VERSION: u16 = 1;
+const FLAG_CONTROL: u16 = 1;
 const FIXED_BYTES: usize = 80;
 const TERM_BYTES: usize = 16;
 const POINT_BYTES: usize = 32;
@@ -26,6 +28,8 @@ const POINT_BYTES: usize = 32;
 pub(crate) struct SegmentSummary {
     pub(crate) first_index: LogIndex,
     pub(crate) log_len: u64,
+    /// The part of `log_len` that control entries take.
+    pub(crate) control_bytes: u64,
     /// The position after its last entry.
     pub(crate) end: LogPosition,
     pub(crate) max_timestamp_ms: i64,
@@ -36,12 +40,14 @@ pub(crate) struct SegmentSummary {
 /// The whole file.
 pub(crate) fn encode(group: RaftGroupId, summary: &SegmentSummary, index: &SparseIndex) -> Vec<u8> {
     let points = index.points();
-    let capacity = FIXED_BYTES + summary.terms.len() * TERM_BYTES + points.len() * POINT_BYTES + 8;
+    let capacity = FIXED_BYTES + summary.terms.len() * TERM_BYTES + points.len() * POINT_BYTES + 20;
     let mut out = Vec::with_capacity(capacity);
     let last = summary.end.id.unwrap_or_default();
+    let has_control = summary.control_bytes > 0;
+
     out.put_u32_le(MAGIC);
     out.put_u16_le(VERSION);
-    out.put_u16_le(0);
+    out.put_u16_le(if has_control { FLAG_CONTROL } else { 0 });
     out.put_u64_le(group.0);
     out.put_u64_le(summary.first_index.0);
     out.put_u64_le(summary.log_len);
@@ -62,6 +68,12 @@ pub(crate) fn encode(group: RaftGroupId, summary: &SegmentSummary, index: &Spars
         point.put(&mut out);
     }
     out.put_u32_le(crc32c::crc32c(&out[points_at..]));
+
+    if has_control {
+        let field = summary.control_bytes.to_le_bytes();
+        out.put_slice(&field);
+        out.put_u32_le(crc32c::crc32c(&field));
+    }
     out
 }
 
@@ -74,7 +86,7 @@ pub(crate) fn decode_summary(
     let mut fields = bytes.get(..FIXED_BYTES)?;
     let magic = fields.get_u32_le();
     let version = fields.get_u16_le();
-    fields.advance(2);
+    let flags = fields.get_u16_le();
     let found = RaftGroupId(fields.get_u64_le());
     if magic != MAGIC || version != VERSION || found != group {
         return None;
@@ -98,15 +110,29 @@ pub(crate) fn decode_summary(
     }
     let pairs = bytes[FIXED_BYTES..crc_at].chunks_exact(TERM_BYTES);
     let terms = pairs.map(|mut pair| (LogIndex(pair.get_u64_le()), Term(pair.get_u64_le())));
+
+    let points_at = crc_at + 4;
+    let points = points_at..points_at + point_count * POINT_BYTES;
+    let control_bytes = match flags & FLAG_CONTROL {
+        0 => 0,
+        _ => decode_control_bytes(bytes.get(points.end + 4..)?)?,
+    };
+
     let summary = SegmentSummary {
         first_index,
         log_len,
+        control_bytes,
         end,
         max_timestamp_ms,
         terms: terms.collect(),
     };
-    let points_at = crc_at + 4;
-    Some((summary, points_at..points_at + point_count * POINT_BYTES))
+    Some((summary, points))
+}
+
+fn decode_control_bytes(trailer: &[u8]) -> Option<u64> {
+    let (field, mut rest) = trailer.split_first_chunk::<8>()?;
+    let is_intact = rest.try_get_u32_le().ok()? == crc32c::crc32c(field);
+    is_intact.then_some(u64::from_le_bytes(*field))
 }
 
 /// The points; `None` for anything damaged.
@@ -132,6 +158,7 @@ mod tests {
         let summary = SegmentSummary {
             first_index: LogIndex(5),
             log_len: 1000,
+            control_bytes: 0,
             end: LogPosition {
                 id: Some(LogId {
                     term: Term(2),
@@ -171,8 +198,14 @@ mod tests {
 
     #[test]
     fn round_trips_and_sees_every_flipped_bit() {
-        let (summary, index) = sample();
+        let (mut summary, index) = sample();
+        let plain = encode(RaftGroupId(1), &summary, &index);
+        assert_eq!(decode_summary(RaftGroupId(1), &plain).unwrap().0, summary);
+
+        summary.control_bytes = 258;
         let bytes = encode(RaftGroupId(1), &summary, &index);
+        assert_eq!(bytes[116..152], plain[116..], "the points stay in place");
+        assert_eq!(floe_model::to_hex(&bytes[152..160]), "0201000000000000");
         assert_eq!(decode_summary(RaftGroupId(1), &bytes).unwrap().0, summary);
         assert_eq!(decode_points(RaftGroupId(1), &bytes), Some(index));
         for bit in 0..bytes.len() * 8 {

@@ -35,6 +35,8 @@ pub(crate) struct SegmentMeta {
     pub(crate) end: LogPosition,
     /// Bytes written, header included.
     pub(crate) len_bytes: u64,
+    /// The part of `len_bytes` that control entries take. It omits those that an older release has written.
+    pub(crate) control_bytes: u64,
     /// Largest record timestamp; `i64::MIN` without records.
     pub(crate) max_timestamp_ms: i64,
     /// Full: it never grows again.
@@ -51,10 +53,21 @@ impl SegmentMeta {
             first,
             end: first,
             len_bytes: SEGMENT_HEADER_BYTES,
+            control_bytes: 0,
             max_timestamp_ms: i64::MIN,
             sealed: false,
             index: Some(SparseIndex::default()),
         }
+    }
+
+    /// The size without the header and the control entries.
+    pub(crate) fn record_bytes(&self) -> u64 {
+        if self.first.next_offset == self.end.next_offset {
+            return 0;
+        }
+
+        self.len_bytes
+            .saturating_sub(SEGMENT_HEADER_BYTES + self.control_bytes)
     }
 }
 

@@ -112,7 +112,7 @@ fn is_space_short(core: &Core, node: floe_model::NodeId) -> bool {
 }
 
 /// The offset before which whole segments have passed one of the limits. As in retention, the active segment passes only
-/// by age, and only if it holds all records up to `end`.
+/// by age, and only if it holds all records up to `end`. Control entries count, because these limits are about disk space.
 fn passed_before(
     segments: &[SegmentInfo],
     end: Offset,
@@ -161,6 +161,7 @@ mod tests {
             first_index: LogIndex(1),
             next_offset: Offset(base + 10),
             size_bytes: 500,
+            record_bytes: 500,
             max_timestamp_ms: base,
             last_appended_at_ms: base,
         });

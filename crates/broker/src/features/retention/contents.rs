@@ -1,4 +1,6 @@
 //! Decides which segments of a partition have expired, and when the next ones will. It changes nothing itself.
+//!
+//! Invariant: only records count toward `retention.bytes`, so the acknowledgements of queues delete nothing (ADR 91).
 
 use floe_journal::SegmentInfo;
 use floe_model::Offset;
@@ -45,15 +47,15 @@ impl Contents {
     /// segment is removed only when even its newest record has expired.
     pub(super) fn next_start(&self, keep: &RetentionBounds) -> Option<Offset> {
         let (growing, closed) = self.segments.split_last()?;
-        let mut bytes: u64 = self.segments.iter().map(|one| one.size_bytes).sum();
+        let mut bytes: u64 = self.segments.iter().map(|one| one.record_bytes).sum();
         let mut start = self.log_start;
         for segment in closed {
-            let left = bytes - segment.size_bytes;
+            let left = bytes - segment.record_bytes;
             let is_too_much = keep.bytes.is_some_and(|limit| left >= limit);
             if !keep.is_too_old(segment) && !is_too_much {
                 return (start > self.log_start).then_some(start);
             }
-            bytes = bytes.saturating_sub(segment.size_bytes);
+            bytes = bytes.saturating_sub(segment.record_bytes);
             start = start.max(segment.next_offset);
         }
         if self.is_written() && keep.is_too_old(growing) {

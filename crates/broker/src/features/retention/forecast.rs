@@ -26,7 +26,7 @@ fn used_by(segments: &[SegmentInfo], offset: Offset, now_ms: i64) -> Option<(u64
     let age_ms = now_ms.saturating_sub(newest_ms(rest.next()?, now_ms));
     Some((
         u64::try_from(age_ms).unwrap_or(0),
-        rest.map(|one| one.size_bytes).sum(),
+        rest.map(|one| one.record_bytes).sum(),
     ))
 }
 
@@ -42,7 +42,8 @@ mod tests {
             base_offset: Offset(base),
             first_index: LogIndex(1),
             next_offset: Offset(base + 10),
-            size_bytes: 500,
+            size_bytes: 900,
+            record_bytes: 500,
             max_timestamp_ms: base,
             last_appended_at_ms: base,
         });

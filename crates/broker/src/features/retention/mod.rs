@@ -114,13 +114,18 @@ async fn enforce(retention: &Retention, partition: &Partition, moment: Moment) -
     // A mirrored partition follows the retention of its source.
     let is_leader = partition.serving_epoch().is_ok() && !partition.is_mirrored();
     let age_ms = config.retention_ms().filter(|_| is_leader);
+    // With a limit of 0, an acknowledgement that closes the segment of the newest records would delete them.
+    let bytes = config.retention_bytes().map(|limit| limit.max(1));
     let keep = RetentionBounds {
         moment,
         age_ms: age_ms.map(|age_ms| i64::try_from(age_ms).unwrap_or(i64::MAX)),
-        bytes: config.retention_bytes().filter(|_| is_leader),
+        bytes: bytes.filter(|_| is_leader),
     };
     let group = partition.group();
-    let objects = Box::pin(tiered::oldest_objects(core, partition, &keep)).await;
+    let objects = match keep.age_ms.is_some() || keep.bytes.is_some() {
+        true => Box::pin(tiered::oldest_objects(core, partition)).await,
+        false => Ok(Vec::new()),
+    };
     let contents = || Contents::of(partition, objects.as_deref().unwrap_or_default());
 
     let start = contents().next_start(&keep);

@@ -4,7 +4,6 @@ use floe_journal::SegmentInfo;
 use floe_model::{LogIndex, Offset};
 use floe_remote::{RemoteObject, Row};
 
-use super::contents::RetentionBounds;
 use crate::core::Core;
 use crate::core::remote::{RemoteLog, when_loaded};
 use crate::error::Error;
@@ -17,11 +16,8 @@ const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(3);
 pub(super) async fn oldest_objects(
     core: &Core,
     partition: &Partition,
-    keep: &RetentionBounds,
 ) -> Result<Vec<RemoteObject>, Error> {
-    let manifest = partition
-        .manifest()
-        .filter(|_| keep.age_ms.is_some() || keep.bytes.is_some());
+    let manifest = partition.manifest();
     let Some((manifest, row @ Row::Fold(_))) = manifest
         .as_ref()
         .zip(manifest.as_ref().and_then(|it| it.rows().next()))
@@ -53,6 +49,7 @@ pub(super) fn stored_ranges(partition: &Partition, oldest: &[RemoteObject]) -> V
         first_index: LogIndex(0),
         next_offset: uploaded,
         size_bytes: 0,
+        record_bytes: 0,
         max_timestamp_ms: i64::MIN,
         last_appended_at_ms: i64::MIN,
     };
@@ -60,6 +57,7 @@ pub(super) fn stored_ranges(partition: &Partition, oldest: &[RemoteObject]) -> V
         base_offset: row.base_offset(),
         next_offset: row.next_offset(),
         size_bytes: row.size_bytes(),
+        record_bytes: row.size_bytes(),
         max_timestamp_ms: row.max_timestamp_ms(),
         last_appended_at_ms: row.newest().uploaded_at_ms,
         ..empty
@@ -67,7 +65,7 @@ pub(super) fn stored_ranges(partition: &Partition, oldest: &[RemoteObject]) -> V
     segments.retain(|segment| segment.next_offset > uploaded);
     match segments.first_mut() {
         Some(first) => {
-            first.size_bytes = first.bytes_within(uploaded..first.next_offset);
+            first.record_bytes = first.bytes_within(uploaded..first.next_offset);
             first.base_offset = first.base_offset.max(uploaded);
         }
         None => segments.push(empty),

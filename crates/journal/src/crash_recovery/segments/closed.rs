@@ -83,6 +83,7 @@ impl Recovery<'_> {
                 self.push_terms(&summary.terms);
                 (meta.end, meta.len_bytes) = (summary.end, summary.log_len);
                 meta.max_timestamp_ms = summary.max_timestamp_ms;
+                meta.control_bytes = summary.control_bytes;
                 self.out.suspects.add(file);
             } else if let Some(end) = self.boundary_at(end_index) {
                 self.push_terms(end.id.map(|id| (id.index, id.term)).as_slice());

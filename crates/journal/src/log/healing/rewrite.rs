@@ -361,6 +361,7 @@ impl Healer<'_> {
             state.suspects.holes.insert(first_index, contents.holes);
             if let Some(segment) = state.segments.starting_at(first_index) {
                 segment.len_bytes = contents.meta.len_bytes;
+                segment.control_bytes = contents.meta.control_bytes;
                 segment.max_timestamp_ms =
                     segment.max_timestamp_ms.max(contents.meta.max_timestamp_ms);
                 segment.index = contents.meta.index;

@@ -174,9 +174,11 @@ impl Healer<'_> {
                 .terms
                 .replace(first_index..found.meta.end.next_index(), &found.terms);
             segment.max_timestamp_ms = segment.max_timestamp_ms.max(found.meta.max_timestamp_ms);
+            segment.control_bytes = segment.control_bytes.max(found.meta.control_bytes);
             let summary = SegmentSummary {
                 first_index,
                 log_len: segment.len_bytes,
+                control_bytes: segment.control_bytes,
                 end: segment.end,
                 max_timestamp_ms: segment.max_timestamp_ms,
                 terms: found.terms.clone(),

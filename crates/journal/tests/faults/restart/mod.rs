@@ -359,3 +359,42 @@ fn has_files(vfs: &SimVfs) -> bool {
     let group = Path::new("/data/p").join(format!("{:016x}", GROUP.0));
     vfs.list(&group).is_ok_and(|names| !names.is_empty())
 }
+
+#[test]
+fn the_size_of_records_excludes_commands_also_after_a_crash_and_without_an_index() {
+    let assert_sizes = |log: &RaftGroupLog| {
+        let segments = log.segments();
+        assert_eq!(segments.len(), 3);
+        for segment in segments {
+            let count = (segment.next_offset - segment.base_offset).unsigned_abs();
+            assert_eq!(
+                segment.record_bytes,
+                count * entry(0, 500).encoded_len() as u64
+            );
+        }
+    };
+
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        journal.seal(Level::INTEGRITY).await.unwrap();
+        let log = create(&journal, GROUP).await;
+        for index in 0..64 {
+            match index % 2 {
+                0 => command(&log, index).await.unwrap(),
+                _ => append(&log, index, 500).await.unwrap(),
+            }
+            applied(&log, index);
+        }
+        crate::checkpoint(&journal, &log).await;
+        assert_sizes(&log);
+    });
+
+    vfs.crash(CrashPlan::LoseUnsynced);
+    let first_index = Path::new("/data/p/00000000000003e8/00000000000000000000.idx");
+    vfs.remove_file(first_index).unwrap();
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        assert_sizes(&journal.group(GROUP).unwrap());
+    });
+}

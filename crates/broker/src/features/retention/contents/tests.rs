@@ -9,6 +9,7 @@ fn contents(sizes_and_times: &[(u64, i64)]) -> Contents {
         first_index: LogIndex(place.unsigned_abs()),
         next_offset: Offset(place * 10 + 10),
         size_bytes,
+        record_bytes: size_bytes,
         max_timestamp_ms,
         last_appended_at_ms: max_timestamp_ms,
     };
