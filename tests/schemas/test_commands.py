@@ -312,7 +312,7 @@ class Import(OtherRegistryTest):
     def test_a_version_that_references_a_skipped_one_is_not_bound_to_a_local_version(self) -> None:
         self.registry.register("part-value", avro_record("Order", password="string"))
         listing = [
-            {"subject": "part-value", "version": 1, "id": 5, "schema": ORDER, "metadata": {"properties": {"owner": "shop"}}},
+            {"subject": "part-value", "version": 1, "id": 5, "schema": ORDER, "metadata": {"tags": {"Order.item": ["PII"]}}},
             {"subject": "whole-value", "version": 1, "id": 6, "schema": '["Order"]', "references": [{"name": "Order", "subject": "part-value", "version": 1}]},
         ]
         self.assertIn("one of its references", self.refusal(PARTIAL, "schema", "import", self.file("schemas.json", json.dumps(listing))))
@@ -328,8 +328,14 @@ class Import(OtherRegistryTest):
 
     def test_a_schema_that_the_parsers_reject_keeps_its_id(self) -> None:
         invalid = avro_record("Order", item="strng")
-        self.output("schema", "import", self.file("schemas.json", json.dumps([{"subject": "old-value", "version": 3, "id": 70, "schema": invalid}])))
+        source = self.file("schemas.json", json.dumps([{"subject": "old-value", "version": 3, "id": 70, "schema": invalid}]))
+        self.assertIn("cannot decode its records", self.refusal(0, "schema", "import", source))
         self.assertEqual(self.registry.ask("/schemas/ids/70")["schema"], invalid)
+
+    def test_versions_with_properties_are_imported_with_a_warning(self) -> None:
+        listing = [{"subject": "s", "version": n, "id": n, "schema": ORDER, "metadata": {"properties": {"confluent:version": str(n)}}} for n in (1, 2)]
+        self.assertIn("metadata.properties of version 2", self.refusal(0, "schema", "import", self.file("schemas.json", json.dumps(listing))))
+        self.assertEqual([(row["id"], row["schema"]) for row in self.registry.listing()], [(1, ORDER), (2, ORDER)])
 
     def test_an_unreadable_source_changes_nothing(self) -> None:
         self.assertIn("not a list of schemas", self.refusal(USAGE, "schema", "import", self.file("schemas.json", json.dumps(self.other.listing())[:-1])))

@@ -402,7 +402,7 @@ impl Command {
             | Self::ExpireBackups { .. }
             | Self::MarkUnreadable { .. }
             | Self::MarkReadable { .. } => Level::INTEGRITY,
-            Self::EditSchemas(_) => Level::SCHEMAS,
+            Self::EditSchemas(edit) => edit.level(),
             Self::EditMirror { .. } => Level::MIRRORS,
             Self::EditShareGroup { .. }
             | Self::CompleteRebalance(Rebalance {

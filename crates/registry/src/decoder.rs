@@ -13,7 +13,7 @@ use floe_broker::api::SchemaParsers;
 use floe_client::Message;
 use floe_client::schema::{SchemaGuid, SchemaId, SchemaKey};
 use floe_env::Clock;
-use floe_model::schema::{JobError, JobOutput, ResolvedSchema, SchemaJob, unframe};
+use floe_model::schema::{DecodedJson, JobError, JobOutput, ResolvedSchema, SchemaJob, unframe};
 use futures::future::BoxFuture;
 
 use crate::{Registry, RegistryFault};
@@ -45,6 +45,8 @@ pub struct Decoded {
     pub id: Option<SchemaId>,
     /// The JSON text, or the reason why there is none.
     pub json: Result<String, String>,
+    /// Why the producer may have meant something else than the JSON.
+    pub warning: Option<String>,
 }
 
 /// The parts of a record that have the prefix of a schema.
@@ -162,7 +164,8 @@ impl Decoder {
                     for (index, json) in indexes.into_iter().zip(texts) {
                         let decoded = Some(Decoded {
                             id: id.filter(|id| id.0 > 0),
-                            json,
+                            warning: json.as_ref().ok().and_then(|it| it.warning.clone()),
+                            json: json.map(|it| it.text),
                         });
                         match part {
                             Part::Key => records[index].key = decoded,
@@ -244,7 +247,7 @@ impl Decoder {
         schema: &ResolvedSchema,
         payloads: Vec<Vec<u8>>,
         room_bytes: &mut usize,
-    ) -> Vec<Result<String, String>> {
+    ) -> Vec<Result<DecodedJson, String>> {
         let (mut texts, mut rest) = (Vec::new(), payloads.as_slice());
         // The payloads that are tried alone, since a job with all of them has failed.
         let mut alone = 0;
@@ -278,7 +281,7 @@ impl Decoder {
                 ],
             };
             *room_bytes =
-                room_bytes.saturating_sub(results.iter().flatten().map(String::len).sum());
+                room_bytes.saturating_sub(results.iter().flatten().map(|it| it.text.len()).sum());
             texts.extend(results);
             (rest, alone) = (later, alone.saturating_sub(1));
         }

@@ -146,6 +146,15 @@ impl SentSchema {
     }
 }
 
+/// A version of another registry that can be imported.
+#[derive(Debug)]
+pub struct ImportableVersion {
+    /// The version.
+    pub version: SchemaVersion,
+    /// Whether it has `metadata.properties`. They do not affect records, and are not imported.
+    pub has_properties: bool,
+}
+
 /// A version of another registry that cannot be imported.
 #[derive(Debug)]
 pub struct SkippedVersion {
@@ -158,8 +167,19 @@ pub struct SkippedVersion {
 }
 
 impl SentSchema {
-    pub(crate) fn to_importable(&self) -> Result<SchemaVersion, SkippedVersion> {
+    pub(crate) fn into_importable(mut self) -> Result<ImportableVersion, SkippedVersion> {
+        let properties = self.metadata.get_mut("properties").map(Value::take);
+        let has_properties = properties.is_some_and(|it| !is_empty(&it));
+        if let Some(names_of_properties) = self.metadata.get_mut("sensitive") {
+            *names_of_properties = Value::Null;
+        }
+
         let version = self.check_supported().and_then(|()| self.to_version());
+        let version = version.map(|version| ImportableVersion {
+            version,
+            has_properties,
+        });
+
         let (subject, number) = (
             self.subject.as_deref().unwrap_or_default(),
             self.version.unwrap_or_default(),
@@ -176,9 +196,14 @@ impl SentSchema {
 ///
 /// # Errors
 /// The text is not a list of objects.
-pub fn read_listing(json: &[u8]) -> serde_json::Result<Vec<Result<SchemaVersion, SkippedVersion>>> {
+pub fn read_listing(
+    json: &[u8],
+) -> serde_json::Result<Vec<Result<ImportableVersion, SkippedVersion>>> {
     let entries: Vec<SentSchema> = serde_json::from_slice(json)?;
-    Ok(entries.iter().map(SentSchema::to_importable).collect())
+    Ok(entries
+        .into_iter()
+        .map(SentSchema::into_importable)
+        .collect())
 }
 
 /// A schema or a version, as the REST API, `floe schema -o json` and the console return it.
@@ -186,9 +211,9 @@ pub fn read_listing(json: &[u8]) -> serde_json::Result<Vec<Result<SchemaVersion,
 #[serde(rename_all = "camelCase")]
 pub struct VersionDocument<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
-    subject: Option<&'a Subject>,
+    pub(crate) subject: Option<&'a Subject>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<u32>,
+    pub(crate) version: Option<u32>,
     id: SchemaId,
     #[serde(skip_serializing_if = "Option::is_none")]
     guid: Option<String>,

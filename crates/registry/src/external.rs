@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::RegistryFault;
-use crate::documents::{SentSchema, SkippedVersion};
+use crate::documents::{ImportableVersion, SentSchema, SkippedVersion};
 use crate::server::MEDIA_TYPE;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -249,11 +249,11 @@ impl ExternalRegistry {
         &self,
         subject: &Subject,
         version: u32,
-    ) -> Result<Result<SchemaVersion, SkippedVersion>, RegistryFault> {
+    ) -> Result<Result<ImportableVersion, SkippedVersion>, RegistryFault> {
         Ok(self
             .sent_version(subject, Some(version))
             .await?
-            .to_importable())
+            .into_importable())
     }
 
     /// The names of all subjects, including those that are soft-deleted.

@@ -3,7 +3,7 @@
 //! Invariant: a record that fails to convert does not affect the other records of its job, unless they exceed the job's
 //! output limit together.
 
-use floe_model::schema::{ResolvedSchema, SchemaType};
+use floe_model::schema::{DecodedJson, ResolvedSchema, SchemaType};
 use sha2::{Digest, Sha256};
 
 use crate::error::Invalid;
@@ -53,6 +53,22 @@ impl Parsed {
         }
     }
 
+    pub(crate) fn numbering(&self) -> Option<[u8; 32]> {
+        match &self.format {
+            Format::Protobuf(schema) => schema.numbering(),
+            Format::Avro(_) | Format::Json(_) => None,
+        }
+    }
+
+    pub(crate) fn print(&self) -> Result<String, Invalid> {
+        match &self.format {
+            Format::Protobuf(schema) => schema.normal_form(),
+            Format::Avro(_) | Format::Json(_) => {
+                Err(Invalid::new("only a Protobuf schema can be printed"))
+            }
+        }
+    }
+
     /// The reasons why this schema cannot read all records of `writer`.
     pub(crate) fn compare(&self, writer: &Self) -> Findings {
         let findings = match (&self.format, &writer.format) {
@@ -76,7 +92,7 @@ impl Parsed {
 
     pub(crate) fn serialize(&self) -> Result<String, Invalid> {
         match &self.format {
-            Format::Protobuf(schema) => Ok(schema.serialize()),
+            Format::Protobuf(schema) => schema.serialize(),
             Format::Avro(_) | Format::Json(_) => {
                 Err(Invalid::new("only a Protobuf schema has a serialized form"))
             }
@@ -86,15 +102,21 @@ impl Parsed {
     pub(crate) fn decode(
         &self,
         payloads: &[Vec<u8>],
-    ) -> Result<Vec<Result<String, String>>, Invalid> {
+    ) -> Result<Vec<Result<DecodedJson, String>>, Invalid> {
         Ok(match &self.format {
             Format::Avro(schema) => {
                 let wire = avro::Wire::new(schema)?;
                 let codec = wire.codec()?;
-                convert_each(payloads, |payload| codec.decode(payload))
+                convert_each(payloads, |payload| {
+                    codec.decode(payload).map(DecodedJson::from)
+                })
             }
-            Format::Protobuf(schema) => convert_each(payloads, |payload| schema.decode(payload)),
-            Format::Json(_) => convert_each(payloads, |payload| json_text::compact(payload)),
+            Format::Protobuf(schema) => {
+                convert_each(payloads, |payload| protobuf::decode(schema, payload))
+            }
+            Format::Json(_) => convert_each(payloads, |payload| {
+                json_text::compact(payload).map(DecodedJson::from)
+            }),
         })
     }
 
@@ -106,7 +128,9 @@ impl Parsed {
         Ok(match (&self.format, message) {
             (Format::Protobuf(schema), _) => {
                 let message = schema.message_named(message)?;
-                convert_each(documents, |document| protobuf::encode(&message, document))
+                convert_each(documents, |document| {
+                    protobuf::encode(schema, &message, document)
+                })
             }
             (_, Some(_)) => {
                 return Err(Invalid::new("only a Protobuf schema has named messages"));

@@ -28,13 +28,37 @@ pub(crate) fn compact(bytes: &[u8]) -> Result<String, Invalid> {
         Invalid::at(place, "the text is not valid UTF-8")
     })?;
     let mut compacted = String::with_capacity(text.len());
-    scan(text, |character| compacted.push(character))?;
+    scan(text, |scanned| compacted.push(scanned.character))?;
     serde_json::from_str::<IgnoredAny>(text).map_err(|error| syntax_error(&error))?;
     Ok(compacted)
 }
 
+/// Checks the nesting, and returns the position of each number's first byte.
+pub(crate) fn number_offsets(text: &str) -> Result<Vec<usize>, Invalid> {
+    let mut offsets = Vec::new();
+    scan(text, |scanned| {
+        let can_start = !scanned.in_string && matches!(scanned.character, '-' | '0'..='9');
+        if can_start && !text[..scanned.offset].ends_with(is_in_number) {
+            offsets.push(scanned.offset);
+        }
+    })?;
+
+    Ok(offsets)
+}
+
+/// Whether a number can contain the character.
+pub(crate) fn is_in_number(character: char) -> bool {
+    matches!(character, '0'..='9' | '-' | '+' | '.' | 'e' | 'E')
+}
+
+struct Scanned {
+    character: char,
+    offset: usize,
+    in_string: bool,
+}
+
 /// Checks the nesting, and passes on every character except the whitespace between tokens.
-fn scan(text: &str, mut keep: impl FnMut(char)) -> Result<(), Invalid> {
+fn scan(text: &str, mut keep: impl FnMut(Scanned)) -> Result<(), Invalid> {
     let (mut depth, mut in_string, mut escaped) = (0usize, false, false);
     for (offset, character) in text.char_indices() {
         match character {
@@ -50,7 +74,11 @@ fn scan(text: &str, mut keep: impl FnMut(char)) -> Result<(), Invalid> {
             ']' | '}' => depth = depth.saturating_sub(1),
             _ => {}
         }
-        keep(character);
+        keep(Scanned {
+            character,
+            offset,
+            in_string,
+        });
     }
     Ok(())
 }

@@ -10,15 +10,18 @@
 
 mod avro;
 mod cache;
+mod document;
 mod error;
 mod findings;
 mod format;
 mod json_schema;
 mod json_text;
 mod limits;
+mod number;
 mod protobuf;
 
 use floe_model::schema::{JobError, JobOutput, ResolvedSchema, SchemaJob};
+use sha2::{Digest, Sha256};
 
 use self::cache::Cache;
 use self::error::Invalid;
@@ -49,8 +52,13 @@ impl Parsers {
                 let parsed = self.cache.parsed(schema)?;
                 JobOutput::Normalized {
                     digest: parsed.digest,
+                    numbering: parsed.numbering(),
                     printed: parsed.printed(&schema.text),
                 }
+            }
+            SchemaJob::Print(schema) => JobOutput::Printed(self.cache.parsed(schema)?.print()?),
+            SchemaJob::Expand(schema) => {
+                JobOutput::Expanded(Sha256::digest(avro::expanded(schema)?).into())
             }
             SchemaJob::Compare { reader, writer } => {
                 JobOutput::Compared(self.compare(reader, writer)?)

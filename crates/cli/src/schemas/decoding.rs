@@ -15,7 +15,7 @@ use crate::process::real_env;
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
-/// The number of schema ids that get a warning.
+/// The number of schema ids that get each kind of warning.
 const WARNINGS_MAX: usize = 10;
 
 /// The options for decoding.
@@ -29,17 +29,29 @@ pub(crate) struct DecodeArgs {
     registry: RegistryArgs,
 }
 
+/// The schemas that have had a warning.
+#[derive(Default)]
+struct Warned(BTreeSet<Option<SchemaId>>);
+
+impl Warned {
+    fn is_first(&mut self, id: Option<SchemaId>) -> bool {
+        self.0.len() < WARNINGS_MAX && self.0.insert(id)
+    }
+}
+
 /// Decodes the records of one command, or does nothing.
 pub(crate) struct Decoding {
     decoder: Option<Decoder>,
-    warned_of: BTreeSet<Option<SchemaId>>,
+    undecoded: Warned,
+    ambiguous: Warned,
 }
 
 impl Decoding {
     pub(crate) fn start(args: &DecodeArgs, connection: &Connection) -> Result<Self, CommandError> {
         let mut decoding = Self {
             decoder: None,
-            warned_of: BTreeSet::new(),
+            undecoded: Warned::default(),
+            ambiguous: Warned::default(),
         };
         if args.decode || args.registry.is_external() {
             let (env, registry) = (real_env()?, args.registry.open(connection)?);
@@ -53,7 +65,7 @@ impl Decoding {
         self.decoder.is_some()
     }
 
-    /// One entry for each record. A value that looks encoded but does not decode gets a warning.
+    /// One entry for each record.
     pub(crate) async fn all(
         &mut self,
         messages: &[Message],
@@ -66,17 +78,37 @@ impl Decoding {
             explain(&fault, None).next("to print the bytes, omit --decode and --schema-registry")
         })?;
         for (message, record) in messages.iter().zip(&decoded) {
-            if let Some(Decoded { id, json: Err(why) }) = &record.value
-                && self.warned_of.len() < WARNINGS_MAX
-                && self.warned_of.insert(*id)
+            self.warn(message, record);
+        }
+        Ok(decoded)
+    }
+
+    /// Warns of a value that looks encoded but does not decode, and of a key or value that is ambiguous.
+    fn warn(&mut self, message: &Message, record: &DecodedRecord) {
+        let Message {
+            partition, offset, ..
+        } = message;
+
+        if let Some(Decoded {
+            id, json: Err(why), ..
+        }) = &record.value
+            && self.undecoded.is_first(*id)
+        {
+            say(format_args!(
+                "warning: the value at offset {offset} of partition {partition} is printed as it is: {why}"
+            ));
+        }
+
+        for (part, decoded) in [("key", &record.key), ("value", &record.value)] {
+            if let Some(decoded) = decoded
+                && let Some(why) = &decoded.warning
+                && self.ambiguous.is_first(decoded.id)
             {
-                let (partition, offset) = (message.partition, message.offset);
                 say(format_args!(
-                    "warning: the value at offset {offset} of partition {partition} is printed as it is: {why}"
+                    "warning: the {part} at offset {offset} of partition {partition} is ambiguous: {why}"
                 ));
             }
         }
-        Ok(decoded)
     }
 
     pub(crate) async fn one(&mut self, message: &Message) -> Result<DecodedRecord, CommandError> {

@@ -60,7 +60,10 @@ impl RecordRenderer {
 
     /// Adds fields to the JSON object in the line. The text is copied, because parsing would reorder its fields.
     fn add_decoded(&mut self, part: &str, decoded: Option<&Decoded>) {
-        if let Some(Decoded { id, json: Ok(json) }) = decoded {
+        if let Some(Decoded {
+            id, json: Ok(json), ..
+        }) = decoded
+        {
             let id = id.map_or_else(|| "null".to_owned(), |id| id.to_string());
             self.line.pop();
             self.line

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use floe_model::Level;
 use floe_model::schema::{
     Compatibility, REGISTRY_BYTES_MAX, RegistryError, RegistryErrorKind as Kind, RegistryMode,
     RegistrySettings, SchemaId, Subject, VERSIONS_MAX,
@@ -84,6 +85,25 @@ pub enum SchemaEdit {
     },
     /// Keeps the registry from allocating any id up to this one, because another registry has used them.
     ReserveIds(SchemaId),
+    /// Makes a soft-deleted version live again. It may be repeated.
+    Undelete {
+        /// The subject.
+        subject: Subject,
+        /// The version.
+        version: u32,
+        /// The id that the version must have.
+        id: SchemaId,
+    },
+}
+
+impl SchemaEdit {
+    /// The lowest feature level at which this edit may be written to the log.
+    pub(crate) fn level(&self) -> Level {
+        match self {
+            Self::Undelete { .. } => Level::INTEGRITY,
+            _ => Level::SCHEMAS,
+        }
+    }
 }
 
 pub(super) fn edit(state: &mut State, edit: SchemaEdit) -> Change {
@@ -135,6 +155,11 @@ impl Schemas {
                 }
                 self.delete(&subject, version, is_permanent)?;
             }
+            SchemaEdit::Undelete {
+                subject,
+                version,
+                id,
+            } => return self.undelete(&subject, version, id),
             SchemaEdit::ReserveIds(highest) => {
                 self.last_id = self.last_id.max(highest.0.min(IMPORTED_MAX))
             }
@@ -305,6 +330,24 @@ impl Schemas {
             None => {}
         }
         self.insert((subject, number), record, new.schema);
+        Ok(registered(number, id))
+    }
+
+    fn undelete(
+        &mut self,
+        subject: &Subject,
+        number: u32,
+        id: SchemaId,
+    ) -> Result<MetadataEffect, RegistryError> {
+        if self.version(subject, number).is_none_or(|it| it.id != id) {
+            return Err(outdated());
+        }
+
+        let record = VersionRecord {
+            id,
+            is_deleted: false,
+        };
+        self.change_subject(subject, |it| it.versions.insert_mut(number, record));
         Ok(registered(number, id))
     }
 

@@ -33,7 +33,7 @@ pub(crate) const RECOVERED_IDS_FROM: u32 = 100_000_000;
 pub struct StoredSchema {
     /// The first text that was registered.
     pub schema: Schema,
-    /// The SHA-256 of the type, the references and the normal form.
+    /// The SHA-256 of the type, the references, the normal form, and message indexes that depend on the spelling.
     pub fingerprint: [u8; 32],
     /// The GUID that the schema had in another registry.
     pub imported_guid: Option<SchemaGuid>,
@@ -120,6 +120,12 @@ impl Schemas {
         self.schemas.get(&id)
     }
 
+    /// The fingerprint that a permanently deleted id had.
+    #[must_use]
+    pub fn retired_fingerprint(&self, id: SchemaId) -> Option<[u8; 32]> {
+        self.retired.get(&id).copied()
+    }
+
     /// The ids of the schemas with this GUID, in ascending order. Only imports give one schema several ids.
     pub fn with_guid(&self, guid: SchemaGuid) -> impl Iterator<Item = SchemaId> {
         let all = (guid, SchemaId(0))..=(guid, SchemaId(u32::MAX));
@@ -139,6 +145,15 @@ impl Schemas {
         let from = self.index.uses.range((id, None)..);
         from.map_while(move |(of, place)| place.as_ref().filter(|_| *of == id))
             .map(|(subject, version)| (subject, *version))
+    }
+
+    /// The first subject from `lowest` on that has a schema, even as a soft-deleted version.
+    #[must_use]
+    pub fn first_subject_from(&self, id: SchemaId, lowest: &Subject) -> Option<&Subject> {
+        let from = (id, Some((lowest.clone(), 0)));
+        let (found, place) = self.index.uses.range(from..).next()?;
+        let (subject, _) = place.as_ref()?;
+        (*found == id).then_some(subject)
     }
 
     /// The schemas that reference a version.

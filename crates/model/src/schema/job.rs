@@ -50,6 +50,10 @@ pub enum SchemaJob {
         /// The JSON texts.
         documents: Vec<String>,
     },
+    /// Prints a Protobuf schema in its normal form, which has `map<>` fields. The output is [`JobOutput::Printed`].
+    Print(ResolvedSchema),
+    /// Writes out the imported types of an Avro schema. The output is [`JobOutput::Expanded`].
+    Expand(ResolvedSchema),
 }
 
 /// The result of a [`SchemaJob`].
@@ -59,6 +63,8 @@ pub enum JobOutput {
     Normalized {
         /// The SHA-256 of the schema's normal form, which all spellings of the schema share.
         digest: [u8; 32],
+        /// The SHA-256 of this spelling's Protobuf message indexes, if another spelling can have other ones.
+        numbering: Option<[u8; 32]>,
         /// The text to store instead of the given one, if that was a Protobuf descriptor or Avro with comments.
         printed: Option<String>,
     },
@@ -66,10 +72,38 @@ pub enum JobOutput {
     Compared(Vec<String>),
     /// The descriptor.
     Serialized(String),
-    /// For each payload, its compact JSON text, or the reason why it does not decode completely.
-    Decoded(Vec<Result<String, String>>),
+    /// For each payload, its JSON, or the reason why it does not decode completely.
+    Decoded(Vec<Result<DecodedJson, String>>),
     /// For each document, its payload, or the place and the reason why it does not match the schema.
     Encoded(Vec<Result<Vec<u8>, String>>),
+    /// The text.
+    Printed(String),
+    /// The digest of the equal schema without references.
+    Expanded([u8; 32]),
+}
+
+/// A decoded key or value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DecodedJson {
+    /// The compact JSON text.
+    pub text: String,
+    /// Why the producer may have meant something else.
+    pub warning: Option<String>,
+}
+
+impl From<String> for DecodedJson {
+    fn from(text: String) -> Self {
+        Self {
+            text,
+            warning: None,
+        }
+    }
+}
+
+impl AsRef<[u8]> for DecodedJson {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
 }
 
 /// The reason why a [`SchemaJob`] has no output.

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::error::{RegistryError, RegistryErrorKind};
 pub use self::imports::ImportFault;
-pub use self::job::{JobError, JobOutput, ResolvedSchema, SchemaJob};
+pub use self::job::{DecodedJson, JobError, JobOutput, ResolvedSchema, SchemaJob};
 pub use self::record::{frame, unframe};
 use crate::{from_hex, to_hex};
 

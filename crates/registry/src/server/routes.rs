@@ -4,8 +4,9 @@ use floe_access::Principal;
 use floe_broker::Broker;
 use floe_broker::api::Error;
 use floe_client::schema::{
-    CheckedVersions, Liveness, RegisteredSchema, RegistryErrorKind as Kind, SchemaChange, SchemaId,
-    SchemaImport, SchemaKey, SchemaQuery, SchemaReply, SchemaRequest, SchemaVersion, Subject,
+    CheckedVersions, Liveness, RegisteredSchema, RegistryErrorKind as Kind, Schema, SchemaChange,
+    SchemaId, SchemaImport, SchemaKey, SchemaQuery, SchemaReply, SchemaRequest, SchemaVersion,
+    Subject,
 };
 use floe_web::Request;
 use serde::Serialize;
@@ -68,6 +69,10 @@ impl Call<'_> {
         match (method, path) {
             (_, []) => reply(&json!({})),
             ("GET", ["contexts"]) => reply(&["."]),
+            ("GET", ["v1", "metadata", "id"]) => self.cluster_ids(),
+            ("GET", ["v1", "metadata", "version"]) => {
+                reply(&json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "unknown" }))
+            }
             ("GET", ["schemas", rest @ ..]) => Box::pin(self.schemas(rest)).await,
             ("GET", ["subjects"]) => {
                 let query = SchemaQuery::Subjects(self.prefix(), self.liveness());
@@ -130,6 +135,26 @@ impl Call<'_> {
         Ok(sent)
     }
 
+    /// Applies the parameter `normalize`.
+    async fn normalized(&self, subject: &Subject, schema: Schema) -> Result<Schema, Refusal> {
+        if !self.flag("normalize") {
+            return Ok(schema);
+        }
+        Ok(self
+            .broker
+            .normalized_schema(self.principal, subject, schema)
+            .await?)
+    }
+
+    /// The registry is a part of the cluster, so both have one id.
+    fn cluster_ids(&self) -> Reply {
+        let unformed = || Refusal::new(503, "the cluster has not been formed yet; try again");
+        let id = self.broker.cluster_id().ok_or_else(unformed)?.to_string();
+
+        let clusters = json!({ "kafka-cluster": id, "schema-registry-cluster": id });
+        reply(&json!({ "scope": { "path": [], "clusters": clusters } }))
+    }
+
     fn liveness(&self) -> Liveness {
         match (self.flag("deletedOnly"), self.flag("deleted")) {
             (true, _) => Liveness::Deleted,
@@ -188,6 +213,25 @@ impl Call<'_> {
         self.formatted(found).await
     }
 
+    async fn schema_with_subject(&self, id: SchemaId) -> Reply {
+        let found = self.schema(SchemaKey::Id(id)).await?;
+        let asked: Option<Subject> = self
+            .request
+            .parameter("subject")
+            .and_then(|name| name.parse().ok());
+        let place = self.broker.schema_place(self.principal, id, asked.clone());
+
+        let mut document = VersionDocument::from(&found);
+        if let Some((subject, version)) = &place {
+            document.subject = Some(subject);
+            // A client would take the version of another subject for one of its own.
+            if asked.as_ref() == Some(subject) {
+                document.version = Some(*version);
+            }
+        }
+        reply(&document)
+    }
+
     async fn schemas(&self, path: &[&str]) -> Reply {
         match path {
             [] => {
@@ -214,9 +258,7 @@ impl Call<'_> {
                 let key = SchemaKey::Guid(guid.parse().map_err(unknown)?);
                 reply(&VersionDocument::from(&self.schema(key).await?))
             }
-            ["ids", text] => reply(&VersionDocument::from(
-                &self.schema(SchemaKey::Id(id(text)?)).await?,
-            )),
+            ["ids", text] => self.schema_with_subject(id(text)?).await,
             ["ids", text, "schema"] => Ok(self
                 .schema(SchemaKey::Id(id(text)?))
                 .await?
@@ -246,6 +288,7 @@ impl Call<'_> {
         match (method, path) {
             ("POST", []) => {
                 let schema = self.sent_schema()?.schema()?;
+                let schema = self.normalized(&subject, schema).await?;
                 let found = self
                     .version(SchemaQuery::LookUp {
                         subject,
@@ -256,7 +299,7 @@ impl Call<'_> {
                 reply(&VersionDocument::from(&found))
             }
             ("POST", ["versions"]) => reply(&VersionDocument::from(
-                &self.version(self.registration(subject)?).await?,
+                &self.version(self.registration(subject).await?).await?,
             )),
             ("GET", ["versions"]) => {
                 let query = SchemaQuery::Versions(subject, self.liveness());
@@ -302,7 +345,7 @@ impl Call<'_> {
         }
     }
 
-    fn registration(&self, subject: Subject) -> Result<SchemaChange, Refusal> {
+    async fn registration(&self, subject: Subject) -> Result<SchemaChange, Refusal> {
         let sent = self.sent_schema()?;
         let schema = sent.schema()?;
         let Some(id) = sent.id() else {
@@ -311,6 +354,7 @@ impl Call<'_> {
                     .because("a given version also needs an id, and the mode IMPORT")
                     .into());
             }
+            let schema = self.normalized(&subject, schema).await?;
             return Ok(SchemaChange::Register(subject, schema));
         };
         Ok(SchemaChange::Import(SchemaImport {
@@ -344,7 +388,10 @@ impl Call<'_> {
             [text] => version(text)?.map_or(CheckedVersions::Latest, CheckedVersions::Number),
             _ => return Err(self.no_route()),
         };
-        let query = SchemaQuery::Check(subject, versions, self.sent_schema()?.schema()?);
+        let schema = self.sent_schema()?.schema()?;
+        let schema = self.normalized(&subject, schema).await?;
+
+        let query = SchemaQuery::Check(subject, versions, schema);
         let messages = self.ask(query, SchemaReply::into_incompatibilities).await?;
         match self.flag("verbose") {
             true => reply(&json!({ "is_compatible": messages.is_empty(), "messages": messages })),

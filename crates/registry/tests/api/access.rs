@@ -315,3 +315,32 @@ async fn a_restarted_node_serves_no_schema_until_it_knows_that_its_acls_are_curr
     eventually("the schema", async || read(&cluster).await.is_ok()).await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_protected_subject_is_neither_named_nor_expanded() {
+    let cluster = cluster(1).await;
+    let api = Api::of(&cluster, 1).await;
+    for subject in ["salaries-value", "shared"] {
+        api.register(subject, &record("Part", &[])).await.unwrap();
+    }
+    api.register("indirect", &whole("salaries-value", 1))
+        .await
+        .unwrap();
+    let expanded = r#"{"type":"record","name":"Whole","fields":[{"name":"part","type":{"type":"record","name":"Part","fields":[]}}]}"#;
+    let guess = json!({ "schema": expanded });
+    api.tell("POST /subjects/indirect", &guess).await.unwrap();
+    close(&cluster).await;
+
+    let broker = cluster.broker(1);
+    let place = broker.schema_place(&user("read"), SchemaId(1), "salaries-value".parse().ok());
+    assert_eq!(place.unwrap().0.as_str(), "shared");
+
+    let query = SchemaQuery::LookUp {
+        subject: "indirect".parse().unwrap(),
+        schema: schema(&guess),
+        deleted: false,
+    };
+    let found = broker.schema_registry(&user("read"), query.into()).await;
+    assert_eq!(found.unwrap_err().to_string(), "Schema not found");
+    cluster.stop().await;
+}

@@ -5,6 +5,7 @@ mod access;
 mod decoding;
 mod failures;
 mod routes;
+mod spellings;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -297,3 +297,32 @@ async fn many_serializers_that_start_together_are_all_served() {
     api.server.shutdown().await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_id_names_its_subject_and_the_registry_its_cluster() {
+    let cluster = cluster(1).await;
+    let api = Api::of(&cluster, 1).await;
+    for subject in ["a", "b"] {
+        api.register(subject, &record("R", &[])).await.unwrap();
+    }
+
+    for (query, expected) in [
+        ("", json!(["a", null])),
+        ("?subject=b", json!(["b", 1])),
+        ("?subject=c", json!(["a", null])),
+    ] {
+        let found = api
+            .ask(&format!("GET /schemas/ids/1{query}"))
+            .await
+            .unwrap();
+        assert_eq!(json!([found["subject"], found["version"]]), expected);
+    }
+
+    let ids = api.ask("GET /v1/metadata/id").await.unwrap();
+    let id = cluster.broker(1).cluster_id().unwrap();
+    assert_eq!(ids["scope"]["clusters"]["kafka-cluster"], id.to_string());
+
+    let version = api.ask("GET /v1/metadata/version").await.unwrap();
+    assert_eq!(version["version"], env!("CARGO_PKG_VERSION"));
+    cluster.stop().await;
+}

@@ -6,9 +6,8 @@
 
 use std::mem::discriminant;
 
-use serde_json::Value;
-
 use super::{Field, Kind, Schema, Type, TypeId, split_name};
+use crate::document::Document;
 use crate::findings::{Findings, Memo};
 use crate::limits::Limit;
 
@@ -90,16 +89,18 @@ impl Comparison<'_> {
     }
 
     /// Whether a default has the kind of JSON value that its type needs. Readers differ in what else they check.
-    fn fits(&self, id: TypeId, default: &Value) -> bool {
+    fn fits(&self, id: TypeId, default: &Document) -> bool {
         match &self.reader[id].kind {
-            Kind::Null => default.is_null(),
-            Kind::Boolean => default.is_boolean(),
-            Kind::Int | Kind::Long => default.is_number(),
+            Kind::Null => matches!(default, Document::Null),
+            Kind::Boolean => matches!(default, Document::Bool(_)),
+            Kind::Int | Kind::Long => matches!(default, Document::Number { .. }),
             // NaN and the infinities are strings.
-            Kind::Float | Kind::Double => default.is_number() || default.is_string(),
-            Kind::Bytes | Kind::String | Kind::Fixed(_) | Kind::Enum { .. } => default.is_string(),
-            Kind::Array(_) => default.is_array(),
-            Kind::Map(_) | Kind::Record(_) => default.is_object(),
+            Kind::Float | Kind::Double => default.text().is_some(),
+            Kind::Bytes | Kind::String | Kind::Fixed(_) | Kind::Enum { .. } => {
+                matches!(default, Document::String(_))
+            }
+            Kind::Array(_) => matches!(default, Document::Array(_)),
+            Kind::Map(_) | Kind::Record(_) => matches!(default, Document::Object(_)),
             // A union cannot directly contain another, so this ends.
             Kind::Union(branches) => branches.iter().any(|it| self.fits(*it, default)),
         }

@@ -5,17 +5,16 @@
 //! - The conversion is quadratic, so the precision and the length of a value are limited.
 
 use apache_avro::types::Value as Datum;
-use serde_json::{Map, Number, Value};
+use serde_json::{Map, Value};
 
 use super::Kind;
 use crate::error::Invalid;
+use crate::number::ExactNumber;
 
 /// The largest precision of PostgreSQL. A decimal with a larger one is treated as bytes.
 const PRECISION_MAX: usize = 1000;
 /// Enough for [`PRECISION_MAX`] digits.
 const BYTES_MAX: usize = 416;
-/// An `f64` preserves every decimal number with this many significant digits.
-const FLOAT_DIGITS: usize = 15;
 /// Nine decimal digits.
 const LIMB: u64 = 1_000_000_000;
 
@@ -64,40 +63,22 @@ impl Decimal {
         Ok(format!("{sign}{whole}{point}{fraction}"))
     }
 
-    /// Converts a JSON number, unless the JSON parser may have rounded it.
-    pub(super) fn convert(self, number: &Number, kind: &Kind) -> Result<Datum, Invalid> {
-        let Some(float) = number.as_f64().filter(|_| number.is_f64()) else {
-            return self.parse(&number.to_string(), kind);
-        };
-        let text = float.to_string();
-        if text.replace(['-', '.'], "").trim_matches('0').len() > FLOAT_DIGITS {
-            return Err(Invalid::new(format_args!(
-                "write a decimal with more than {FLOAT_DIGITS} digits as a string, so that it is not rounded"
-            )));
-        }
-        self.parse(&text, kind)
-    }
-
     pub(super) fn parse(self, text: &str, kind: &Kind) -> Result<Datum, Invalid> {
         let Self { precision, scale } = self;
-        let unsigned = text.strip_prefix('-').unwrap_or(text);
-        let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
-        let is_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
-        if whole.is_empty() || !is_digits(whole) || !is_digits(fraction) {
+        let Some(number) = ExactNumber::parse(text) else {
             return Err(Invalid::new("expected a decimal like \"-12.50\""));
-        }
-        let fraction = fraction.trim_end_matches('0');
-        let digits = format!("{whole}{fraction:0<scale$}");
-        let digits = digits.trim_start_matches('0');
+        };
+
         let does_not_fit = || {
             Invalid::new(format_args!(
                 "the value does not fit a decimal with precision {precision} and scale {scale}"
             ))
         };
-        if fraction.len() > scale || digits.len() > precision {
-            return Err(does_not_fit());
-        }
-        let bytes = twos_complement(digits, text.starts_with('-'));
+        let digits = number
+            .scaled_digits(scale, precision)
+            .ok_or_else(does_not_fit)?;
+        let bytes = twos_complement(&digits, number.is_negative());
+
         let Kind::Fixed(size) = *kind else {
             return Ok(Datum::Bytes(bytes));
         };

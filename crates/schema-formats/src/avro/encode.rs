@@ -2,20 +2,21 @@
 //!
 //! Invariants:
 //! - Nothing is dropped or wrapped around: unknown fields and numbers that are out of range are errors.
-//! - A union takes the branch that `{"BRANCH": value}` names, and otherwise the first one that accepts the value.
+//! - A union takes the branch that `{"BRANCH": value}` names, and otherwise the first of those that lose least.
 //! - Trying branches and expanding defaults can both be exponential, so they count against a budget.
 
-use apache_avro::types::Value as Datum;
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
-use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+use std::{mem, ptr};
 
-use super::{Field, Kind, Schema, Type, TypeId, wire};
+use apache_avro::types::Value as Datum;
+
+use super::loss::Loss;
+use super::{Field, Kind, Schema, Type, TypeId, scalar, wire};
+use crate::document::{Document, Members};
 use crate::error::Invalid;
-use crate::json_text::{self, kind_of};
 use crate::limits::{Budget, JSON_DEPTH_MAX, deeper};
 
-pub(super) fn to_datum(schema: &Schema, json: &Value) -> Result<Datum, Invalid> {
+pub(super) fn to_datum(schema: &Schema, json: &Document) -> Result<Datum, Invalid> {
     let datum = Encoder::new(schema).value(schema.root, json, Context::default());
     datum.map_err(Invalid::in_document)
 }
@@ -23,12 +24,24 @@ pub(super) fn to_datum(schema: &Schema, json: &Value) -> Result<Datum, Invalid> 
 pub(super) struct Encoder<'a> {
     types: &'a [Type],
     budget: Budget,
+    /// The loss so far within the innermost union.
+    loss: Loss,
+    /// The best branch, by the addresses of a union and an object. Without it, the work would double with each level
+    /// of nested unions whose branches accept the same objects.
+    chosen: BTreeMap<(*const TypeId, *const Document), usize>,
+}
+
+/// A value that was converted to one branch of a union.
+struct Candidate {
+    index: usize,
+    datum: Datum,
+    loss: Loss,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Context {
     depth: usize,
-    /// A default in a schema spells bytes as one character each, and knows no logical types.
+    /// Whether the value is part of a default in the schema.
     in_default: bool,
 }
 
@@ -44,34 +57,40 @@ impl<'a> Encoder<'a> {
         Self {
             types: &schema.types,
             budget: Budget::default(),
+            loss: Loss::default(),
+            chosen: BTreeMap::new(),
         }
     }
 
-    /// Whether `text` is certain to be encoded as a plain value of the branch at `index`, which accepts it.
+    /// Whether `text` is certain to be encoded as a plain value of the branch at `index`.
     pub(super) fn selects(&mut self, branches: &[TypeId], index: usize, text: &str) -> bool {
         if self.budget.spend_bytes(text.len()).is_err() {
             return false;
         }
-        let Ok(json) = json_text::parse(text) else {
+        let Ok(json) = Document::parse(text) else {
             return false;
         };
+
+        // The addresses of the previous document may be in use again.
+        self.chosen.clear();
+
         let context = Context::default();
-        let is_taken = matches!(self.wrapped(branches, &json, context), Some(Ok(_)))
-            || branches[..index]
-                .iter()
-                .any(|earlier| self.value(*earlier, &json, context).is_ok());
-        !is_taken && self.budget.spend(0).is_ok()
+        if matches!(self.wrapped(branches, &json, context), Some(Ok(_))) {
+            return false;
+        }
+        self.plain(branches, &json, context)
+            .is_ok_and(|best| best.index == index)
     }
 
-    fn value(&mut self, id: TypeId, json: &Value, context: Context) -> Result<Datum, Invalid> {
-        self.budget.spend_bytes(json.as_str().map_or(0, str::len))?;
+    fn value(&mut self, id: TypeId, json: &Document, context: Context) -> Result<Datum, Invalid> {
+        self.budget.spend_bytes(json.text().map_or(0, str::len))?;
         let declared = &self.types[id];
         match (&declared.kind, json) {
             (Kind::Union(branches), _) => self.union(branches, json, context),
-            (Kind::Record(fields), Value::Object(members)) => {
+            (Kind::Record(fields), Document::Object(members)) => {
                 self.record(declared, fields, members, context.inner()?)
             }
-            (Kind::Array(item_type), Value::Array(items)) => {
+            (Kind::Array(item_type), Document::Array(items)) => {
                 let context = context.inner()?;
                 let items = items.iter().enumerate().map(|(index, item)| {
                     let item = self.value(*item_type, item, context);
@@ -79,7 +98,7 @@ impl<'a> Encoder<'a> {
                 });
                 Ok(Datum::Array(items.collect::<Result<_, _>>()?))
             }
-            (Kind::Map(value_type), Value::Object(members)) => {
+            (Kind::Map(value_type), Document::Object(members)) => {
                 let context = context.inner()?;
                 let mut entries = Vec::new();
                 for (key, value) in members {
@@ -90,9 +109,14 @@ impl<'a> Encoder<'a> {
                 Ok(wire::map_datum(entries))
             }
             _ => {
-                let datum = scalar(declared, json, context.in_default)?;
+                let datum = scalar::convert(declared, json, context.in_default)?;
                 if let Datum::Fixed(size, _) = datum {
                     self.budget.spend_bytes(size)?;
+                }
+
+                // The specification gives a default the first branch that accepts it.
+                if !context.in_default {
+                    self.loss += Loss::of(declared, json, &datum);
                 }
                 Ok(datum)
             }
@@ -103,7 +127,7 @@ impl<'a> Encoder<'a> {
         &mut self,
         declared: &Type,
         fields: &[Field],
-        members: &Map<String, Value>,
+        members: &Members,
         context: Context,
     ) -> Result<Datum, Invalid> {
         self.budget.spend(members.len())?;
@@ -136,122 +160,134 @@ impl<'a> Encoder<'a> {
         Ok(wire::record_datum(values.collect::<Result<_, _>>()?))
     }
 
+    fn union(
+        &mut self,
+        branches: &[TypeId],
+        json: &Document,
+        context: Context,
+    ) -> Result<Datum, Invalid> {
+        self.budget.spend(branches.len() / 16)?;
+
+        let taken = match self.wrapped(branches, json, context) {
+            Some(Ok(named)) => named,
+            Some(Err(error)) => self.plain(branches, json, context).map_err(|_| error)?,
+            None => self.plain(branches, json, context)?,
+        };
+
+        self.loss += taken.loss;
+        Ok(Datum::Union(taken.index as u32, Box::new(taken.datum)))
+    }
+
     /// Converts Avro's own JSON encoding of a union, if the value has that form.
     fn wrapped(
         &mut self,
         branches: &[TypeId],
-        json: &Value,
+        json: &Document,
         context: Context,
-    ) -> Option<Result<Datum, Invalid>> {
-        let members = json.as_object().filter(|it| it.len() == 1)?;
-        let (name, inner) = members.iter().next()?;
-        let mut names = branches.iter().map(|id| &self.types[*id].name);
-        let index = names.position(|branch| branch == name)?;
-        Some(match self.value(branches[index], inner, context) {
-            Ok(datum) => Ok(Datum::Union(index as u32, Box::new(datum))),
-            Err(error) => Err(error.in_field(name)),
-        })
+    ) -> Option<Result<Candidate, Invalid>> {
+        let (name, inner) = match json {
+            Document::Object(members) if members.len() == 1 => members.first_key_value()?,
+            _ => return None,
+        };
+        let index = branches
+            .iter()
+            .position(|id| self.types[*id].name == *name)?;
+
+        let named = self.attempt(branches, index, inner, context);
+        Some(named.map_err(|error| error.in_field(name)))
     }
 
-    fn union(
+    /// Converts a value that does not name its branch.
+    fn plain(
         &mut self,
         branches: &[TypeId],
-        json: &Value,
+        json: &Document,
         context: Context,
-    ) -> Result<Datum, Invalid> {
-        self.budget.spend(branches.len() / 16)?;
-        let wrapper_error = match self.wrapped(branches, json, context) {
-            Some(Ok(datum)) => return Ok(datum),
-            Some(Err(error)) => Some(error),
-            None => None,
-        };
+    ) -> Result<Candidate, Invalid> {
+        let addresses = (branches.as_ptr(), ptr::from_ref(json));
+        if let Some(&index) = self.chosen.get(&addresses) {
+            return self.attempt(branches, index, json, context);
+        }
+
+        let best = self.best_branch(branches, json, context)?;
+        if matches!(json, Document::Object(_)) {
+            self.chosen.insert(addresses, best.index);
+        }
+        Ok(best)
+    }
+
+    fn best_branch(
+        &mut self,
+        branches: &[TypeId],
+        json: &Document,
+        context: Context,
+    ) -> Result<Candidate, Invalid> {
+        let mut best: Option<Candidate> = None;
         let mut errors = Vec::new();
+
         for (index, branch) in branches.iter().enumerate() {
-            let is_null = matches!(self.types[*branch].kind, Kind::Null);
-            if is_null != json.is_null() {
+            let declared = &self.types[*branch];
+            let is_null = matches!(declared.kind, Kind::Null);
+            if is_null != matches!(json, Document::Null)
+                || (best.is_some() && !may_accept(declared, json))
+            {
                 continue;
             }
-            match self.value(*branch, json, context) {
-                Ok(datum) => return Ok(Datum::Union(index as u32, Box::new(datum))),
-                Err(error) => errors.push(error),
+
+            match self.attempt(branches, index, json, context) {
+                Ok(exact) if exact.loss == Loss::default() => return Ok(exact),
+                Ok(lossy) => best = best.into_iter().chain([lossy]).min_by_key(|it| it.loss),
+                Err(error) => {
+                    errors.push(error);
+                    // A failure costs more than a success, because of its message.
+                    self.budget.spend(8)?;
+                }
             }
-            // A failure costs more than a success, because of its message.
-            self.budget.spend(8)?;
         }
+
+        best.ok_or_else(|| self.no_branch(branches, errors))
+    }
+
+    /// Converts a value to one branch, and measures its loss apart from that of the enclosing value.
+    fn attempt(
+        &mut self,
+        branches: &[TypeId],
+        index: usize,
+        json: &Document,
+        context: Context,
+    ) -> Result<Candidate, Invalid> {
+        let enclosing_loss = mem::take(&mut self.loss);
+        let converted = self.value(branches[index], json, context);
+        let loss = mem::replace(&mut self.loss, enclosing_loss);
+
+        converted.map(|datum| Candidate { index, datum, loss })
+    }
+
+    fn no_branch(&self, branches: &[TypeId], mut errors: Vec<Invalid>) -> Invalid {
         // The error of the only candidate names the exact place.
-        let only = errors.pop().filter(|_| errors.is_empty());
-        Err(wrapper_error.or(only).unwrap_or_else(|| {
-            let names = branches.iter().take(10);
-            let names: Vec<_> = names.map(|id| self.types[*id].name.as_str()).collect();
-            Invalid::new(format_args!(
-                "no branch of the union ({}) accepts this value; write {{\"BRANCH\": value}} to select one",
-                names.join(", ")
-            ))
-        }))
+        if errors.len() == 1 {
+            return errors.remove(0);
+        }
+
+        let names = branches.iter().take(10);
+        let names: Vec<_> = names.map(|id| self.types[*id].name.as_str()).collect();
+        Invalid::new(format_args!(
+            "no branch of the union ({}) accepts this value; write {{\"BRANCH\": value}} to select one",
+            names.join(", ")
+        ))
     }
 }
 
-fn scalar(declared: &Type, json: &Value, in_default: bool) -> Result<Datum, Invalid> {
-    if let Some(logical) = declared.logical.filter(|_| !in_default)
-        && let Some(datum) = logical.parse(json, &declared.kind)?
-    {
-        return Ok(datum);
+/// Rules out most branches without the cost of an error message.
+fn may_accept(declared: &Type, json: &Document) -> bool {
+    match (&declared.kind, json) {
+        (Kind::Record(_), Document::Object(members)) => members
+            .keys()
+            .all(|key| declared.positions.contains_key(key)),
+        (Kind::Map(_), Document::Object(_))
+        | (Kind::Int | Kind::Long | Kind::Float | Kind::Double, Document::Number { .. }) => true,
+        (_, Document::Number { .. }) => declared.logical.is_some(),
+        (_, Document::Object(_)) => false,
+        _ => true,
     }
-    let out_of_range = || Invalid::new(format_args!("{json} is not a valid {}", declared.name));
-    Ok(match (&declared.kind, json) {
-        (Kind::Null, Value::Null) => Datum::Null,
-        (Kind::Boolean, Value::Bool(value)) => Datum::Boolean(*value),
-        (Kind::Int, Value::Number(number)) => {
-            let value = number.as_i64().and_then(|it| i32::try_from(it).ok());
-            Datum::Int(value.ok_or_else(out_of_range)?)
-        }
-        (Kind::Long, Value::Number(number)) => {
-            Datum::Long(number.as_i64().ok_or_else(out_of_range)?)
-        }
-        (Kind::Float, Value::Number(_) | Value::String(_)) => {
-            let fits = |wide: &f64| (*wide as f32).is_finite() == wide.is_finite();
-            Datum::Float(float(json).filter(fits).ok_or_else(out_of_range)? as f32)
-        }
-        (Kind::Double, Value::Number(_) | Value::String(_)) => {
-            Datum::Double(float(json).ok_or_else(out_of_range)?)
-        }
-        (Kind::String, Value::String(text)) => Datum::String(text.clone()),
-        (Kind::Bytes, Value::String(text)) => Datum::Bytes(bytes(text, in_default)?),
-        (Kind::Fixed(size), Value::String(text)) => match bytes(text, in_default)? {
-            bytes if bytes.len() == *size => Datum::Fixed(*size, bytes),
-            bytes => {
-                let reason = format!("expected {size} bytes, but found {}", bytes.len());
-                return Err(Invalid::new(reason));
-            }
-        },
-        (Kind::Enum { .. }, Value::String(symbol)) => {
-            let position = declared.positions.get(symbol).ok_or_else(|| {
-                Invalid::new(format_args!("{json} is not a symbol of {}", declared.name))
-            })?;
-            Datum::Enum(*position as u32, symbol.clone())
-        }
-        _ => {
-            let (expected, found) = (declared.described(), kind_of(json));
-            let reason = format!("expected {expected}, but found {found}");
-            return Err(Invalid::new(reason));
-        }
-    })
-}
-
-fn float(json: &Value) -> Option<f64> {
-    match json.as_str() {
-        Some("NaN") => Some(f64::NAN),
-        Some("Infinity") => Some(f64::INFINITY),
-        Some("-Infinity") => Some(f64::NEG_INFINITY),
-        _ => json.as_f64(),
-    }
-}
-
-fn bytes(text: &str, in_default: bool) -> Result<Vec<u8>, Invalid> {
-    if in_default {
-        let bytes: Result<_, _> = text.chars().map(u8::try_from).collect();
-        return bytes.map_err(|_| Invalid::new("a character of bytes is above U+00FF"));
-    }
-    let bytes = BASE64_STANDARD.decode(text);
-    bytes.map_err(|_| Invalid::new("expected bytes in base64"))
 }

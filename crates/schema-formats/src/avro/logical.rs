@@ -3,7 +3,7 @@
 //! Invariants:
 //! - An unknown or invalid logical type is ignored, as the specification requires.
 //! - Conversions are exact. A date or time outside the calendar stays a number, and text with more precision than its
-//!   type is an error.
+//!   type is an error. Only a date or a zone for which the type has no place is dropped.
 
 use apache_avro::Uuid;
 use apache_avro::types::Value as Datum;
@@ -13,6 +13,7 @@ use serde_json::{Map, Value};
 
 use super::Kind;
 use super::decimal::Decimal;
+use crate::document::Document;
 use crate::error::Invalid;
 
 const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
@@ -70,22 +71,46 @@ impl Logical {
         })
     }
 
+    /// Whether valid text has a date or a zone that this type does not store.
+    pub(super) fn drops_part_of(self, text: &str) -> bool {
+        match self {
+            Self::Temporal(Temporal::Time(_)) => {
+                text.contains(['+', '-', '[']) || text.parse::<DateTime>().is_ok()
+            }
+            Self::Temporal(Temporal::Date | Temporal::LocalTimestamp(_)) => {
+                text.contains('[') || text.parse::<Timestamp>().is_ok()
+            }
+            Self::Temporal(Temporal::Timestamp(_)) | Self::Decimal(_) | Self::Uuid => false,
+        }
+    }
+
+    /// Whether valid text looks more like a code than like a value of this type, as `"007"` and `"20260101"` do.
+    pub(super) fn is_unusual(self, text: &str) -> bool {
+        match self {
+            Self::Decimal(_) => {
+                text.contains(['e', 'E']) || matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..])
+            }
+            Self::Temporal(_) | Self::Uuid => !text.contains(['-', ':']),
+        }
+    }
+
     /// The value of `json`, or `None` if it is read like the underlying type.
-    pub(super) fn parse(self, json: &Value, kind: &Kind) -> Result<Option<Datum>, Invalid> {
+    pub(super) fn parse(self, json: &Document, kind: &Kind) -> Result<Option<Datum>, Invalid> {
         Ok(Some(match (self, json) {
-            (Self::Decimal(decimal), Value::String(text)) => decimal.parse(text, kind)?,
-            (Self::Decimal(decimal), Value::Number(number)) => decimal.convert(number, kind)?,
-            (Self::Uuid, Value::String(text)) => {
+            (Self::Decimal(decimal), Document::String(text) | Document::Number { text, .. }) => {
+                decimal.parse(text, kind)?
+            }
+            (Self::Uuid, Document::String(text)) => {
                 let uuid = Uuid::try_parse(text).map_err(|_| Invalid::new("expected a UUID"))?;
                 Datum::Fixed(16, uuid.as_bytes().to_vec())
             }
-            (Self::Temporal(temporal), Value::String(text)) => {
+            (Self::Temporal(temporal), Document::String(text)) => {
                 let count = temporal.parse(text)?;
                 let datum = match kind {
                     Kind::Int => i32::try_from(count).map(Datum::Int),
                     _ => i64::try_from(count).map(Datum::Long),
                 };
-                datum.map_err(|_| Invalid::new(format_args!("{json} is out of range")))?
+                datum.map_err(|_| Invalid::new(format_args!("\"{text}\" is out of range")))?
             }
             _ => return Ok(None),
         }))

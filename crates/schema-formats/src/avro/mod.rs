@@ -10,19 +10,21 @@ mod compare;
 mod decimal;
 mod decode;
 mod encode;
+mod expand;
 mod logical;
+mod loss;
 mod normalize;
+mod scalar;
 mod wire;
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-
 pub(crate) use self::comments::without_comments;
 pub(crate) use self::compare::compare;
 use self::logical::Logical;
-pub(crate) use self::normalize::parse;
+pub(crate) use self::normalize::{expanded, parse};
 pub(crate) use self::wire::Wire;
+use crate::document::Document;
 
 /// A position in [`Schema::types`].
 type TypeId = usize;
@@ -70,7 +72,7 @@ struct Field {
     aliases: Vec<String>,
     type_id: TypeId,
     /// As at Confluent, it need not match the type.
-    default: Option<Value>,
+    default: Option<Document>,
 }
 
 impl Type {

@@ -3,14 +3,18 @@
 //! Invariants:
 //! - The normal form has full names, sorted keys and sorted aliases, and spells a primitive without properties as a
 //!   string. Unlike Avro's Parsing Canonical Form, it keeps defaults, docs and properties.
-//! - A name is defined before its use, either in the same text or in an earlier import.
+//! - A name means an earlier definition, in the same text or in an earlier import, and otherwise a later one in the
+//!   same text. The normal form moves such a definition to its first use.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 use floe_model::schema::ResolvedSchema;
 use serde_json::{Map, Value};
 
+use super::expand::{self, Imported};
 use super::{Field, Kind, Logical, Schema, Type, TypeId, split_name};
+use crate::document::Document;
 use crate::error::Invalid;
 use crate::json_text::{self, kind_of};
 use crate::limits::{Limit, NAME_BYTES_MAX};
@@ -23,12 +27,9 @@ type Object = Map<String, Value>;
 /// Returns the schema and its normal form.
 pub(crate) fn parse(source: &ResolvedSchema) -> Result<(Schema, String), Invalid> {
     let mut resolver = Resolver::default();
-    let mut imports = Vec::new();
-    for (name, text) in &source.imports {
-        let (id, _) = resolver.document(text).map_err(|it| it.in_import(name))?;
-        imports.push(id);
-    }
+    let imports = resolver.imports(source)?;
     let (root, normal_form) = resolver.document(&source.text)?;
+
     let schema = Schema {
         types: resolver.types,
         imports,
@@ -37,21 +38,71 @@ pub(crate) fn parse(source: &ResolvedSchema) -> Result<(Schema, String), Invalid
     Ok((schema, json_text::canonical(&normal_form)))
 }
 
+/// The normal form that the schema would have if it defined its imported types itself.
+pub(crate) fn expanded(source: &ResolvedSchema) -> Result<String, Invalid> {
+    let mut resolver = Resolver::default();
+    resolver.imports(source)?;
+    let (_, mut json) = resolver.document(&source.text)?;
+
+    expand::define_at_first_use(&mut json, &resolver.imported, Imported::AreWrittenOut)?;
+    Ok(json_text::canonical(&json))
+}
+
 /// Its methods rewrite the JSON that they are given into the normal form.
 #[derive(Default)]
 struct Resolver {
     types: Vec<Type>,
     names: BTreeMap<String, TypeId>,
-    /// The types below this one are imported.
-    first_own: TypeId,
+    /// The normal forms of the imports.
+    imported: Vec<Value>,
+    /// The types whose definitions are still to come in the current text.
+    upcoming: BTreeMap<String, TypeId>,
+    /// Whether the current text has used a type before its definition.
+    has_early_use: bool,
 }
 
 impl Resolver {
+    /// Reads the imports, and returns the top-level type of each.
+    fn imports(&mut self, source: &ResolvedSchema) -> Result<Vec<TypeId>, Invalid> {
+        let mut ids = Vec::new();
+        for (name, text) in &source.imports {
+            let (id, normal_form) = self.document(text).map_err(|it| it.in_import(name))?;
+            ids.push(id);
+            self.imported.push(normal_form);
+        }
+
+        Ok(ids)
+    }
+
     fn document(&mut self, text: &str) -> Result<(TypeId, Value), Invalid> {
-        self.first_own = self.types.len();
         let mut json = json_text::parse(super::without_comments(text).as_deref().unwrap_or(text))?;
+        self.announce_definitions(&mut json, "");
+
         let id = self.any(&mut json, "").map_err(Invalid::in_document)?;
+        debug_assert!(self.upcoming.is_empty());
+
+        if mem::take(&mut self.has_early_use) {
+            expand::define_at_first_use(&mut json, &self.imported, Imported::StayNames)?;
+        }
         Ok((id, json))
+    }
+
+    /// Notes the names that a type defines. Errors are left to the pass that knows their places.
+    fn announce_definitions(&mut self, json: &mut Value, enclosing: &str) {
+        let name = match json.as_object() {
+            Some(object) if expand::is_definition(json) => full_name(object, enclosing).ok(),
+            _ => None,
+        };
+
+        let namespace = name.as_deref().map_or(enclosing, |name| split_name(name).0);
+        for inner in expand::inner_types(json) {
+            self.announce_definitions(inner, namespace);
+        }
+
+        if let Some(name) = name {
+            let placeholder = self.add(Type::new(&name, Kind::Record(Vec::new())));
+            self.upcoming.insert(name, placeholder);
+        }
     }
 
     fn add(&mut self, new: Type) -> TypeId {
@@ -116,9 +167,18 @@ impl Resolver {
         let full_name = qualified(name, namespace)?;
         // Java also finds a type without a namespace from inside a namespace.
         let found = self.names.get(&full_name).or_else(|| self.names.get(name));
-        found.copied().ok_or_else(|| {
+        if let Some(id) = found {
+            return Ok(*id);
+        }
+
+        self.has_early_use = true;
+        let upcoming = self
+            .upcoming
+            .get(&full_name)
+            .or_else(|| self.upcoming.get(name));
+        upcoming.copied().ok_or_else(|| {
             Invalid::new(format_args!(
-                "the type '{full_name}' is not defined earlier in the schema or in a reference"
+                "the type '{full_name}' is not defined in the schema or in a reference"
             ))
         })
     }
@@ -152,13 +212,12 @@ impl Resolver {
     ) -> Result<TypeId, Invalid> {
         let name = take_full_name(object, enclosing)?;
         // Some tools copy imported definitions into the schema, so only one text must not repeat a name.
-        let earlier = self.names.get(&name);
-        if earlier.is_some_and(|id| *id >= self.first_own) {
+        let Some(id) = self.upcoming.remove(&name) else {
             let reason = format!("the type '{name}' is defined twice");
             return Err(Invalid::new(reason).in_field("name"));
-        }
+        };
+
         // A record is registered before its fields, which may refer to it.
-        let id = self.add(Type::new(&name, Kind::Record(Vec::new())));
         self.names.insert(name.clone(), id);
         let (namespace, _) = split_name(&name);
         let (kind, positions) = match word {
@@ -210,11 +269,13 @@ impl Resolver {
         }
         remove_if(object, "order", &"ascending".into());
         remove_if(object, "doc", &Value::Null);
+
+        let default = object.get("default").map(Value::to_string);
         Ok(Field {
             name: string(object, "name")?.to_owned(),
             aliases: aliases(object, |alias| Ok(alias.to_owned()))?,
             type_id: self.member(object, "type", namespace)?,
-            default: object.get("default").cloned(),
+            default: default.as_deref().map(Document::parse).transpose()?,
         })
     }
 }
@@ -260,13 +321,7 @@ fn fixed_size(object: &Object) -> Result<usize, Invalid> {
 
 /// Merges the namespace into the name. Namespaces are not checked, because connectors put hyphens into them.
 fn take_full_name(object: &mut Object, enclosing: &str) -> Result<String, Invalid> {
-    remove_if(object, "namespace", &Value::Null);
-    let namespace = if object.contains_key("namespace") {
-        string(object, "namespace")?
-    } else {
-        enclosing
-    };
-    let name = qualified(string(object, "name")?, namespace)?;
+    let name = full_name(object, enclosing)?;
     check_name(split_name(&name).1).map_err(|it| it.in_field("name"))?;
     if primitive(&name).is_some() {
         let reason = format!("'{name}' is the name of a primitive type");
@@ -275,6 +330,15 @@ fn take_full_name(object: &mut Object, enclosing: &str) -> Result<String, Invali
     object.remove("namespace");
     object.insert("name".into(), name.as_str().into());
     Ok(name)
+}
+
+fn full_name(definition: &Object, enclosing: &str) -> Result<String, Invalid> {
+    let namespace = match definition.get("namespace") {
+        None | Some(Value::Null) => enclosing,
+        Some(_) => string(definition, "namespace")?,
+    };
+
+    qualified(string(definition, "name")?, namespace)
 }
 
 fn qualified(name: &str, namespace: &str) -> Result<String, Invalid> {

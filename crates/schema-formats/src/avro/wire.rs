@@ -18,8 +18,8 @@ use apache_avro::types::Value as Datum;
 use apache_avro::writer::datum::GenericDatumWriter;
 
 use super::{Kind, Schema, TypeId, decode, encode};
+use crate::document::Document;
 use crate::error::Invalid;
-use crate::json_text;
 use crate::limits::{JSON_DEPTH_MAX, Limit, RECORD_BYTES_MAX};
 
 /// One level of JSON takes at most a union and the three levels of a map.
@@ -44,7 +44,7 @@ impl<'a> Wire<'a> {
         // These settings are global, and the first call fixes them.
         apache_avro::util::max_allocation_bytes(RECORD_BYTES_MAX);
         apache_avro::util::max_decode_recursion_depth(LIBRARY_DEPTH_MAX);
-        // Visiting the types in the order of their texts keeps the recursion as shallow as those are.
+        // Visiting the types in the order of their texts keeps the recursion as shallow as their normal forms.
         let mut defined = BTreeSet::new();
         let mut reduce = |id: &TypeId| reduce(schema, *id, &mut defined);
         let imports = schema.imports.iter().map(&mut reduce);
@@ -84,7 +84,7 @@ impl Codec<'_> {
     }
 
     pub(crate) fn encode(&self, document: &str) -> Result<Vec<u8>, Invalid> {
-        match encode::to_datum(self.schema, &json_text::parse(document)?)? {
+        match encode::to_datum(self.schema, &Document::parse(document)?)? {
             Datum::Bytes(bytes) if self.is_raw() => Ok(bytes),
             datum => Ok(self.writer.write_value_to_vec(datum)?),
         }

@@ -9,6 +9,7 @@ use std::ptr;
 use std::sync::Arc;
 
 use jsonschema::{Draft, Registry, Uri, uri};
+use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};
 
 use super::imports::{BASE_URI, PLACEHOLDER_KEY};
@@ -150,6 +151,7 @@ impl<'a> Builder<'a> {
     ) -> Result<NodeId, Invalid> {
         let resolved = self.registry.resolver(base.clone()).lookup(target).ok();
         let resolved = resolved.filter(|it| it.contents().get(PLACEHOLDER_KEY).is_none());
+        let target = &*percent_decode_str(target).decode_utf8_lossy();
         let (json, resolver, draft) = resolved.map(|it| it.into_inner()).ok_or_else(|| {
             Invalid::new(format_args!(
                 "'{target}' is neither in the schema nor in its references; URLs and files are never loaded"

@@ -70,7 +70,7 @@ impl Retrieve for Imports {
 
 fn absolute(name: &str) -> Option<String> {
     let base = uri::from_str(BASE_URI).ok()?;
-    let document = name.split('#').next()?;
-    let resolved = uri::resolve_against(&base.borrow(), document).ok()?;
+    let document = lenience::as_uri(name.split('#').next()?);
+    let resolved = uri::resolve_against(&base.borrow(), &document).ok()?;
     Some(resolved.as_str().to_owned())
 }

@@ -6,28 +6,26 @@
 //! - The guards run before `jsonschema` compiles a schema or validates a document.
 
 mod compare;
+mod compile;
 mod graph;
 mod guards;
 mod imports;
 mod lenience;
 mod node;
 mod objects;
+mod patterns;
 mod scalars;
 
 use floe_model::schema::ResolvedSchema;
-use jsonschema::{Draft, PatternOptions, Registry, ValidationError, Validator};
+use jsonschema::{Draft, ValidationError, Validator};
 use serde_json::Value;
 
 pub(crate) use self::compare::compare;
-use self::imports::{BASE_URI, Imports};
+use self::compile::validator;
+use self::imports::Imports;
 use self::node::{Node, ROOT};
 use crate::error::Invalid;
 use crate::json_text;
-
-/// The backtracking steps of one match. Patterns without lookaround or backreferences never backtrack.
-const BACKTRACKS_MAX: usize = 100_000;
-/// The size of one compiled pattern.
-const PATTERN_BYTES_MAX: usize = 8 << 20;
 
 pub(crate) struct Schema {
     nodes: Vec<Node>,
@@ -41,10 +39,7 @@ pub(crate) fn parse(source: &ResolvedSchema) -> Result<(Schema, String), Invalid
     lenience::repair(&mut json);
     let draft = settle_draft(&mut json, Draft::Draft7);
     let imports = Imports::new(&source.imports, draft)?;
-    let registry = Registry::new()
-        .add(BASE_URI, draft.create_resource_ref(&json))
-        .and_then(|builder| builder.retriever(imports.clone()).draft(draft).prepare())
-        .map_err(|error| Invalid::at("#", error))?;
+    let registry = compile::registry(&json, draft, imports.clone())?;
     let mut nodes = graph::build(&registry)?;
     guards::check_schema(&mut nodes)?;
     let validator = validator(&json, draft, imports)?;
@@ -77,19 +72,6 @@ fn settle_draft(json: &mut Value, default: Draft) -> Draft {
         object.remove("$schema");
     }
     default
-}
-
-fn validator(json: &Value, draft: Draft, imports: Imports) -> Result<Validator, Invalid> {
-    let patterns = PatternOptions::fancy_regex()
-        .backtrack_limit(BACKTRACKS_MAX)
-        .size_limit(PATTERN_BYTES_MAX);
-    jsonschema::options()
-        .with_draft(draft)
-        .with_base_uri(BASE_URI)
-        .with_retriever(imports)
-        .with_pattern_options(patterns)
-        .build(json)
-        .map_err(|error| Invalid::at(format_args!("#{}", error.instance_path()), reason(&error)))
 }
 
 /// Leaves out a large value, which would push the reason out of the message.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
+use super::names::declared;
 use super::spelling::type_name;
 use super::{Schema, local_name};
 use crate::findings::Findings;
@@ -60,7 +61,7 @@ impl Comparison {
             if read.is_required() && !written.as_ref().is_some_and(FieldDescriptor::is_required) {
                 let reason =
                     "the reader's schema requires this field, but the writer's schema does not";
-                self.findings.add(read.full_name(), reason);
+                self.findings.add(declared(read.full_name()), reason);
             }
             if let Some(written) = written
                 && !self.can_read(&read, &written)
@@ -69,14 +70,14 @@ impl Comparison {
                 let reason = format!(
                     "field {number} is {new} in the reader's schema, which cannot read {old} of the writer's schema"
                 );
-                self.findings.add(read.full_name(), reason);
+                self.findings.add(declared(read.full_name()), reason);
             }
         }
         for written in writer.fields().filter(FieldDescriptor::is_required) {
             if reader.get_field(written.number()).is_none() {
                 let reason =
                     "the writer's schema requires this field, but the reader's schema lacks it";
-                self.findings.add(written.full_name(), reason);
+                self.findings.add(declared(written.full_name()), reason);
             }
         }
     }
@@ -123,7 +124,7 @@ impl Comparison {
                         "the field is in the oneof '{}' in the writer's schema, but not in the reader's schema",
                         oneof.name()
                     );
-                    self.findings.add(written.full_name(), reason);
+                    self.findings.add(declared(written.full_name()), reason);
                 }
             }
         }
@@ -137,8 +138,8 @@ impl Comparison {
             {
                 let reason = format!(
                     "the writer's schema allows '{}' and '{}' together, but the reader's schema has both in this oneof",
-                    first.name(),
-                    other.name()
+                    declared(first.name()),
+                    declared(other.name())
                 );
                 self.findings.add(oneof.full_name(), reason);
             }

@@ -6,63 +6,78 @@
 //! Invariants:
 //! - Fields are ordered by number and maps by key. A field without presence is written even if it has its default.
 //! - A record with unknown fields, or without a required one, is an error.
+//! - An `Any` whose content the schema does not describe is written with its bytes.
+//! - A record that another client's message indexes would make another message has a warning. If it fits both Java's
+//!   and Python's message, both are written, because nothing tells which one the producer meant.
 
-use prost::encoding::decode_varint;
-use prost_reflect::{
-    DynamicMessage, FileDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
-};
+use floe_model::schema::DecodedJson;
+use prost_reflect::{DynamicMessage, Kind, MapKey, MessageDescriptor, ReflectMessage, Value};
 
+use super::Schema;
+use super::indexes::{self, Counted};
+use super::names::declared;
 use crate::error::Invalid;
 use crate::json_text::Writer;
-use crate::limits::{Budget, PROTO_DEPTH_MAX};
+use crate::limits::Budget;
 
 pub(super) const ANY: &str = "google.protobuf.Any";
+/// The key of the type URL of an `Any`.
+pub(super) const TYPE_KEY: &str = "@type";
+/// The key of the bytes of an `Any` that is not unpacked. Unlike `value`, it cannot be mistaken for a field.
+pub(super) const BYTES_KEY: &str = "@value";
 
-pub(super) fn decode(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, Invalid> {
+pub(crate) fn decode(schema: &Schema, mut payload: &[u8]) -> Result<DecodedJson, Invalid> {
     let invalid = || Invalid::at("message indexes", "they are missing or malformed");
-    let indexes = read_indexes(&mut payload).ok_or_else(invalid)?;
-    let attempt = |counts_entries: bool| {
-        let descriptor = message_at(file, &indexes, counts_entries).ok_or_else(|| {
-            let reason = format!("the schema has no message at {indexes:?}");
-            Invalid::at("message indexes", reason)
-        })?;
-        let message = DynamicMessage::decode(descriptor, payload);
+    let indexes = indexes::read(&mut payload).ok_or_else(invalid)?;
+    let read_as = |descriptor: &MessageDescriptor| {
+        let message = DynamicMessage::decode(descriptor.clone(), payload);
         to_json(&message.map_err(|error| Invalid::at("$", error))?)
     };
-    // Python and Go count the entries of maps among the nested messages, but JavaScript does not.
-    attempt(true).or_else(|error| match indexes.len() {
-        1 => Err(error),
-        _ => attempt(false).map_err(|_| error),
-    })
-}
 
-/// Reads a count and that many indexes, all as zigzag varints. A count of zero stands for the first message.
-fn read_indexes(payload: &mut &[u8]) -> Option<Vec<usize>> {
-    let mut next = || {
-        let zigzag = decode_varint(payload).ok().filter(|it| it & 1 == 0)?;
-        usize::try_from(zigzag >> 1).ok()
-    };
-    match next()? {
-        0 => Some(vec![0]),
-        count @ ..=PROTO_DEPTH_MAX => (0..count).map(|_| next()).collect(),
-        _ => None,
+    let mut candidates = [Counted::Declared, Counted::All, Counted::None]
+        .into_iter()
+        .filter_map(|counted| schema.message_at(&indexes, counted));
+    let preferred = candidates.next().ok_or_else(|| {
+        Invalid::at(
+            "message indexes",
+            format_args!("the schema has no message at {indexes:?}"),
+        )
+    })?;
+    let alternative = candidates
+        .filter(|other| *other != preferred)
+        .find_map(|other| Some((read_as(&other).ok()?, other)));
+
+    match (read_as(&preferred), alternative) {
+        (text, None) => text.map(DecodedJson::from),
+        (Ok(text), Some((other_text, other)))
+            if schema.message_at(&indexes, Counted::All).as_ref() == Some(&other) =>
+        {
+            let first = preferred.full_name();
+            let second = other.full_name();
+            Ok(DecodedJson {
+                text: format!(r#"{{"@ambiguous":{{"{first}":{text},"{second}":{other_text}}}}}"#),
+                warning: Some(format!(
+                    "both readings are shown: Java means {first}, and Python means {second}; \
+                     top-level messages are never ambiguous"
+                )),
+            })
+        }
+        (Ok(text), Some((_, other))) => Ok(ambiguous(text, &preferred, &other)),
+        (Err(_), Some((text, other))) => Ok(ambiguous(text, &other, &preferred)),
     }
 }
 
-fn message_at(
-    file: &FileDescriptor,
-    indexes: &[usize],
-    counts_entries: bool,
-) -> Option<MessageDescriptor> {
-    let (first, nested) = indexes.split_first()?;
-    let top = file.messages().nth(*first)?;
-    let found = nested.iter().try_fold(top, |parent, index| {
-        let children = parent.child_messages();
-        children
-            .filter(|it| counts_entries || !it.is_map_entry())
-            .nth(*index)
-    });
-    found.filter(|it| !it.is_map_entry())
+fn ambiguous(text: String, shown: &MessageDescriptor, other: &MessageDescriptor) -> DecodedJson {
+    let warning = format!(
+        "it is shown as {}, but clients that count maps differently use the same message indexes for {}; \
+         top-level messages are never ambiguous",
+        shown.full_name(),
+        other.full_name()
+    );
+    DecodedJson {
+        text,
+        warning: Some(warning),
+    }
 }
 
 pub(super) fn to_json(message: &DynamicMessage) -> Result<String, Invalid> {
@@ -78,23 +93,23 @@ pub(super) fn packed_type(any: &MessageDescriptor, url: &str) -> Option<MessageD
 }
 
 /// How the canonical mapping writes a message.
-enum Shape {
+pub(super) enum Shape {
     Object,
     Any,
-    /// Like the one field that `Struct`, `ListValue` or `Value` has set.
+    /// Like the one field that a wrapper, `Struct`, `ListValue` or `Value` has set.
     Content,
     Scalar,
 }
 
-fn shape(message: &MessageDescriptor) -> Shape {
+pub(super) fn shape(message: &MessageDescriptor) -> Shape {
     match message.full_name().strip_prefix("google.protobuf.") {
         Some("Any") => Shape::Any,
-        Some("Struct" | "ListValue" | "Value") => Shape::Content,
         Some(
-            "Timestamp" | "Duration" | "FieldMask" | "Empty" | "DoubleValue" | "FloatValue"
-            | "Int64Value" | "UInt64Value" | "Int32Value" | "UInt32Value" | "BoolValue"
-            | "StringValue" | "BytesValue",
-        ) => Shape::Scalar,
+            "Struct" | "ListValue" | "Value" | "DoubleValue" | "FloatValue" | "Int64Value"
+            | "UInt64Value" | "Int32Value" | "UInt32Value" | "BoolValue" | "StringValue"
+            | "BytesValue",
+        ) => Shape::Content,
+        Some("Timestamp" | "Duration" | "FieldMask" | "Empty") => Shape::Scalar,
         _ => Shape::Object,
     }
 }
@@ -133,7 +148,11 @@ impl Decoder {
         self.budget.spend(descriptor.fields().len() / 8)?;
         for field in descriptor.fields() {
             if !field.supports_presence() || message.has_field(&field) {
-                self.member(field.name(), &field.kind(), &message.get_field(&field))?;
+                self.member(
+                    declared(field.name()),
+                    &field.kind(),
+                    &message.get_field(&field),
+                )?;
             } else if field.is_required() {
                 return Err(Invalid::new("the required field is missing").in_field(field.name()));
             }
@@ -158,21 +177,32 @@ impl Decoder {
             .and_then(Value::as_bytes)
             .cloned()
             .unwrap_or_default();
-        let descriptor = packed_type(&any.descriptor(), url).ok_or_else(|| {
-            Invalid::new(format_args!(
-                "the schema does not define the type '{url}' of this Any"
-            ))
-        })?;
-        let message = DynamicMessage::decode(descriptor.clone(), bytes).map_err(Invalid::new)?;
+
         self.out.open('{')?;
-        self.out.key("@type")?;
-        self.out.scalar(url)?;
-        if matches!(shape(&descriptor), Shape::Object) {
-            check_known(&message)?;
-            return self.fields(&message);
+        if url.is_empty() && bytes.is_empty() {
+            self.out.close('}');
+            return Ok(());
         }
-        self.out.key("value")?;
-        self.message(&message)?;
+        self.out.key(TYPE_KEY)?;
+        self.out.scalar(url)?;
+
+        // The producer may have packed a newer version of a type than the one that the schema imports.
+        let unpacked = packed_type(&any.descriptor(), url)
+            .and_then(|descriptor| DynamicMessage::decode(descriptor, bytes.clone()).ok())
+            .filter(|message| !has_unknown_fields(message));
+        match unpacked {
+            Some(message) if matches!(shape(&message.descriptor()), Shape::Object) => {
+                return self.fields(&message);
+            }
+            Some(message) => {
+                self.out.key("value")?;
+                self.message(&message)?;
+            }
+            None => {
+                self.out.key(BYTES_KEY)?;
+                self.out.base64(&bytes)?;
+            }
+        }
         self.out.close('}');
         Ok(())
     }
@@ -220,6 +250,16 @@ impl Decoder {
             }
         }
     }
+}
+
+fn has_unknown_fields(message: &DynamicMessage) -> bool {
+    let is_affected = |value: &Value| value.as_message().is_some_and(has_unknown_fields);
+    message.unknown_fields().next().is_some()
+        || message.fields().any(|(_, value)| match value {
+            Value::List(items) => items.iter().any(is_affected),
+            Value::Map(map) => map.values().any(is_affected),
+            single => is_affected(single),
+        })
 }
 
 fn check_known(message: &DynamicMessage) -> Result<(), Invalid> {

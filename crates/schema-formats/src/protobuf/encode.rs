@@ -1,71 +1,237 @@
 //! Encodes a JSON document as a Protobuf record with its message indexes.
 //!
+//! `prost-reflect` reads scalars and well-known types. Objects are read here, because the library names no path in its
+//! errors, and refuses an `Any` that is empty or has an unknown type.
+//!
 //! Invariant: equal documents give equal bytes, which matters for keys. `prost-reflect` writes maps in the order of a
 //! hash table, so their entries are sorted afterwards.
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use prost::Message;
-use prost::encoding::{WireType, decode_key, decode_varint, encode_varint};
-use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
-use serde_json::Value;
+use prost::encoding::{WireType, decode_key, decode_varint};
+use prost_reflect::{DynamicMessage, Kind, MapKey, MessageDescriptor, ReflectMessage, Value};
+use serde_json::{Map, Value as Json};
 
-use super::decode::{self, ANY, packed_type};
+use super::decode::{self, BYTES_KEY, Shape, TYPE_KEY, packed_type, shape};
+use super::names::field_named;
+use super::{Schema, numbers};
 use crate::error::Invalid;
-use crate::json_text;
+use crate::json_text::{self, kind_of};
 
-pub(crate) fn encode(descriptor: &MessageDescriptor, document: &str) -> Result<Vec<u8>, Invalid> {
-    json_text::compact(document.as_bytes())?;
-    let mut deserializer = serde_json::Deserializer::from_str(document);
-    let message = DynamicMessage::deserialize(descriptor.clone(), &mut deserializer);
-    let message = message.map_err(|error| {
-        let json = serde_json::from_str(document).unwrap_or_default();
-        let mismatch = mismatched_field(descriptor, json).map(Invalid::in_document);
-        mismatch.unwrap_or_else(|| json_text::syntax_error(&error))
-    })?;
-    let body = message.encode_to_vec();
+pub(crate) fn encode(
+    schema: &Schema,
+    descriptor: &MessageDescriptor,
+    document: &str,
+) -> Result<Vec<u8>, Invalid> {
+    let json = json_text::parse(&numbers::exact(descriptor, document)?)?;
+    let message = read_message(descriptor, json).map_err(Invalid::in_document)?;
+    let body = to_bytes(&message)?;
+
     // The library checks neither required fields nor the nesting that decoders accept.
     let decoded = DynamicMessage::decode(descriptor.clone(), body.as_slice());
     decode::to_json(&decoded.map_err(|error| Invalid::at("$", error))?)?;
-    let sorted = with_sorted_maps(descriptor, &mut body.as_slice());
-    let sorted = sorted.ok_or_else(|| Invalid::new("the encoded record is malformed"))?;
-    Ok([indexes(descriptor), sorted].concat())
+
+    Ok([schema.encoded_indexes(descriptor), body].concat())
 }
 
-/// Finds the field that does not match by trying each alone, because the library names only a column.
-fn mismatched_field(descriptor: &MessageDescriptor, json: Value) -> Option<Invalid> {
-    let Value::Object(fields) = json else {
-        return None;
+fn to_bytes(message: &DynamicMessage) -> Result<Vec<u8>, Invalid> {
+    let sorted = with_sorted_maps(
+        &message.descriptor(),
+        &mut message.encode_to_vec().as_slice(),
+    );
+    sorted.ok_or_else(|| Invalid::new("the encoded record is malformed"))
+}
+
+fn read_message(descriptor: &MessageDescriptor, json: Json) -> Result<DynamicMessage, Invalid> {
+    match (shape(descriptor), json) {
+        (Shape::Any, Json::Object(members)) => read_any(descriptor, members),
+        (Shape::Object, Json::Object(members)) => {
+            let mut message = DynamicMessage::new(descriptor.clone());
+            for (key, json) in members {
+                read_member(&mut message, &key, json).map_err(|it| it.in_field(&key))?;
+            }
+            Ok(message)
+        }
+        (_, json) => DynamicMessage::deserialize(descriptor.clone(), json).map_err(Invalid::new),
+    }
+}
+
+fn read_member(message: &mut DynamicMessage, key: &str, json: Json) -> Result<(), Invalid> {
+    let descriptor = message.descriptor();
+    let read_alone = |key: &str, json: Json| {
+        let object = Json::from_iter([(key, json)]);
+        DynamicMessage::deserialize(descriptor.clone(), object).map_err(Invalid::new)
     };
-    fields.into_iter().find_map(|(name, value)| {
-        let alone = Value::from_iter([(name.clone(), value.clone())]);
-        let error = DynamicMessage::deserialize(descriptor.clone(), alone).err()?;
-        let field = descriptor.get_field_by_name(&name);
-        let field = field.or_else(|| descriptor.get_field_by_json_name(&name));
-        let inner = field
-            .filter(|it| !it.is_map())
-            .and_then(|it| mismatched_field(it.kind().as_message()?, value));
-        Some(inner.unwrap_or_else(|| Invalid::new(error)).in_field(&name))
+
+    if let Some(field) = field_named(&descriptor, key) {
+        let value = match field.kind() {
+            Kind::Message(inner) if !json.is_null() && has_messages(&inner) => {
+                Some(read_messages(&inner, field.is_list(), json)?)
+            }
+            _ => read_alone(field.json_name(), json)?.take_field(&field),
+        };
+        let Some(value) = value else {
+            return Ok(());
+        };
+
+        if let Some(oneof) = field.containing_oneof()
+            && oneof.fields().any(|it| message.has_field(&it))
+        {
+            return Err(Invalid::new(format_args!(
+                "multiple fields provided for oneof '{}'",
+                oneof.name()
+            )));
+        }
+        return message.try_set_field(&field, value).map_err(Invalid::new);
+    }
+
+    let unknown = || Invalid::new(format_args!("unrecognized field name '{key}'"));
+    let extension = descriptor
+        .get_extension_by_json_name(key)
+        .ok_or_else(unknown)?;
+    let value = match extension.kind() {
+        Kind::Message(inner) if !json.is_null() => {
+            Some(read_messages(&inner, extension.is_list(), json)?)
+        }
+        _ => read_alone(key, json)?.take_extension(&extension),
+    };
+    if let Some(value) = value {
+        message.set_extension(&extension, value);
+    }
+    Ok(())
+}
+
+/// Whether a field of this type holds messages, and is not a map of scalars.
+fn has_messages(descriptor: &MessageDescriptor) -> bool {
+    !descriptor.is_map_entry()
+        || descriptor
+            .map_entry_value_field()
+            .kind()
+            .as_message()
+            .is_some()
+}
+
+/// Reads a message, a list of messages or a map of messages.
+fn read_messages(
+    descriptor: &MessageDescriptor,
+    is_list: bool,
+    json: Json,
+) -> Result<Value, Invalid> {
+    if descriptor.is_map_entry() {
+        return read_map(descriptor, json);
+    }
+    if !is_list {
+        return read_message(descriptor, json).map(Value::Message);
+    }
+
+    let Json::Array(items) = json else {
+        return Err(Invalid::new(format_args!(
+            "expected an array, found {}",
+            kind_of(&json)
+        )));
+    };
+    let mut list = Vec::new();
+    for (index, item) in items.into_iter().enumerate() {
+        let message = read_message(descriptor, item).map_err(|it| it.in_item(index))?;
+        list.push(Value::Message(message));
+    }
+    Ok(Value::List(list))
+}
+
+fn read_map(entry: &MessageDescriptor, json: Json) -> Result<Value, Invalid> {
+    let found = kind_of(&json);
+    let (Kind::Message(descriptor), Json::Object(members)) =
+        (entry.map_entry_value_field().kind(), json)
+    else {
+        return Err(Invalid::new(format_args!(
+            "expected an object, found {found}"
+        )));
+    };
+    let kind = entry.map_entry_key_field().kind();
+
+    let mut entries = Vec::new();
+    for (text, json) in members {
+        let invalid =
+            || Invalid::new(format_args!("the key is not a valid {kind:?}")).in_field(&text);
+        let key = read_key(&kind, &text).ok_or_else(invalid)?;
+        let message = read_message(&descriptor, json).map_err(|it| it.in_field(&text))?;
+        entries.push((key, Value::Message(message)));
+    }
+    Ok(Value::Map(entries.into_iter().collect()))
+}
+
+fn read_key(kind: &Kind, text: &str) -> Option<MapKey> {
+    Some(match Value::default_value(kind).into_map_key()? {
+        MapKey::Bool(_) => MapKey::Bool(text.parse().ok()?),
+        MapKey::I32(_) => MapKey::I32(text.parse().ok()?),
+        MapKey::I64(_) => MapKey::I64(text.parse().ok()?),
+        MapKey::U32(_) => MapKey::U32(text.parse().ok()?),
+        MapKey::U64(_) => MapKey::U64(text.parse().ok()?),
+        MapKey::String(_) => MapKey::String(text.to_owned()),
     })
 }
 
-fn indexes(message: &MessageDescriptor) -> Vec<u8> {
-    // A path alternates between the number of a descriptor's field and a position in that field.
-    let indexes: Vec<_> = message.path().iter().skip(1).step_by(2).collect();
-    if indexes == [&0] {
-        return vec![0];
+fn read_any(
+    descriptor: &MessageDescriptor,
+    mut members: Map<String, Json>,
+) -> Result<DynamicMessage, Invalid> {
+    let mut any = DynamicMessage::new(descriptor.clone());
+    if members.is_empty() {
+        return Ok(any);
     }
-    let mut bytes = Vec::new();
-    encode_varint(2 * indexes.len() as u64, &mut bytes);
-    for index in indexes {
-        encode_varint(2 * *index as u64, &mut bytes);
+    let Some(Json::String(url)) = members.remove(TYPE_KEY) else {
+        return Err(Invalid::new(format_args!(
+            "an Any needs the string '{TYPE_KEY}'"
+        )));
+    };
+
+    let bytes = if let Some(Json::String(text)) = members.get(BYTES_KEY)
+        && members.len() == 1
+    {
+        BASE64_STANDARD
+            .decode(text)
+            .map_err(|error| Invalid::new(error).in_field(BYTES_KEY))?
+    } else {
+        let packed = packed_type(descriptor, &url).ok_or_else(|| {
+            Invalid::new(format_args!(
+                "the schema does not define the type '{url}'; pass only its bytes, in base64 as '{BYTES_KEY}'"
+            ))
+        })?;
+        to_bytes(&read_packed(&packed, members)?)?
+    };
+
+    any.try_set_field_by_number(1, Value::String(url))
+        .map_err(Invalid::new)?;
+    any.try_set_field_by_number(2, Value::Bytes(bytes.into()))
+        .map_err(Invalid::new)?;
+    Ok(any)
+}
+
+/// Reads the content of an `Any` from its members besides the type.
+fn read_packed(
+    descriptor: &MessageDescriptor,
+    mut members: Map<String, Json>,
+) -> Result<DynamicMessage, Invalid> {
+    if matches!(shape(descriptor), Shape::Object) {
+        return read_message(descriptor, Json::Object(members));
     }
-    bytes
+
+    match members.remove("value") {
+        Some(json) if members.is_empty() => {
+            read_message(descriptor, json).map_err(|it| it.in_field("value"))
+        }
+        _ => Err(Invalid::new(format_args!(
+            "an Any with a {} has exactly the fields '{TYPE_KEY}' and 'value'",
+            descriptor.full_name()
+        ))),
+    }
 }
 
 /// Copies a message or group. Sorting changes no length, so the length prefixes remain valid.
 fn with_sorted_maps(descriptor: &MessageDescriptor, input: &mut &[u8]) -> Option<Vec<u8>> {
     // Each field with its number, and whether it is a map entry.
     let mut fields: Vec<(u32, bool, Vec<u8>)> = Vec::new();
-    let mut packed = None;
     while !input.is_empty() {
         let start = *input;
         let (number, wire_type) = decode_key(input).ok()?;
@@ -83,15 +249,9 @@ fn with_sorted_maps(descriptor: &MessageDescriptor, input: &mut &[u8]) -> Option
         }
         let mut content = input.split_off(..length)?;
         let kind = descriptor.get_field(number).map(|field| field.kind());
-        let inner = match kind.or_else(|| Some(descriptor.get_extension(number)?.kind()))? {
-            Kind::Message(inner) => Some(inner),
-            Kind::String if descriptor.full_name() == ANY => {
-                packed = packed_type(descriptor, str::from_utf8(content).ok()?);
-                None
-            }
-            _ => packed.take(),
-        };
-        match &inner {
+        let kind = kind.or_else(|| Some(descriptor.get_extension(number)?.kind()))?;
+        let inner = kind.as_message();
+        match inner {
             Some(group) if wire_type == WireType::StartGroup => {
                 bytes.extend(with_sorted_maps(group, input)?);
             }

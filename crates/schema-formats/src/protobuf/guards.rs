@@ -4,6 +4,7 @@
 //!
 //! Invariants:
 //! - Every name in an accepted descriptor is an identifier, so that printing it cannot change the file's structure.
+//!   Only the parts of a package may also have hyphens, or start with a digit.
 //! - Every map entry has a key and a value, and every enum has a value.
 
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ use prost_reflect::prost_types::{
 };
 use prost_reflect::{DescriptorPool, FileDescriptor, Kind};
 
+use super::names::declared;
 use super::spelling::camel_case;
 use crate::error::Invalid;
 use crate::json_text::line_and_column;
@@ -81,8 +83,7 @@ pub(super) fn check_file(file: &FileDescriptorProto, pool: &DescriptorPool) -> R
     }
     let package = file.package();
     if !package.is_empty() {
-        let mut parts = package.split('.');
-        parts.try_fold(String::new(), |scope, part| full_name(&scope, part))?;
+        check_package(package)?;
     }
     for service in &file.service {
         let scope = full_name(package, service.name())?;
@@ -97,6 +98,23 @@ pub(super) fn check_file(file: &FileDescriptorProto, pool: &DescriptorPool) -> R
     Ok(())
 }
 
+fn check_package(package: &str) -> Result<(), Invalid> {
+    if package.len() > NAME_BYTES_MAX {
+        return Err(Invalid::at(package, Limit::Name));
+    }
+
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || it == '_' || it == '-';
+    for part in package.split('.') {
+        if part.is_empty() || !part.chars().all(is_allowed) {
+            return Err(Invalid::at(
+                package,
+                format_args!("'{part}' is not a valid name"),
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Checks that each map and group has a message of its own, with the name and place that text would give it.
 pub(super) fn check_linked(file: &FileDescriptor) -> Result<(), Invalid> {
     // `option map_entry = true`, which Confluent prints, has been interpreted only by linking.
@@ -105,7 +123,7 @@ pub(super) fn check_linked(file: &FileDescriptor) -> Result<(), Invalid> {
     for message in pool.all_messages().filter(|it| it.parent_file() == *file) {
         for field in message.fields() {
             check_implied(
-                field.full_name(),
+                declared(field.full_name()),
                 &field.kind(),
                 field.is_group(),
                 field.is_map(),
@@ -125,7 +143,10 @@ fn check_implied(field: &str, kind: &Kind, is_group: bool, is_map: bool) -> Resu
     let (scope, name) = field.rsplit_once('.').unwrap_or(("", field));
     let is_sibling = message.full_name().rsplit_once('.').unwrap_or_default().0 == scope;
     let is_valid = if message.is_map_entry() {
-        is_map && !is_group && is_sibling && message.name() == camel_case(name, true) + "Entry"
+        // Java's client does not capitalize the entries of a schema that it has parsed from text.
+        let stem = message.name().strip_suffix("Entry");
+        let is_named = stem.is_some_and(|stem| stem == camel_case(name, true) || stem == name);
+        is_map && !is_group && is_sibling && is_named
     } else {
         !is_group || (is_sibling && message.name().to_ascii_lowercase() == name)
     };
@@ -187,7 +208,7 @@ impl Checker {
     ) -> Result<(), Invalid> {
         let name = full_name(scope, message.name())?;
         let depth = deeper(depth, PROTO_DEPTH_MAX).map_err(|limit| Invalid::at(&name, limit))?;
-        let fields = message.field.iter().map(|field| field.name());
+        let fields = message.field.iter().map(|field| declared(field.name()));
         for member in fields.chain(message.oneof_decl.iter().map(|oneof| oneof.name())) {
             full_name(&name, member)?;
         }

@@ -5,6 +5,7 @@
 //! - The built-in `google/protobuf/` files take precedence over references, because the JSON mapping relies on them.
 //! - Apart from those, only files that were compiled from text remain in the pool.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -17,7 +18,10 @@ use prost_reflect::{
 };
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
-use super::{builtin, guards, print};
+use super::names::Renames;
+use super::print::{Maps, print};
+use super::uninterpreted::Uninterpreted;
+use super::{Schema, builtin, guards, indexes, packages};
 use crate::error::Invalid;
 use crate::limits::deeper;
 
@@ -26,18 +30,27 @@ const ROOT_NAME: &str = "default";
 /// Built-in files add a few levels to those of the references.
 const IMPORT_CHAIN_MAX: usize = IMPORT_DEPTH_MAX + 4;
 
-/// Returns the schema's file, and whether it was given as a descriptor.
-pub(super) fn link(source: &ResolvedSchema) -> Result<(FileDescriptor, bool), Invalid> {
+/// Returns the schema, and whether it was given as a descriptor.
+pub(super) fn link(source: &ResolvedSchema) -> Result<(Schema, bool), Invalid> {
     if source.text.trim().is_empty() {
         return Err(Invalid::at("line 1, column 1", "the schema is empty"));
     }
-    let mut linker = Linker {
-        imports: &source.imports,
-        pool: DescriptorPool::new(),
-        open: vec![ROOT_NAME.to_owned()],
+
+    let attempt = |interprets_custom_options| {
+        let mut linker = Linker {
+            imports: &source.imports,
+            pool: DescriptorPool::new(),
+            open: vec![ROOT_NAME.to_owned()],
+            interprets_custom_options,
+        };
+        linker.add(ROOT_NAME, &source.text)
     };
-    let was_descriptor = linker.add(ROOT_NAME, &source.text)?;
-    Ok((file_in(&linker.pool, ROOT_NAME)?, was_descriptor))
+
+    // The library's errors have no kinds. If the undefined name is not that of an option, the error recurs.
+    match attempt(true) {
+        Err(error) if error.reason().ends_with("is not defined") => attempt(false),
+        linked => linked,
+    }
 }
 
 struct Linker<'a> {
@@ -45,50 +58,92 @@ struct Linker<'a> {
     pool: DescriptorPool,
     /// The files whose imports are being compiled.
     open: Vec<String>,
+    interprets_custom_options: bool,
 }
 
 impl Linker<'_> {
-    /// Returns whether the text is a descriptor.
-    fn add(&mut self, name: &str, text: &str) -> Result<bool, Invalid> {
+    /// Returns the compiled file, and whether the text is a descriptor.
+    fn add(&mut self, name: &str, text: &str) -> Result<(Schema, bool), Invalid> {
         let bytes = BASE64_STANDARD.decode(text.trim());
         let decoded = bytes.ok().and_then(|bytes| {
             let descriptor = FileDescriptorProto::decode(bytes.as_slice()).ok()?;
             Some((descriptor, bytes))
         });
         let Some((descriptor, bytes)) = decoded else {
-            return self.add_text(name, text).map(|()| false);
+            return self.add_text(name, text).map(|schema| (schema, false));
         };
         self.add_imports(&descriptor)?;
         guards::check_file(&descriptor, &self.pool)?;
         let mut scratch = self.pool.clone();
-        let added = scratch.decode_file_descriptor_proto(prepared(&bytes, name)?.as_slice());
+        let prepared = prepared(&bytes, name, Renames::of(&descriptor))?;
+        let added = scratch.decode_file_descriptor_proto(prepared.as_slice());
         added.map_err(|error| Invalid::at("descriptor", error))?;
         let linked = file_in(&scratch, name)?;
         guards::check_linked(&linked)?;
-        let added = self.add_text(name, &print::print(&linked)?);
-        added.map_err(|error| Invalid::at("descriptor", error.reason()))?;
-        let compiled = file_in(&self.pool, name)?;
+
+        let added = self.add_text(
+            name,
+            &print(&linked, &Uninterpreted::default(), Maps::Fields)?,
+        );
+        let compiled = added.map_err(|error| Invalid::at("descriptor", error.reason()))?;
         if !has_same_indexes(
             &descriptor.message_type,
-            &compiled.file_descriptor_proto().message_type,
+            &compiled.file.file_descriptor_proto().message_type,
         ) {
             let reason = "no .proto file declares the messages in this order";
             return Err(Invalid::at("descriptor", reason));
         }
-        Ok(true)
+        Ok((compiled, true))
     }
 
-    fn add_text(&mut self, name: &str, text: &str) -> Result<(), Invalid> {
+    fn add_text(&mut self, name: &str, text: &str) -> Result<Schema, Invalid> {
         guards::check_text(text)?;
-        let parsed = File::from_source(name, text).map_err(|error| syntax_error(name, &error))?;
-        let mut descriptor = FileDescriptorProto::from(parsed);
+        let mut descriptor = match File::from_source(name, text) {
+            Ok(parsed) => FileDescriptorProto::from(parsed),
+            Err(error) => packages::parse(name, text).ok_or_else(|| syntax_error(name, &error))?,
+        };
         // The pool would search these for every option and every error, which is quadratic.
         let places = descriptor.source_code_info.take().unwrap_or_default();
         self.add_imports(&descriptor)?;
         guards::check_file(&descriptor, &self.pool)?;
+
+        let mut implied_entries = BTreeSet::new();
+        indexes::find_implied(
+            descriptor.package(),
+            &descriptor.message_type,
+            &mut implied_entries,
+        );
+        let uninterpreted = self.adapt(&mut descriptor)?;
+
         let added = self.pool.add_file_descriptor_proto(descriptor);
         added.map_err(|error| link_error(&error, &places))?;
-        guards::check_linked(&file_in(&self.pool, name)?)
+        let file = file_in(&self.pool, name)?;
+        guards::check_linked(&file)?;
+
+        Ok(Schema {
+            file,
+            implied_entries,
+            uninterpreted,
+            printed: None,
+        })
+    }
+
+    /// Changes what the pool would refuse in a valid file, and returns the options that this removes.
+    fn adapt(&self, descriptor: &mut FileDescriptorProto) -> Result<Uninterpreted, Invalid> {
+        let renames = Renames::of(descriptor);
+        let mut uninterpreted = Uninterpreted::default();
+        if renames.is_empty() && self.interprets_custom_options {
+            return Ok(uninterpreted);
+        }
+
+        let mut file = descriptor.transcode_to_dynamic();
+        renames.apply(&mut file);
+        if !self.interprets_custom_options {
+            uninterpreted = Uninterpreted::take_from(&mut file);
+        }
+
+        *descriptor = file.transcode_to().map_err(Invalid::new)?;
+        Ok(uninterpreted)
     }
 
     fn add_imports(&mut self, descriptor: &FileDescriptorProto) -> Result<(), Invalid> {
@@ -123,7 +178,7 @@ impl Linker<'_> {
         let text = builtin::source(name).ok_or_else(|| {
             Invalid::new("the file is neither one of the schema's references nor built in")
         })?;
-        self.add_text(name, &text)
+        self.add_text(name, &text).map(drop)
     }
 }
 
@@ -133,7 +188,7 @@ fn file_in(pool: &DescriptorPool, name: &str) -> Result<FileDescriptor, Invalid>
 }
 
 /// Renames a descriptor. A `FileDescriptorProto` would lose the custom options, so this uses a dynamic message.
-fn prepared(bytes: &[u8], name: &str) -> Result<Vec<u8>, Invalid> {
+fn prepared(bytes: &[u8], name: &str, renames: Renames) -> Result<Vec<u8>, Invalid> {
     let file = DynamicMessage::decode(FileDescriptorProto::default().descriptor(), bytes);
     let mut file = file.map_err(|error| Invalid::at("descriptor", error))?;
     file.set_field_by_name("name", Value::String(name.to_owned()));
@@ -141,6 +196,8 @@ fn prepared(bytes: &[u8], name: &str) -> Result<Vec<u8>, Invalid> {
     if has_uninterpreted_options(&file) {
         return Err(Invalid::at("descriptor", "it has uninterpreted options"));
     }
+
+    renames.apply(&mut file);
     Ok(file.encode_to_vec())
 }
 

@@ -3,16 +3,25 @@
 //! Invariants:
 //! - The normal form is the text that `print.rs` produces from the compiled file.
 //! - A descriptor is printed and then compiled as text, so both forms have one digest and obey the same rules.
+//! - The text that is stored for a descriptor gives each message the index that it has in the descriptor.
 
 mod builtin;
 mod compare;
 mod decode;
 mod encode;
 mod guards;
+mod indexes;
 mod link;
+mod names;
+mod numbers;
 mod options;
+mod packages;
 mod print;
 mod spelling;
+mod uninterpreted;
+mod walk;
+
+use std::collections::BTreeSet;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -20,31 +29,49 @@ use floe_model::schema::ResolvedSchema;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 
 pub(crate) use self::compare::compare;
+pub(crate) use self::decode::decode;
 pub(crate) use self::encode::encode;
+use self::print::Maps;
+use self::uninterpreted::Uninterpreted;
 use crate::error::Invalid;
 
 pub(crate) struct Schema {
     file: FileDescriptor,
-    /// The normal form, if the source was a descriptor.
+    /// The full names of the map entries that the source does not declare as messages.
+    implied_entries: BTreeSet<String>,
+    uninterpreted: Uninterpreted,
+    /// The text to store, if the source was a descriptor.
     pub(crate) printed: Option<String>,
 }
 
 /// Returns the schema and its normal form.
 pub(crate) fn parse(source: &ResolvedSchema) -> Result<(Schema, String), Invalid> {
-    let (file, was_descriptor) = link::link(source)?;
-    let normal_form = print::print(&file)?;
-    let printed = was_descriptor.then(|| normal_form.clone());
-    Ok((Schema { file, printed }, normal_form))
+    let (mut schema, was_descriptor) = link::link(source)?;
+    let normal_form = schema.normal_form()?;
+
+    if was_descriptor {
+        schema.implied_entries.clear();
+        schema.printed = Some(match schema.numbering() {
+            Some(_) => print::print(&schema.file, &schema.uninterpreted, Maps::Entries)?,
+            None => normal_form.clone(),
+        });
+    }
+    Ok((schema, normal_form))
 }
 
 impl Schema {
-    /// The file descriptor in base64, with custom options and without source information.
-    pub(crate) fn serialize(&self) -> String {
-        BASE64_STANDARD.encode(self.file.encode_to_vec())
+    pub(crate) fn normal_form(&self) -> Result<String, Invalid> {
+        print::print(&self.file, &self.uninterpreted, Maps::Fields)
     }
 
-    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
-        decode::decode(&self.file, payload)
+    /// The file descriptor in base64, with the interpreted options and without source information.
+    pub(crate) fn serialize(&self) -> Result<String, Invalid> {
+        Ok(BASE64_STANDARD.encode(names::declared_descriptor(&self.file)?))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_uninterpreted_options(&self) -> bool {
+        self.uninterpreted != Uninterpreted::default()
     }
 
     /// Finds a message by its name with or without the package. The default is the first message.

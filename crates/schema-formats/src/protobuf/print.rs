@@ -13,17 +13,36 @@ use prost_reflect::{
     MessageDescriptor, OneofDescriptor, ServiceDescriptor, Syntax, Value,
 };
 
+use super::names::declared;
 use super::options::{assignments, constants, quoted};
 use super::spelling::{bracketed, camel_case, label, range_text, type_name};
+use super::uninterpreted::Uninterpreted;
 use crate::error::Invalid;
 use crate::limits::{PROTO_DEPTH_MAX, deeper};
 
 /// The largest field number.
 const NUMBER_MAX: i64 = (1 << 29) - 1;
+/// The number of the field of a message's descriptor that lists its extension ranges.
+const EXTENSION_RANGE: i32 = 5;
 
-pub(super) fn print(file: &FileDescriptor) -> Result<String, Invalid> {
+/// How maps are spelled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Maps {
+    /// As `map<KEY, VALUE>`, as in the normal form.
+    Fields,
+    /// As lists of explicit entry messages, which Java's client counts in message indexes.
+    Entries,
+}
+
+pub(super) fn print(
+    file: &FileDescriptor,
+    uninterpreted: &Uninterpreted,
+    maps: Maps,
+) -> Result<String, Invalid> {
     let mut printer = Printer {
         file,
+        uninterpreted,
+        maps,
         dynamic: None,
         text: String::new(),
         depth: 0,
@@ -42,6 +61,8 @@ pub(super) fn print(file: &FileDescriptor) -> Result<String, Invalid> {
 
 struct Printer<'a> {
     file: &'a FileDescriptor,
+    uninterpreted: &'a Uninterpreted,
+    maps: Maps,
     /// The file's descriptor with its custom options, once it has been needed.
     dynamic: Option<DynamicMessage>,
     text: String,
@@ -115,8 +136,15 @@ impl Printer<'_> {
         self.line("}");
     }
 
-    fn options(&mut self, options: &DynamicMessage) {
-        for assignment in assignments(options) {
+    /// All options of the declaration at `path`.
+    fn assignments(&self, path: &[i32], options: &DynamicMessage) -> Vec<String> {
+        let mut all = assignments(options);
+        all.extend_from_slice(self.uninterpreted.at(path));
+        all
+    }
+
+    fn options(&mut self, path: &[i32], options: &DynamicMessage) {
+        for assignment in self.assignments(path, options) {
             self.line(&format!("option {assignment};"));
         }
     }
@@ -144,7 +172,7 @@ impl Printer<'_> {
         for (name, modifier) in imports {
             self.line(&format!("import {modifier}{};", quoted(name.as_bytes())));
         }
-        self.options(&self.file.options());
+        self.options(&[], &self.file.options());
     }
 
     /// Prints the members and messages of one scope.
@@ -154,23 +182,25 @@ impl Printer<'_> {
         messages: Vec<MessageDescriptor>,
     ) -> Result<(), Invalid> {
         members.sort_by_cached_key(Member::sort_key);
+        let implies_entries = self.maps == Maps::Fields;
         // Maps that precede all other messages can stay among the fields.
         let leading = messages.iter().take_while(|it| it.is_map_entry()).count();
         let (mut maps, mut groups) = (VecDeque::new(), BTreeMap::new());
         let mut printed_maps = 0;
         for (position, member) in members.iter().enumerate() {
             let declared = member.groups();
-            if member.is_map() && printed_maps == leading {
+            let is_map = implies_entries && member.is_map();
+            if is_map && printed_maps == leading {
                 maps.push_back(member);
             } else if declared.is_empty() {
-                printed_maps += usize::from(member.is_map());
+                printed_maps += usize::from(is_map);
                 self.member(member)?;
             }
             groups.extend(declared.into_iter().map(|name| (name, position)));
         }
         let mut printed = BTreeSet::new();
         for message in messages.into_iter().skip(printed_maps) {
-            if message.is_map_entry() {
+            if implies_entries && message.is_map_entry() {
                 let unused = || Invalid::at(message.full_name(), "no field uses this map entry");
                 self.member(maps.pop_front().ok_or_else(unused)?)?;
             } else if let Some(position) = groups.remove(message.full_name()) {
@@ -187,7 +217,7 @@ impl Printer<'_> {
 
     /// Prints the contents and the closing brace of a message or group.
     fn body(&mut self, message: &MessageDescriptor) -> Result<(), Invalid> {
-        self.options(&message.options());
+        self.options(message.path(), &message.options());
         let oneofs = message.oneofs().filter(|oneof| !oneof.is_synthetic());
         let is_plain =
             |it: &FieldDescriptor| it.containing_oneof().is_none_or(|it| it.is_synthetic());
@@ -209,6 +239,10 @@ impl Printer<'_> {
                 .options
                 .as_ref()
                 .and_then(|_| self.range_options(message, index));
+            let mut options = options.unwrap_or_default();
+            let path = [message.path(), &[EXTENSION_RANGE, index as i32]].concat();
+            options.extend_from_slice(self.uninterpreted.at(&path));
+
             let (start, end) = (range.start().into(), i64::from(range.end()) - 1);
             // `protox` does not parse options after a single number.
             let range = if start == end {
@@ -216,10 +250,7 @@ impl Printer<'_> {
             } else {
                 range_text(start, end, NUMBER_MAX)
             };
-            self.line(&format!(
-                "extensions {range}{};",
-                bracketed(&options.unwrap_or_default())
-            ));
+            self.line(&format!("extensions {range}{};", bracketed(&options)));
         }
         self.close();
         Ok(())
@@ -227,7 +258,6 @@ impl Printer<'_> {
 
     /// `prost-reflect` has no accessor for the options of an extension range, so this follows the message's path.
     fn range_options(&mut self, message: &MessageDescriptor, index: usize) -> Option<Vec<String>> {
-        const EXTENSION_RANGE: i32 = 5;
         if self.dynamic.is_none() {
             let pool = self.file.parent_pool();
             let descriptor = pool.get_message_by_name("google.protobuf.FileDescriptorProto")?;
@@ -253,7 +283,7 @@ impl Printer<'_> {
             Member::Field(field) => return self.field(field),
             Member::Oneof(oneof) => {
                 self.open(&format!("oneof {}", oneof.name()))?;
-                self.options(&oneof.options());
+                self.options(oneof.path(), &oneof.options());
                 let mut fields: Vec<_> = oneof.fields().collect();
                 if !fields.iter().any(FieldDescriptor::is_group) {
                     fields.sort_by_key(FieldDescriptor::number);
@@ -271,7 +301,7 @@ impl Printer<'_> {
                     kind: extension.kind(),
                     is_group: extension.is_group(),
                     label: label(proto, self.file.syntax() == Syntax::Proto2),
-                    options: assignments(&extension.options()),
+                    options: self.assignments(extension.path(), &extension.options()),
                     default: extension.default_value(),
                 })?;
             }
@@ -282,8 +312,8 @@ impl Printer<'_> {
 
     fn field(&mut self, field: &FieldDescriptor) -> Result<(), Invalid> {
         let proto = field.field_descriptor_proto();
-        let mut options = assignments(&field.options());
-        if field.json_name() != camel_case(field.name(), false) {
+        let mut options = self.assignments(field.path(), &field.options());
+        if field.json_name() != camel_case(declared(field.name()), false) {
             options.insert(
                 0,
                 format!("json_name = {}", quoted(field.json_name().as_bytes())),
@@ -311,14 +341,14 @@ impl Printer<'_> {
             };
             it.options.insert(0, format!("default = {default}"));
         }
-        let (label, name) = (it.label, it.proto.name());
+        let (label, name) = (it.label, declared(it.proto.name()));
         let end = format!("= {}{}", it.proto.number(), bracketed(&it.options));
         match &it.kind {
             Kind::Message(group) if it.is_group => {
                 self.open(&format!("{label}group {} {end}", group.name()))?;
                 self.body(group)?;
             }
-            Kind::Message(entry) if entry.is_map_entry() => {
+            Kind::Message(entry) if entry.is_map_entry() && self.maps == Maps::Fields => {
                 let key = type_name(&entry.map_entry_key_field().kind());
                 let value = type_name(&entry.map_entry_value_field().kind());
                 self.line(&format!("map<{key}, {value}> {name} {end};"));
@@ -331,12 +361,12 @@ impl Printer<'_> {
     /// The values keep their order, which determines the default and the preferred alias.
     fn enumeration(&mut self, enumeration: &EnumDescriptor) -> Result<(), Invalid> {
         self.open(&format!("enum {}", enumeration.name()))?;
-        self.options(&enumeration.options());
+        self.options(enumeration.path(), &enumeration.options());
         let proto = enumeration.enum_descriptor_proto();
         for value in &proto.value {
             let options = enumeration.get_value_by_name(value.name());
             let options = options
-                .map(|it| assignments(&it.options()))
+                .map(|it| self.assignments(it.path(), &it.options()))
                 .unwrap_or_default();
             self.line(&format!(
                 "{} = {}{};",
@@ -368,7 +398,7 @@ impl Printer<'_> {
 
     fn service(&mut self, service: &ServiceDescriptor) -> Result<(), Invalid> {
         self.open(&format!("service {}", service.name()))?;
-        self.options(&service.options());
+        self.options(service.path(), &service.options());
         for method in service.methods() {
             let side = |is_stream: bool, message: MessageDescriptor| {
                 format!(
@@ -380,7 +410,7 @@ impl Printer<'_> {
             let input = side(method.is_client_streaming(), method.input());
             let output = side(method.is_server_streaming(), method.output());
             self.open(&format!("rpc {}{input} returns {output}", method.name()))?;
-            self.options(&method.options());
+            self.options(method.path(), &method.options());
             self.close();
         }
         self.close();

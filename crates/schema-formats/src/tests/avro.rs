@@ -257,7 +257,7 @@ fn records_that_do_not_match_are_errors() {
             "{'id':1,'price':'0.001'}",
             "$.price: the value does not fit",
         ),
-        ("{'id':1,'price':0.12345678901234567}", "as a string"),
+        ("{'id':1,'price':0.12345678901234567}", "does not fit"),
         (
             "{'id':1,'price':1,'parts':[{'id':1,'note':5}]}",
             "$.parts[0].note: expected string, but found a number",
@@ -276,4 +276,66 @@ fn records_that_do_not_match_are_errors() {
     for text in ["'string'", "['null','string']", ORDER] {
         assert!(decode(&avro(text), &[]).is_err() && decode(&avro(text), &[2]).is_err());
     }
+}
+
+#[test]
+fn a_type_may_be_used_before_its_definition() {
+    let state = "{'type':'enum','name':'State','symbols':['NEW','PAID']}";
+    let with = |first: &str, second: &str| {
+        let fields =
+            format!("{{'name':'a','type':['null',{first}]}},{{'name':'b','type':{second}}}");
+        avro(&record(&fields).replace("'R'", "'shop.R'"))
+    };
+    let early = with("'State'", state);
+
+    // Java's serializer sends the second spelling for the first.
+    assert_eq!(digest(&early), digest(&with(state, "'State'")));
+
+    let document = "{'a':'PAID','b':'NEW'}";
+    assert_eq!(encode(&early, document).unwrap(), [2, 2, 0]);
+    assert_eq!(decode(&early, &[2, 2, 0]), Ok(quotes(document)));
+    assert_has(&refusal(&with("'other.State'", state)), "is not defined");
+}
+
+#[test]
+fn a_chain_of_early_uses_counts_as_nesting() {
+    let link = |index: usize| {
+        let field = format!("{{'name':'next','type':['null','T{}']}}", (index + 1) % 500);
+        record(&field).replace("'R'", &format!("'T{index}'"))
+    };
+    let links: Vec<_> = (0..500).map(link).collect();
+
+    assert_has(
+        &refusal(&avro(&format!("[{}]", links.join(",")))),
+        "deeper than 120",
+    );
+}
+
+#[test]
+fn the_expanded_form_defines_imported_types_at_their_first_use() {
+    let expanded = |schema: &ResolvedSchema| crate::avro::expanded(schema).map(|it| sha256(&it));
+    let with = |first: &str, second: &str| {
+        avro(&record(&format!(
+            "{{'name':'a','type':{first}}},{{'name':'b','type':{second}}}"
+        )))
+    };
+    let referring = |second| importing(with("'shop.Order'", second), "Order", &avro(ORDER));
+
+    assert_eq!(expanded(&avro(ORDER)), Ok(digest(&avro(ORDER))));
+    assert_eq!(
+        expanded(&referring("'shop.State'")),
+        Ok(digest(&with(ORDER, "'shop.State'")))
+    );
+    assert!(
+        expanded(&referring(
+            "{'type':'enum','name':'shop.State','symbols':['X']}"
+        ))
+        .is_err()
+    );
+}
+
+#[test]
+fn as_in_java_the_scale_of_a_decimal_is_not_compared() {
+    let rescaled = ORDER.replace("'scale':2", "'scale':4");
+    assert_compares(&avro(&rescaled), &avro(ORDER), "");
 }

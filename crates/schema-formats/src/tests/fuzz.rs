@@ -108,8 +108,22 @@ fn check_schema(schema: &ResolvedSchema, seed: usize) {
     }
     if schema.schema_type == SchemaType::Protobuf {
         let (digest_of_descriptor, printed) = normalize(&serialize(schema));
-        assert_eq!(digest_of_descriptor, digest(schema));
-        assert_eq!(digest_of_descriptor, sha256(&printed.unwrap()));
+        let stored = ResolvedSchema {
+            text: printed.unwrap().into(),
+            ..schema.clone()
+        };
+        assert_eq!(digest_of_descriptor, digest(&stored));
+
+        // A descriptor lacks the uninterpreted options, but the normal form has them.
+        if crate::protobuf::parse(schema)
+            .unwrap()
+            .0
+            .has_uninterpreted_options()
+        {
+            assert_eq!(digest(&protobuf_clients::printed(schema)), digest(schema));
+        } else {
+            assert_eq!(digest_of_descriptor, digest(schema));
+        }
     }
     for messages in [compare(schema, original), compare(original, schema)] {
         assert!(messages.len() <= 20 && messages.iter().all(|it| it.contains(": ")));

@@ -213,3 +213,91 @@ fn spellings_that_java_accepts_are_valid() {
     assert!(encode(&schema, "'a-b.c'").is_ok());
     assert_has(&encode(&schema, "'a b'").unwrap_err(), "does not match");
 }
+
+#[test]
+fn javas_patterns_keep_their_meaning() {
+    for (pattern, matching, other) in [
+        (r"(?i)^a$", "A", "b"),
+        (r"^((?s).).$", "\na", "a\n"),
+        (r"^\Qa.(\E+$", "a.((", "ab("),
+        (r"^\\Q$", r"\Q", "Q"),
+        (r"^[^\uD800-\uDFFF]$", "😀", "ab"),
+        (r"^[\u0020-\uD7FF\uD800\uDC00-\uDBFF\uDFFF]+$", "a😀", "\t"),
+        (r"^\uD83D\uDE00+$", "😀😀", "a"),
+        (r"\A\p{XDigit}\h[\p{Alnum}-.]\Z", "f -", "g -"),
+        (r"^a++b$", "aab", "b"),
+        (r"^(?>ab|a)b$", "abb", "ab"),
+    ] {
+        let [pattern, matching, other] = [pattern, matching, other].map(serde_json::Value::from);
+
+        for draft in [DRAFT_4, "'title':'draft 7'", DRAFT_2020] {
+            let schema = json(&format!(
+                "{{{draft},'items':{{'pattern':{pattern}}},'patternProperties':{{{pattern}:{{'type':'null'}}}}}}"
+            ));
+            let documents = [
+                format!("[{matching}]"),
+                format!("[{other}]"),
+                format!("{{{matching}:1}}"),
+                format!("{{{other}:1}}"),
+            ];
+
+            let accepted = documents.map(|it| encode(&schema, &it).is_ok());
+            assert_eq!(accepted, [true, false, false, true], "{}", schema.text);
+        }
+    }
+}
+
+#[test]
+fn a_reference_may_have_characters_that_a_uri_cannot() {
+    for name in ["Größe", "Page<Item>", "a b", "List[int]", "100%"] {
+        let schema = json(&format!(
+            "{{'definitions':{{'{name}':{{'type':'null'}}}},'properties':{{'enum':{{'$ref':'#/definitions/{name}'}}}}}}"
+        ));
+        assert!(encode(&schema, "{'enum':null}").is_ok());
+        assert_has(
+            &encode(&schema, "{'enum':1}").unwrap_err(),
+            "is not of type",
+        );
+    }
+
+    let outer =
+        json("{'$id':'https://shop.invalid/Maß','examples':1,'items':{'$ref':'Größe.json'}}");
+    let outer = importing(outer, "Größe.json", &json("{'type':'null'}"));
+    assert_has(&encode(&outer, "[1]").unwrap_err(), "is not of type");
+}
+
+#[test]
+fn only_harmless_violations_of_the_meta_schema_are_tolerated() {
+    for keywords in [
+        "'examples':'x'",
+        "'description':null",
+        "'required':['a','a']",
+        "'enum':[{'a':1},{'a':1}]",
+        "'type':['object','object']",
+    ] {
+        let with = |more: &str| {
+            json(&format!(
+                "{{'items':{{{keywords},'maxProperties':1{more}}}}}"
+            ))
+        };
+
+        assert!(encode(&with(""), "[{'a':1}]").is_ok(), "{keywords}");
+        assert!(encode(&with(""), "[{'a':1,'b':2}]").is_err(), "{keywords}");
+        assert_has(&refusal(&with(",'multipleOf':0")), "#/items");
+    }
+}
+
+#[test]
+fn a_time_needs_no_zone() {
+    for (format, local) in [
+        ("date-time", "2024-05-17T13:45:00.250000"),
+        ("time", "13:45:00"),
+    ] {
+        let schema = json(&format!("{{'format':'{format}'}}"));
+        for zone in ["", "Z", "+02:00"] {
+            assert!(encode(&schema, &format!("'{local}{zone}'")).is_ok());
+        }
+
+        assert_has(&encode(&schema, "'noon'").unwrap_err(), format);
+    }
+}

@@ -5,7 +5,7 @@ use crate::STACK_BYTES;
 use crate::limits::{JSON_DEPTH_MAX, PROTO_DEPTH_MAX, WALK_DEPTH_MAX};
 
 /// Half of the stack leaves a margin for other compilers and platforms.
-fn on_stack(test: impl FnOnce() + Send + 'static) {
+pub(super) fn on_stack(test: impl FnOnce() + Send + 'static) {
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES / 2);
     thread.spawn(test).unwrap().join().unwrap();
 }

@@ -4,8 +4,10 @@ mod avro;
 mod fuzz;
 mod json_schema;
 mod limits;
+mod numbers;
 mod properties;
 mod protobuf;
+mod protobuf_clients;
 
 use floe_model::schema::{JobError, JobOutput, ResolvedSchema, SchemaJob, SchemaType};
 use floe_model::to_hex;
@@ -58,7 +60,9 @@ fn run(job: &SchemaJob) -> Result<JobOutput, JobError> {
 #[track_caller]
 fn normalize(schema: &ResolvedSchema) -> (String, Option<String>) {
     match run(&SchemaJob::Normalize(schema.clone())) {
-        Ok(JobOutput::Normalized { digest, printed }) => (to_hex(&digest), printed),
+        Ok(JobOutput::Normalized {
+            digest, printed, ..
+        }) => (to_hex(&digest), printed),
         other => panic!("{other:?} for {}", schema.text),
     }
 }
@@ -104,7 +108,7 @@ fn serialize(schema: &ResolvedSchema) -> ResolvedSchema {
 fn decode(schema: &ResolvedSchema, payload: &[u8]) -> Result<String, String> {
     let (schema, payloads) = (schema.clone(), vec![payload.to_vec()]);
     match run(&SchemaJob::Decode { schema, payloads }) {
-        Ok(JobOutput::Decoded(mut results)) => results.remove(0),
+        Ok(JobOutput::Decoded(mut results)) => results.remove(0).map(|it| it.text),
         other => panic!("{other:?}"),
     }
 }

@@ -5,6 +5,7 @@ use base64::prelude::BASE64_STANDARD;
 use prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
 
+use super::protobuf_clients::printed;
 use super::*;
 
 pub(super) const PROTO3: &str = "syntax = 'proto3'; package shop;
@@ -54,8 +55,13 @@ fn edited(schema: &ResolvedSchema, edit: impl FnOnce(&mut FileDescriptorProto)) 
 fn the_normal_forms_are_pinned() {
     let goldens = [include_str!("normal3.proto"), include_str!("normal2.proto")];
     for (text, golden) in [PROTO3, PROTO2].into_iter().zip(goldens) {
-        let printed = normalize(&serialize(&proto(text)));
-        assert_eq!(printed, (sha256(golden), Some(golden.into())));
+        let descriptor = serialize(&proto(text));
+        assert_eq!(&*printed(&descriptor).text, golden);
+        assert_eq!(digest(&descriptor), sha256(golden));
+        assert_eq!(
+            digest(&proto(&normalize(&descriptor).1.unwrap())),
+            sha256(golden)
+        );
         assert_eq!(normalize(&proto(text)), (sha256(golden), None));
         assert_eq!(digest(&proto(golden)), sha256(golden));
     }
@@ -238,7 +244,7 @@ fn nested_messages_are_found_with_and_without_counting_map_entries() {
     let schema = proto(PROTO3);
     assert_eq!(
         encode_as(&schema, Some("Order.Item"), "{}").unwrap(),
-        [4, 0, 2]
+        [4, 0, 0]
     );
     for indexes in [[4, 0, 2], [4, 0, 0]] {
         assert_eq!(decode(&schema, &indexes), Ok(quotes("{'sizes':[]}")));
@@ -252,10 +258,6 @@ fn records_that_do_not_match_are_errors() {
         (b"\x02\x02", "no message at [1]"),
         (b"\x00\x08", "$: "),
         (b"\x00\x58\x01", "$: the record has field 11"),
-        (
-            b"\x00\x4a\x05\x0a\x03x/Y",
-            "$.extra: the schema does not define the type 'x/Y'",
-        ),
     ] {
         assert_has(&decode(&proto(PROTO3), payload).unwrap_err(), expected);
     }

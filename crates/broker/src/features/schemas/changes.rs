@@ -18,7 +18,7 @@ use floe_rpc::{
 };
 
 use super::access::is_shared;
-use super::checks::{LookedUp, fingerprinted};
+use super::identity::{LookedUp, fingerprinted};
 use super::queries::{settings_of, version_of};
 use super::{Registry, RegistryFailure};
 use crate::error::Error;
@@ -32,6 +32,14 @@ fn is_outdated<T>(outcome: &Result<T, RegistryFailure>) -> bool {
     matches!(outcome, Err(RegistryFailure::Refused(it)) if it.kind == Kind::Outdated)
 }
 
+/// Whether a change has had no effect, and would be refused again.
+fn is_final(failure: &RegistryFailure) -> bool {
+    match failure {
+        RegistryFailure::Refused(it) => matches!(it.kind, Kind::Forbidden | Kind::Incompatible),
+        RegistryFailure::Node(error) => matches!(error, Error::Denied(_)),
+    }
+}
+
 fn new_version(schemas: &Schemas, subject: &Subject, schema: StoredSchema) -> NewVersion {
     let references = schema.schema.references.iter();
     let versions = references.filter_map(|it| schemas.version(&it.subject, it.version));
@@ -40,6 +48,15 @@ fn new_version(schemas: &Schemas, subject: &Subject, schema: StoredSchema) -> Ne
         referenced: versions.map(|it| it.id).collect(),
         schema,
     }
+}
+
+fn check_import_mode(schemas: &Schemas, subject: &Subject) -> Result<(), RegistryFailure> {
+    if schemas.mode(Some(subject)) != RegistryMode::Import {
+        return Err(Kind::Forbidden
+            .because("a version with a given id requires the mode IMPORT")
+            .into());
+    }
+    Ok(())
 }
 
 fn audit(principal: &Principal, edit: &SchemaEdit) -> AuditedChange {
@@ -54,6 +71,7 @@ fn audit(principal: &Principal, edit: &SchemaEdit) -> AuditedChange {
     match edit {
         SchemaEdit::Register { new, .. } => begin("register_schema", Some(&new.subject)),
         SchemaEdit::Import { new, .. } => begin("import_schema", Some(&new.subject)),
+        SchemaEdit::Undelete { subject, .. } => begin("import_schema", Some(subject)),
         SchemaEdit::ReserveIds(highest) => begin("reserve_schema_ids", None).with("id", highest.0),
         SchemaEdit::Delete {
             subject,
@@ -116,9 +134,13 @@ impl Registry {
                 return Ok(SchemaReply::Version(version));
             }
             SchemaChange::Import(import) => {
-                return Ok(SchemaReply::Version(
-                    self.import(principal, schemas, import).await?,
-                ));
+                // `floe schema import` needs no mode. It is repeated, and must not undo this cluster's deletions.
+                let must_be_live = import.needs_mode && !import.is_deleted;
+                let mut version = self.import(principal, schemas, import).await?;
+                if must_be_live && version.is_deleted {
+                    version = self.undelete(principal, schemas, version).await?;
+                }
+                return Ok(SchemaReply::Version(version));
             }
             SchemaChange::Delete {
                 subject,
@@ -227,12 +249,31 @@ impl Registry {
         schema: Schema,
     ) -> Result<SchemaVersion, RegistryFailure> {
         let schema = self.admit(principal, schemas, schema).await?;
-        let stored = match self.look_up(schemas, subject, schema).await? {
-            LookedUp::Live(number, record) => {
-                return Ok(version_of(schemas, subject, (number, record))?);
-            }
-            LookedUp::New(stored, _) => stored,
+        let new = match self.look_up(principal, schemas, subject, schema).await? {
+            LookedUp::Live(version) => return Ok(version_of(schemas, subject, version)?),
+            LookedUp::New(new) => new,
         };
+
+        let substitute = new.substitute();
+        let outcome = self
+            .add_checked(principal, schemas, subject, new.stored)
+            .await;
+        match (outcome, substitute) {
+            (Err(refusal), Some(version)) if is_final(&refusal) => {
+                Ok(version_of(schemas, subject, version)?)
+            }
+            (outcome, _) => outcome,
+        }
+    }
+
+    /// Adds a version if the ACLs, the mode and the compatibility level allow it.
+    async fn add_checked(
+        &self,
+        principal: &Principal,
+        schemas: &Schemas,
+        subject: &Subject,
+        stored: StoredSchema,
+    ) -> Result<SchemaVersion, RegistryFailure> {
         if is_shared(subject) {
             self.authorize(principal, Operation::Write, Some(subject))
                 .await?;
@@ -288,6 +329,27 @@ impl Registry {
         Ok(())
     }
 
+    async fn undelete(
+        &self,
+        principal: &Principal,
+        schemas: &Schemas,
+        version: SchemaVersion,
+    ) -> Result<SchemaVersion, RegistryFailure> {
+        check_import_mode(schemas, &version.subject)?;
+        self.core.await_automatic_level(Level::INTEGRITY).await;
+
+        let edit = SchemaEdit::Undelete {
+            subject: version.subject.clone(),
+            version: version.version,
+            id: version.registered.id,
+        };
+        self.propose(principal, edit).await?;
+        Ok(SchemaVersion {
+            is_deleted: false,
+            ..version
+        })
+    }
+
     async fn import(
         &self,
         principal: &Principal,
@@ -305,7 +367,7 @@ impl Registry {
         let known = schemas.get(id).filter(|it| it.schema == schema);
         let mut stored = match known {
             Some(known) => known.clone(),
-            None => match self.identify(schemas, schema.clone()).await {
+            None => match self.identify_import(schemas, id, schema.clone()).await {
                 Err(error) if error.kind == Kind::InvalidSchema && import.keeps_invalid => {
                     let text = [b"unparsed ", schema.text.as_bytes()].concat();
                     fingerprinted(schemas, schema, &text)
@@ -328,10 +390,8 @@ impl Registry {
         {
             return Ok(version_of(schemas, &subject, present)?);
         }
-        if import.needs_mode && schemas.mode(Some(&subject)) != RegistryMode::Import {
-            return Err(Kind::Forbidden
-                .because("a version with a given id requires the mode IMPORT")
-                .into());
+        if import.needs_mode {
+            check_import_mode(schemas, &subject)?;
         }
         let record = VersionRecord { id, is_deleted };
         let edit = |new| SchemaEdit::Import {

@@ -1,41 +1,21 @@
-//! Validates a schema that a client sent, identifies it, and compares it with a subject's versions.
-//!
-//! Invariant: all spellings of a schema have one fingerprint, which also covers the content of everything that the
-//! schema imports. Changing how it is computed requires a feature level.
+//! Admits a schema that a client sent, and compares it with a subject's versions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_access::{Operation, Principal};
-use floe_metadata::{Schemas, StoredSchema, VersionRecord};
+use floe_metadata::Schemas;
 use floe_model::schema::{
     JobError, JobOutput, REFERENCES_MAX, RegistryError, RegistryErrorKind as Kind, ResolvedSchema,
     SCHEMA_BYTES_MAX, SUBJECT_BYTES_MAX, Schema, SchemaJob, Subject,
 };
 use floe_rpc::CheckedVersions;
-use sha2::{Digest as _, Sha256};
 
+use super::identity::LookedUp;
 use super::{Registry, RegistryFailure};
 
 /// The time limit of all comparisons of one schema.
-const COMPARISONS_LIMIT: Duration = Duration::from_secs(30);
-
-/// The result of looking for a schema among the versions of a subject.
-pub(super) enum LookedUp {
-    /// A live version has the schema.
-    Live(u32, VersionRecord),
-    /// The schema is valid. It would be a new version, although a soft-deleted one may have it.
-    New(StoredSchema, Option<(u32, VersionRecord)>),
-}
-
-impl LookedUp {
-    pub(super) fn version(self) -> Option<(u32, VersionRecord)> {
-        match self {
-            Self::Live(number, record) => Some((number, record)),
-            Self::New(_, deleted) => deleted,
-        }
-    }
-}
+pub(super) const COMPARISONS_LIMIT: Duration = Duration::from_secs(30);
 
 fn invalid(why: impl std::fmt::Display) -> RegistryError {
     Kind::InvalidSchema.because(format!("Invalid schema: {why}"))
@@ -49,31 +29,6 @@ pub(super) fn resolve(schemas: &Schemas, schema: &Schema) -> Result<ResolvedSche
     schema
         .resolve(|reference| Some(&schemas.referenced(reference)?.schema))
         .map_err(invalid)
-}
-
-/// Gives a schema its fingerprint. `digest` stands for its text.
-pub(super) fn fingerprinted(schemas: &Schemas, schema: Schema, digest: &[u8]) -> StoredSchema {
-    let mut hash = Sha256::new();
-    let mut add = |part: &[u8]| {
-        hash.update((part.len() as u64).to_be_bytes());
-        hash.update(part);
-    };
-    add(schema.schema_type.to_string().as_bytes());
-    add(digest);
-    for reference in BTreeSet::from_iter(&schema.references) {
-        add(reference.name.as_bytes());
-        add(reference.subject.as_str().as_bytes());
-        add(&reference.version.to_be_bytes());
-        add(&schemas
-            .referenced(reference)
-            .map(|it| it.fingerprint)
-            .unwrap_or_default());
-    }
-    StoredSchema {
-        schema,
-        fingerprint: hash.finalize().into(),
-        imported_guid: None,
-    }
 }
 
 impl Registry {
@@ -134,47 +89,6 @@ impl Registry {
         Ok(schema)
     }
 
-    /// Validates an admitted schema, and computes its fingerprint.
-    pub(super) async fn identify(
-        &self,
-        schemas: &Schemas,
-        mut schema: Schema,
-    ) -> Result<StoredSchema, RegistryError> {
-        let job = SchemaJob::Normalize(resolve(schemas, &schema)?);
-        let JobOutput::Normalized { digest, printed } = self.run(job).await? else {
-            return Err(unexpected_output());
-        };
-        schema.text = printed.map_or(schema.text, Into::into);
-        if schema.text.len() > SCHEMA_BYTES_MAX {
-            let why = format!("as text, the schema has more than {SCHEMA_BYTES_MAX} bytes");
-            return Err(Kind::TooLarge.because(why));
-        }
-        Ok(fingerprinted(schemas, schema, &digest))
-    }
-
-    /// Looks for an admitted schema in a subject.
-    pub(super) async fn look_up(
-        &self,
-        schemas: &Schemas,
-        subject: &Subject,
-        schema: Schema,
-    ) -> Result<LookedUp, RegistryError> {
-        // An identical text needs no parser, which also finds the imported schemas that the parsers reject.
-        let is_identical =
-            |it: &VersionRecord| schemas.get(it.id).is_some_and(|it| it.schema == schema);
-        let identical = schemas
-            .versions(subject)
-            .rfind(|(_, it)| !it.is_deleted && is_identical(it));
-        if let Some((number, record)) = identical {
-            return Ok(LookedUp::Live(number, record));
-        }
-        let stored = self.identify(schemas, schema).await?;
-        Ok(match schemas.version_with(subject, stored.fingerprint) {
-            Some((number, record)) if !record.is_deleted => LookedUp::Live(number, record),
-            deleted => LookedUp::New(stored, deleted),
-        })
-    }
-
     /// Validates an admitted schema, and returns its incompatibilities.
     pub(super) async fn check(
         &self,
@@ -184,7 +98,9 @@ impl Registry {
         versions: CheckedVersions,
         schema: Schema,
     ) -> Result<Vec<String>, RegistryError> {
-        if let LookedUp::Live(..) = self.look_up(schemas, subject, schema.clone()).await?
+        if let LookedUp::Live(..) = self
+            .look_up(principal, schemas, subject, schema.clone())
+            .await?
             && versions == CheckedVersions::Required
         {
             return Ok(Vec::new());
@@ -275,33 +191,5 @@ impl Registry {
             Err(error) => return Err(error),
         };
         Ok(found.iter().map(|why| format!("{roles}: {why}")).collect())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use floe_model::schema::{SchemaReference, SchemaType};
-
-    use super::*;
-
-    #[test]
-    fn the_fingerprint_is_stable_and_ignores_the_order_of_references() {
-        let reference = |name: &str| SchemaReference {
-            name: name.to_owned(),
-            subject: "s".parse().unwrap(),
-            version: 1,
-        };
-        for names in [["a", "b"], ["b", "a"]] {
-            let schema = Schema {
-                schema_type: SchemaType::Avro,
-                text: "".into(),
-                references: names.map(reference).into(),
-            };
-            let stored = fingerprinted(&Schemas::default(), schema, &[7; 32]);
-            assert_eq!(
-                floe_model::to_hex(&stored.fingerprint),
-                "be21fcaf1cb8b1ba0c45e7a60ddb4a56dea854c8c2ebaf68fc851aacb0ad6af5"
-            );
-        }
     }
 }

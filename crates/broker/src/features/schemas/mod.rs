@@ -11,6 +11,7 @@
 mod access;
 mod changes;
 mod checks;
+mod identity;
 mod queries;
 
 use std::collections::BTreeMap;

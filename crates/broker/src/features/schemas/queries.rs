@@ -13,6 +13,7 @@ use floe_rpc::{
 };
 
 use super::checks::{resolve, unexpected_output};
+use super::identity::{LookedUp, NewSchema};
 use super::{Registry, RegistryFailure};
 use crate::error::Error;
 
@@ -25,6 +26,16 @@ fn unknown_schema(key: SchemaKey) -> RegistryError {
     Kind::UnknownSchema.because(match key {
         SchemaKey::Id(id) => format!("Schema {id} not found"),
         SchemaKey::Guid(guid) => format!("Schema {guid} not found"),
+    })
+}
+
+fn not_found(new: &NewSchema) -> RegistryError {
+    Kind::UnknownSchema.because(match new.renumbered {
+        None => "Schema not found".to_owned(),
+        Some((number, _)) => format!(
+            "Schema not found; version {number} spells its maps differently, so consumers would confuse its nested messages. \
+             Register this spelling too, or set normalize.schemas=true exactly if that version has map<> fields"
+        ),
     })
 }
 
@@ -125,9 +136,14 @@ impl Registry {
             } => {
                 schemas.find(&subject, None, deleted)?;
                 let schema = self.admit(principal, &schemas, schema).await?;
-                let found = self.look_up(&schemas, &subject, schema).await?.version();
-                let found = found.filter(|(_, it)| deleted || !it.is_deleted);
-                let found = found.ok_or_else(|| Kind::UnknownSchema.because("Schema not found"))?;
+                let found = match self.look_up(principal, &schemas, &subject, schema).await? {
+                    LookedUp::Live(version) => version,
+                    LookedUp::New(NewSchema {
+                        deleted: Some(version),
+                        ..
+                    }) if deleted => version,
+                    LookedUp::New(new) => new.substitute().ok_or_else(|| not_found(&new))?,
+                };
                 Ok(SchemaReply::Version(version_of(&schemas, &subject, found)?))
             }
             SchemaQuery::Check(subject, versions, schema) => {
@@ -182,6 +198,28 @@ impl Registry {
             Some(id) => self.deny_id(principal, *id),
             None => unknown_schema(key).into(),
         })
+    }
+
+    /// A readable version that has a schema, by the local metadata. One of `preferred` comes first.
+    pub(crate) fn place(
+        &self,
+        principal: &Principal,
+        id: SchemaId,
+        preferred: Option<Subject>,
+    ) -> Option<(Subject, u32)> {
+        let schemas = self.local();
+
+        if let Some(subject) = preferred.filter(|it| self.sees(principal, it)) {
+            let versions = schemas.versions(&subject).filter(|(_, it)| it.id == id);
+            if let Some((number, _)) = versions.max_by_key(|(_, it)| !it.is_deleted) {
+                return Some((subject, number));
+            }
+        }
+
+        let (subject, number) = schemas
+            .uses(id)
+            .find(|(subject, _)| self.sees(principal, subject))?;
+        Some((subject.clone(), number))
     }
 
     async fn serialized(

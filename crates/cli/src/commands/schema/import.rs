@@ -12,10 +12,12 @@ use std::path::Path;
 use clap::Args;
 use floe_client::Admin;
 use floe_client::schema::{
-    Compatibility, RegistryErrorKind, SchemaChange, SchemaId, SchemaImport, SchemaQuery,
-    SchemaReference, SchemaReply, SchemaVersion, Subject,
+    Compatibility, RegistryError, RegistryErrorKind, SchemaChange, SchemaId, SchemaImport,
+    SchemaQuery, SchemaReference, SchemaReply, SchemaVersion, Subject,
 };
-use floe_registry::{ExternalRegistry, Registry, RegistryFault, SkippedVersion, read_listing};
+use floe_registry::{
+    ExternalRegistry, ImportableVersion, Registry, RegistryFault, SkippedVersion, read_listing,
+};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Serialize;
 
@@ -63,13 +65,24 @@ struct Source {
 }
 
 impl Source {
-    fn add(&mut self, version: Result<SchemaVersion, SkippedVersion>) {
+    fn add(&mut self, version: Result<ImportableVersion, SkippedVersion>) {
         let id = version
             .as_ref()
-            .map_or_else(|skipped| skipped.id, |it| Some(it.registered.id));
+            .map_or_else(|skipped| skipped.id, |it| Some(it.version.registered.id));
         self.highest_id = self.highest_id.max(id);
         match version {
-            Ok(version) => self.versions.push(version),
+            Ok(ImportableVersion {
+                version,
+                has_properties,
+            }) => {
+                if has_properties {
+                    say(format_args!(
+                        "warning: the metadata.properties of version {} of '{}' are not copied; they do not affect records",
+                        version.version, version.subject
+                    ));
+                }
+                self.versions.push(version);
+            }
             Err(skipped) => {
                 self.skipped.extend(skipped.place);
                 self.problems.push(skipped.problem);
@@ -101,9 +114,9 @@ async fn read_subject(registry: &ExternalRegistry, name: String) -> Result<Sourc
     let live = BTreeSet::from_iter(registry.versions(&subject, false).await?);
     for number in all {
         match registry.importable(&subject, number).await {
-            Ok(read) => source.add(read.map(|version| SchemaVersion {
-                is_deleted: !live.contains(&number),
-                ..version
+            Ok(read) => source.add(read.map(|mut importable| {
+                importable.version.is_deleted = !live.contains(&number);
+                importable
             })),
             Err(RegistryFault::Refused(why)) => source.add(Err(SkippedVersion {
                 id: None,
@@ -167,13 +180,34 @@ async fn read(args: &ImportArgs) -> Result<Source, CommandError> {
 async fn change(
     admin: &Admin,
     change: SchemaChange,
-) -> Result<Result<SchemaReply, String>, RegistryFault> {
+) -> Result<Result<SchemaReply, RegistryError>, RegistryFault> {
     match Registry::ask(admin, change, Some).await {
         Err(RegistryFault::Refused(why)) if why.kind != RegistryErrorKind::ParsersUnavailable => {
-            Ok(Err(why.message))
+            Ok(Err(why))
         }
         changed => changed.map(Ok),
     }
+}
+
+/// Imports a version, with a warning if the parsers reject its schema.
+async fn store(
+    admin: &Admin,
+    mut import: SchemaImport,
+) -> Result<Result<SchemaReply, RegistryError>, RegistryFault> {
+    let why = match change(admin, SchemaChange::Import(import.clone())).await? {
+        Err(why) if why.kind == RegistryErrorKind::InvalidSchema => why,
+        outcome => return Ok(outcome),
+    };
+
+    import.keeps_invalid = true;
+    let outcome = change(admin, SchemaChange::Import(import.clone())).await?;
+    if outcome.is_ok() {
+        say(format_args!(
+            "warning: the id {} of '{}' resolves for clients, but Floe cannot decode its records or check later versions: {why}",
+            import.id, import.subject
+        ));
+    }
+    Ok(outcome)
 }
 
 /// What has become of a version.
@@ -197,12 +231,9 @@ async fn import(admin: &Admin, version: SchemaVersion) -> Result<Imported, Regis
         schema: version.registered.schema,
         is_deleted: version.is_deleted,
         needs_mode: false,
-        keeps_invalid: true,
+        keeps_invalid: false,
     };
-    if change(admin, SchemaChange::Import(import.clone()))
-        .await?
-        .is_ok()
-    {
+    if store(admin, import.clone()).await?.is_ok() {
         return Ok(Imported::AsItIs);
     }
     let live = SchemaQuery::LookUp {
@@ -215,18 +246,15 @@ async fn import(admin: &Admin, version: SchemaVersion) -> Result<Imported, Regis
         is_deleted: true,
         ..import
     };
-    Ok(
-        match change(admin, SchemaChange::Import(renumbered)).await? {
-            Ok(reply) => Imported::Renumbered {
-                number: reply
-                    .into_version()
-                    .map_or(version.version, |it| it.version),
-                fails_producers: !version.is_deleted
-                    && Registry::ask(admin, live, Some).await.is_err(),
-            },
-            Err(why) => Imported::Refused(why),
+    Ok(match store(admin, renumbered).await? {
+        Ok(reply) => Imported::Renumbered {
+            number: reply
+                .into_version()
+                .map_or(version.version, |it| it.version),
+            fails_producers: !version.is_deleted && Registry::ask(admin, live, Some).await.is_err(),
         },
-    )
+        Err(why) => Imported::Refused(why.message),
+    })
 }
 
 impl Report {

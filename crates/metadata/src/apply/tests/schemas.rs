@@ -330,3 +330,26 @@ proptest! {
         prop_assert_eq!(restored.schemas(), state.schemas());
     }
 }
+
+#[test]
+fn undeleting_needs_its_level_and_the_id_of_the_version() {
+    let mut state = at_level(Level::INTEGRITY);
+    register(&mut state, new(0, 1)).unwrap();
+    delete(&mut state, 0, None, false).unwrap();
+    let undelete = |id| SchemaEdit::Undelete {
+        subject: subject(0),
+        version: 1,
+        id: SchemaId(id),
+    };
+
+    assert_eq!(
+        Command::EditSchemas(Box::new(undelete(1))).level(),
+        Level::INTEGRITY
+    );
+    assert_eq!(edit(&mut state, undelete(2)), Err(Kind::Outdated));
+    assert_eq!(edit(&mut state, undelete(1)), Ok(1));
+    assert!(state.schemas().find(&subject(0), Some(1), false).is_ok());
+
+    purge(&mut state, 0);
+    assert_eq!(edit(&mut state, undelete(1)), Err(Kind::Outdated));
+}

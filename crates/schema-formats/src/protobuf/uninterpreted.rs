@@ -1,0 +1,101 @@
+//! Keeps custom options as text, for schemas that use an option without importing its definition.
+//!
+//! Kafka Connect does that with `confluent.field_meta`, and other registries accept it. A custom option never affects
+//! the encoding of a record, so the file is linked without them.
+//!
+//! Invariant: the options remain in the normal form, because consumers read them. A decimal's scale is one.
+
+use std::collections::BTreeMap;
+
+use prost_reflect::prost_types::UninterpretedOption;
+use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage, Value};
+
+use super::options::quoted;
+use super::walk::each_part;
+
+/// Each `NAME = VALUE` under the path of the declaration that has it.
+#[derive(Default, PartialEq)]
+pub(super) struct Uninterpreted(BTreeMap<Vec<i32>, Vec<String>>);
+
+impl Uninterpreted {
+    /// Removes the options that Protobuf itself does not define from a parsed file.
+    pub(super) fn take_from(file: &mut DynamicMessage) -> Self {
+        let mut taken = Self::default();
+        each_part(file, |path, part| {
+            let standard = part.descriptor();
+            if let Some((_, declaration)) = path.split_last()
+                && let Some(Value::List(options)) =
+                    part.get_field_by_name_mut("uninterpreted_option")
+            {
+                let mut custom =
+                    Vec::from_iter(options.iter().filter_map(|it| as_custom(it, &standard)));
+                options.retain(|it| as_custom(it, &standard).is_none());
+
+                custom.sort_by_cached_key(name);
+                taken.0.insert(
+                    declaration.to_vec(),
+                    custom.iter().map(assignment).collect(),
+                );
+            }
+        });
+        taken
+    }
+
+    pub(super) fn at(&self, path: &[i32]) -> &[String] {
+        self.0.get(path).map_or(&[], Vec::as_slice)
+    }
+}
+
+fn as_custom(option: &Value, standard: &MessageDescriptor) -> Option<UninterpretedOption> {
+    let option: UninterpretedOption = option.as_message()?.transcode_to().ok()?;
+    let first = option.name.first()?;
+    let is_custom = first.is_extension || standard.get_field_by_name(&first.name_part).is_none();
+    is_custom.then_some(option)
+}
+
+fn name(option: &UninterpretedOption) -> String {
+    let parts = option.name.iter().map(|part| {
+        if part.is_extension {
+            format!("({})", part.name_part)
+        } else {
+            part.name_part.clone()
+        }
+    });
+    Vec::from_iter(parts).join(".")
+}
+
+fn assignment(option: &UninterpretedOption) -> String {
+    let values = [
+        option.identifier_value.clone(),
+        option.positive_int_value.map(|it| it.to_string()),
+        option.negative_int_value.map(|it| it.to_string()),
+        option.double_value.map(|it| format!("{it:?}")),
+        option.string_value.as_deref().map(quoted),
+        option.aggregate_value.as_deref().map(aggregate),
+    ];
+    format!(
+        "{} = {}",
+        name(option),
+        String::from_iter(values.into_iter().flatten())
+    )
+}
+
+/// `protox` separates all tokens by spaces, but Confluent's parser accepts none after a sign or within a dotted name.
+fn aggregate(tokens: &str) -> String {
+    let mut text = String::from("{ ");
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+
+    let mut characters = tokens.chars().peekable();
+    while let Some(character) = characters.next() {
+        is_in_string ^= character == '"' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+
+        let joins =
+            text.ends_with(['-', '.']) || matches!(characters.peek(), Some('.' | ':' | ','));
+        if is_in_string || character != ' ' || !joins {
+            text.push(character);
+        }
+    }
+    text + " }"
+}
