@@ -51,10 +51,10 @@ def javascript() -> None:
 
 
 def main(arguments: list[str]) -> None:
-    tests = [test for test in arguments if test.split(".")[0] == "clients"]
+    tests = [test for test in arguments if test.split(".")[0] in ("clients", "validation")]
     if not tests:
         return
-    needs_all = not all(test.startswith("clients.Python") for test in tests)
+    needs_all = not all(test.startswith(("clients.Python", "validation")) for test in tests)
     _system({"python", "go", "javascript-packages"} if needs_all else {"python"}, "--install" in arguments)
     CACHE.mkdir(parents=True, exist_ok=True)
     once(python, "requirements.txt", "shop/*.proto")

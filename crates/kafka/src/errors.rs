@@ -86,7 +86,10 @@ fn invalid_batch(fault: &BatchFault) -> KafkaError {
         BatchFault::LogAppendTime => KafkaError::INVALID_TIMESTAMP,
         BatchFault::Records { fault, .. } => match fault {
             RecordFault::Timestamp => KafkaError::INVALID_TIMESTAMP,
-            RecordFault::MissingKey | RecordFault::TooLarge => KafkaError::INVALID_RECORD,
+            RecordFault::MissingKey
+            | RecordFault::TooLarge
+            | RecordFault::MissingSchema(_)
+            | RecordFault::ForeignSchema(_) => KafkaError::INVALID_RECORD,
         },
     }
 }

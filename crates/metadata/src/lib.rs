@@ -50,7 +50,8 @@ pub use state::topic::{OffsetsPartition, Partition, Tombstone, Topic};
 pub use state::{RaftGroupOwner, State, offsets_partition_of, transaction_partition_of};
 pub use topic_config::{
     CompactionSettings, ConfigEdit, ConfigError, Effect, SETTINGS, Setting, SettingKind,
-    StoredCompression, TierLimits, TopicConfig, TopicDefaults, setting, setting_at, settings_table,
+    StoredCompression, SubjectStrategy, TierLimits, TopicConfig, TopicDefaults, setting,
+    setting_at, settings_table,
 };
 
 use floe_model::versioned;

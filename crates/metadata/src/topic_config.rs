@@ -7,6 +7,7 @@
 
 mod defaults;
 mod error;
+mod schemas;
 mod setting;
 mod table;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 pub use defaults::TopicDefaults;
 pub use error::ConfigError;
+pub use schemas::SubjectStrategy;
 pub use setting::{Effect, Setting, SettingKind, setting, setting_at};
 pub use table::SETTINGS;
 pub use tiering::TierLimits;
@@ -283,6 +285,9 @@ impl TopicConfig {
                 Err("it lacks errors.deadletterqueue.group.enable=true")
             }
             () if self.requires_keys() => Err("it is compacted"),
+            () if self.key_subjects().or(self.value_subjects()).is_some() => {
+                Err("it requires a schema")
+            }
             () => Ok(()),
         }
     }

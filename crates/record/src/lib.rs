@@ -40,4 +40,7 @@ pub use mirrored::{skip_batches, without_producer};
 pub use record::{Header, Record};
 pub use select::select_records;
 pub use timestamps::{TimestampMatches, search_timestamps};
-pub use validate::{BatchSummary, Limits, records, validate, validate_and_summarize};
+pub use validate::{
+    BatchSummary, Limits, RecordObserver, records, validate, validate_and_observe,
+    validate_and_summarize,
+};

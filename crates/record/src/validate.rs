@@ -33,6 +33,17 @@ pub struct BatchSummary {
     pub has_null_key: bool,
 }
 
+/// Sees each record of a batch during its validation. The batch may still turn out to be invalid.
+pub trait RecordObserver {
+    /// Receives a header of the record that follows.
+    fn header(&mut self, _key: &[u8], _value: Option<&[u8]>) {}
+
+    /// Receives a record, after its headers.
+    fn record(&mut self, _key: Option<&[u8]>, _value: Option<&[u8]>) {}
+}
+
+impl RecordObserver for () {}
+
 /// Validates a produced batch: its size, CRC, counts and producer fields. The records must
 /// decompress within the limit in a format that every client supports, parse correctly, fill the
 /// payload exactly, and have consecutive offset deltas starting at 0.
@@ -55,6 +66,18 @@ pub fn validate_and_summarize(
     batch: &StampedBatch,
     limits: &Limits,
 ) -> Result<BatchSummary, BatchError> {
+    validate_and_observe(batch, limits, &mut ())
+}
+
+/// Like [`validate_and_summarize`], but also shows the records to `observer`.
+///
+/// # Errors
+/// Returns the first check that fails.
+pub fn validate_and_observe(
+    batch: &StampedBatch,
+    limits: &Limits,
+    observer: &mut impl RecordObserver,
+) -> Result<BatchSummary, BatchError> {
     let header = batch.header();
     let (record_count, last_offset_delta) = (header.record_count, header.last_offset_delta);
     if record_count.checked_sub(1) != Some(last_offset_delta) {
@@ -76,11 +99,15 @@ pub fn validate_and_summarize(
     let packed = batch.payload();
     compression.read_decompressed(&packed, limits.decompressed_bytes_max, |payload| {
         compression.check_dialect(&packed)?;
-        validate_records(header, payload)
+        validate_records(header, payload, observer)
     })
 }
 
-fn validate_records(mut header: BatchHeader, payload: &[u8]) -> Result<BatchSummary, BatchError> {
+fn validate_records(
+    mut header: BatchHeader,
+    payload: &[u8],
+    observer: &mut impl RecordObserver,
+) -> Result<BatchSummary, BatchError> {
     debug_assert!(header.record_count > 0);
     let mut rest = payload;
     let mut earliest_ms = i64::MAX;
@@ -92,7 +119,8 @@ fn validate_records(mut header: BatchHeader, payload: &[u8]) -> Result<BatchSumm
             index: index.unsigned_abs(),
             fault,
         };
-        let record = read_record(&mut rest, |_, _| ()).map_err(fault)?;
+        let record =
+            read_record(&mut rest, |key, value| observer.header(key, value)).map_err(fault)?;
         if record.offset_delta != index {
             return Err(fault(RecordFault::OffsetDelta {
                 found: record.offset_delta,
@@ -107,6 +135,7 @@ fn validate_records(mut header: BatchHeader, payload: &[u8]) -> Result<BatchSumm
             earliest_ms = earliest_ms.min(at_ms);
         }
         has_null_key |= record.key.is_none();
+        observer.record(record.key, record.value);
     }
     check_end(rest)?;
 

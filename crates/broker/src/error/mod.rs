@@ -173,7 +173,7 @@ pub enum BatchFault {
 }
 
 /// Why a record violates the settings of its topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordFault {
     /// The timestamp differs from the broker's clock by more than the topic allows.
     Timestamp,
@@ -181,6 +181,10 @@ pub enum RecordFault {
     MissingKey,
     /// The decompressed record exceeds `max.decompressed.message.bytes`.
     TooLarge,
+    /// The key or value names no schema, although the topic requires one. The text is for the user.
+    MissingSchema(String),
+    /// The key or value names a schema that is not in the topic's subject. The text is for the user.
+    ForeignSchema(String),
 }
 
 impl Error {

@@ -138,7 +138,10 @@ fn batch_code(fault: &BatchFault) -> ErrorCode {
         BatchFault::LogAppendTime => ErrorCode::InvalidTimestamp,
         BatchFault::Records { fault, .. } => match fault {
             RecordFault::Timestamp => ErrorCode::InvalidTimestamp,
-            RecordFault::MissingKey | RecordFault::TooLarge => ErrorCode::InvalidRecord,
+            RecordFault::MissingKey
+            | RecordFault::TooLarge
+            | RecordFault::MissingSchema(_)
+            | RecordFault::ForeignSchema(_) => ErrorCode::InvalidRecord,
         },
     }
 }
@@ -167,10 +170,13 @@ fn batch_detail(index: usize, fault: BatchFault) -> FailureDetail {
         BatchFault::Records { fault, indexes } => FailureDetail::Records {
             batch,
             places: RecordPlaces::new(indexes),
-            fault: Excerpt::new(match fault {
+            fault: Excerpt::new(match &fault {
                 RecordFault::Timestamp => "the timestamp is too far from the broker's clock",
                 RecordFault::MissingKey => "a compacted topic requires records with a key",
                 RecordFault::TooLarge => "the record exceeds max.decompressed.message.bytes",
+                RecordFault::MissingSchema(text) | RecordFault::ForeignSchema(text) => {
+                    text.as_str()
+                }
             }),
         },
     }

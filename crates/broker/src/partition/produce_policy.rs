@@ -2,7 +2,7 @@
 //!
 //! The policy is built once per change of the settings, not once per request.
 
-use floe_metadata::{StoredCompression, TopicConfig};
+use floe_metadata::{StoredCompression, SubjectStrategy, TopicConfig};
 use floe_record::{Compression, Limits};
 
 /// The limit on the decompressed size of one batch.
@@ -14,6 +14,10 @@ pub(crate) struct ProducePolicy {
     /// The size limit for a record in a compressed batch, if the topic has one.
     pub(crate) decompressed_record_bytes_max: Option<usize>,
     pub(crate) requires_keys: bool,
+    /// Where the schemas of keys must be registered, if they need one.
+    pub(crate) key_subjects: Option<SubjectStrategy>,
+    /// The same for values.
+    pub(crate) value_subjects: Option<SubjectStrategy>,
     /// The maximum time by which a record's timestamp may be behind and ahead of the broker's clock, in that order.
     /// `None` if the topic sets neither limit.
     pub(crate) timestamp_bounds_ms: Option<(Option<i64>, Option<i64>)>,
@@ -38,6 +42,8 @@ impl ProducePolicy {
             },
             decompressed_record_bytes_max: config.max_decompressed_message_bytes(),
             requires_keys: config.requires_keys(),
+            key_subjects: config.key_subjects(),
+            value_subjects: config.value_subjects(),
             timestamp_bounds_ms: Some(bounds)
                 .filter(|bounds| !stamps_append_time && *bounds != (None, None)),
             compression: match config.stored_compression() {

@@ -39,6 +39,7 @@ mod restarts;
 mod restored;
 mod retention;
 mod scale;
+mod schema_ids;
 mod sessions;
 mod slow_disks;
 mod state_limits;

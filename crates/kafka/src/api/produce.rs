@@ -44,6 +44,8 @@ use crate::security::permissions::AllowedTopics;
 
 /// From this version on, a transactional batch adds its partition to the transaction.
 const ADDS_PARTITIONS_FROM: i16 = 12;
+/// How many invalid records of a batch repeat the reason, for clients that show only a record's own message.
+const RECORD_MESSAGES_MAX: usize = 16;
 
 /// What the connection does after a Produce request.
 pub(crate) enum Outcome {
@@ -412,9 +414,13 @@ fn refused(refusal: &BatchRefusal) -> ProducePartitionResponse {
     let record_errors = refusal
         .records
         .iter()
-        .map(|&batch_index| ProduceRecordError {
+        .enumerate()
+        .map(|(place, &batch_index)| ProduceRecordError {
             batch_index,
-            batch_index_error_message: None,
+            batch_index_error_message: match place < RECORD_MESSAGES_MAX {
+                true => refusal.text.as_deref().map(str::to_owned),
+                false => None,
+            },
         });
     ProducePartitionResponse {
         error_code: refusal.error,

@@ -188,6 +188,8 @@ async fn records_without_keys_are_named_where_the_topic_wants_keys() {
     let errors = &response.responses[0].partition_responses[0].record_errors;
     let places: Vec<i32> = errors.iter().map(|error| error.batch_index).collect();
     assert_eq!(places, [0, 1]);
+    let reason = errors[0].batch_index_error_message.as_deref().unwrap();
+    assert!(reason.contains("with a key"), "{reason}");
     server.stop().await;
 }
 

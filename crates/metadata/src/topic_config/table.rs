@@ -7,6 +7,7 @@
 use floe_model::Level;
 use floe_model::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, REPLICATION_MAX};
 
+use super::schemas::{STRATEGIES, TOPIC_NAME};
 use super::setting::{Effect, Setting, SettingKind};
 
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -15,6 +16,8 @@ pub(super) const COMPRESSION_TYPE: &str = "compression.type";
 pub(super) const DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 pub(super) const DELETE_RETENTION_MS: &str = "delete.retention.ms";
 pub(super) const KEY_INDEX: &str = "key.index.enable";
+pub(super) const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
+pub(super) const KEY_VALIDATION: &str = "confluent.key.schema.validation";
 pub(super) const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
 pub(super) const LOCAL_RETENTION_MS: &str = "local.retention.ms";
 pub(super) const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
@@ -36,6 +39,8 @@ pub(super) const TIMESTAMP_AFTER_MAX: &str = "message.timestamp.after.max.ms";
 pub(super) const TIMESTAMP_BEFORE_MAX: &str = "message.timestamp.before.max.ms";
 pub(super) const TIMESTAMP_DIFFERENCE_MAX: &str = "message.timestamp.difference.max.ms";
 pub(super) const TIMESTAMP_TYPE: &str = "message.timestamp.type";
+pub(super) const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
+pub(super) const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
 
 const FOREVER: &str = "9223372036854775807";
 
@@ -150,6 +155,46 @@ pub const SETTINGS: &[Setting] = &[
         int(-131_072, 22),
         "3",
         LEVEL,
+    ),
+    since(
+        Level::INTEGRITY,
+        topic_only(honoured(
+            KEY_VALIDATION,
+            "",
+            SettingKind::Boolean,
+            "false",
+            "Whether each key must name a [registered schema](schema-validation.md).",
+        )),
+    ),
+    since(
+        Level::INTEGRITY,
+        topic_only(honoured(
+            KEY_STRATEGY,
+            "",
+            SettingKind::Choice(STRATEGIES),
+            TOPIC_NAME,
+            "The subjects in which the schemas of keys must be registered.",
+        )),
+    ),
+    since(
+        Level::INTEGRITY,
+        topic_only(honoured(
+            VALUE_VALIDATION,
+            "",
+            SettingKind::Boolean,
+            "false",
+            "Whether each value must name a [registered schema](schema-validation.md).",
+        )),
+    ),
+    since(
+        Level::INTEGRITY,
+        topic_only(honoured(
+            VALUE_STRATEGY,
+            "",
+            SettingKind::Choice(STRATEGIES),
+            TOPIC_NAME,
+            "The subjects in which the schemas of values must be registered.",
+        )),
     ),
     honoured(
         DELETE_RETENTION_MS,

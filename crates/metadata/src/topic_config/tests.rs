@@ -62,8 +62,8 @@ fn every_key_of_kafka_is_known_once_and_its_default_is_legal_on_any_topic() {
     }
     assert_eq!(
         SETTINGS.len(),
-        KAFKA_KEYS.len() + 3,
-        "and Floe's own settings"
+        KAFKA_KEYS.len() + 4 + 3,
+        "and Confluent's and Floe's own settings"
     );
     for (place, row) in SETTINGS.iter().enumerate() {
         assert_eq!(
@@ -259,4 +259,19 @@ fn a_setting_is_unknown_below_its_level_and_the_refusal_says_what_to_do() {
     let plain = TopicConfig::default();
     assert_eq!(plain.edited(reset, 3, Level::OPERATIONS), Err(unknown));
     assert!(TopicConfig::new(given(), 3, Level::THIRD).is_ok());
+}
+
+#[test]
+fn requiring_a_schema_needs_its_level_and_excludes_dead_letters() {
+    for key in [table::KEY_VALIDATION, table::VALUE_VALIDATION] {
+        let overrides = [key, table::DEAD_LETTERS].map(|key| (key.to_owned(), "true".to_owned()));
+        let at = |level| TopicConfig::new(overrides.clone().into(), 3, level);
+
+        let key = key.to_owned();
+        assert_eq!(at(Level::SCHEMAS), Err(ConfigError::UnknownKey { key }));
+        assert_eq!(
+            at(Level::INTEGRITY).unwrap().check_dead_letters(),
+            Err("it requires a schema")
+        );
+    }
 }

@@ -13,6 +13,7 @@
 mod budgets;
 mod metrics;
 mod scheduling;
+mod schema_ids;
 pub(crate) mod transactions;
 mod validation;
 mod work;
@@ -29,6 +30,7 @@ use futures::FutureExt as _;
 
 use self::metrics::Counters;
 use self::scheduling::{Part, PartValidation, RequestValidation, Scheduler};
+use self::schema_ids::SchemaRules;
 use self::transactions::ProduceTransaction;
 use self::validation::BatchValidator;
 use crate::core::byte_budget::ByteBudget;
@@ -161,6 +163,8 @@ enum Refusal {
     Mirrored(Weak<Partition>),
     /// The partition is missing from this node's metadata, which may be stale.
     Unknown,
+    /// A record names a schema that this node does not find in the topic's subject, and no controller has answered.
+    SchemaUnconfirmed,
 }
 
 /// A produce request whose batches are queued at their partitions, unless it has failed as a whole.
@@ -173,7 +177,7 @@ pub struct StartedProduce {
 }
 
 impl StartedProduce {
-    /// How long the start has waited for a thread. Quotas do not count this time.
+    /// How long the start has waited for a thread or for the controller. Quotas do not count this time.
     #[must_use]
     pub fn idle(&self) -> Duration {
         self.idle
@@ -330,8 +334,10 @@ impl Producing {
         let prepare_part = |ProducePart { key, batches }| {
             let partition = self.writable(key, &state, identities(&batches));
             let validation = partition.map(|partition| {
-                let validator =
-                    BatchValidator::new(partition.produce_policy(&state), now_ms, request_bytes);
+                let policy = partition.produce_policy(&state);
+                let schema_rules = SchemaRules::of(&partition.topic, &policy, state.schemas());
+                let mut validator = BatchValidator::new(policy, now_ms, request_bytes);
+                validator.schema_rules = schema_rules;
                 PartValidation::new(validator.within(self.core.config.memory), batches)
             });
             Part { key, validation }
@@ -479,6 +485,7 @@ impl Producing {
                 })
             }
             PendingPart::Refused(Refusal::NotLed(error)) => Err(error),
+            PendingPart::Refused(Refusal::SchemaUnconfirmed) => Err(Error::Busy),
             // The refusal is final, so it must not rest on metadata that lacks the beginning of a promotion.
             PendingPart::Refused(Refusal::Mirrored(partition)) => {
                 let partition = partition.upgrade().ok_or(Error::Busy)?;

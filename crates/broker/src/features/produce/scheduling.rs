@@ -7,6 +7,7 @@
 //! - The batches of a request are validated one at a time and in order.
 //! - A request counts against the node's memory budget while a compute thread has it, even if its task was cancelled.
 //! - A compute thread holds no partition, so it cannot keep a stopped node's storage open.
+//! - A schema id is refused for good only by metadata that the controller has confirmed after the request's arrival.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use super::work::{OverBudget, WorkBudget};
 use super::{Refusal, identities};
 use crate::core::Core;
 use crate::core::locating::Location;
-use crate::error::Error;
+use crate::error::{BatchFault, Error, RecordFault};
 use crate::partition::{NewBatch, ProduceMemory};
 
 /// Any task may do this much, which is about the cost of handing a request to another thread and back.
@@ -35,6 +36,8 @@ const INLINE_PERMITS_PER_CORE: usize = 8;
 /// After this much work on a compute thread, a request queues behind the others again. Longer turns double the latency
 /// of small requests when all cores are busy.
 const TURN_NS: usize = 1_000_000;
+/// How long a request, and therefore its connection, waits for the controller to confirm the registry.
+const CONFIRM_LIMIT: Duration = Duration::from_secs(1);
 
 /// The batches for one partition. Validation ends at the first invalid one.
 pub(super) struct PartValidation {
@@ -45,6 +48,30 @@ pub(super) struct PartValidation {
     /// The size of the batches that were examined, as they arrived.
     pub(super) examined_bytes: u64,
     transactional_producer: Option<ProducerIdentity>,
+    schema_doubt: SchemaDoubt,
+}
+
+/// Whether a batch has named a schema that the local metadata, which may lag, does not allow.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SchemaDoubt {
+    None,
+    /// The validation has stopped before that batch.
+    Open,
+    /// The validator has confirmed metadata.
+    Settled,
+}
+
+fn names_foreign_schema(error: &Error) -> bool {
+    let Error::InvalidBatch { fault, .. } = error else {
+        return false;
+    };
+    matches!(
+        **fault,
+        BatchFault::Records {
+            fault: RecordFault::ForeignSchema(_),
+            ..
+        }
+    )
 }
 
 impl PartValidation {
@@ -56,6 +83,7 @@ impl PartValidation {
             invalid: None,
             examined_bytes: 0,
             transactional_producer: None,
+            schema_doubt: SchemaDoubt::None,
         }
     }
 
@@ -76,6 +104,12 @@ impl PartValidation {
                     acks,
                     admitted: Arc::clone(admitted),
                 }),
+                Err(Interruption::Invalid(error))
+                    if self.schema_doubt == SchemaDoubt::None && names_foreign_schema(&error) =>
+                {
+                    self.schema_doubt = SchemaDoubt::Open;
+                    return Ok(());
+                }
                 Err(Interruption::Invalid(error)) => self.invalid = Some(error),
                 Err(Interruption::OverBudget) => return Err(OverBudget),
             }
@@ -105,6 +139,24 @@ pub(super) struct Part {
     pub(super) validation: Result<PartValidation, Refusal>,
 }
 
+impl Part {
+    fn has_schema_doubt(&self) -> bool {
+        self.validation
+            .as_ref()
+            .is_ok_and(|it| it.schema_doubt == SchemaDoubt::Open)
+    }
+
+    /// Keeps later batches of the same producers from overtaking these.
+    fn remember_refused(&self, core: &Core) {
+        if let Ok(validation) = &self.validation
+            && let Location::Here(partition) = core.locate(self.key)
+        {
+            let valid = validation.valid.iter().filter_map(|it| it.identity);
+            partition.remember_refused(valid.chain(identities(validation.remaining.as_slice())));
+        }
+    }
+}
+
 /// The next batch of a request to validate.
 #[derive(PartialEq, Eq)]
 struct Position {
@@ -115,7 +167,7 @@ struct Position {
 /// A request whose validation can stop between two batches and continue on another thread.
 pub(super) struct RequestValidation {
     pub(super) parts: Vec<Part>,
-    /// How long the request has waited for a thread.
+    /// How long the request has waited for a thread or for the controller.
     pub(super) idle: Duration,
     finished_parts: usize,
     acks: Acks,
@@ -143,17 +195,26 @@ impl RequestValidation {
         }
     }
 
-    /// Keeps later batches of the same producers from overtaking these.
-    fn remember_refused(&self, core: &Core) {
-        for part in &self.parts {
-            if let Ok(validation) = &part.validation
-                && let Location::Here(partition) = core.locate(part.key)
+    /// Lets the parts that doubt a schema continue with confirmed metadata. All requests of a node share the round trips
+    /// to the controller, whose rate is limited.
+    async fn settle_schema_doubts(&mut self, core: &Core) {
+        let asked_at = core.env.clock.now();
+        let confirmed = core.confirmer.confirm(CONFIRM_LIMIT).await;
+        self.idle += core.env.clock.now().saturating_sub(asked_at);
+
+        for part in self.parts.iter_mut().filter(|it| it.has_schema_doubt()) {
+            if let Ok(state) = &confirmed
+                && let Ok(validation) = &mut part.validation
+                && let Some(rules) = &mut validation.validator.schema_rules
             {
-                let valid = validation.valid.iter().filter_map(|it| it.identity);
-                partition
-                    .remember_refused(valid.chain(identities(validation.remaining.as_slice())));
+                rules.schemas = Arc::clone(state.schemas());
+                validation.schema_doubt = SchemaDoubt::Settled;
+            } else {
+                part.remember_refused(core);
+                part.validation = Err(Refusal::SchemaUnconfirmed);
             }
         }
+        self.finished_parts = 0;
     }
 
     fn is_finished(&self) -> bool {
@@ -196,14 +257,22 @@ impl Scheduler {
     ) -> Result<RequestValidation, Error> {
         self.validate_inline(core, &mut request).await;
 
-        while !request.is_finished() {
+        while !request.is_finished() || request.parts.iter().any(Part::has_schema_doubt) {
             core.check_serving()?;
             if core.env.clock.now() >= deadline {
-                request.remember_refused(core);
+                request
+                    .parts
+                    .iter()
+                    .for_each(|it| it.remember_refused(core));
                 return Err(Error::Timeout);
             }
 
-            request = Box::pin(take_turn(core, request)).await?;
+            if request.is_finished() {
+                Box::pin(request.settle_schema_doubts(core)).await;
+                self.validate_inline(core, &mut request).await;
+            } else {
+                request = Box::pin(take_turn(core, request)).await?;
+            }
         }
         Ok(request)
     }

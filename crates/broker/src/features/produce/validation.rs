@@ -10,9 +10,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use floe_record::{
     BatchBuilder, BatchError, BatchHeader, BatchSummary, Compression, Limits, Record, StampedBatch,
-    TimestampType, records, validate_and_summarize,
+    TimestampType, records, validate_and_observe, validate_and_summarize,
 };
 
+use super::schema_ids::SchemaRules;
 use super::work::{OverBudget, WorkBudget};
 use crate::config::memory::MemoryBound;
 use crate::error::{BatchFault, Error, RecordFault};
@@ -22,7 +23,7 @@ use crate::partition::produce_policy::ProducePolicy;
 /// The timestamp that producers send for a record that has none.
 const NO_TIMESTAMP: i64 = -1;
 /// An error names at most this many records of a batch, which bounds the size of the response.
-const RECORDS_REPORTED_MAX: usize = 16_384;
+pub(super) const RECORDS_REPORTED_MAX: usize = 16_384;
 
 /// Why validation has not returned a batch.
 #[derive(Debug)]
@@ -52,6 +53,14 @@ pub(crate) struct BatchValidator {
     now_ms: i64,
     /// The size of the buffer that the request's batches are slices of.
     buffer_bytes: usize,
+    /// `None` unless the topic requires a schema.
+    pub(super) schema_rules: Option<Box<SchemaRules>>,
+}
+
+/// The result of the pass over the records of a well-formed batch.
+struct Scanned {
+    summary: BatchSummary,
+    breaks_schema_rules: bool,
 }
 
 impl BatchValidator {
@@ -61,6 +70,7 @@ impl BatchValidator {
             policy,
             now_ms,
             buffer_bytes,
+            schema_rules: None,
         }
     }
 
@@ -95,7 +105,10 @@ impl BatchValidator {
         let stated = batch.header();
         // An unknown codec is reported after the CRC has been checked.
         let compression = stated.compression().unwrap_or_default();
-        let summary = self.summarize(index, &batch, compression, work)?;
+        let Scanned {
+            summary,
+            breaks_schema_rules,
+        } = self.scan(index, &batch, compression, work)?;
 
         let header = summary.header;
         if header.is_control() || (header.is_transactional() && !header.has_producer()) {
@@ -103,6 +116,11 @@ impl BatchValidator {
         }
         if header.timestamp_type() == TimestampType::LogAppendTime {
             return Err(invalid(index, BatchFault::LogAppendTime).into());
+        }
+
+        if breaks_schema_rules {
+            work.begin_decoding(summary.decompressed_bytes, None)?;
+            return Err(self.explain_schema_fault(index, &batch).into());
         }
 
         let mut batch = batch.held_in(self.buffer_bytes);
@@ -123,21 +141,33 @@ impl BatchValidator {
         Ok((batch, BatchIdentity::of(&header)))
     }
 
-    /// Checks the format of the batch and of all its records.
-    fn summarize(
+    /// Checks the format of the batch and of all its records, and their schema ids.
+    fn scan(
         &self,
         index: usize,
         batch: &StampedBatch,
         compression: Compression,
         work: &mut WorkBudget,
-    ) -> Result<BatchSummary, Interruption> {
+    ) -> Result<Scanned, Interruption> {
         let affordable_bytes = work.begin_batch(batch, compression)?;
         let limits = Limits {
             decompressed_bytes_max: self.limits.decompressed_bytes_max.min(affordable_bytes),
             ..self.limits
         };
 
-        let summary = validate_and_summarize(batch, &limits).map_err(|error| {
+        let mut breaks_schema_rules = false;
+        let outcome = match &self.schema_rules {
+            None => validate_and_summarize(batch, &limits),
+            Some(rules) => {
+                let mut check = rules.check();
+                let outcome = validate_and_observe(batch, &limits, &mut check);
+                work.note_schema_lookups(check.lookups());
+                breaks_schema_rules = check.has_failed();
+                outcome
+            }
+        };
+
+        let summary = outcome.map_err(|error| {
             work.exhaust();
             match error {
                 BatchError::DecompressedTooLarge { .. } if limits != self.limits => {
@@ -150,7 +180,23 @@ impl BatchValidator {
         if compression != Compression::None {
             work.note_decompressed(summary.decompressed_bytes);
         }
-        Ok(summary)
+        Ok(Scanned {
+            summary,
+            breaks_schema_rules,
+        })
+    }
+
+    fn explain_schema_fault(&self, index: usize, batch: &StampedBatch) -> Error {
+        let fault = match records(batch, &self.limits) {
+            Ok(records) => self
+                .schema_rules
+                .as_ref()
+                .and_then(|it| it.find_faults(&records)),
+            Err(error) => Some(error.into()),
+        };
+
+        debug_assert!(fault.is_some(), "both passes apply the same rules");
+        fault.map_or(Error::Internal, |fault| invalid(index, fault))
     }
 
     /// Whether the summary leaves it possible that a record breaks a rule of the topic.

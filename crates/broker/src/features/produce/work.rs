@@ -9,6 +9,7 @@ use floe_record::{Compression, StampedBatch};
 
 const BATCH_NS: usize = 500;
 const RECORD_NS: usize = 10;
+const SCHEMA_LOOKUP_NS: usize = 100;
 /// Gzip and zstd build their code tables for each batch.
 const TABLES_NS: usize = 5_000;
 const ENCODER_NS: usize = 20_000;
@@ -84,6 +85,10 @@ impl WorkBudget {
         self.spent_ns = self
             .spent_ns
             .saturating_add(size_bytes / DECOMPRESSED_BYTES_PER_NS);
+    }
+
+    pub(super) fn note_schema_lookups(&mut self, count: usize) {
+        self.spent_ns = self.spent_ns.saturating_add(count * SCHEMA_LOOKUP_NS);
     }
 
     /// Pays for decoding `size_bytes` of records into values, and for compressing them again if that is required.

@@ -1,0 +1,45 @@
+//! The settings by which a topic requires its keys or values to name a registered schema. They have Confluent's names.
+
+use super::{TopicConfig, table};
+
+pub(super) const TOPIC_NAME: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+const TOPIC_RECORD_NAME: &str = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
+const RECORD_NAME: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
+pub(super) const STRATEGIES: &[&str] = &[TOPIC_NAME, TOPIC_RECORD_NAME, RECORD_NAME];
+
+/// What the serializers of a topic name their subjects after.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubjectStrategy {
+    /// `TOPIC-key` or `TOPIC-value`.
+    Topic,
+    /// `TOPIC-` and the name of the record's type.
+    TopicAndRecord,
+    /// The name of the record's type.
+    Record,
+}
+
+impl TopicConfig {
+    /// Where the schemas of keys must be registered, or `None` if keys need no schema.
+    #[must_use]
+    pub fn key_subjects(&self) -> Option<SubjectStrategy> {
+        self.subjects(table::KEY_VALIDATION, table::KEY_STRATEGY)
+    }
+
+    /// Where the schemas of values must be registered, or `None` if values need no schema.
+    #[must_use]
+    pub fn value_subjects(&self) -> Option<SubjectStrategy> {
+        self.subjects(table::VALUE_VALIDATION, table::VALUE_STRATEGY)
+    }
+
+    fn subjects(&self, validation: &str, strategy: &str) -> Option<SubjectStrategy> {
+        if self.configured(validation) != Some("true") {
+            return None;
+        }
+
+        Some(match self.configured(strategy) {
+            Some(TOPIC_RECORD_NAME) => SubjectStrategy::TopicAndRecord,
+            Some(RECORD_NAME) => SubjectStrategy::Record,
+            Some(_) | None => SubjectStrategy::Topic,
+        })
+    }
+}
