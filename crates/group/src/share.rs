@@ -1,28 +1,30 @@
 //! The members of a share group (KIP-932).
 //!
-//! Every member is assigned all partitions of its topics, because the partitions' leaders hand out the records. Membership
-//! therefore fences nothing. It tells clients where to fetch, and keeps a group with members from being reset.
+//! The assignment tells clients where to fetch, and fences nothing, because the partitions' leaders lock the records. A
+//! partition therefore moves to another member without being revoked first (ADR 90).
 //!
 //! Invariants:
-//! - A member's epoch is the generation in which it joined.
-//! - A request that changes the members is answered only after the change has been replicated.
+//! - Members learn of a change only after it has been replicated, so a new coordinator continues with the same assignment.
+//! - The assignable members cover all partitions of their topics. Each of the others has all partitions of its topics.
+//! - An assignable member's epoch is the generation of its assignment. Any other keeps the generation in which it joined,
+//!   as coordinators below feature level 17 require.
+
+mod assignor;
+mod member;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use floe_model::limits::ENTRY_BYTES_MAX;
-use floe_model::{
-    Generation, GroupName, MemberId, MembershipKind, PartitionIndex, TopicIdPartition, TopicName,
-};
-use serde::{Deserialize, Serialize};
+use floe_model::{Generation, GroupName, MemberId, MembershipKind, TopicName};
 
+use self::assignor::{Assignment, Subscriber};
+use self::member::{Member, Profile, record_bytes};
 use crate::client::{self, Members};
 use crate::consumer::{HeartbeatReply, JOIN_EPOCH, LEAVE_EPOCH};
 use crate::replication::Milestone;
 use crate::{
     Action, Answer, Client, Description, Event, GroupState, MemberDescription, MemberRefusal,
-    MemberRequest, Membership, Proposal, Record, Replication, Ticket, TopicShape, Topics, size,
-    versioned,
+    MemberRequest, Membership, Proposal, Record, Replication, Ticket, Topics, size,
 };
 
 /// The protocol type of share groups.
@@ -31,6 +33,8 @@ pub const SHARE: &str = "share";
 pub const ASSIGNOR: &str = "simple";
 /// How many requests may wait for a change. Further ones are refused with `Loading`.
 const DEFERRED_MAX: usize = 10_000;
+/// The memory of one assigned partition, in all copies of the group.
+const PARTITION_BYTES: usize = 32;
 
 /// A request with which a member joins, stays or leaves. A field that is `None` is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,57 +49,19 @@ pub struct Heartbeat {
     pub rack: Option<String>,
     /// The topics to read.
     pub topics: Option<BTreeSet<TopicName>>,
+    /// Whether the assignor chooses the member's partitions, which requires feature level 17. Otherwise it has all of them.
+    pub is_assignable: bool,
 }
 
-/// What is stored in the `subscription` of a member's record. It may be extended only at its end.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Profile {
-    client_id: String,
-    client_host: String,
-    rack: Option<String>,
-    topics: BTreeSet<TopicName>,
-}
-
-struct Member {
-    client: Client,
-    profile: Profile,
-    epoch: i32,
-    expires_at_ms: u64,
-    /// The topics in the last assignment that this coordinator has sent.
-    sent: Option<Vec<TopicShape>>,
-}
-
-impl client::Member for Member {
-    fn client(&self) -> &Client {
-        &self.client
-    }
-
-    fn size_bytes(&self) -> usize {
-        record_bytes(
-            &self.client,
-            self.profile.rack.as_deref(),
-            &self.profile.topics,
-        )
-    }
-}
-
-fn record_bytes(client: &Client, rack: Option<&str>, topics: &BTreeSet<TopicName>) -> usize {
-    let names = topics.iter().map(|it| it.as_str().len() + 1).sum::<usize>();
-    // The constant covers a usual member id and the fixed fields.
-    64 + client.size_bytes() + rack.map_or(0, str::len) + names
-}
-
-fn partitions_of(topics: &[TopicShape]) -> BTreeSet<TopicIdPartition> {
-    let of_topic = |&TopicShape {
-                        topic_id,
-                        partitions,
-                    }: &TopicShape| {
-        (0..partitions).map(move |it| TopicIdPartition {
-            topic_id,
-            partition: PartitionIndex(it),
-        })
-    };
-    topics.iter().flat_map(of_topic).collect()
+/// What an accepted request is answered with.
+enum Response {
+    Ready(Answer),
+    /// The member's epoch and assignment at the time of the answer.
+    State {
+        member_id: MemberId,
+        /// The epoch whose assignment the member has, unless it needs the assignment in any case.
+        known_epoch: Option<i32>,
+    },
 }
 
 /// One share group on its coordinator.
@@ -106,8 +72,12 @@ pub struct ShareGroup {
     /// The requests that would change the members while an earlier change is being replicated.
     deferred: Vec<(Ticket, MemberRequest)>,
     /// The responses that wait for the change that is being replicated.
-    held: Vec<(Ticket, Answer)>,
+    held: Vec<(Ticket, Response)>,
+    /// The assignments in that change.
+    proposed: BTreeMap<MemberId, Assignment>,
     is_changed: bool,
+    /// Whether the assignments may have been computed for other partitions than the current ones.
+    are_topics_changed: bool,
     /// No session ends before this time.
     expiry_ms: Option<u64>,
 }
@@ -122,17 +92,16 @@ impl ShareGroup {
             members: BTreeMap::new(),
             deferred: Vec::new(),
             held: Vec::new(),
+            proposed: BTreeMap::new(),
             is_changed: false,
+            are_topics_changed: false,
             expiry_ms: None,
         }
     }
 
-    fn shapes(&self, profile: &Profile) -> Vec<TopicShape> {
-        profile
-            .topics
-            .iter()
-            .filter_map(|it| self.topics.get(it).copied())
-            .collect()
+    /// Whether a coordinator can have sent this epoch to the member.
+    fn is_valid_epoch(&self, member: &Member, epoch: i32) -> bool {
+        (member.join_epoch..=self.replication.generation().0).contains(&epoch)
     }
 
     /// Whether a request only keeps a replicated member alive.
@@ -141,8 +110,8 @@ impl ShareGroup {
             return false;
         };
         self.members.get(&beat.member_id).is_some_and(|member| {
-            beat.member_epoch == member.epoch
-                && self.replication.epoch_of(&beat.member_id) == Some(member.epoch)
+            self.is_valid_epoch(member, beat.member_epoch)
+                && beat.is_assignable == member.is_assignable
                 && beat
                     .topics
                     .as_ref()
@@ -158,7 +127,7 @@ impl ShareGroup {
         actions: &mut Vec<Action>,
     ) {
         let is_plain = self.is_plain(&request);
-        let answer = match request {
+        let response = match request {
             _ if self.replication.is_closed() => Err(MemberRefusal::NotCoordinator),
             _ if !is_plain && !self.replication.is_idle() => {
                 match self.deferred.len() < DEFERRED_MAX {
@@ -169,87 +138,133 @@ impl ShareGroup {
             MemberRequest::ShareHeartbeat(beat) => self.heartbeat(now_ms, beat),
             MemberRequest::NativeLeave(member_id) => {
                 self.is_changed |= self.members.remove(&member_id).is_some();
-                Ok(Answer::Done)
+                Ok(Response::Ready(Answer::Done))
             }
             _ => Err(MemberRefusal::UnknownMember),
         };
-        match answer {
-            Ok(answer) if !is_plain && self.is_changed => self.held.push((ticket, answer)),
-            answer => actions.push(Action::Answer(ticket, answer)),
+
+        match response {
+            Ok(response) if !is_plain && self.is_changed => self.held.push((ticket, response)),
+            Ok(response) => actions.push(Action::Answer(ticket, self.answer(response))),
+            Err(refusal) => actions.push(Action::Answer(ticket, Err(refusal))),
         }
     }
 
-    fn heartbeat(&mut self, now_ms: u64, beat: Heartbeat) -> Result<Answer, MemberRefusal> {
-        let (known, is_full) = (self.members.get(&beat.member_id), beat.topics.is_some());
-        let epoch = match (beat.member_epoch, known) {
+    fn heartbeat(&mut self, now_ms: u64, beat: Heartbeat) -> Result<Response, MemberRefusal> {
+        match (beat.member_epoch, self.members.get(&beat.member_id)) {
             (LEAVE_EPOCH, _) => {
                 self.is_changed |= self.members.remove(&beat.member_id).is_some();
                 let reply = HeartbeatReply {
                     member_epoch: LEAVE_EPOCH,
                     assignment: None,
                 };
-                return Ok(Answer::ConsumerHeartbeat(reply));
+                return Ok(Response::Ready(Answer::ConsumerHeartbeat(reply)));
             }
-            (JOIN_EPOCH, None) => self.replication.generation().0.saturating_add(1),
+            (JOIN_EPOCH, _) => {}
             (_, None) => return Err(MemberRefusal::UnknownMember),
-            (given, Some(member)) if given == JOIN_EPOCH || given == member.epoch => member.epoch,
+            (given, Some(member)) if self.is_valid_epoch(member, given) => {}
             (_, Some(_)) => return Err(MemberRefusal::FencedMemberEpoch),
-        };
-        let topics = beat
-            .topics
-            .filter(|it| known.is_none_or(|known| *it != known.profile.topics));
-        if let Some(topics) = topics {
-            let rack = beat.rack.or_else(|| known?.profile.rack.clone());
-            let count = self.members.len() + usize::from(known.is_none());
-            let bytes = record_bytes(&beat.client, rack.as_deref(), &topics)
-                + beat.member_id.as_str().len();
-            client::check_limits(&self.members, Some(&beat.member_id), count, bytes)?;
-            let (client_id, client_host) = (
-                beat.client.client_id.clone(),
-                beat.client.client_host.clone(),
-            );
-            let profile = Profile {
-                client_id,
-                client_host,
-                rack,
-                topics,
-            };
-            let member = Member {
-                client: beat.client.clone(),
-                profile,
-                epoch,
-                expires_at_ms: 0,
-                sent: None,
-            };
-            self.members.insert(beat.member_id.clone(), member);
-            self.is_changed = true;
         }
-        let shapes = self
-            .members
-            .get(&beat.member_id)
-            .map(|it| self.shapes(&it.profile));
+
+        if let Some(topics) = &beat.topics {
+            self.subscribe(&beat, topics)?;
+        }
         let member = self
             .members
             .get_mut(&beat.member_id)
             .ok_or(MemberRefusal::Invalid)?;
+        self.is_changed |= member.is_assignable != beat.is_assignable;
+        member.is_assignable = beat.is_assignable;
+
         member.client.session_timeout_ms = beat.client.session_timeout_ms;
         member.expires_at_ms = now_ms + u64::from(beat.client.session_timeout_ms);
-        self.expiry_ms = self
-            .expiry_ms
-            .into_iter()
-            .chain([member.expires_at_ms])
-            .min();
+        self.expiry_ms = Some(member.expires_at_ms.min(self.expiry_ms.unwrap_or(u64::MAX)));
+
         // A client repeats its topics after it has lost a response.
-        let is_news = std::mem::replace(&mut member.sent, shapes) != member.sent || is_full;
-        let assignment = member
-            .sent
-            .as_deref()
-            .filter(|_| is_news)
-            .map(partitions_of);
-        Ok(Answer::ConsumerHeartbeat(HeartbeatReply {
-            member_epoch: epoch,
-            assignment,
-        }))
+        Ok(Response::State {
+            known_epoch: beat.topics.is_none().then_some(beat.member_epoch),
+            member_id: beat.member_id,
+        })
+    }
+
+    /// Adds a member, or changes its topics.
+    fn subscribe(
+        &mut self,
+        beat: &Heartbeat,
+        topics: &BTreeSet<TopicName>,
+    ) -> Result<(), MemberRefusal> {
+        let known = self.members.get(&beat.member_id);
+        if known.is_some_and(|it| it.profile.topics == *topics) {
+            return Ok(());
+        }
+
+        let rack = beat.rack.clone().or_else(|| known?.profile.rack.clone());
+        let count = self.members.len() + usize::from(known.is_none());
+        let bytes =
+            record_bytes(&beat.client, rack.as_deref(), topics) + beat.member_id.as_str().len();
+        client::check_limits(&self.members, Some(&beat.member_id), count, bytes)?;
+
+        let joining = Member {
+            join_epoch: self.replication.generation().0.saturating_add(1),
+            ..Member::default()
+        };
+        let member = self
+            .members
+            .entry(beat.member_id.clone())
+            .or_insert(joining);
+        member.client = beat.client.clone();
+        member.profile = Profile {
+            client_id: beat.client.client_id.clone(),
+            client_host: beat.client.client_host.clone(),
+            rack,
+            topics: topics.clone(),
+        };
+        self.is_changed = true;
+        Ok(())
+    }
+
+    fn answer(&mut self, response: Response) -> Result<Answer, MemberRefusal> {
+        match response {
+            Response::Ready(answer) => Ok(answer),
+            Response::State {
+                member_id,
+                known_epoch,
+            } => self
+                .report(&member_id, known_epoch)
+                .map(Answer::ConsumerHeartbeat),
+        }
+    }
+
+    /// Returns a member's epoch, and its partitions if it may not know them.
+    fn report(
+        &mut self,
+        member_id: &MemberId,
+        known_epoch: Option<i32>,
+    ) -> Result<HeartbeatReply, MemberRefusal> {
+        let member = self
+            .members
+            .get_mut(member_id)
+            .ok_or(MemberRefusal::UnknownMember)?;
+        let member_epoch = match member.assignment {
+            Some(_) => self.replication.generation().0,
+            None => member.join_epoch,
+        };
+
+        let topics = Some(member.shapes(&self.topics));
+        let is_news = known_epoch != Some(member_epoch) || member.sent_topics != topics;
+        member.sent_epoch = Some(member_epoch);
+        member.sent_topics = topics;
+
+        Ok(HeartbeatReply {
+            member_epoch,
+            assignment: is_news.then(|| member.partitions(&self.topics)),
+        })
+    }
+
+    fn set_topics(&mut self, topics: Arc<Topics>) {
+        let mut subscribed = self.members.values().flat_map(|it| &it.profile.topics);
+        self.are_topics_changed |= subscribed.any(|it| topics.get(it) != self.topics.get(it));
+        self.topics = topics;
     }
 
     /// Handles what has waited for the replication, and proposes the next change.
@@ -257,50 +272,83 @@ impl ShareGroup {
         for (ticket, request) in std::mem::take(&mut self.deferred) {
             self.ask(now_ms, ticket, request, actions);
         }
+
         if self.expiry_ms.is_some_and(|at_ms| at_ms <= now_ms) {
             let before = self.members.len();
             self.members.retain(|_, it| it.expires_at_ms > now_ms);
             self.is_changed |= self.members.len() < before;
             self.expiry_ms = self.members.values().map(|it| it.expires_at_ms).min();
         }
-        if std::mem::take(&mut self.is_changed) || self.replication.must_fence_empty() {
-            let record = |(id, it): (&MemberId, &Member)| {
-                (
-                    id.clone(),
-                    it.client.record(versioned::encode(&it.profile), it.epoch),
-                )
-            };
-            let proposal = Proposal::Rebalance {
-                expected: self.replication.generation(),
-                kind: MembershipKind::Share,
-                protocol: ASSIGNOR.to_owned(),
-                members: self.members.iter().map(record).collect(),
-                owners: BTreeMap::new(),
-            };
-            self.replication.propose(proposal, actions);
+
+        let is_changed =
+            std::mem::take(&mut self.is_changed) || self.replication.must_fence_empty();
+        if std::mem::take(&mut self.are_topics_changed) || is_changed {
+            let next = self.next_assignments();
+            let mut members = self.members.iter();
+            if is_changed || members.any(|(id, it)| it.assignment.as_ref() != next.get(id)) {
+                self.propose(next, actions);
+            }
         }
+    }
+
+    fn next_assignments(&self) -> BTreeMap<MemberId, Assignment> {
+        let assignable = || self.members.iter().filter(|(_, it)| it.is_assignable);
+        let subscribers = assignable().map(|(_, member)| Subscriber {
+            topics: &member.profile.topics,
+            current: member.assignment.as_ref(),
+        });
+
+        let assignments = assignor::assign(&Vec::from_iter(subscribers), &self.topics);
+        assignable()
+            .map(|(id, _)| id.clone())
+            .zip(assignments)
+            .collect()
+    }
+
+    fn propose(&mut self, assignments: BTreeMap<MemberId, Assignment>, actions: &mut Vec<Action>) {
+        let record = |(id, it): (&MemberId, &Member)| (id.clone(), it.record(assignments.get(id)));
+        let proposal = Proposal::Rebalance {
+            expected: self.replication.generation(),
+            kind: MembershipKind::Share,
+            protocol: ASSIGNOR.to_owned(),
+            members: self.members.iter().map(record).collect(),
+            owners: BTreeMap::new(),
+        };
+
+        self.proposed = assignments;
+        self.replication.propose(proposal, actions);
+    }
+
+    fn on_replicated(&mut self, actions: &mut Vec<Action>) {
+        for (id, member) in &mut self.members {
+            member.assignment = self.proposed.remove(id);
+        }
+        debug_assert!(self.proposed.is_empty(), "no member leaves during a change");
+
+        for (ticket, response) in std::mem::take(&mut self.held) {
+            actions.push(Action::Answer(ticket, self.answer(response)));
+        }
+    }
+
+    /// The number of partitions in those of the topics that no assignable member reads.
+    fn unassigned_partitions(&self, topics: &BTreeSet<TopicName>) -> usize {
+        let assignable = || self.members.values().filter(|it| it.is_assignable);
+        let is_new = |name: &&TopicName| !assignable().any(|it| it.profile.topics.contains(*name));
+        let shapes = topics
+            .iter()
+            .filter(is_new)
+            .filter_map(|it| self.topics.get(it));
+        shapes.map(|it| it.partitions as usize).sum()
     }
 }
 
 impl Membership for ShareGroup {
     fn restore(&mut self, _now_ms: u64, record: Record) -> Vec<Action> {
         for (id, stored) in &record.members {
-            let profile = versioned::decode::<Profile, ENTRY_BYTES_MAX>(&stored.subscription)
-                .unwrap_or_default();
-            let client = Client::restored(
-                stored,
-                profile.client_id.clone(),
-                profile.client_host.clone(),
-            );
-            let member = Member {
-                client,
-                profile,
-                epoch: stored.member_epoch,
-                expires_at_ms: u64::MAX,
-                sent: None,
-            };
-            self.members.insert(id.clone(), member);
+            self.members.insert(id.clone(), Member::restored(stored));
         }
+        self.are_topics_changed = true;
+
         vec![self.replication.load(&record)]
     }
 
@@ -308,7 +356,7 @@ impl Membership for ShareGroup {
         let mut actions = Vec::new();
         match event {
             Event::Request(ticket, request) => self.ask(now_ms, ticket, request, &mut actions),
-            Event::TopicsChanged(topics) => self.topics = topics,
+            Event::TopicsChanged(topics) => self.set_topics(topics),
             event => match self.replication.on_event(now_ms, event, &mut actions) {
                 Some(Milestone::Loaded) => {
                     for member in self.members.values_mut() {
@@ -316,13 +364,7 @@ impl Membership for ShareGroup {
                     }
                     self.expiry_ms = self.members.values().map(|it| it.expires_at_ms).min();
                 }
-                Some(Milestone::Done(_)) => {
-                    actions.extend(
-                        self.held
-                            .drain(..)
-                            .map(|(ticket, it)| Action::Answer(ticket, Ok(it))),
-                    );
-                }
+                Some(Milestone::Done(_)) => self.on_replicated(&mut actions),
                 Some(Milestone::Closed) => {
                     let tickets = self
                         .held
@@ -366,7 +408,16 @@ impl Membership for ShareGroup {
         let members = self.members.iter();
         let members = members
             .map(|(id, it)| size::of_member(id.as_str().len(), client::Member::size_bytes(it)));
-        members.sum::<usize>() + usize::from(!self.members.is_empty()) * size::OCCUPIED_BYTES
+
+        let assignments = self
+            .members
+            .values()
+            .filter_map(|it| it.assignment.as_ref());
+        let partitions: usize = assignments.flat_map(BTreeMap::values).map(Vec::len).sum();
+
+        members.sum::<usize>()
+            + partitions * PARTITION_BYTES
+            + usize::from(!self.members.is_empty()) * size::OCCUPIED_BYTES
     }
 
     fn growth_bytes(&self, request: &MemberRequest) -> usize {
@@ -386,7 +437,14 @@ impl Membership for ShareGroup {
             .get(&beat.member_id)
             .map(client::Member::size_bytes);
         let after = of_member(record_bytes(&beat.client, beat.rack.as_deref(), topics));
+        let partitions = if beat.is_assignable {
+            self.unassigned_partitions(topics)
+        } else {
+            0
+        };
+
         after.saturating_sub(before.map_or(0, of_member))
+            + partitions * PARTITION_BYTES
             + usize::from(self.members.is_empty()) * size::OCCUPIED_BYTES
     }
 
@@ -409,9 +467,9 @@ impl Membership for ShareGroup {
     fn describe(&self) -> Description {
         let describe = |(id, member): (&MemberId, &Member)| MemberDescription {
             rack: member.profile.rack.clone(),
-            epoch: member.epoch,
+            epoch: member.sent_epoch.unwrap_or(member.join_epoch),
             topics: member.profile.topics.clone(),
-            assigned: partitions_of(&self.shapes(&member.profile)),
+            assigned: member.partitions(&self.topics),
             ..MemberDescription::new(id, &member.client)
         };
         Description {
@@ -426,3 +484,6 @@ impl Membership for ShareGroup {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -48,7 +48,6 @@ use crate::connection::request_budget::RequestBudget;
 use crate::context::{GatewayCore, KafkaListener, RequestContext};
 use crate::dispatch::{self, Answer};
 use crate::security::authentication::{Admission, Login};
-use crate::share::hung_nodes::ConnectionUse;
 
 /// The longest delay before closing a new connection that exceeds the `connection_creation_rate` quota. Kafka
 /// uses the same delay.
@@ -265,22 +264,13 @@ async fn read_requests<R: AsyncRead + Unpin>(
     let producer = Producer::new(setting.budget.clone());
     let mut reader = FrameReader::new(stream, setting.budget, limits);
     let (mut wait, mut size_max) = (limits.first_request_limit, limits.first_frame_bytes_max);
-    let mut used_for = ConnectionUse::default();
     loop {
         pipeline.wait_for_space().await;
         login.update_login_deadline(&cx, end, limits.login_limit);
         let login_time_left = login.time_left(cx.env().clock.now());
         reader.use_own_budget(login_time_left.is_some());
         let read = match login_time_left {
-            None => match used_for.idle_check(&cx) {
-                None => next_frame(&mut reader, wait, size_max).await,
-                Some(every) => {
-                    let must_close = || pipeline.is_empty() && used_for.should_close(&cx);
-                    let reading =
-                        next_frame_or_close(&mut reader, wait, size_max, every, must_close);
-                    Box::pin(reading).await
-                }
-            },
+            None => next_frame(&mut reader, wait, size_max).await,
             Some(left) => {
                 let size_max = size_max.min(limits.login_frame_bytes_max);
                 let reading = next_frame(&mut reader, wait, size_max);
@@ -307,7 +297,6 @@ async fn read_requests<R: AsyncRead + Unpin>(
             // A Produce request may wait here until the node has memory for it. During that wait, the client's
             // later requests stay unread in the socket.
             Admission::Request(received) => {
-                used_for.note(&cx, received.header.api_key);
                 query = received.is_query().then(|| Query::new(received.body.len()));
                 let turn = query.as_ref().map(|query| query.turn.clone());
                 dispatch::begin(cx.clone(), received, &producer, turn).await
@@ -330,25 +319,6 @@ async fn next_frame<R: AsyncRead + Unpin>(
 ) -> Result<RequestFrame, ReadEnd> {
     let size = reader.size(wait, size_max).await?;
     reader.body(size).await
-}
-
-/// Like [`next_frame`], but asks `must_close` whenever the connection has been idle for another `every`.
-async fn next_frame_or_close<R: AsyncRead + Unpin>(
-    reader: &mut FrameReader<R>,
-    wait: Duration,
-    size_max: usize,
-    every: Duration,
-    must_close: impl Fn() -> bool,
-) -> Result<RequestFrame, ReadEnd> {
-    let mut left = wait;
-    while left > every {
-        match next_frame(reader, every, size_max).await {
-            Err(ReadEnd::Idle(_)) if must_close() => return Err(ReadEnd::Prompted),
-            Err(ReadEnd::Idle(_)) => left -= every,
-            read => return read,
-        }
-    }
-    next_frame(reader, left, size_max).await
 }
 
 async fn write_answers<W: AsyncWrite + Unpin>(

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use floe_access::{Credential, Mechanism, Principal, Protocol, UserName, VerifiedToken};
@@ -28,8 +28,7 @@ use crate::errors::admin::AdminError;
 use crate::lookup::endpoints::Endpoints;
 use crate::lookup::missing_topics::MissingTopics;
 use crate::security::pattern_subscription::PatternCache;
-use crate::share::hung_nodes::{AssignmentPrompt, CoordinatorLookups, DisconnectedConsumers};
-use crate::share::sessions::ShareSessions;
+use crate::share::sessions::{SessionOwner, ShareSessions};
 
 /// What all connections of a gateway share.
 pub(crate) struct GatewayCore {
@@ -44,7 +43,7 @@ pub(crate) struct GatewayCore {
     pub(crate) warnings: WarningLimit,
     pub(crate) unauthenticated: UnauthenticatedConnections,
     pub(crate) addresses: Addresses,
-    pub(crate) disconnected_consumers: DisconnectedConsumers,
+    pub(crate) share_sessions: Arc<ShareSessions>,
 }
 
 impl GatewayCore {
@@ -117,13 +116,10 @@ pub(crate) struct ConnectionMemory {
     pub(crate) session_ended: CancellationToken,
     /// Cancelled when the client can send no more requests, so that a waiting fetch locks no records for it.
     pub(crate) reading_ended: CancellationToken,
-    pub(crate) share_sessions: ShareSessions,
-    pub(crate) assignment_prompt: parking_lot::Mutex<AssignmentPrompt>,
-    pub(crate) coordinator_lookups: CoordinatorLookups,
+    pub(crate) share_session_owner: OnceLock<SessionOwner>,
     pub(crate) standalone_commits: StandaloneCommits,
     pub(crate) early_commits: EarlyCommits,
     pub(crate) is_java: AtomicBool,
-    pub(crate) is_librdkafka: AtomicBool,
     pub(crate) producer: Arc<ProducerAccount>,
 }
 
@@ -148,11 +144,6 @@ impl RequestContext {
     /// Whether the client has identified itself as Kafka's Java client.
     pub(crate) fn is_java(&self) -> bool {
         self.connection.is_java.load(Ordering::Relaxed)
-    }
-
-    /// Whether the client has identified itself as librdkafka, or as one of Confluent's bindings of it.
-    pub(crate) fn is_librdkafka(&self) -> bool {
-        self.connection.is_librdkafka.load(Ordering::Relaxed)
     }
 
     /// Makes an authenticated user the principal of the connection; see [`Broker::open_session`].

@@ -19,7 +19,6 @@ use crate::connection::request_budget::RequestBudget;
 use crate::connection::{ConnectionSetting, serve};
 use crate::context::{GatewayCore, KafkaListener};
 use crate::lookup::missing_topics::MissingTopics;
-use crate::share::hung_nodes::DisconnectedConsumers;
 
 /// How many requests may list or describe groups at the same time.
 const GROUP_DESCRIPTIONS_MAX: usize = 32;
@@ -71,7 +70,7 @@ impl Gateway {
             warnings: WarningLimit::default(),
             unauthenticated: UnauthenticatedConnections::for_clients(limits.connections_max),
             addresses: Addresses::default(),
-            disconnected_consumers: DisconnectedConsumers::default(),
+            share_sessions: Arc::default(),
         });
         let setting = ConnectionSetting {
             shared,

@@ -1,7 +1,6 @@
 //! What the APIs of share groups have in common: sessions, acknowledgements and error codes.
 
 pub(crate) mod acknowledgements;
-pub(crate) mod hung_nodes;
 pub(crate) mod offsets;
 pub(crate) mod sessions;
 
@@ -10,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use floe_broker::api::{Error, PartitionKey, ShareError};
 use floe_kafka_codec::messages::LeaderIdAndEpoch;
 use floe_kafka_codec::{ApiKey, KafkaError};
-use floe_model::{PartitionIndex, TopicId};
+use floe_model::{GroupName, PartitionIndex, TopicId};
 
 use crate::context::RequestContext;
 use crate::errors::admin::AdminError;
@@ -41,6 +40,8 @@ impl Fault {
     /// others to the application.
     pub(crate) fn describe(
         self,
+        cx: &RequestContext,
+        key: PartitionKey,
         hints: &mut LeaderHints<'_>,
     ) -> (KafkaError, Option<String>, LeaderIdAndEpoch) {
         let failure = match self {
@@ -49,7 +50,10 @@ impl Fault {
             }
             Self::Broker(failure) => failure,
         };
+
+        let has_topic = || cx.broker().metadata_state().topic(&key.topic_id).is_some();
         let code = match kafka_error(&failure, RequestFamily::Read) {
+            code @ KafkaError::UNKNOWN_TOPIC_OR_PARTITION if has_topic() => code,
             KafkaError::UNKNOWN_TOPIC_OR_PARTITION => KafkaError::UNKNOWN_TOPIC_ID,
             code @ KafkaError::KAFKA_STORAGE_ERROR => code,
             _ if failure.is_retriable() => KafkaError::NOT_LEADER_OR_FOLLOWER,
@@ -65,6 +69,14 @@ pub(crate) fn refusal_error(refusal: ShareError) -> KafkaError {
         ShareError::TooManySessions => KafkaError::SHARE_SESSION_LIMIT_REACHED,
         ShareError::BelowLevel => KafkaError::UNSUPPORTED_VERSION,
     }
+}
+
+/// Refuses a change of committed offsets, which a share group does not have.
+pub(crate) fn refuse_share_group(cx: &RequestContext, group: &GroupName) -> Result<(), KafkaError> {
+    if cx.broker().metadata_state().is_share_group(group) {
+        return Err(KafkaError::GROUP_ID_NOT_FOUND);
+    }
+    Ok(())
 }
 
 /// The topics that the client may not read, each with its error. On a cluster with ACLs, that includes those that this

@@ -19,6 +19,7 @@ use floe_rpc::{
 };
 
 use crate::error::Error;
+use crate::features::queues::assignment::ShareAssignment;
 use crate::features::queues::fetch::{LockedRecords, ShareFetch};
 use crate::features::queues::sessions::ShareSession;
 use crate::features::topics::plan::Intent;
@@ -30,6 +31,12 @@ const OUTCOMES_MAX: usize = 10_000;
 
 /// The session of a connection's consumer.
 pub(crate) type QueueSession = Arc<tokio::sync::Mutex<Option<(QueueMember, Arc<ShareSession>)>>>;
+
+/// The partitions that a fetch may read, and the errors of its other ones.
+struct Admitted {
+    partitions: Arc<ShareAssignment>,
+    refused: BTreeMap<PartitionKey, Error>,
+}
 
 fn member_id(member: &QueueMember) -> Result<MemberId, Error> {
     MemberId::new(member.member_id.as_str()).map_err(|_| Error::InvalidRequest(None))
@@ -76,9 +83,14 @@ impl ClientService {
             },
             rack: None,
             topics: request.topics.map(BTreeSet::from_iter),
+            is_assignable: false,
         };
+
+        let is_join = beat.member_epoch == JOIN_EPOCH;
         match broker.share_heartbeat(group.clone(), beat).await {
-            Err(Error::Group(floe_group::MemberRefusal::UnknownGroup)) => Err(not_a_queue(group)),
+            Err(Error::Group(floe_group::MemberRefusal::UnknownGroup)) if is_join => {
+                Err(not_a_queue(group))
+            }
             outcome => Ok(outcome?.1),
         }
     }
@@ -89,33 +101,25 @@ impl ClientService {
     ) -> Result<QueueRecords, Failure> {
         let (session, broker) = (self.session_of(request.member).await?, self.for_all());
         let is_probe = request.partitions.is_empty() && request.records_max == 0;
-        let partitions = if is_probe {
-            None
-        } else if request.partitions.is_empty() {
-            session.partitions()
-        } else {
-            Some(session.set_partitions(request.partitions)?)
-        };
-        let Some(mut partitions) = partitions else {
+        if is_probe {
+            return Ok(QueueRecords::LIST_AGAIN);
+        }
+
+        let admitted = self.admit_partitions(&session, request.partitions).await?;
+        let Some(Admitted {
+            partitions,
+            refused,
+        }) = admitted
+        else {
             return Ok(QueueRecords::LIST_AGAIN);
         };
-
-        let ids = partitions.topics().iter().copied().collect();
-        let refused = self.refused_topics(Operation::Read, ids).await;
-        let mut denied = Vec::new();
-        if !refused.is_empty() {
-            let allowed;
-            let keys = partitions.keys().iter().copied();
-            (denied, allowed) = keys.partition(|key| refused.contains_key(&key.topic_id));
-            partitions = session.assignment_of(allowed)?;
-        }
 
         let fetch = ShareFetch {
             partitions,
             records_max: request.records_max,
             is_strict: true,
             bytes_max: request.bytes_max,
-            wait_ms_max: if denied.is_empty() {
+            wait_ms_max: if refused.is_empty() {
                 request.wait_ms_max
             } else {
                 0
@@ -124,16 +128,59 @@ impl ClientService {
         };
         let mut parts = self.lock_while_readable(&session, &fetch).await?;
         parts.extend(
-            denied
-                .iter()
-                .filter_map(|key| Some((*key, Err(refused.get(&key.topic_id)?.clone().into())))),
+            refused
+                .into_iter()
+                .map(|(key, error)| (key, Err(error.into()))),
         );
+
         let lock_ms = broker
             .metadata_state()
             .shares()
             .settings(session.group())
             .lock_ms;
         Ok(QueueRecords { lock_ms, parts })
+    }
+
+    /// Checks the partitions that a fetch names, or else those that the session remembers. Returns `None` without either.
+    ///
+    /// A session remembers a list only if all of it can be read, so that other partitions take nothing from the node's budget.
+    async fn admit_partitions(
+        &self,
+        session: &ShareSession,
+        mut keys: Vec<PartitionKey>,
+    ) -> Result<Option<Admitted>, Error> {
+        if keys.is_empty() {
+            let Some(partitions) = session.partitions() else {
+                return Ok(None);
+            };
+            let ids = partitions.topics().iter().copied().collect();
+            if self.refused_topics(Operation::Read, ids).await.is_empty() {
+                let refused = BTreeMap::new();
+                return Ok(Some(Admitted {
+                    partitions,
+                    refused,
+                }));
+            }
+            keys = partitions.keys().to_vec();
+        }
+
+        let ids = keys.iter().map(|key| key.topic_id).collect();
+        let refused_topics = self.refused_topics(Operation::Read, ids).await;
+        let refusal = |key: &PartitionKey| Some((*key, refused_topics.get(&key.topic_id)?.clone()));
+        let mut refused: BTreeMap<_, _> = keys.iter().filter_map(refusal).collect();
+        keys.retain(|key| !refused.contains_key(key));
+
+        refused.extend(self.for_all().unknown_share_partitions(&keys).await);
+        keys.retain(|key| !refused.contains_key(key));
+
+        let partitions = session.set_partitions(keys)?;
+        if !refused.is_empty() {
+            session.forget_partitions();
+        }
+        Ok(Some(Admitted {
+            partitions,
+            refused,
+        }))
     }
 
     /// Locks records, and withholds those that the client may no longer read after the wait.

@@ -35,10 +35,6 @@ pub(crate) async fn handle(
         cx.connection
             .is_java
             .store(name == JAVA_CLIENT, Ordering::Relaxed);
-        let is_librdkafka = name == "librdkafka" || name.starts_with("confluent-kafka-");
-        cx.connection
-            .is_librdkafka
-            .store(is_librdkafka, Ordering::Relaxed);
         cx.connection
             .producer
             .set_resends_in_order(resends_in_order(name));

@@ -11,7 +11,6 @@ use floe_model::NodeId;
 use crate::context::RequestContext;
 use crate::errors::group::group_name;
 use crate::errors::{NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT};
-use crate::share::hung_nodes;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -88,9 +87,8 @@ fn refusal(
 async fn group_coordinator(cx: &RequestContext, key: &str) -> Result<NodeId, KafkaError> {
     cx.may_use_group(ApiKey::FindCoordinator, key).await?;
     let group = group_name(key)?;
-    let node = cx.broker().coordinator_of(group.clone()).await;
-    let node = node.map_err(|_| KafkaError::COORDINATOR_NOT_AVAILABLE)?;
-    Ok(hung_nodes::heartbeat_node(cx, &group, node))
+    let node = cx.broker().coordinator_of(group).await;
+    node.map_err(|_| KafkaError::COORDINATOR_NOT_AVAILABLE)
 }
 
 async fn transaction_coordinator(cx: &RequestContext, key: &str) -> Result<NodeId, KafkaError> {

@@ -21,7 +21,6 @@ use crate::lookup::endpoints::{Endpoints, kafka_id};
 use crate::offsets_topic;
 use crate::security::authorized_operations;
 use crate::security::permissions::AllowedTopics;
-use crate::share::hung_nodes::UNKNOWN_TOPIC;
 
 /// How long a response waits for new partitions to elect their first leader.
 const LEADERS_LIMIT: Duration = Duration::from_secs(1);
@@ -55,8 +54,7 @@ pub(crate) async fn handle(
         topic.topic_authorized_operations = operations;
     }
     let cluster_operations = request.include_cluster_authorized_operations;
-    let is_prompted = topics.iter().any(|it| it.topic_id == UNKNOWN_TOPIC);
-    let with_failed = !(wants_all || topics.is_empty() || cx.is_java() || is_prompted);
+    let with_failed = !(wants_all || topics.is_empty() || cx.is_java());
     MetadataResponse {
         brokers: brokers(&endpoints, with_failed),
         cluster_id: cx.broker().cluster_id().map(|id| id.to_string()),

@@ -20,6 +20,7 @@ use floe_model::{Generation, GroupName, LeaderEpoch, Offset, TopicIdPartition};
 use crate::context::RequestContext;
 use crate::errors::group::{group_error, group_name, member_id};
 use crate::lookup::topic_lookup::{self, TopicExtent};
+use crate::share::refuse_share_group;
 
 /// From this version on, the generation field can hold the member epoch of the consumer protocol.
 const EPOCHS_FROM: i16 = 9;
@@ -43,7 +44,7 @@ pub(crate) async fn handle(
             ..OffsetCommitResponse::default()
         };
     }
-    let claimed = claimant(&request);
+    let claimed = claimant(cx, &request);
     let (stored, refusals) = check_offsets(cx, api, &request.topics).await;
     let outcome = match claimed {
         Ok((group, claimant)) if !stored.is_empty() => {
@@ -128,8 +129,13 @@ fn error_for_version(version: i16, error: KafkaError) -> KafkaError {
 
 /// Identifies the committer. A consumer that assigns its own partitions sends no generation,
 /// although it may still send a member id or instance id.
-fn claimant(request: &OffsetCommitRequest) -> Result<(GroupName, Claimant), KafkaError> {
+fn claimant(
+    cx: &RequestContext,
+    request: &OffsetCommitRequest,
+) -> Result<(GroupName, Claimant), KafkaError> {
     let group = group_name(&request.group_id)?;
+    refuse_share_group(cx, &group)?;
+
     let generation = request.generation_id_or_member_epoch;
     if generation < 0 {
         return Ok((group, Claimant::Standalone));

@@ -11,6 +11,7 @@ use floe_kafka_codec::{ApiKey, KafkaError};
 use crate::context::RequestContext;
 use crate::errors::group::joined_group;
 use crate::errors::{RequestFamily, kafka_error};
+use crate::share::refuse_share_group;
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -41,6 +42,11 @@ async fn delete(
         cx.audit("delete_offsets", Resource::Group(&request.group_id))
             .failed("the group id is invalid");
     })?;
+    refuse_share_group(cx, &group).inspect_err(|_| {
+        cx.audit("delete_offsets", Resource::Group(&request.group_id))
+            .failed("the group is a share group");
+    })?;
+
     let topics: Vec<_> = request
         .topics
         .into_iter()

@@ -66,7 +66,7 @@ async fn serve(
     for (key, outcome) in named.map(|key| (key, Ok(()))).chain(commits) {
         let (error_code, error_message, current_leader) = outcome
             .err()
-            .map(|it| it.describe(&mut hints))
+            .map(|it| it.describe(cx, key, &mut hints))
             .unwrap_or_default();
         partitions.insert(
             key,

@@ -95,20 +95,12 @@ async fn serve(
     validate(request)?;
     let session = sessions::advance(cx, &member, epoch).await?;
     let (named, forgotten) = named_and_forgotten(request);
-    let forget_session = |_: &Error| cx.connection.share_sessions.remove(&member);
-    let assigned = session.update_partitions(&named, &forgotten);
-    let assigned = assigned.inspect_err(forget_session)?;
-
-    let mut topics = assigned.topics().to_vec();
-    topics.extend(request.topics.iter().map(|topic| topic.topic_id));
-    let denied = denied_topics(cx, API, topics.into_iter()).await;
-    let mut refused = refusals(&assigned, &denied);
-    let mut allowed = assigned;
-    if !refused.is_empty() {
-        let mut keys = allowed.keys().to_vec();
-        keys.retain(|key| !denied.contains_key(&key.topic_id));
-        allowed = session.assignment_of(keys).inspect_err(forget_session)?;
-    }
+    let admitted = admit(cx, &session, &named, &forgotten).await;
+    let Admitted {
+        allowed,
+        denied,
+        mut refused,
+    } = admitted.inspect_err(|_| cx.shared.share_sessions.remove(&member))?;
 
     let commits =
         acknowledgements::apply(cx, &session, &request.topics, &denied, request.is_renew_ack).await;
@@ -122,6 +114,7 @@ async fn serve(
     }
 
     let mut response = Response {
+        cx,
         hints: LeaderHints::new(cx),
         partitions: BTreeMap::new(),
     };
@@ -151,14 +144,57 @@ async fn serve(
     })
 }
 
-/// The errors of the session's partitions that the client may not read.
-fn refusals(assigned: &ShareAssignment, denied: &BTreeMap<TopicId, Fault>) -> Reads {
+/// The partitions of a request and of its session.
+struct Admitted {
+    allowed: Arc<ShareAssignment>,
+    /// The topics that the client may not read.
+    denied: BTreeMap<TopicId, Fault>,
+    /// The errors of their partitions, and of those that do not exist.
+    refused: Reads,
+}
+
+/// Updates and authorizes the session's partitions. One that does not exist is reported instead of being added, so that it
+/// takes nothing from the node's budget.
+async fn admit(
+    cx: &RequestContext,
+    session: &ShareSession,
+    named: &[PartitionKey],
+    forgotten: &[PartitionKey],
+) -> Result<Admitted, AdminError> {
+    let unknown = cx.broker().unknown_share_partitions(named).await;
+    if let Some(error) = unknown.values().find(|it| it.is_retriable()) {
+        // The partition may exist, and the client names it again only in a new session.
+        return Err(sessions::unavailable(error));
+    }
+
+    let mut added = named.to_vec();
+    added.retain(|key| !unknown.contains_key(key));
+    let mut allowed = session.update_partitions(&added, forgotten)?;
+
+    let mut topics = allowed.topics().to_vec();
+    topics.extend(named.iter().map(|key| key.topic_id));
+    let denied = denied_topics(cx, API, topics.into_iter()).await;
+
     let mut refused = Reads::new();
-    for (topic_id, fault) in denied {
-        let keys = assigned.keys_of(*topic_id).iter();
+    for (topic_id, fault) in &denied {
+        let keys = allowed.keys_of(*topic_id).iter();
         refused.extend(keys.map(|key| (*key, Err(fault.clone()))));
     }
-    refused
+    if !refused.is_empty() {
+        let mut keys = allowed.keys().to_vec();
+        keys.retain(|key| !denied.contains_key(&key.topic_id));
+        allowed = session.assignment_of(keys)?;
+    }
+
+    for (key, error) in unknown {
+        let denial = denied.get(&key.topic_id).cloned();
+        refused.push((key, Err(denial.unwrap_or(Fault::Broker(error)))));
+    }
+    Ok(Admitted {
+        allowed,
+        denied,
+        refused,
+    })
 }
 
 fn named_and_forgotten(request: &ShareFetchRequest) -> (Vec<PartitionKey>, Vec<PartitionKey>) {
@@ -254,6 +290,7 @@ async fn read_while_allowed(
 }
 
 struct Response<'a> {
+    cx: &'a RequestContext,
     hints: LeaderHints<'a>,
     partitions: BTreeMap<PartitionKey, ShareFetchPartitionResponse>,
 }
@@ -267,7 +304,6 @@ impl Response<'_> {
         self.partitions.entry(key).or_insert_with(empty)
     }
 
-    /// Returns the size of the records.
     fn add_commits(
         &mut self,
         commits: impl IntoIterator<Item = (PartitionKey, Result<(), crate::share::Fault>)>,
@@ -276,7 +312,7 @@ impl Response<'_> {
             .into_iter()
             .filter_map(|(key, it)| Some((key, it.err()?)))
         {
-            let described = fault.describe(&mut self.hints);
+            let described = fault.describe(self.cx, key, &mut self.hints);
             let partition = self.of(key);
             (
                 partition.acknowledge_error_code,
@@ -286,10 +322,11 @@ impl Response<'_> {
         }
     }
 
+    /// Returns the size of the records.
     fn add_reads(&mut self, reads: Reads) -> usize {
         let mut bytes = 0;
         for (key, read) in reads {
-            let read = read.map_err(|fault| fault.describe(&mut self.hints));
+            let read = read.map_err(|fault| fault.describe(self.cx, key, &mut self.hints));
             let partition = self.of(key);
             match read {
                 Ok(LockedRecords { batches, acquired }) => {

@@ -12,7 +12,6 @@ use floe_model::TopicName;
 use super::consumer_group_heartbeat::by_topic;
 use crate::context::RequestContext;
 use crate::errors::group::{group_error, joined_group, member_id};
-use crate::share::hung_nodes::{self, Steering};
 
 type ErrorReply = (KafkaError, Option<String>);
 
@@ -81,15 +80,10 @@ async fn beat(
         },
         rack: request.rack_id,
         topics: request.subscribed_topic_names.map(valid),
+        is_assignable: true,
     };
-    let steering = hung_nodes::steer(cx, &group, request.member_epoch > JOIN_EPOCH);
-    if steering == Steering::Redirect {
-        return Err(bare(KafkaError::NOT_COORDINATOR));
-    }
-    let served = match cx.is_librdkafka() {
-        true => Box::pin(cx.broker().share_heartbeat_anywhere(group, beat)).await,
-        false => cx.broker().share_heartbeat(group, beat).await,
-    };
+
+    let served = cx.broker().share_heartbeat(group, beat).await;
     let (reply, interval_ms) = served.map_err(|failure| {
         let why = match failure {
             Error::Group(MemberRefusal::UnknownGroup) => {
@@ -99,14 +93,12 @@ async fn beat(
         };
         (group_error(&failure), Some(why))
     })?;
-    let mut topics = reply.assignment.as_ref().map(by_topic);
-    if reply.member_epoch != LEAVE_EPOCH {
-        topics = hung_nodes::assignment(cx, topics);
-    }
+
+    let topics = reply.assignment.as_ref().map(by_topic);
     Ok(ShareGroupHeartbeatResponse {
         member_id: Some(request.member_id),
         member_epoch: reply.member_epoch,
-        heartbeat_interval_ms: steering.interval_ms(interval_ms).cast_signed(),
+        heartbeat_interval_ms: interval_ms.cast_signed(),
         assignment: topics.map(|topic_partitions| MemberAssignment { topic_partitions }),
         ..ShareGroupHeartbeatResponse::default()
     })

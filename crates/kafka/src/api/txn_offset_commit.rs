@@ -17,6 +17,7 @@ use crate::context::RequestContext;
 use crate::errors::group::{group_name, member_id};
 use crate::errors::transaction::{coordinator_error, for_version};
 use crate::lookup::transactional_producer::identity;
+use crate::share::refuse_share_group;
 
 const API: ApiKey = ApiKey::TxnOffsetCommit;
 /// From this version on, the request adds the group to the transaction, without an AddOffsetsToTxn before it.
@@ -68,6 +69,8 @@ async fn committer(
         .await?;
     cx.may_use_group(API, &request.group_id).await?;
     let group = group_name(&request.group_id)?;
+    refuse_share_group(cx, &group)?;
+
     if request.generation_id < 0 {
         // A librdkafka consumer of KIP-848 has a member id even if it assigns its own partitions.
         let is_named = !request.member_id.is_empty() || request.group_instance_id.is_some();

@@ -49,9 +49,6 @@ pub(crate) enum ReadEnd {
     /// The connection was idle for too long.
     #[error("no request within {0:?}")]
     Idle(Duration),
-    /// The node makes a share consumer refresh its metadata.
-    #[error("the consumer may be waiting for a failed node")]
-    Prompted,
     /// The client started to send a frame, but the rest of the frame did not arrive in time.
     #[error("a frame of {size} bytes did not arrive in time")]
     Stalled {

@@ -8,7 +8,7 @@ use floe_kafka_codec::messages::NodeEndpoint;
 use floe_model::NodeId;
 
 /// How long a node counts as recently failed. By default, Kafka lists a failed broker for this long.
-pub(crate) const RECENT_FAILURE: Duration = Duration::from_secs(9);
+const RECENT_FAILURE: Duration = Duration::from_secs(9);
 
 /// The live nodes that serve Kafka clients, ascending by id.
 pub(crate) struct Endpoints {

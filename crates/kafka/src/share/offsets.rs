@@ -1,6 +1,6 @@
 //! What the APIs that change a share group's offsets have in common.
 
-use floe_broker::api::ShareEdit;
+use floe_broker::api::{Error, ShareEdit};
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{GroupName, TopicId};
 
@@ -12,6 +12,10 @@ use crate::lookup::topic_lookup::by_name;
 
 /// The code and the message of a request that has failed as a whole.
 pub(crate) type ErrorReply = (KafkaError, Option<String>);
+
+pub(crate) fn error_reply(failure: &Error) -> ErrorReply {
+    (group_error(failure), Some(failure.to_string()))
+}
 
 /// Authorizes a request, and returns its group and the id or error of each of its topics.
 pub(crate) async fn resolve(
@@ -44,7 +48,5 @@ pub(crate) async fn edit(
         .admin()
         .edit_share_group(group, edits, intent(false, TIMEOUT_MS))
         .await;
-    edited
-        .map(drop)
-        .map_err(|failure| (group_error(&failure), Some(failure.to_string())))
+    edited.map(drop).map_err(|failure| error_reply(&failure))
 }

@@ -1,9 +1,10 @@
-//! The share sessions of one connection, and their epochs.
+//! The share sessions of a gateway, and their epochs.
 //!
-//! Invariant: the share requests of a connection are handled one at a time, so a session needs no lock across a request.
+//! Invariant: as in Kafka, a member has one session. Any connection can continue it, and it ends with the one that opened it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use floe_broker::api::{Error, ShareSession};
 use floe_kafka_codec::{ApiKey, KafkaError};
@@ -18,24 +19,46 @@ pub(crate) const CLOSE_EPOCH: i32 = -1;
 
 pub(crate) type Member = (GroupName, MemberId);
 
-/// Each session, with the epoch of its next request. The node limits their number.
+/// The session of each member. The node limits their number.
+///
+/// Dropping a session releases its records, so that is done outside the mutex.
 #[derive(Debug, Default)]
-pub(crate) struct ShareSessions(Mutex<BTreeMap<Member, (Arc<ShareSession>, i32)>>);
+pub(crate) struct ShareSessions {
+    by_member: Mutex<BTreeMap<Member, Entry>>,
+    next_owner_id: AtomicU64,
+}
+
+#[derive(Debug)]
+struct Entry {
+    session: Arc<ShareSession>,
+    next_epoch: i32,
+    owner_id: u64,
+}
 
 impl ShareSessions {
     pub(crate) fn remove(&self, member: &Member) {
-        let removed = self.0.lock().remove(member);
+        let removed = self.by_member.lock().remove(member);
         drop(removed);
     }
+}
 
-    /// Whether a member of this group has a session on this connection.
-    pub(crate) fn has_group(&self, group: &GroupName) -> bool {
-        self.0.lock().keys().any(|(of, _)| of == group)
-    }
+/// Ends the sessions that a connection has opened when it is dropped.
+#[derive(Debug)]
+pub(crate) struct SessionOwner {
+    sessions: Arc<ShareSessions>,
+    id: u64,
+}
 
-    /// Whether a member with a session on this connection holds a lock on this node.
-    pub(crate) fn holds_locks(&self) -> bool {
-        self.0.lock().values().any(|it| it.0.holds_locks())
+impl Drop for SessionOwner {
+    fn drop(&mut self) {
+        let mut ended = Vec::new();
+        self.sessions.by_member.lock().retain(|_, entry| {
+            if entry.owner_id == self.id {
+                ended.push(Arc::clone(&entry.session));
+            }
+            entry.owner_id != self.id
+        });
+        drop(ended);
     }
 }
 
@@ -61,7 +84,7 @@ pub(crate) async fn member(
 }
 
 /// Every client responds to this code by opening a new session.
-fn unavailable(failure: &Error) -> AdminError {
+pub(crate) fn unavailable(failure: &Error) -> AdminError {
     AdminError::new(KafkaError::SHARE_SESSION_NOT_FOUND, failure.to_string())
 }
 
@@ -71,41 +94,56 @@ pub(crate) async fn advance(
     member: &Member,
     epoch: i32,
 ) -> Result<Arc<ShareSession>, AdminError> {
-    let sessions = &cx.connection.share_sessions;
     if epoch == OPEN_EPOCH {
-        let opened = Box::pin(
-            cx.broker()
-                .open_share_session(member.0.clone(), member.1.clone()),
-        )
-        .await;
-        let session = Arc::new(opened.map_err(|failure| match failure {
-            Error::Share(_) => failure.into(),
-            _ => unavailable(&failure),
-        })?);
-        sessions
-            .0
-            .lock()
-            .insert(member.clone(), (Arc::clone(&session), 1));
-        return Ok(session);
+        return Box::pin(open(cx, member)).await;
     }
-    let mut all = sessions.0.lock();
-    let unknown = || {
-        AdminError::new(
+
+    let mut all = cx.shared.share_sessions.by_member.lock();
+    let Some(entry) = all.get_mut(member) else {
+        return Err(AdminError::new(
             KafkaError::SHARE_SESSION_NOT_FOUND,
-            "this connection has no session of the member",
-        )
+            "the member has no session on this node",
+        ));
     };
-    let (session, next) = all.get_mut(member).ok_or_else(unknown)?;
-    let session = Arc::clone(session);
-    match epoch {
-        CLOSE_EPOCH => drop(all.remove(member)),
-        _ if epoch == *next => *next = epoch.checked_add(1).unwrap_or(1),
-        _ => {
-            return Err(AdminError::new(
-                KafkaError::INVALID_SHARE_SESSION_EPOCH,
-                format!("the session expects the epoch {next}"),
-            ));
-        }
+
+    let session = Arc::clone(&entry.session);
+    if epoch == CLOSE_EPOCH {
+        all.remove(member);
+    } else if epoch == entry.next_epoch {
+        entry.next_epoch = epoch.checked_add(1).unwrap_or(1);
+    } else {
+        return Err(AdminError::new(
+            KafkaError::INVALID_SHARE_SESSION_EPOCH,
+            format!("the session expects the epoch {}", entry.next_epoch),
+        ));
     }
+    Ok(session)
+}
+
+/// Replaces the member's session. The member keeps its locks, because the old session ends after the new one has begun.
+async fn open(cx: &RequestContext, member: &Member) -> Result<Arc<ShareSession>, AdminError> {
+    let (group, id) = member.clone();
+    let session = match cx.broker().open_share_session(group, id).await {
+        Ok(session) => Arc::new(session),
+        Err(failure @ Error::Share(_)) => return Err(failure.into()),
+        Err(failure) => return Err(unavailable(&failure)),
+    };
+
+    let sessions = &cx.shared.share_sessions;
+    let owner = cx
+        .connection
+        .share_session_owner
+        .get_or_init(|| SessionOwner {
+            sessions: Arc::clone(sessions),
+            id: sessions.next_owner_id.fetch_add(1, Ordering::Relaxed),
+        });
+    let entry = Entry {
+        session: Arc::clone(&session),
+        next_epoch: 1,
+        owner_id: owner.id,
+    };
+
+    let replaced = sessions.by_member.lock().insert(member.clone(), entry);
+    drop(replaced);
     Ok(session)
 }

@@ -12,13 +12,13 @@ use crate::cluster::Cluster;
 use crate::server::{Client, Server, batch};
 use crate::share_groups::fetch;
 
-const GROUP: &str = "mailer";
-const TOPIC: &str = "emails";
+pub(crate) const GROUP: &str = "mailer";
+pub(crate) const TOPIC: &str = "emails";
 /// A fetch that misses its wake-up ends without records after this time.
 const WAIT_MS: i32 = 10_000;
 
 /// Makes the group read from the start. Returns false unless the client's node is its coordinator.
-async fn try_create_group(client: &mut Client) -> bool {
+pub(crate) async fn try_create_group(client: &mut Client) -> bool {
     let reset = AlterShareGroupOffsetsRequest {
         group_id: GROUP.to_owned(),
         topics: vec![AlterShareOffsetsTopic {

@@ -1,8 +1,10 @@
 //! The methods of [`Broker`] that `features/queues/` implements.
 
+use std::collections::BTreeMap;
+
 use floe_group::consumer::HeartbeatReply;
 use floe_group::share::Heartbeat;
-use floe_model::{GroupName, MemberId};
+use floe_model::{GroupName, MemberId, TopicId};
 use floe_queue::Acknowledgement;
 use floe_rpc::{PartitionKey, QueueDescription};
 
@@ -13,28 +15,42 @@ use crate::features::queues::sessions::ShareSession;
 
 impl Broker {
     /// Lets a member join, stay in or leave a share group. Also returns the heartbeat interval in milliseconds.
-    pub fn share_heartbeat(
-        &self,
-        group: GroupName,
-        beat: Heartbeat,
-    ) -> impl Future<Output = Result<(HeartbeatReply, u32), Error>> {
-        self.features.queues.heartbeat(group, beat)
-    }
-
-    /// Like [`Self::share_heartbeat`], but relays the heartbeat if another node is the coordinator.
     ///
     /// # Errors
-    /// The group refuses the member, or the coordinator cannot be reached.
-    pub async fn share_heartbeat_anywhere(
+    /// The group refuses the member, or this node is not its coordinator.
+    pub async fn share_heartbeat(
         &self,
         group: GroupName,
         beat: Heartbeat,
     ) -> Result<(HeartbeatReply, u32), Error> {
         let queues = &self.features.queues;
-        match self.coordinator_of(group.clone()).await {
-            Ok(node) if node != self.node_id() => queues.relay_heartbeat(node, group, beat).await,
-            Ok(_) | Err(_) => queues.heartbeat(group, beat).await,
+        if beat.is_assignable
+            && queues.relays_heartbeats()
+            && let Ok(node) = Box::pin(self.coordinator_of(group.clone())).await
+            && node != self.node_id()
+        {
+            return Box::pin(queues.relay_heartbeat(node, group, beat)).await;
         }
+
+        queues.heartbeat(group, beat).await
+    }
+
+    /// The topics in which a share group has offsets, including every change acknowledged before this call.
+    ///
+    /// # Errors
+    /// The controller did not respond.
+    pub async fn share_group_topics(&self, group: &GroupName) -> Result<Vec<TopicId>, Error> {
+        let state = self.core().confirmed_metadata().await?;
+        Ok(state.shares().topics_of(group).collect())
+    }
+
+    /// Returns those of the partitions that this node does not know, which a share session must not remember. Their error is
+    /// retriable unless the controller has confirmed that they do not exist.
+    pub async fn unknown_share_partitions(
+        &self,
+        keys: &[PartitionKey],
+    ) -> BTreeMap<PartitionKey, Error> {
+        self.features.queues.unknown_partitions(keys).await
     }
 
     /// Opens the session in which a member locks records on this node.

@@ -3,7 +3,7 @@
 use floe_group::consumer::HeartbeatReply;
 use floe_group::share::Heartbeat;
 use floe_metadata::{Command, MetadataRefusal, ShareEdit, ShareStart, State};
-use floe_model::{GroupName, TopicId};
+use floe_model::{GroupName, Level, TopicId};
 
 use super::Queues;
 use crate::error::Error;
@@ -21,6 +21,8 @@ impl Queues {
         let state = self.core.metadata.state();
         let settings = state.shares().settings(&group);
         beat.client.session_timeout_ms = settings.session_timeout_ms;
+        // An older coordinator cannot read a stored assignment.
+        beat.is_assignable &= state.level() >= Level::INTEGRITY;
         let interval_ms = settings.heartbeat_interval_ms;
         drop(state);
         Ok((self.groups.share_heartbeat(group, beat).await?, interval_ms))

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use floe_env::yield_to_ready_tasks;
 use floe_model::{GroupName, LeaderEpoch, Offset, SubscriptionId};
-use floe_queue::{Counts, Delivery, Holder, Now, Rules, Step};
+use floe_queue::{Counts, Delivery, Now, Rules, Step};
 use floe_raft::RoleState;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -198,12 +198,6 @@ impl Led {
         let of_one =
             |(id, it): (&_, &Share)| Some((*id, it.group.clone(), it.delivery.as_ref()?.counts()));
         inner.shares.iter().filter_map(of_one).collect()
-    }
-
-    pub(super) fn has_locks_of(&self, holder: Holder) -> bool {
-        let inner = self.inner.lock();
-        let mut deliveries = inner.shares.values().filter_map(|it| it.delivery.as_ref());
-        deliveries.any(|it| it.has_locks_of(holder))
     }
 
     /// Lets `decide` change a share partition, and commits the steps that it returns. Returns `None` if the share partition

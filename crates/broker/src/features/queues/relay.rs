@@ -1,4 +1,7 @@
-//! Relays a share consumer's heartbeat to its coordinator, so that the consumer can stay connected to another node.
+//! Relays the heartbeats of Kafka's share consumers during a rolling upgrade from feature level 16.
+//!
+//! A node of that level may name any other node as a consumer's coordinator, and expects it to relay the heartbeats. This
+//! build names only the real coordinator, and relays nothing at any other level.
 //!
 //! Invariant: a heartbeat is sent once. After a lost reply, the consumer learns of the failure and repeats its full state,
 //! so that it misses no assignment.
@@ -43,6 +46,11 @@ fn payload(value: &impl Serialize) -> Result<Payload, Error> {
 }
 
 impl Queues {
+    /// Whether the cluster can have nodes that send consumers to a relay.
+    pub(crate) fn relays_heartbeats(&self) -> bool {
+        self.core.feature_level() == Level::SCHEMAS
+    }
+
     /// Sends a heartbeat to the node `coordinator`. Every failure but a refusal by the group makes the consumer look for its
     /// coordinator again.
     pub(crate) async fn relay_heartbeat(
@@ -51,9 +59,6 @@ impl Queues {
         group: GroupName,
         beat: Heartbeat,
     ) -> Result<(HeartbeatReply, u32), Error> {
-        if self.core.feature_level() < Level::SCHEMAS {
-            return Err(Error::NotCoordinator(None));
-        }
         let request = ClusterRequest::ShareHeartbeat(payload(&Relayed {
             group,
             member_id: beat.member_id,
@@ -98,6 +103,7 @@ impl Queues {
             },
             rack: relayed.rack,
             topics: relayed.topics,
+            is_assignable: true,
         };
         let outcome: Outcome = match self.heartbeat(relayed.group, beat).await {
             Ok((reply, interval_ms)) => Ok((reply.member_epoch, reply.assignment, interval_ms)),

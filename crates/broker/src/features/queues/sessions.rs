@@ -117,6 +117,11 @@ impl ShareSession {
         self.assignment.lock().clone()
     }
 
+    /// Makes the client name its partitions again.
+    pub(crate) fn forget_partitions(&self) {
+        *self.assignment.lock() = None;
+    }
+
     /// Replaces the partitions that the session remembers. A partition that is named twice counts once.
     pub(crate) fn set_partitions(
         &self,
@@ -147,20 +152,6 @@ impl ShareSession {
         queues.assignments.get(self.group(), keys, turn)
     }
 
-    /// Whether the member holds a lock on this node.
-    #[must_use]
-    pub fn holds_locks(&self) -> bool {
-        let Some(queues) = self.member.queues.upgrade() else {
-            return false;
-        };
-        let partitions = self.member.partitions.lock().clone();
-        let led = |group| queues.led.lock().get(group).cloned();
-        partitions
-            .iter()
-            .filter_map(led)
-            .any(|it| it.has_locks_of(self.member.holder))
-    }
-
     /// Counts a failed delivery for each record that the member still holds, also in its other sessions.
     pub fn release_all(&self) {
         if let Some(queues) = self.member.queues.upgrade() {
@@ -186,6 +177,25 @@ impl std::fmt::Debug for ShareSession {
 }
 
 impl Queues {
+    pub(crate) async fn unknown_partitions(
+        &self,
+        keys: &[TopicIdPartition],
+    ) -> BTreeMap<TopicIdPartition, Error> {
+        let mut state = self.core.metadata.state();
+        if keys.iter().all(|key| state.partition(key).is_some()) {
+            return BTreeMap::new();
+        }
+
+        let mut error = Error::UnknownTopicOrPartition;
+        match Box::pin(self.core.confirmed_metadata()).await {
+            Ok(confirmed) => state = confirmed,
+            Err(_) => error = Error::NotLeader(None),
+        }
+
+        let unknown = keys.iter().filter(|key| state.partition(key).is_none());
+        unknown.map(|key| (*key, error.clone())).collect()
+    }
+
     pub(crate) async fn open_session(
         self: &Arc<Self>,
         group: GroupName,

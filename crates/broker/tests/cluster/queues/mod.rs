@@ -2,6 +2,7 @@
 
 mod dead_letters;
 mod recovery;
+mod sessions;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

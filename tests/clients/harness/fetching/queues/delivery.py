@@ -44,6 +44,37 @@ def each_record_once(group: Group) -> None:
     check({one.deliveries for one in received} == {1}, "a delivery count is not 1")
 
 
+def assignment(group: Group) -> None:
+    """Two consumers get one partition each, and the one that stays takes over the other's."""
+    group.create(partitions=2)
+    workers = [Worker(group.join(count=5)) for _ in range(2)]
+    deadline = time.monotonic() + LIMIT_S
+
+    def reader_of(partition: int) -> Worker:
+        value = str(time.monotonic_ns())
+        group.produce(value, partition=partition)
+        while True:
+            check(time.monotonic() < deadline, "the partitions were not divided among the consumers")
+            for worker in workers:
+                worker.check()
+                if any(one.value == value for one in worker.confirmed):
+                    return worker
+            time.sleep(0.01)
+
+    # Consumers that both had both partitions would take turns in each.
+    while True:
+        first, second = ({reader_of(partition) for _ in range(10)} for partition in range(2))
+        if first.isdisjoint(second):
+            break
+
+    leaving = workers.pop()
+    leaving.stop()
+    leaving.consumer.close()
+    for partition in range(2):
+        reader_of(partition)
+    workers[0].stop()
+
+
 def starts_at_the_end(group: Group) -> None:
     """By default, a group receives only what is written after it has subscribed."""
     group.create({"share.auto.offset.reset": "latest"})
@@ -214,6 +245,7 @@ def backoff(group: Group) -> None:
 
 CELLS = {
     "queues: each record to one consumer": each_record_once,
+    "queues: assignment": assignment,
     "queues: start at the end": starts_at_the_end,
     "queues: release up to the delivery limit": release,
     "queues: closing releases": close_releases,

@@ -84,6 +84,7 @@ def invalid_requests(group: Group) -> None:
     expect("a join without topics", member.heartbeat(0, MemberID="other"), INVALID_REQUEST)
     expect("a join without a member id", member.heartbeat(0, MemberID="", SubscribedTopicNames=[group.topic]), INVALID_REQUEST)
     expect("a heartbeat of an unknown member", member.heartbeat(1, MemberID="other"), UNKNOWN_MEMBER_ID)
+    expect("a heartbeat for an unknown group", member.heartbeat(1, GroupID=f"{group.name}-unknown"), GROUP_ID_NOT_FOUND)
     expect("a heartbeat from a later epoch", member.heartbeat(epoch + 100), FENCED_MEMBER_EPOCH)
     eventually(join)
 

@@ -88,16 +88,21 @@ impl ActiveCoordinator {
     fn check_members(&self, name: &GroupName, kind: MembershipKind) -> Result<(), MemberRefusal> {
         let state = self.core.metadata.state();
         let record = state.group(name);
+
+        // The group may have been deleted while the member was away. Respond with "unknown member" so that
+        // it rejoins, because clients treat an unknown group as fatal.
+        let is_deleted = record.is_none() && state.generation_of(name).0 > 0;
+        if kind == MembershipKind::Share && !is_deleted && !self.is_known(name) {
+            return Err(MemberRefusal::UnknownGroup);
+        }
         if kind == MembershipKind::Consumer {
-            // The group may have been deleted while the member was away. Respond with "unknown member" so that
-            // it rejoins, because clients treat an unknown group as fatal.
-            let is_deleted = record.is_none() && state.generation_of(name).0 > 0;
             return match self.is_consumer(name) {
                 true => Ok(()),
                 false if is_deleted => Err(MemberRefusal::UnknownMember),
                 false => Err(MemberRefusal::UnknownGroup),
             };
         }
+
         let held = self.groups.get(name);
         let is_here = held.is_some_and(|held| held.replication().kind() == kind);
         let has_members = record.is_some_and(|record| !record.members.is_empty());
