@@ -92,6 +92,39 @@ groups:
         annotations:
           summary: The lag of group {{ $labels.group }} in topic {{ $labels.topic }} keeps growing.
 
+  - name: floe-queues
+    rules:
+      - alert: FloeQueueLagGrowing
+        expr: |
+          sum by (job, group, topic) (floe_share_lag_records) > 1000
+          and sum by (job, group, topic) (floe_share_lag_records) > sum by (job, group, topic) (floe_share_lag_records offset 10m)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The lag of queue {{ $labels.group }} in topic {{ $labels.topic }} keeps growing.
+      - alert: FloeQueueJobOld
+        expr: max by (job, group, topic) (floe_share_oldest_record_age_seconds) > 60 * 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The oldest job of queue {{ $labels.group }} in topic {{ $labels.topic }} is {{ $value | humanizeDuration }} old.
+      - alert: FloeQueueJobsExpiring
+        expr: sum by (job, group, topic) (floe_share_expiring_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Retention will soon delete unfinished jobs of queue {{ $labels.group }} in topic {{ $labels.topic }}.
+      - alert: FloeQueueJobsDeleted
+        expr: sum by (job) (increase(floe_share_removed_records_total[15m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Retention or a trim has deleted unfinished jobs. Run floe doctor.
+      - alert: FloeQueueJobsDiscarded
+        expr: sum by (job) (increase(floe_share_discarded_records_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A queue has given up jobs without a dead letter. Run floe doctor.
+
   - name: floe-authentication
     rules:
       - alert: FloeTokenKeysStale

@@ -196,6 +196,30 @@ tests:
           - {labels: '{alertname="FloeBackupStale", job="floe"}', value: 1}
           - {labels: '{alertname="FloeBackupStale", job="floe-restarted"}', value: 1}
 
+  - name: queues
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 0x40}
+      - {series: 'floe_share_lag_records{job="floe", instance="a", group="mailer", topic="emails"}', values: 1000+100x40}
+      - {series: 'floe_share_lag_records{job="floe-ok", instance="b", group="mailer", topic="emails"}', values: 5000x40}
+      - {series: 'floe_share_oldest_record_age_seconds{job="floe", instance="a", group="mailer", topic="emails"}', values: 3000+60x40}
+      - {series: 'floe_share_oldest_record_age_seconds{job="floe-ok", instance="b", group="mailer", topic="emails"}', values: 30x40}
+      - {series: 'floe_share_expiring_partitions{job="floe", instance="a", group="mailer", topic="emails"}', values: 1x40}
+      - {series: 'floe_share_expiring_partitions{job="floe-ok", instance="b", group="mailer", topic="emails"}', values: 0x40}
+      - {series: 'floe_share_removed_records_total{job="floe", instance="a"}', values: 0x34 7x5}
+      - {series: 'floe_share_removed_records_total{job="floe-ok", instance="b"}', values: 0x4 7x35}
+      - {series: 'floe_share_discarded_records_total{job="floe", instance="a"}', values: 0x34 1x5}
+      - {series: 'floe_share_discarded_records_total{job="floe-ok", instance="b"}', values: 3x34 0x5}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="FloeQueueLagGrowing", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeQueueJobOld", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeQueueJobsExpiring", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeQueueJobsDeleted", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeQueueJobsDiscarded", job="floe"}', value: 1}
+
   - name: no bucket
     interval: 1m
     input_series:

@@ -33,7 +33,7 @@ NODES = (1, 2, 3, 4, 5)
 PARTITIONS, READ, UNREAD = 10, 3, 7
 # The queries of these panels may be zero in a healthy cluster without running consumers. All others must be positive.
 MAY_BE_ZERO = {"Errors", "Warnings", "Offline partitions", "Under-replicated", "Partitions with problems", "Produce requests waiting for memory", "Members", "Client connections"}
-MAY_BE_ZERO |= {"Upload backlog", "Failed bucket requests per minute", "Memory for the bucket"}
+MAY_BE_ZERO |= {"Upload backlog", "Failed bucket requests per minute", "Memory for the bucket", "Failed and lost jobs per minute"}
 # The public key of an identity provider that issues no token.
 KEY_SET = {"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "1", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}
 
@@ -145,6 +145,9 @@ class Healthy(Monitored):
         until(lambda: self.values("group_topic:floe_group_lag_records:sum") == [PARTITIONS * UNREAD], "the recorded lag is right")
         for title in ("Under-replicated", "Offline partitions", "Errors"):
             self.await_panel(title, 0)
+
+        self.cluster.run("queue", "create", "mailer", "--topic", "orders")
+        self.await_panel("Queue lag", PARTITIONS * (READ + UNREAD))
 
         self.write_to_each_partition(1)
         self.fill_tiered_topic()

@@ -65,9 +65,11 @@ impl Fault {
 
 pub(crate) fn refusal_error(refusal: ShareError) -> KafkaError {
     match refusal {
-        ShareError::NotLocked | ShareError::RenewalDisabled => KafkaError::INVALID_RECORD_STATE,
+        ShareError::NotLocked | ShareError::RenewalDisabled | ShareError::Full => {
+            KafkaError::INVALID_RECORD_STATE
+        }
         ShareError::TooManySessions => KafkaError::SHARE_SESSION_LIMIT_REACHED,
-        ShareError::BelowLevel => KafkaError::UNSUPPORTED_VERSION,
+        ShareError::BelowLevel | ShareError::RedriveBelowLevel => KafkaError::UNSUPPORTED_VERSION,
     }
 }
 

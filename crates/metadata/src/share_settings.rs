@@ -36,6 +36,10 @@ pub struct ShareSetting {
 /// The name of the setting that names the dead-letter topic.
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const OFFSET_RESET: &str = "share.auto.offset.reset";
+const DELAY: &str = "share.delivery.delay.ms";
+const JITTER: &str = "share.retry.backoff.jitter.percent";
+/// The settings that require feature level 17.
+pub(crate) const INTEGRITY_SETTINGS: [&str; 2] = [DELAY, JITTER];
 const HOUR_MS: i64 = 3_600_000;
 /// Kafka's brokers accept no longer values either, and the limit bounds the metadata.
 const VALUE_BYTES_MAX: usize = 249;
@@ -67,10 +71,10 @@ pub const SHARE_SETTINGS: &[ShareSetting] = &[
         "The topic for records that are rejected or reach the delivery limit. Without one, they are discarded.",
         |to, text, _| to.dead_letter_topic = dead_letter_topic(text)?),
     setting!("share.assignment.interval.ms", Int(0, HOUR_MS), "1000",
-        "No effect: every member is assigned all partitions.",
+        "No effect: partitions are assigned at once.",
         |_, _, _| {}),
     setting!("share.assignor.offload.enable", Boolean, "true",
-        "No effect: every member is assigned all partitions.",
+        "No effect: the coordinator runs the assignor itself.",
         |_, _, _| {}),
     setting!(OFFSET_RESET, Text, "latest",
         "Where the group starts in a topic: `earliest`, `latest`, or `by_duration:` and a duration such as `PT1H`.",
@@ -78,6 +82,9 @@ pub const SHARE_SETTINGS: &[ShareSetting] = &[
     setting!("share.delivery.count.limit", Int(2, 1_000), "5",
         "The number of deliveries after which a record is given up.",
         |to, _, count| to.deliveries_max = u16::try_from(count).unwrap_or(u16::MAX)),
+    setting!(DELAY, Int(0, 24 * HOUR_MS), "0",
+        "How long after its append a record is first delivered, whatever its timestamp. Specific to Floe.",
+        |to, _, ms| to.delay_ms = ms),
     setting!("share.heartbeat.interval.ms", Int(100, HOUR_MS), "5000",
         "How often members send heartbeats.",
         |to, _, ms| to.heartbeat_interval_ms = ms),
@@ -93,6 +100,9 @@ pub const SHARE_SETTINGS: &[ShareSetting] = &[
     setting!("share.renew.acknowledge.enable", Boolean, "true",
         "Whether consumers may renew their locks.",
         |to, _, is_on| to.allows_renewal = is_on == 1),
+    setting!(JITTER, Int(0, 100), "0",
+        "Each backoff is shortened by a random part of up to this percentage. Specific to Floe.",
+        |to, _, percent| to.jitter_percent = percent),
     setting!("share.retry.backoff.max.ms", Int(0, 12 * HOUR_MS), "60000",
         "The longest backoff, unless the first one is longer. Specific to Floe.",
         |to, _, ms| to.backoff_max_ms = ms),
@@ -184,6 +194,8 @@ pub struct ShareSettings {
     pub allows_renewal: bool,
     pub backoff_max_ms: u32,
     pub backoff_ms: u32,
+    pub jitter_percent: u32,
+    pub delay_ms: u32,
     pub session_timeout_ms: u32,
 }
 
@@ -276,6 +288,8 @@ impl From<BTreeMap<String, String>> for ShareSettings {
             allows_renewal: false,
             backoff_max_ms: 0,
             backoff_ms: 0,
+            jitter_percent: 0,
+            delay_ms: 0,
             session_timeout_ms: 0,
         };
         for setting in SHARE_SETTINGS {
@@ -333,6 +347,8 @@ mod tests {
                 "__consumer_offsets",
                 "does not begin with",
             ),
+            (DELAY, "-1", "from 0 to 86400000"),
+            (JITTER, "101", "from 0 to 100"),
             ("share.colour", "red", "not a setting"),
         ] {
             assert!(

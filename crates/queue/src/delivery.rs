@@ -7,17 +7,26 @@
 //! - An offset below `cursor` is in at most one of the five maps, and is finished if it is in none.
 //! - A record whose step is being committed neither expires nor is delivered.
 
+mod backoff;
+mod delay;
+mod handover;
 mod locking;
 mod outcomes;
+mod purging;
+mod reopening;
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use floe_model::Offset;
 
+use self::delay::Delay;
+pub use self::handover::Claim;
 pub use self::locking::{Acquired, Demand, Read};
 pub use self::outcomes::{Acknowledgement, NotLocked, Outcome};
+pub use self::reopening::ReopenRefusal;
 use crate::ranges::{Ranges, length};
+use crate::redrives::Redrives;
 use crate::{Backoff, SharePartition, Step};
 
 /// A group's settings, and the limits of a share partition.
@@ -37,8 +46,18 @@ pub struct Rules {
     pub backoff_ms: u32,
     /// The longest backoff.
     pub backoff_max_ms: u32,
+    /// The largest part of a backoff that is cut off at random.
+    pub jitter_percent: u32,
+    /// How long after its arrival a record is first delivered.
+    pub delay_ms: u32,
     /// Whether a record that is given up gets a dead letter.
     pub has_dead_letters: bool,
+}
+
+impl Rules {
+    fn lock_end_ms(&self, now: Now) -> i64 {
+        now.monotonic_ms + i64::from(self.lock_ms)
+    }
 }
 
 /// The current time.
@@ -59,12 +78,20 @@ struct Lock {
     holder: Holder,
     failures: u16,
     until_ms: i64,
+    is_native: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Waiting {
     failures: u16,
     until_ms: i64,
+}
+
+/// The state of a record once its step is committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Becoming {
+    Open,
+    Finished,
 }
 
 /// Records that wait for their dead letters.
@@ -89,15 +116,6 @@ pub struct Counts {
     pub open: u64,
 }
 
-/// Why a record cannot be reopened now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReopenRefusal {
-    /// It is about to be finished.
-    Settling,
-    /// The share partition has too many open records.
-    Full,
-}
-
 /// The leader's state of one share partition.
 #[derive(Clone, Debug)]
 pub struct Delivery {
@@ -107,11 +125,21 @@ pub struct Delivery {
     /// The records that are due, with their failed deliveries.
     available: Ranges<u16>,
     locked: Ranges<Lock>,
-    committing: Ranges<()>,
+    committing: Ranges<Becoming>,
     waiting: Ranges<Waiting>,
     dead: Ranges<DeadRecords>,
     /// No lock or backoff ends before this time.
     deadline_ms: Option<i64>,
+    /// The most records that were due together since deliveries last went smoothly. Throttled retries get a part of that.
+    retry_batch: u64,
+    stall: Option<locking::Stall>,
+    delay: Delay,
+    /// Until then, native consumers get no locks, because the leader is about to change.
+    paused_until_ms: Option<i64>,
+    /// When the previous leader's holds end at the latest, if it may have left any.
+    holds_end_ms: Option<i64>,
+    redrives: Redrives,
+    is_committing_redrive: bool,
     discarded: u64,
 }
 
@@ -128,6 +156,13 @@ impl Delivery {
             waiting: Ranges::default(),
             dead: Ranges::default(),
             deadline_ms: None,
+            retry_batch: 0,
+            stall: None,
+            delay: Delay::new(state.history.delay_ms),
+            paused_until_ms: None,
+            holds_end_ms: handover::holds_end_ms(state, now),
+            redrives: state.history.redrives.clone(),
+            is_committing_redrive: false,
             discarded: 0,
         };
         for (offsets, open) in state.open.iter() {
@@ -157,6 +192,24 @@ impl Delivery {
         }
     }
 
+    fn add_lock(&mut self, offsets: Range<Offset>, lock: Lock) {
+        self.locked.insert(offsets, lock);
+        self.note_deadline(lock.until_ms);
+    }
+
+    fn open_room(&self, rules: &Rules) -> u64 {
+        rules.open_max.saturating_sub(self.counts().open)
+    }
+
+    /// Opens the new offsets below `end` without delivering them, if all are due and there are at most `count_max`.
+    fn open_before(&mut self, end: Offset, count_max: u64) {
+        let offsets = self.cursor..end;
+        if end <= self.delay.due_before && (1..=count_max).contains(&length(&offsets)) {
+            self.available.insert(offsets, 0);
+            self.cursor = end;
+        }
+    }
+
     fn note_deadline(&mut self, at_ms: i64) {
         self.deadline_ms = Some(self.deadline_ms.map_or(at_ms, |it| it.min(at_ms)));
     }
@@ -164,13 +217,18 @@ impl Delivery {
     /// When [`Self::tick`] must be called, by the monotonic clock.
     #[must_use]
     pub fn deadline_ms(&self) -> Option<i64> {
-        self.deadline_ms
+        let all = [
+            self.deadline_ms,
+            self.paused_until_ms,
+            self.withheld_until_ms(),
+        ];
+        all.into_iter().flatten().min()
     }
 
-    /// Whether no record is due again, and none below `end` is new. The limits of [`Rules`] play no part in this.
+    /// Whether no record below `end` is due before the next deadline. The limits of [`Rules`] play no part in this.
     #[must_use]
     pub fn is_drained(&self, end: Offset) -> bool {
-        self.cursor >= end && self.available.offset_count() == 0
+        (self.cursor >= end || self.withholds_all(end)) && self.available.offset_count() == 0
     }
 
     /// The number of records in each state.
@@ -189,6 +247,11 @@ impl Delivery {
 
     /// Notes that a step which this value has returned is committed.
     pub fn committed(&mut self, step: &Step, now: Now) {
+        if let Step::Redriven(position) = step {
+            self.redrives.set(*position);
+            self.is_committing_redrive = false;
+        }
+
         let (Step::Finish(offsets)
         | Step::Reopen(offsets)
         | Step::Fail { offsets, .. }
@@ -197,7 +260,7 @@ impl Delivery {
             return;
         };
         // A trim may have removed some of the records meanwhile.
-        for (offsets, ()) in self.committing.take(offsets.clone()) {
+        for (offsets, _) in self.committing.take(offsets.clone()) {
             match step {
                 Step::Fail {
                     failures, backoff, ..
@@ -206,13 +269,15 @@ impl Delivery {
                     failures, reason, ..
                 } => self.add_dead(offsets, *failures, reason),
                 Step::Reopen(_) => self.available.insert(offsets, 0),
-                Step::Begin { .. } | Step::Finish(_) | Step::Drop => {}
+                _ => {}
             }
         }
     }
 
     /// Ends the locks and backoffs that are over.
     pub fn tick(&mut self, rules: &Rules, now: Now) -> Vec<Step> {
+        self.paused_until_ms
+            .take_if(|at_ms| *at_ms <= now.monotonic_ms);
         if self
             .deadline_ms
             .is_none_or(|at_ms| now.monotonic_ms < at_ms)
@@ -237,9 +302,13 @@ impl Delivery {
         }
         let undelivered = length(&(self.cursor..start));
         (self.log_start, self.cursor) = (start, self.cursor.max(start));
-        self.committing.trim(start);
+
+        let committing = self.committing.take(Offset::ZERO..start);
+        let unfinished = committing.iter().filter(|(_, it)| *it == Becoming::Open);
+        let unfinished: u64 = unfinished.map(|(offsets, _)| length(offsets)).sum();
+
         let held = self.locked.trim(start) + self.dead.trim(start);
-        undelivered + held + self.available.trim(start) + self.waiting.trim(start)
+        undelivered + unfinished + held + self.available.trim(start) + self.waiting.trim(start)
     }
 
     /// The records that wait for their dead letters, in offset order.
@@ -254,29 +323,7 @@ impl Delivery {
     }
 
     fn finish(&mut self, offsets: Range<Offset>) -> Step {
-        self.committing.insert(offsets.clone(), ());
+        self.committing.insert(offsets.clone(), Becoming::Finished);
         Step::Finish(offsets)
-    }
-
-    /// Opens a finished record again. There is no step if it is going to be delivered anyway, or has been removed.
-    ///
-    /// # Errors
-    /// See [`ReopenRefusal`].
-    pub fn reopen(&mut self, offset: Offset, rules: &Rules) -> Result<Option<Step>, ReopenRefusal> {
-        if self.dead.contains(offset) || self.committing.contains(offset) {
-            return Err(ReopenRefusal::Settling);
-        }
-        if !(self.log_start..self.cursor).contains(&offset)
-            || self.available.contains(offset)
-            || self.locked.contains(offset)
-            || self.waiting.contains(offset)
-        {
-            return Ok(None);
-        }
-        if self.counts().open >= rules.open_max {
-            return Err(ReopenRefusal::Full);
-        }
-        self.committing.insert(offset..offset + 1, ());
-        Ok(Some(Step::Reopen(offset..offset + 1)))
     }
 }

@@ -6,14 +6,17 @@
 //!
 //! Invariant: nothing here reads a clock or does I/O. Times and settings arrive as arguments.
 
+mod arrivals;
 mod delivery;
 mod ranges;
+mod redrives;
 mod state;
 #[cfg(test)]
 mod tests;
 
 pub use delivery::{
-    Acknowledgement, Acquired, Counts, DeadRecords, Delivery, Demand, Holder, NotLocked, Now,
-    Outcome, Read, ReopenRefusal, Rules,
+    Acknowledgement, Acquired, Claim, Counts, DeadRecords, Delivery, Demand, Holder, NotLocked,
+    Now, Outcome, Read, ReopenRefusal, Rules,
 };
+pub use redrives::RedrivePosition;
 pub use state::{Backoff, SharePartition, SharePartitions, Step, decode_steps, encode_steps};

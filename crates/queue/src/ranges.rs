@@ -16,6 +16,10 @@ pub(crate) fn common(one: &Range<Offset>, other: &Range<Offset>) -> Range<Offset
     one.start.max(other.start)..one.end.min(other.end)
 }
 
+pub(crate) fn first_of(offsets: &Range<Offset>, count: u64) -> Range<Offset> {
+    offsets.start..offsets.start + count.min(length(offsets)).cast_signed()
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ranges<V> {
     map: RangeMap<Offset, V>,
@@ -46,6 +50,14 @@ impl<V: Clone + Eq> Ranges<V> {
 
     pub(crate) fn contains(&self, offset: Offset) -> bool {
         self.map.contains_key(&offset)
+    }
+
+    pub(crate) fn get(&self, offset: Offset) -> Option<&V> {
+        self.map.get(&offset)
+    }
+
+    pub(crate) fn first_offset(&self) -> Option<Offset> {
+        self.iter().next().map(|(offsets, _)| offsets.start)
     }
 
     /// The parts of the ranges that lie within `offsets`.

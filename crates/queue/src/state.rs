@@ -3,7 +3,7 @@
 //! Invariants:
 //! - Every offset below `next` is finished unless it is open, and no offset from `next` on is finished.
 //! - A step carries absolute values, so a leader may repeat an entry whose outcome it does not know.
-//! - Steps and states are stored, so their variants and fields never change.
+//! - Steps and states are stored, so variants are only appended, and fields never change.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,7 +12,9 @@ use std::sync::Arc;
 use floe_model::{Offset, SubscriptionId, versioned};
 use serde::{Deserialize, Serialize};
 
+use crate::arrivals::Arrivals;
 use crate::ranges::{Ranges, common};
+use crate::redrives::{RedrivePosition, Redrives};
 
 /// The estimated memory of a share partition, and of one of its ranges, including the leader's copy.
 const PARTITION_BYTES: usize = 1024;
@@ -25,6 +27,18 @@ pub struct Backoff {
     pub until_ms: i64,
     /// Its length, which limits the wait of a leader whose clock is behind.
     pub length_ms: u32,
+}
+
+impl Backoff {
+    pub(crate) fn starting(wall_ms: i64, length_ms: u32) -> Self {
+        if length_ms == 0 {
+            return Self::default();
+        }
+        Self {
+            until_ms: wall_ms + i64::from(length_ms),
+            length_ms,
+        }
+    }
 }
 
 /// What is known about an open record.
@@ -70,6 +84,32 @@ pub enum Step {
     Reopen(Range<Offset>),
     /// The subscription is gone.
     Drop,
+    /// The next leader reserves these locked records for their consumers. This step and the following ones require feature
+    /// level 17.
+    Hold {
+        /// The records.
+        offsets: Range<Offset>,
+        /// The number of their failed deliveries, which does not change.
+        failures: u16,
+        /// How long they are reserved.
+        backoff: Backoff,
+    },
+    /// The group's delivery delay has changed.
+    Delay {
+        /// How long the replicas remember when records arrived.
+        length_ms: u32,
+    },
+    /// A redrive has advanced.
+    Redriven(RedrivePosition),
+}
+
+/// The part of a share partition that outlasts a reset.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct History {
+    pub(crate) delay_ms: u32,
+    /// By the log's time. It is empty without a delay.
+    pub(crate) arrivals: Arrivals,
+    pub(crate) redrives: Redrives,
 }
 
 /// Encodes the steps of one log entry.
@@ -85,11 +125,12 @@ pub fn decode_steps(bytes: &[u8]) -> Option<Vec<(SubscriptionId, Step)>> {
 }
 
 /// The replicated state of one group in one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SharePartition {
     number: u64,
     pub(crate) next: Offset,
     pub(crate) open: Ranges<Open>,
+    pub(crate) history: History,
 }
 
 impl SharePartition {
@@ -118,7 +159,60 @@ impl SharePartition {
         self.next = self.next.max(end);
     }
 
+    fn apply(&mut self, step: &Step, log: &Range<Offset>) {
+        match step {
+            Step::Begin { number, at } => {
+                self.number = *number;
+                self.next = (*at).min(log.end).max(log.start);
+                self.open = Ranges::default();
+            }
+            Step::Finish(offsets) => self.finish(common(offsets, log)),
+            Step::Reopen(offsets) => self.reopen(common(offsets, log)),
+            Step::Fail {
+                offsets,
+                failures,
+                backoff,
+            }
+            | Step::Hold {
+                offsets,
+                failures,
+                backoff,
+            } => {
+                let open = Open {
+                    failures: *failures,
+                    backoff: *backoff,
+                    dead: None,
+                };
+                self.mark(common(offsets, log), &open);
+            }
+            Step::Dead {
+                offsets,
+                failures,
+                reason,
+            } => {
+                let open = Open {
+                    failures: *failures,
+                    backoff: Backoff::default(),
+                    dead: Some(Arc::clone(reason)),
+                };
+                self.mark(common(offsets, log), &open);
+            }
+            Step::Delay { length_ms } => {
+                self.history.delay_ms = *length_ms;
+                if *length_ms == 0 {
+                    self.history.arrivals = Arrivals::default();
+                }
+            }
+            Step::Redriven(position) => self.history.redrives.set(*position),
+            Step::Drop => {}
+        }
+    }
+
     fn mark(&mut self, offsets: Range<Offset>, open: &Open) {
+        if offsets.is_empty() {
+            return;
+        }
+
         self.open_before(offsets.end);
         for (offsets, _) in self.open.take(offsets) {
             self.open.insert(offsets, open.clone());
@@ -126,6 +220,10 @@ impl SharePartition {
     }
 
     fn finish(&mut self, offsets: Range<Offset>) {
+        if offsets.is_empty() {
+            return;
+        }
+
         self.open_before(offsets.start);
         self.next = self.next.max(offsets.end);
         self.open.take(offsets);
@@ -168,63 +266,33 @@ impl SharePartitions {
     /// The estimated memory.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
-        let of_one = |it: &SharePartition| PARTITION_BYTES + RANGE_BYTES * it.open.range_count();
+        let of_one = |it: &SharePartition| {
+            PARTITION_BYTES
+                + RANGE_BYTES * it.open.range_count()
+                + 2 * it.history.arrivals.size_bytes()
+        };
         self.0.values().map(of_one).sum()
     }
 
     /// Applies a step to a partition whose records have the offsets `log`. Other offsets are ignored.
     pub fn apply(&mut self, id: SubscriptionId, step: &Step, log: &Range<Offset>) {
-        let (offsets, open) = match step {
-            Step::Begin { number, at } => {
-                let begun = SharePartition {
-                    number: *number,
-                    next: (*at).min(log.end).max(log.start),
-                    open: Ranges::default(),
-                };
-                return drop(self.0.insert(id, begun));
-            }
-            Step::Drop => return drop(self.0.remove(&id)),
-            Step::Finish(offsets) | Step::Reopen(offsets) => (offsets, Open::default()),
-            Step::Fail {
-                offsets,
-                failures,
-                backoff,
-            } => {
-                let (failures, backoff, dead) = (*failures, *backoff, None);
-                (
-                    offsets,
-                    Open {
-                        failures,
-                        backoff,
-                        dead,
-                    },
-                )
-            }
-            Step::Dead {
-                offsets,
-                failures,
-                reason,
-            } => {
-                let (failures, backoff, dead) =
-                    (*failures, Backoff::default(), Some(Arc::clone(reason)));
-                (
-                    offsets,
-                    Open {
-                        failures,
-                        backoff,
-                        dead,
-                    },
-                )
-            }
-        };
-        let offsets = common(offsets, log);
-        let Some(share) = self.0.get_mut(&id).filter(|_| !offsets.is_empty()) else {
-            return;
-        };
         match step {
-            Step::Finish(_) => share.finish(offsets),
-            Step::Reopen(_) => share.reopen(offsets),
-            _ => share.mark(offsets, &open),
+            Step::Begin { .. } => self.0.entry(id).or_default().apply(step, log),
+            Step::Drop => drop(self.0.remove(&id)),
+            _ => {
+                if let Some(share) = self.0.get_mut(&id) {
+                    share.apply(step, log);
+                }
+            }
+        }
+    }
+
+    /// Tells the groups with a delivery delay that the offsets below `end` had arrived at the log time `at_ms`.
+    pub fn note_arrivals(&mut self, end: Offset, at_ms: i64) {
+        for SharePartition { history, .. } in self.0.values_mut() {
+            if history.delay_ms > 0 {
+                history.arrivals.note(end, at_ms, history.delay_ms);
+            }
         }
     }
 
@@ -246,19 +314,44 @@ impl SharePartitions {
                 .map(|(offsets, open)| (offsets, open.clone()));
             (id, it.number, it.next, open.collect())
         };
-        versioned::encode(&self.0.iter().map(of_one).collect::<Encoded>())
+        let mut bytes = versioned::encode(&self.0.iter().map(of_one).collect::<Encoded>());
+
+        // Older releases can read the state as long as no step of feature level 17 has left a history.
+        let histories = self.0.iter().map(|(id, it)| (id, &it.history));
+        let histories: BTreeMap<_, _> = histories
+            .filter(|(_, it)| **it != History::default())
+            .collect();
+        if !histories.is_empty() {
+            bytes.extend(versioned::encode(&histories));
+        }
+        bytes
     }
 
     /// Decodes the output of [`Self::encode`].
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (shares, rest) = versioned::decode_start::<Encoded>(bytes).ok()?;
+        let mut histories = BTreeMap::<SubscriptionId, History>::new();
+        if !rest.is_empty() {
+            histories = versioned::decode_any_size(rest).ok()?;
+        }
+
         let mut all = BTreeMap::new();
-        for (id, number, next, ranges) in versioned::decode_any_size::<Encoded>(bytes).ok()? {
+        for (id, number, next, ranges) in shares {
             let mut open = Ranges::default();
             ranges
                 .into_iter()
                 .for_each(|(offsets, it)| open.insert(offsets, it));
-            all.insert(id, SharePartition { number, next, open });
+            let history = histories.remove(&id).unwrap_or_default();
+            all.insert(
+                id,
+                SharePartition {
+                    number,
+                    next,
+                    open,
+                    history,
+                },
+            );
         }
         Some(Self(all))
     }

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod scenarios;
+
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -19,6 +21,8 @@ const RULES: Rules = Rules {
     dead_max: 3,
     backoff_ms: 10,
     backoff_max_ms: 25,
+    jitter_percent: 0,
+    delay_ms: 0,
     has_dead_letters: true,
 };
 const BATCH: i64 = 4;
@@ -28,6 +32,8 @@ const BATCH: i64 = 4;
 struct Row {
     failures: u16,
     due_ms: i64,
+    /// Until then, a new leader reserves the record for its consumer.
+    held_until_ms: i64,
     is_dead: bool,
     is_finished: bool,
     is_absent: bool,
@@ -62,7 +68,7 @@ impl World {
             Delivery::resume(state.get(ID).unwrap(), Now::default()),
             vec![Row::default(); count],
         );
-        Self {
+        let mut world = Self {
             rules,
             rows,
             start: Offset::ZERO,
@@ -70,7 +76,61 @@ impl World {
             leader,
             pending: VecDeque::new(),
             now: Now::default(),
+        };
+        world.follow_delay();
+        world
+    }
+
+    fn follow_delay(&mut self) {
+        let end = self.end();
+        if self.leader.has_delay(&self.rules) {
+            let share = self.state.get(ID).unwrap();
+            self.pending
+                .extend(self.leader.follow_delay(share, end, &self.rules, self.now));
         }
+    }
+
+    fn append(&mut self) {
+        let due_ms = self.now.monotonic_ms + i64::from(self.rules.delay_ms);
+        self.rows.push(Row {
+            due_ms,
+            ..Row::default()
+        });
+        self.state.note_arrivals(self.end(), self.now.wall_ms);
+        self.follow_delay();
+    }
+
+    fn claim(&mut self, holder: u64, offset: i64, delivery: u16) -> bool {
+        let claim = Claim {
+            offset: Offset(offset),
+            delivery,
+        };
+        let claimed = self
+            .leader
+            .claim(Holder(holder), claim, self.end(), &self.rules, self.now);
+
+        if claimed.is_ok() && offset >= self.start.0 {
+            let row = &mut self.rows[offset as usize];
+            let until_ms = self.now.monotonic_ms + i64::from(self.rules.lock_ms);
+            assert!(
+                !row.is_finished && !row.is_dead && !row.is_decided,
+                "{row:?}"
+            );
+            assert_eq!(delivery, row.failures + 1);
+            assert_eq!(row.lock.get_or_insert((holder, until_ms)).0, holder);
+            row.due_ms = 0;
+        }
+        claimed.is_ok()
+    }
+
+    fn reopen(&mut self, offsets: &[i64]) -> Result<(), ReopenRefusal> {
+        let before = self.leader.counts();
+        let offsets = offsets.iter().copied().map(Offset).collect();
+        let steps = self.leader.reopen(&offsets, &self.rules);
+
+        assert!(steps.is_ok() || self.leader.counts() == before);
+        self.pending.extend(steps?);
+        Ok(())
     }
 
     fn end(&self) -> Offset {
@@ -82,8 +142,11 @@ impl World {
     }
 
     fn fetch(&mut self, holder: u64, records: u32, is_strict: bool) -> Vec<i64> {
-        let (mut demand, mut floor, mut got) =
-            (Demand::new(records, is_strict), self.start, Vec::new());
+        let (mut demand, mut floor, mut got) = (
+            Demand::new(records, is_strict).native(is_strict),
+            self.start,
+            Vec::new(),
+        );
         let mut is_alone = false;
         while let Some(wanted) = self.leader.wanted(floor..self.end(), &demand, &self.rules) {
             let end = Offset((wanted.end.0 + BATCH - 1) / BATCH * BATCH).min(self.end());
@@ -108,12 +171,13 @@ impl World {
                     row.lock = Some((holder, now_ms + i64::from(rules.lock_ms)));
                 }
                 assert!(one.delivery <= rules.deliveries_max);
-                is_alone |= one.delivery > 1 && one.delivery + 1 >= rules.deliveries_max;
+                is_alone |= one.delivery > 2 && one.delivery == rules.deliveries_max;
                 got.extend(one.offsets.start.0..one.offsets.end.0);
             }
             floor = end;
         }
         assert!(got.is_sorted() && (!is_alone || got.len() == 1), "{got:?}");
+        assert!(got.is_empty() || self.leader.counts().locked <= self.rules.locks_max);
         assert!(!is_strict || got.len() <= records as usize);
         got
     }
@@ -145,6 +209,7 @@ impl World {
     fn pass(&mut self, ms: i64) {
         self.now.monotonic_ms += ms;
         self.now.wall_ms += ms;
+        self.follow_delay();
         self.pending.extend(self.leader.tick(&self.rules, self.now));
         for row in &mut self.rows {
             row.lock.take_if(|it| it.1 <= self.now.monotonic_ms);
@@ -161,6 +226,7 @@ impl World {
             self.state
                 .apply(ID, &decoded[0].1, &(self.start..self.end()));
         }
+        self.state.note_arrivals(self.end(), self.now.wall_ms);
         self.leader.committed(&step, self.now);
         match step {
             Step::Finish(offsets) => self.rows_of(&offsets).iter_mut().for_each(|row| {
@@ -174,6 +240,7 @@ impl World {
             } => self.rows_of(&offsets).iter_mut().for_each(|row| {
                 assert_eq!(failures, row.failures + 1);
                 (row.failures, row.due_ms) = (failures, backoff.until_ms);
+                row.held_until_ms = 0;
             }),
             Step::Dead { offsets, .. } => self
                 .rows_of(&offsets)
@@ -185,6 +252,14 @@ impl World {
                     ..Row::default()
                 };
             }),
+            Step::Hold {
+                offsets, backoff, ..
+            } => {
+                for row in self.rows_of(&offsets) {
+                    row.held_until_ms = backoff.until_ms;
+                }
+            }
+            Step::Delay { .. } | Step::Redriven(_) => {}
             Step::Begin { .. } | Step::Drop => unreachable!(),
         }
     }
@@ -200,9 +275,13 @@ impl World {
         self.leader = Delivery::resume(self.state.get(ID).unwrap(), self.now);
         self.leader.trim_before(self.start);
         self.pending.clear();
-        self.rows
-            .iter_mut()
-            .for_each(|row| (row.lock, row.is_decided) = (None, false));
+        self.follow_delay();
+
+        for row in &mut self.rows {
+            row.lock = None;
+            row.is_decided = false;
+            row.due_ms = row.due_ms.max(row.held_until_ms);
+        }
     }
 
     fn act(&mut self, (kind, one, other): (u8, u8, u8)) {
@@ -214,7 +293,7 @@ impl World {
             .position(held)
             .map_or(offset, |it| it as i64);
         let offsets = own..(own + 1 + i64::from(other % 3)).min(self.end().0);
-        match kind % 20 {
+        match kind % 24 {
             0..=4 => drop(self.fetch(holder, 1 + u32::from(other % 5), one % 2 == 0)),
             5 | 6 => self.acknowledge(holder, offsets, Outcome::Accept),
             7 | 8 => self.acknowledge(holder, offsets, Outcome::Release { delay_ms: None }),
@@ -239,12 +318,16 @@ impl World {
                     .for_each(|row| row.lock = None);
             }
             16 => self.pending.extend(self.leader.finish_dead(at(0..offset))),
-            17 => self.pending.extend(
-                self.leader
-                    .reopen(Offset(offset), &self.rules)
-                    .ok()
-                    .flatten(),
-            ),
+            17 => self
+                .reopen(&[offset, offset + 1, offset / 2])
+                .unwrap_or_default(),
+            19 => self.append(),
+            20 => drop(self.claim(holder, offset, u16::from(one / 3 % 3))),
+            21 if one % 8 == 0 => self.pending.extend(self.leader.hand_over(self.now)),
+            21 => self.pass(2_000),
+            22 => self
+                .leader
+                .pass_unreadable(Offset(offset), &self.rules, self.now),
             18 => self.rows[offset as usize].is_absent = true,
             _ => {
                 self.start = (self.start + i64::from(one % 2)).min(self.end());
@@ -273,7 +356,6 @@ impl World {
             counts.locked,
             rows.iter().filter(|it| it.lock.is_some()).count() as u64
         );
-        assert!(counts.locked <= self.rules.locks_max);
         assert!(
             counts.open <= self.rules.open_max + BATCH as u64,
             "{counts:?}"
@@ -290,15 +372,17 @@ proptest! {
     #[test]
     fn every_history_agrees_with_the_table_and_can_be_drained(
         actions in proptest::collection::vec(any::<(u8, u8, u8)>(), 0..400),
+        delay_ms in proptest::sample::select(vec![0, 150]),
+        jitter_percent in 0..=100_u32,
     ) {
-        let mut world = World::new(40, RULES);
+        let mut world = World::new(40, Rules { jitter_percent, delay_ms, ..RULES });
         for action in actions {
             world.act(action);
             world.check();
         }
-        for _ in 0..100 {
+        for _ in 0..150 {
             world.pass(200);
-            world.pending.extend(world.leader.finish_dead(at(0..40)));
+            world.pending.extend(world.leader.finish_dead(Offset::ZERO..world.end()));
             for offset in world.fetch(0, 5, true) {
                 world.acknowledge(0, offset..offset + 1, Outcome::Accept);
             }

@@ -63,8 +63,10 @@ pub use nodes::{
 };
 pub use positions::{GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
 pub use queues::{
-    AlterQueue, JobOutcome, QueueAcknowledge, QueueDescription, QueueFetch, QueueHeartbeat,
-    QueueMember, QueuePart, QueueProgress, QueueRecords, QueueReopen, QueueSetting, QueueTopic,
+    AlterQueue, ClaimedJob, JobOutcome, QueueAcknowledge, QueueClaim, QueueClaimed,
+    QueueDescription, QueueFetch, QueueHeartbeat, QueueMember, QueuePart, QueueProgress,
+    QueueRecords, QueueRedrive, QueueRedriven, QueueReopen, QueueSetting, QueueTopic,
+    RedrivenLetter,
 };
 pub use records::{
     Fetch, FetchPart, FetchPartReply, ListOffsets, ListOffsetsPart, ListedOffset, OffsetAt,
@@ -374,4 +376,8 @@ pub trait ClientApi {
     async fn await_topic_restore(topic_id: floe_model::TopicId) -> Result<bool, Failure>;
     /// Like `fetch`, but the request and the response list only the partitions that have changed.
     async fn fetch_in_session(request: SessionFetch) -> Result<SessionRecords, Failure>;
+    /// Locks the records that a consumer has received from earlier leaders.
+    async fn queue_claim(request: QueueClaim) -> Result<QueueClaimed, Failure>;
+    /// Delivers the records of dead letters again, once for each letter.
+    async fn queue_redrive(request: QueueRedrive) -> Result<QueueRedriven, Failure>;
 }

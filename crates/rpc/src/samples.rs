@@ -1,5 +1,8 @@
 //! One of each kind of message, for tests of the wire.
 
+mod acls;
+mod peers;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -7,6 +10,8 @@ use floe_access::*;
 use floe_model::*;
 use floe_record::{BatchBuilder, Compression, Entry, EntryBody, Record, StampedBatch};
 
+use self::acls::{access_report, acl_listing, range_acl};
+pub(crate) use self::peers::{peer_requests, peer_responses};
 use crate::*;
 
 pub(crate) fn batch(value_bytes: usize) -> StampedBatch {
@@ -401,6 +406,28 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 forgotten: vec![key()],
             },
         },
+        R::QueueClaim {
+            request: crate::QueueClaim {
+                member: queue_member(),
+                jobs: vec![crate::ClaimedJob {
+                    key: key(),
+                    offset: Offset(3),
+                    delivery: 1,
+                }],
+            },
+        },
+        R::QueueRedrive {
+            request: crate::QueueRedrive {
+                group: queue_member().group,
+                key: key(),
+                letters_key: key(),
+                pass: 1,
+                letters: vec![crate::RedrivenLetter {
+                    letter_offset: Offset(0),
+                    record_offset: Offset(3),
+                }],
+            },
+        },
     ]
 }
 
@@ -510,110 +537,5 @@ pub(crate) fn client_responses() -> Vec<ClientApiResponse> {
         ClientApiResponse::AlterAccess(Ok(())),
         ClientApiResponse::DescribeUser(Ok(access_report())),
         ClientApiResponse::ListAcls(Ok(acl_listing())),
-    ]
-}
-
-fn acl_listing() -> AclListing {
-    AclListing {
-        acls: vec![range_acl()],
-        quotas: Vec::new(),
-    }
-}
-
-fn range_acl() -> Acl {
-    Acl {
-        kind: ResourceKind::Topic,
-        name: NamePattern::Any,
-        user: None,
-        permission: Permission::Allow,
-        operation: None,
-        host: "2001:db8::/32".parse().unwrap(),
-    }
-}
-
-fn access_report() -> AccessReport {
-    let name = UserName::new("alice").unwrap();
-    AccessReport {
-        answered_by: NodeId(2),
-        phase: Phase::Prepared,
-        allows_without_rules: false,
-        users: vec![UserInfo {
-            name: name.clone(),
-            is_superuser: true,
-            mechanisms: vec![Mechanism::ScramSha512],
-        }],
-        rules: vec![Rule {
-            kind: ResourceKind::Topic,
-            name: NamePattern::Prefix("orders".to_owned()),
-            user: Some(name),
-            grant: Grant {
-                permission: Permission::Allow,
-                operation: Some(Operation::Read),
-                address: None,
-            },
-        }],
-        quotas: vec![QuotaInfo {
-            entity: QuotaEntity::Address(None),
-            key: QuotaKey::ConnectionCreationRate,
-            rate: QuotaRate::new(10.0).unwrap(),
-        }],
-        let_through: vec![LetThroughInfo {
-            asker: "User:ANONYMOUS".to_owned(),
-            operation: Operation::Write,
-            resource: "topic 'orders'".to_owned(),
-            count: 3,
-            last_ms: 1_700_000_000_000,
-        }],
-        unguarded: vec![NodeId(3)],
-    }
-}
-
-pub(crate) fn peer_requests() -> Vec<PeerApiRequest> {
-    vec![
-        PeerApiRequest::Append {
-            requests: vec![append(Vec::new()), append(entries())],
-        },
-        PeerApiRequest::Beat {
-            beat: Beat {
-                incarnation: Incarnation(4),
-                seq: 0,
-                claims: vec![Claim {
-                    group: RaftGroupId(1000),
-                    epoch: LeaderEpoch(3),
-                }],
-                withdrawn: vec![RaftGroupId(1001)],
-            },
-        },
-        PeerApiRequest::Cluster {
-            request: ClusterRequest::ProposeMetadata {
-                command: Payload::from(vec![1; 300]),
-            },
-        },
-        PeerApiRequest::Cluster {
-            request: ClusterRequest::Transactions {
-                calls: transaction_calls(),
-                is_relayed: false,
-            },
-        },
-    ]
-}
-
-pub(crate) fn peer_responses() -> Vec<PeerApiResponse> {
-    vec![
-        PeerApiResponse::Append(vec![AppendReply {
-            group: RaftGroupId(1000),
-            outcome: AppendOutcome::HigherVote(Payload::from(vec![9])),
-        }]),
-        PeerApiResponse::Beat(BeatReply::Heard),
-        PeerApiResponse::Cluster(Ok(ClusterReply::Transactions(vec![
-            TransactionReply::Verified(TransactionNumber(9)),
-            TransactionReply::Refused(TransactionError::Fenced),
-            TransactionReply::Written,
-            TransactionReply::Unavailable,
-        ]))),
-        PeerApiResponse::Beat(BeatReply::Succeeded(vec![Claim {
-            group: RaftGroupId(1000),
-            epoch: LeaderEpoch(3),
-        }])),
     ]
 }

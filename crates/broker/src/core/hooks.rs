@@ -5,16 +5,21 @@
 //! - The references are weak, because every feature holds the `Core` that holds them.
 
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use floe_metadata::State;
 use floe_model::RaftGroupId;
 use floe_rpc::NodeFacts;
+use futures::future::{BoxFuture, join_all};
 
 use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
 use crate::partition::{PartitionEvent, PartitionListener};
 use crate::report::budget::BudgetUsage;
 use crate::report::findings::Findings;
 use crate::report::gauges::Scrape;
+
+/// How long a leadership transfer waits for the features.
+const HANDOVER_LIMIT: Duration = Duration::from_secs(1);
 
 /// A part of the broker with its own state. It implements the calls that it needs.
 pub(crate) trait Feature: Send + Sync {
@@ -26,6 +31,11 @@ pub(crate) trait Feature: Send + Sync {
 
     /// Reacts to an event of a partition replica. This may run inside Raft's state machine.
     fn on_partition(&self, _group: RaftGroupId, _event: PartitionEvent) {}
+
+    /// Starts to commit what the next leader of a Raft group should know. A planned transfer waits briefly for the future.
+    fn before_transfer(self: Arc<Self>, _group: RaftGroupId) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
 
     /// Reacts to a newly opened replica of an offsets partition.
     fn on_offsets_replica(
@@ -63,6 +73,16 @@ impl Hooks {
     pub(crate) fn register(&self, features: &[Arc<dyn Feature>]) {
         self.features
             .get_or_init(|| features.iter().map(Arc::downgrade).collect());
+    }
+
+    /// Lets the features prepare for the transfer of these groups' leadership.
+    pub(crate) async fn before_transfer(&self, groups: &[RaftGroupId]) {
+        let mut commits = Vec::new();
+        for &group in groups {
+            commits.extend(self.features().filter_map(|it| it.before_transfer(group)));
+        }
+
+        drop(tokio::time::timeout(HANDOVER_LIMIT, join_all(commits)).await);
     }
 
     pub(crate) fn features(&self) -> impl Iterator<Item = Arc<dyn Feature>> {

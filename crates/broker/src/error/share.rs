@@ -22,6 +22,12 @@ pub enum ShareError {
         Level::QUEUES
     )]
     BelowLevel,
+    /// The replicas cannot store the position of a redrive yet.
+    #[error("this kind of redrive requires feature level {}", Level::INTEGRITY)]
+    RedriveBelowLevel,
+    /// No record can be reopened until consumers have finished some.
+    #[error("the queue has too many open records in this partition; let its consumers finish some")]
+    Full,
 }
 
 impl ShareError {
@@ -29,8 +35,8 @@ impl ShareError {
         match self {
             Self::NotLocked => ErrorCode::FencedToken,
             Self::RenewalDisabled => ErrorCode::InvalidRequest,
-            Self::TooManySessions => ErrorCode::Busy,
-            Self::BelowLevel => ErrorCode::UnsupportedVersion,
+            Self::TooManySessions | Self::Full => ErrorCode::Busy,
+            Self::BelowLevel | Self::RedriveBelowLevel => ErrorCode::UnsupportedVersion,
         }
     }
 }

@@ -238,6 +238,8 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::QueueHeartbeat(answer) => answer.as_ref().err(),
         R::QueueFetch(answer) => answer.as_ref().err(),
         R::QueueAcknowledge(answer) => answer.as_ref().err(),
+        R::QueueClaim(answer) => answer.as_ref().err(),
+        R::QueueRedrive(answer) => answer.as_ref().err(),
         R::QueueReopen(answer) => answer.as_ref().err(),
         R::RestoreTopic(answer) => answer.as_ref().err(),
         R::AwaitTopicRestore(answer) => answer.as_ref().err(),

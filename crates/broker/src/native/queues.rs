@@ -11,14 +11,14 @@ use floe_group::consumer::{JOIN_EPOCH, LEAVE_EPOCH};
 use floe_group::share::Heartbeat;
 use floe_metadata::{ShareEdit, ShareStart};
 use floe_model::{GroupName, LeaderEpoch, MemberId, Offset};
-use floe_queue::{Acknowledgement, Outcome};
+use floe_queue::{Acknowledgement, Claim, Outcome};
 use floe_rpc::{
-    AlterQueue, Failure, FetchPartReply, JobOutcome, PartitionKey, QueueAcknowledge,
-    QueueDescription, QueueFetch, QueueHeartbeat, QueueMember, QueuePart, QueueRecords,
-    QueueReopen, WireBatch,
+    AlterQueue, Failure, FetchPartReply, JobOutcome, PartitionKey, QueueAcknowledge, QueueClaim,
+    QueueClaimed, QueueDescription, QueueFetch, QueueHeartbeat, QueueMember, QueuePart,
+    QueueRecords, QueueRedrive, QueueRedriven, QueueReopen, WireBatch,
 };
 
-use crate::error::Error;
+use crate::error::{Error, ShareError};
 use crate::features::queues::assignment::ShareAssignment;
 use crate::features::queues::fetch::{LockedRecords, ShareFetch};
 use crate::features::queues::sessions::ShareSession;
@@ -266,12 +266,69 @@ impl ClientService {
                         offsets: offset..offset + 1,
                         outcome,
                     }];
-                    self.for_all().share_acknowledge(&session, key, &one).await
+                    self.for_all()
+                        .share_acknowledge_strictly(&session, key, &one)
+                        .await
                 }
             });
         }
         let outcomes = commits.into_iter().map(async |commit| Ok(commit?.await?));
         Ok(futures::future::join_all(outcomes).await)
+    }
+
+    pub(super) async fn claim_in_queue(&self, request: QueueClaim) -> Result<QueueClaimed, Error> {
+        if request.jobs.len() > OUTCOMES_MAX {
+            return Err(Error::invalid_request(format!(
+                "one request claims at most {OUTCOMES_MAX} jobs"
+            )));
+        }
+        let group = request.member.group.clone();
+        let broker = self
+            .with(Operation::Read, Resource::Group(group.as_str()))
+            .await?;
+
+        let mut results = Vec::new();
+        if !request.jobs.is_empty() {
+            let session = self.session_of(request.member).await?;
+            let ids = request.jobs.iter().map(|it| it.key.topic_id).collect();
+            let refused = self.refused_topics(Operation::Read, ids).await;
+
+            for job in request.jobs {
+                let claim = Claim {
+                    offset: job.offset,
+                    delivery: job.delivery,
+                };
+                let result = match refused.get(&job.key.topic_id) {
+                    Some(error) => Err(error.clone()),
+                    None => broker.share_claim(&session, job.key, claim).await,
+                };
+                results.push(result.map_err(Failure::from));
+            }
+        }
+
+        let state = broker.metadata_state();
+        let settings = state.shares().settings(&group);
+        Ok(QueueClaimed {
+            lock_ms: settings.lock_ms,
+            deliveries_max: settings.deliveries_max,
+            results,
+        })
+    }
+
+    pub(super) async fn redrive_in_queue(
+        &self,
+        request: QueueRedrive,
+    ) -> Result<QueueRedriven, Error> {
+        self.with(Operation::Read, Resource::Group(request.group.as_str()))
+            .await?;
+        // The position makes later redrives skip dead letters, so only a reader of those may advance it.
+        let topics = [request.key.topic_id, request.letters_key.topic_id];
+        let broker = self.with_topics(Operation::Read, topics).await?;
+
+        match self.admin(broker).redrive_letters(&request).await {
+            Err(Error::Share(ShareError::Full)) => Ok(QueueRedriven::Full),
+            outcome => outcome,
+        }
     }
 
     pub(super) async fn reopen_in_queue(&self, request: QueueReopen) -> Result<Vec<Offset>, Error> {

@@ -14,12 +14,12 @@ use floe_rpc::{
     Latest, LatestPage, LeaveGroup, ListOffsets, ListTransactions, ListedOffset, LocateKeys,
     MovePlan, NodeFindings, NodeSetting, NodeState, NodeStats, OpenTransaction, OrderMoves,
     PartitionKey, PositionsPage, PositionsRequest, Produce, ProducePartReply, ProducerIdentity,
-    QueueAcknowledge, QueueDescription, QueueFetch, QueueHeartbeat, QueueRecords, QueueReopen,
-    RecordTime, RecordTimes, RemoteStatus, ReplicaSize, SessionFetch, SessionRecords,
-    SetReplication, StageOffsets, StopVerdict, StricterCleanups, TopicDefault, TopicDefaultEdits,
-    TopicInfo, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest, TrafficSample,
-    TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UnreadQuery, UnreadRecord,
-    UpgradeCluster,
+    QueueAcknowledge, QueueClaim, QueueClaimed, QueueDescription, QueueFetch, QueueHeartbeat,
+    QueueRecords, QueueRedrive, QueueRedriven, QueueReopen, RecordTime, RecordTimes, RemoteStatus,
+    ReplicaSize, SessionFetch, SessionRecords, SetReplication, StageOffsets, StopVerdict,
+    StricterCleanups, TopicDefault, TopicDefaultEdits, TopicInfo, TopicSetting,
+    TopicSettingsRequest, Topics, TopicsRequest, TrafficSample, TransactionInfo,
+    TransactionalProduce, TransactionsPage, Trim, UnreadQuery, UnreadRecord, UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -504,6 +504,18 @@ impl ClientApi for ClientService {
 
     async fn queue_reopen(self, _: Context, request: QueueReopen) -> Result<Vec<Offset>, Failure> {
         Ok(Box::pin(self.reopen_in_queue(request)).await?)
+    }
+
+    async fn queue_claim(self, _: Context, request: QueueClaim) -> Result<QueueClaimed, Failure> {
+        Ok(Box::pin(self.claim_in_queue(request)).await?)
+    }
+
+    async fn queue_redrive(
+        self,
+        _: Context,
+        request: QueueRedrive,
+    ) -> Result<QueueRedriven, Failure> {
+        Ok(Box::pin(self.redrive_in_queue(request)).await?)
     }
 
     async fn alter_queue(self, _: Context, request: AlterQueue) -> Result<(), Failure> {

@@ -202,6 +202,8 @@ impl Node {
             core.draining.cancel();
             // 2. Transfer leadership, so that clients can continue on other nodes. Pending proposals complete
             // meanwhile.
+            let groups: Vec<_> = core.partitions.all().iter().map(|it| it.group()).collect();
+            drop(tokio::time::timeout(deadline / 6, core.hooks.before_transfer(&groups)).await);
             core.raft.transfer_all(deadline / 3).await;
             // 3. Stop connections and background tasks. All of them watch the `stop` token.
             core.stop.cancel();

@@ -3,44 +3,45 @@
 //! Invariants:
 //! - It fetches only while the application waits for a job, and gives back what the application does not take soon.
 //!   So a slow job keeps no other records from other consumers.
-//! - An outcome goes to the node that has granted the lock, and is sent once.
+//! - While a record's last delivery waits or runs, it fetches nothing, and gives back what still arrives.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::{ErrorCode, GroupName, Offset, TopicName};
-use floe_rpc::{
-    ClientConnection, Failure, JobOutcome, PartitionKey, PeerIdentity, QueueAcknowledge,
-    QueueFetch, QueueHeartbeat, QueueMember, QueuePart, QueueRecords,
-};
+use floe_rpc::{JobOutcome, PartitionKey, PeerIdentity, QueueHeartbeat, QueueMember, QueuePart};
 use futures::StreamExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use super::Job;
+use super::calls::{Answers, CALL_TIMEOUT, Claimed, Fetched, Leaders};
 use super::fetches::{Fetches, Planned};
+use super::isolation::Isolation;
+use super::job::Unseen;
 use super::listing::Listing;
+use super::locks::{Errand, Grant, Locks, Place};
 use super::routes::Routes;
-use crate::connection::Connections;
+use super::{Job, Options};
 use crate::consumer::records_of;
 use crate::error::Cause;
 use crate::routing::{ATTEMPT_TIMEOUT, Call, Coordinator, is_final};
 use crate::{Client, Error, ErrorKind, Message};
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(15);
-const FETCH_BYTES_MAX: u32 = 4 << 20;
 /// The interval at which renewals and other deadlines are checked, and the pause after a failed fetch.
 const TICK: Duration = Duration::from_millis(100);
 const UNSEEN_FOR_MAX: Duration = Duration::from_secs(1);
-const RENEWED_FOR_MAX: Duration = Duration::from_secs(3600);
+/// Fetched records wait for the delivery limit without being renewed, so this is below the shortest lock.
+const LIMIT_TIMEOUT: Duration = Duration::from_millis(500);
+/// A node refuses a request with more outcomes or claims.
+const ERRANDS_MAX: usize = 10_000;
 /// Added partitions are noticed at this interval.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Topics that were added to the queue are noticed at this interval.
 const TOPICS_INTERVAL: Duration = Duration::from_secs(30);
 
-type Reply<T> = oneshot::Sender<Result<T, Error>>;
+pub(super) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 
 #[derive(Debug)]
 pub(super) enum Command {
@@ -50,35 +51,19 @@ pub(super) enum Command {
 }
 
 enum Event {
-    Fetched(
-        String,
-        Option<Arc<ClientConnection>>,
-        Result<QueueRecords, Error>,
-    ),
-    Acknowledged,
+    /// With the queue's delivery limit, if it was asked for.
+    Fetched(Fetched, Option<u16>),
+    Acknowledged(Vec<Errand>, Answers),
+    Claimed(Vec<Errand>, Claimed),
     Beaten(Result<u32, Error>),
     /// With the queue's topics, if they were asked for.
     Refreshed(Result<(), Error>, Option<Vec<TopicName>>),
 }
 
-struct Lock {
-    addr: Arc<str>,
-    key: PartitionKey,
-    offset: Offset,
-    since: Duration,
-    renew_at: Duration,
-    renewal_interval: Duration,
-    /// The lock would end with its connection, which the pool replaces when a token is renewed.
-    _connection: Option<Arc<ClientConnection>>,
-}
-
-type Outcomes = Vec<((PartitionKey, Offset, JobOutcome), Option<Reply<()>>)>;
-
 pub(super) struct Driver {
     client: Client,
-    connections: Connections,
+    leaders: Arc<Leaders>,
     coordinator: Arc<Coordinator>,
-    member: QueueMember,
     topics: Vec<TopicName>,
     /// When to ask for the queue's topics again, if the application has named none.
     pub(super) topics_due_at: Option<Duration>,
@@ -89,12 +74,14 @@ pub(super) struct Driver {
     routes: Routes,
     /// By the address of a node. Each is locked by the one fetch that is in progress there.
     listings: BTreeMap<String, Arc<Mutex<Listing<PeerIdentity>>>>,
-    locks: BTreeMap<u64, Lock>,
-    last_id: u64,
-    unseen: VecDeque<(u64, Message, u16)>,
+    locks: Locks,
+    unseen: VecDeque<Unseen>,
+    unseen_for: Duration,
+    /// A last delivery that waits for the other jobs to end.
+    solitary: Option<Unseen>,
+    isolation: Isolation,
     waiting: Option<Reply<Job>>,
     failure: Option<Error>,
-    unsent: BTreeMap<Arc<str>, Outcomes>,
     acknowledging: usize,
     /// When the next heartbeat is due, or `None` while one is in progress.
     beat_at: Option<Duration>,
@@ -109,35 +96,36 @@ impl Driver {
         client: Client,
         member: QueueMember,
         topics: Vec<TopicName>,
-        in_flight: usize,
+        options: Options,
         commands: mpsc::Sender<Command>,
         timeout: Duration,
     ) -> Result<Self, Error> {
         let mut driver = Self {
-            connections: Connections::new(Arc::clone(&client.core.dialler)),
             coordinator: Arc::new(Coordinator::new(member.group.clone())),
+            leaders: Arc::new(Leaders::new(client.clone(), member)),
             refreshed_at: Some(client.core.env.clock.now()),
             client,
-            member,
             topics,
             topics_due_at: None,
-            in_flight,
+            in_flight: options.in_flight,
             commands,
             calls: FuturesUnordered::new(),
             fetches: Fetches::default(),
             routes: Routes::default(),
             listings: BTreeMap::new(),
-            locks: BTreeMap::new(),
-            last_id: 0,
+            locks: Locks::new(options.renew_for),
             unseen: VecDeque::new(),
+            unseen_for: UNSEEN_FOR_MAX,
+            solitary: None,
+            isolation: Isolation::new(options.isolate_for),
             waiting: None,
             failure: None,
-            unsent: BTreeMap::new(),
             acknowledging: 0,
             beat_at: None,
             is_layout_suspect: false,
             is_closing: false,
         };
+
         let interval_ms = driver
             .heartbeat(Some(driver.topics.clone()), timeout)
             .await?;
@@ -146,19 +134,25 @@ impl Driver {
     }
 
     pub(super) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
-        let (mut tick, mut received) = (tokio::time::interval(TICK), Vec::new());
+        let mut received = Vec::new();
+        let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        while !(self.is_closing && self.acknowledging == 0 && self.fetches.is_idle()) {
+
+        while !(self.is_closing && self.locks.ending() == 0 && self.fetches.is_idle()) {
             tokio::select! {
                 biased;
                 _ = tick.tick() => self.keep_deadlines(),
                 Some(event) = self.calls.next() => self.handle(event),
                 _ = commands.recv_many(&mut received, self.in_flight + 2) => received.drain(..).for_each(|it| self.obey(it)),
             }
-            self.deliver();
-            self.acknowledge();
-            self.fetch();
+
+            let now = self.now();
+            self.give_back_unwanted(now);
+            self.deliver(now);
+            self.send_errands();
+            self.fetch(self.room());
         }
+
         // A heartbeat in progress could join again after the departure.
         let beating = async {
             while self.beat_at.is_none()
@@ -182,7 +176,7 @@ impl Driver {
     ) -> BoxFuture<'static, Result<u32, Error>> {
         let (client, coordinator) = (self.client.clone(), Arc::clone(&self.coordinator));
         let request = QueueHeartbeat {
-            member: self.member.clone(),
+            member: self.leaders.member.clone(),
             topics,
         };
         let ask = move |call: Call| {
@@ -195,66 +189,100 @@ impl Driver {
     fn obey(&mut self, command: Command) {
         match command {
             Command::Next(reply) => self.waiting = Some(reply),
-            Command::Finish(id, outcome, reply) => self.finish(id, outcome, reply),
+            Command::Finish(id, outcome, reply) => {
+                self.locks.finish(id, outcome, reply, self.now())
+            }
             Command::Close => (self.is_closing, self.waiting) = (true, None),
         }
     }
 
-    fn finish(&mut self, id: u64, outcome: JobOutcome, reply: Option<Reply<()>>) {
-        if let Some(lock) = self.locks.remove(&id) {
-            self.unsent
-                .entry(lock.addr)
-                .or_default()
-                .push(((lock.key, lock.offset, outcome), reply));
+    fn is_isolating(&self) -> bool {
+        self.solitary.is_some() || self.isolation.is_running()
+    }
+
+    fn give_back_unwanted(&mut self, now: Duration) {
+        if self
+            .isolation
+            .end_if_over(|id| self.locks.contains(id), now)
+        {
+            self.fetches.hurry(now);
+        }
+
+        let wants_none = self.is_closing || self.is_isolating();
+        while (wants_none || self.locks.undecided() > self.in_flight)
+            && let Some(record) = self.unseen.pop_back()
+        {
+            self.locks.finish(record.id, JobOutcome::Return, None, now);
+        }
+
+        while let Some(record) = self.unseen.front()
+            && (now >= record.fetched_at + self.unseen_for || record.lost.is_cancelled())
+        {
+            self.locks.finish(record.id, JobOutcome::Return, None, now);
+            self.unseen.pop_front();
+        }
+
+        let has_taker = self.waiting.is_some() && self.locks.undecided() <= self.in_flight;
+        let is_unwanted = |it: &mut Unseen| {
+            let is_stale = !has_taker && now >= it.fetched_at + self.unseen_for;
+            self.is_closing || is_stale || it.lost.is_cancelled()
+        };
+        if let Some(record) = self.solitary.take_if(is_unwanted) {
+            self.locks.finish(record.id, JobOutcome::Return, None, now);
         }
     }
 
-    fn deliver(&mut self) {
-        while !self.unseen.is_empty() && (self.is_closing || self.locks.len() > self.in_flight) {
-            if let Some((id, ..)) = self.unseen.pop_back() {
-                self.finish(id, JobOutcome::Return, None);
-            }
+    fn deliver(&mut self, now: Duration) {
+        let Some(reply) = self.waiting.take() else {
+            return;
+        };
+
+        if let Some(error) = self.failure.take() {
+            drop(reply.send(Err(error)));
+        } else if let Some(record) = self.next_record(now) {
+            drop(reply.send(Ok(Job::new(record, self.commands.clone()))));
+        } else {
+            self.waiting = Some(reply);
         }
-        if let Some(reply) = self
-            .waiting
-            .take_if(|_| self.failure.is_some() || !self.unseen.is_empty())
-        {
-            let job = |(id, message, deliveries)| {
-                Ok(Job::new(id, message, deliveries, self.commands.clone()))
-            };
-            if let Some(next) = self
-                .failure
-                .take()
-                .map(Err)
-                .or_else(|| self.unseen.pop_front().map(job))
-            {
-                drop(reply.send(next));
-            }
+    }
+
+    fn next_record(&mut self, now: Duration) -> Option<Unseen> {
+        let Some(record) = &self.solitary else {
+            return self.unseen.pop_front();
+        };
+
+        // A crash would also fail the records that are on their way from or to a leader.
+        let is_alone = self.locks.count_after(self.isolation.outlasted_id) == 1
+            && !self.fetches.expects_response(now);
+        let has_room = self.locks.undecided() <= self.in_flight;
+        let has_waited = now >= record.fetched_at + self.isolation.patience();
+        if !(has_room && (is_alone || has_waited)) {
+            return None;
+        }
+
+        if !is_alone {
+            self.isolation.outlasted_id = record.id;
+        }
+        self.isolation.begin(record.id, now);
+        self.solitary.take()
+    }
+
+    fn review_locks(&mut self, now: Duration) {
+        let layouts = &self.client.core.layouts;
+        let leader_of = |key| layouts.leader(key).map(|(_, _, addr)| addr.into());
+        let review = self.locks.review(leader_of, now);
+
+        self.is_layout_suspect |= review.is_layout_suspect;
+        if !self.is_closing || self.locks.ending() > 0 {
+            self.fetch(review.refetches);
         }
     }
 
     fn keep_deadlines(&mut self) {
         let now = self.now();
-        while let Some((id, ..)) = self.unseen.front()
-            && self
-                .locks
-                .get(id)
-                .is_none_or(|lock| now >= lock.renew_at.min(lock.since + UNSEEN_FOR_MAX))
-        {
-            self.finish(*id, JobOutcome::Return, None);
-            self.unseen.pop_front();
-        }
-        for lock in self
-            .locks
-            .values_mut()
-            .filter(|it| now >= it.renew_at && now < it.since + RENEWED_FOR_MAX)
-        {
-            lock.renew_at = now + lock.renewal_interval;
-            self.unsent
-                .entry(Arc::clone(&lock.addr))
-                .or_default()
-                .push(((lock.key, lock.offset, JobOutcome::Renew), None));
-        }
+        self.give_back_unwanted(now);
+        self.review_locks(now);
+
         if self
             .beat_at
             .take_if(|at| now >= *at && !self.is_closing)
@@ -264,6 +292,11 @@ impl Driver {
             self.calls
                 .push(Box::pin(async move { Event::Beaten(beat.await) }));
         }
+
+        self.refresh_if_due(now);
+    }
+
+    fn refresh_if_due(&mut self, now: Duration) {
         let is_suspect = self.is_layout_suspect || self.fetches.has_late(now);
         if self
             .refreshed_at
@@ -276,7 +309,7 @@ impl Driver {
                 client.core.want_second_opinion();
             }
             let is_due = self.topics_due_at.is_some_and(|at| now >= at);
-            let queue = is_due.then(|| self.member.group.clone());
+            let queue = is_due.then(|| self.leaders.member.group.clone());
             self.topics_due_at = is_due.then(|| now + TOPICS_INTERVAL).or(self.topics_due_at);
             self.calls.push(Box::pin(async move {
                 let described = OptionFuture::from(queue.map(|it| topics_of(&client, it))).await;
@@ -287,40 +320,40 @@ impl Driver {
         }
     }
 
-    fn acknowledge(&mut self) {
-        for (addr, outcomes) in std::mem::take(&mut self.unsent) {
-            let (outcomes, replies): (Vec<_>, Vec<_>) = outcomes.into_iter().unzip();
-            let (connections, request) = (
-                self.connections.clone(),
-                QueueAcknowledge {
-                    member: self.member.clone(),
-                    outcomes,
-                },
-            );
+    fn send_errands(&mut self) {
+        let outbox = self.locks.take_outbox();
+
+        for (addr, errands) in requests_of(outbox.acknowledgements) {
+            let leaders = Arc::clone(&self.leaders);
             self.acknowledging += 1;
             self.calls.push(Box::pin(async move {
-                let ask = |call: Call| async move {
-                    call.api.queue_acknowledge(call.context, request).await
-                };
-                let results = connections.ask(&addr, CALL_TIMEOUT, false, ask).await;
-                for (index, reply) in replies.into_iter().enumerate() {
-                    let result = results
-                        .as_ref()
-                        .map_err(Error::clone)
-                        .and_then(|it| it.get(index).ok_or(Cause::Answer.into()));
-                    let result =
-                        result.and_then(|it| it.as_ref().copied().map_err(refused_outcome));
-                    drop(reply.map(|reply| reply.send(result)));
-                }
-                Event::Acknowledged
+                let answers = leaders.acknowledge(&addr, &errands).await;
+                Event::Acknowledged(errands, answers)
+            }));
+        }
+
+        for (addr, errands) in requests_of(outbox.claims) {
+            let leaders = Arc::clone(&self.leaders);
+            self.calls.push(Box::pin(async move {
+                let claimed = leaders.claim(&addr, &errands).await;
+                Event::Claimed(errands, claimed)
             }));
         }
     }
 
-    fn fetch(&mut self) {
-        let room = self.in_flight.saturating_sub(self.locks.len());
-        // The last condition bounds the outcomes that wait for a slow node.
-        if self.waiting.is_none() || room == 0 || self.acknowledging > 2 * self.in_flight + 2 {
+    /// How many records the consumer wants now.
+    fn room(&self) -> usize {
+        // This bounds the outcomes that wait for a slow node.
+        let is_congested = self.acknowledging > 2 * self.in_flight + 2;
+        if self.waiting.is_none() || self.is_isolating() || is_congested {
+            return 0;
+        }
+
+        self.in_flight.saturating_sub(self.locks.undecided())
+    }
+
+    fn fetch(&mut self, room: usize) {
+        if room == 0 {
             return;
         }
 
@@ -341,45 +374,37 @@ impl Driver {
     }
 
     fn start_fetch(&mut self, planned: Planned) {
-        let mut request = QueueFetch {
-            member: self.member.clone(),
-            partitions: Vec::new(),
-            records_max: planned.records_max as u32,
-            bytes_max: FETCH_BYTES_MAX,
-            wait_ms_max: planned.wait.as_millis() as u32,
-        };
-        let Planned {
-            addr, partitions, ..
-        } = planned;
-        let connections = self.connections.clone();
-        let listing = Arc::clone(self.listings.entry(addr.clone()).or_default());
+        let leaders = Arc::clone(&self.leaders);
+        let listing = Arc::clone(self.listings.entry(planned.addr.clone()).or_default());
+        let needs_limit = self.isolation.needs_limit(self.now());
 
         self.calls.push(Box::pin(async move {
-            let send = |request, timeout| {
-                let ask =
-                    |call: Call| async move { call.api.queue_fetch(call.context, request).await };
-                connections.ask(&addr, timeout, false, ask)
-            };
-            let Ok(connection) = connections.get_within(&addr, ATTEMPT_TIMEOUT).await else {
-                *listing.lock().await = Listing::default();
-                request.partitions = partitions.to_vec();
-                let records = send(request, TICK).await;
-                return Event::Fetched(addr, None, records);
-            };
+            let fetched = leaders.fetch(planned, &mut *listing.lock().await).await;
 
-            let process = connection.server().clone();
-            let mut listing = listing.lock().await;
-            let records = listing
-                .fetch(process, request, partitions, |it| send(it, CALL_TIMEOUT))
-                .await;
-            Event::Fetched(addr, Some(Arc::new(connection)), records)
+            let mut deliveries_max = None;
+            if needs_limit && fetched.has_retries() {
+                let asked = leaders.deliveries_max(&fetched.grant.addr, LIMIT_TIMEOUT);
+                deliveries_max = asked.await.ok();
+            }
+            Event::Fetched(fetched, deliveries_max)
         }));
     }
 
     fn handle(&mut self, event: Event) {
         let now = self.now();
         match event {
-            Event::Acknowledged => self.acknowledging -= 1,
+            Event::Acknowledged(errands, answers) => {
+                self.acknowledging -= 1;
+                for (index, errand) in errands.iter().enumerate() {
+                    self.locks.acknowledged(errand, answers.get(index));
+                }
+            }
+            Event::Claimed(errands, claimed) => {
+                for (index, errand) in errands.iter().enumerate() {
+                    let result = claimed.answers.get(index).map(|()| &claimed.grant);
+                    self.locks.claimed(errand, result, claimed.has_claims, now);
+                }
+            }
             Event::Beaten(outcome) => {
                 self.beat_at = Some(
                     now + Duration::from_millis(outcome.as_ref().map_or(1_000, |&it| it.into())),
@@ -392,49 +417,50 @@ impl Driver {
                 }
                 self.refreshed_at = Some(now);
                 self.failure = self.failure.take().or(outcome.err().filter(is_final));
+
+                // After a crash, a claim races with the fetches of other consumers.
+                self.review_locks(now);
             }
-            Event::Fetched(addr, connection, outcome) => {
-                let (held, mut pause) = (self.locks.len(), Duration::ZERO);
-                let (lock_ms, parts) = match outcome {
-                    Ok(records) => (records.lock_ms, records.parts),
-                    Err(error) => {
-                        self.note(error);
-                        pause = TICK;
-                        (0, Vec::new())
-                    }
-                };
-                let (shared_addr, renewal_interval) = (
-                    Arc::<str>::from(addr.as_str()),
-                    Duration::from_millis(lock_ms.into()) / 3,
-                );
-                for (key, part) in parts {
-                    let lock = |offset| Lock {
-                        addr: Arc::clone(&shared_addr),
-                        key,
-                        offset,
-                        since: now,
-                        renew_at: now + renewal_interval,
-                        renewal_interval,
-                        _connection: connection.clone(),
-                    };
-                    match part {
-                        Ok(part) => self.hold(key, part, lock),
-                        Err(failure)
-                            if failure
-                                .leader
-                                .as_ref()
-                                .is_some_and(|hint| self.client.core.layouts.learn(key, hint)) => {}
-                        Err(failure) => {
-                            self.note(Error::refused(&failure, None));
-                            pause = TICK;
-                        }
-                    }
+            Event::Fetched(fetched, deliveries_max) => {
+                if let Some(limit) = deliveries_max {
+                    self.isolation.set_limit(limit, now);
                 }
-                let records = self.locks.len().saturating_sub(held);
-                self.fetches
-                    .ended(&addr, records, if records == 0 { now + pause } else { now });
+                self.receive(fetched, now);
             }
         }
+    }
+
+    fn receive(&mut self, Fetched { grant, records }: Fetched, now: Duration) {
+        let records = match records {
+            Ok(records) => records,
+            Err(error) => {
+                self.note(error);
+                return self.fetches.ended(&grant.addr, 0, now + TICK);
+            }
+        };
+
+        let lock_duration = Duration::from_millis(records.lock_ms.into());
+        self.locks.set_lock_duration(lock_duration);
+        self.unseen_for = UNSEEN_FOR_MAX.min(lock_duration / 3);
+
+        let held = self.locks.undecided();
+        let mut pause = Duration::ZERO;
+        for (key, part) in records.parts {
+            match part {
+                Ok(part) => self.hold(key, part, &grant, now),
+                Err(failure) => {
+                    let hint = failure.leader.as_ref();
+                    if !hint.is_some_and(|it| self.client.core.layouts.learn(key, it)) {
+                        self.note(Error::refused(&failure, None));
+                        pause = TICK;
+                    }
+                }
+            }
+        }
+
+        let count = self.locks.undecided() - held;
+        let paused_until = if count == 0 { now + pause } else { now };
+        self.fetches.ended(&grant.addr, count, paused_until);
     }
 
     fn note(&mut self, error: Error) {
@@ -447,7 +473,7 @@ impl Driver {
         }
     }
 
-    fn hold(&mut self, key: PartitionKey, part: QueuePart, lock: impl Fn(Offset) -> Lock) {
+    fn hold(&mut self, key: PartitionKey, part: QueuePart, grant: &Grant, now: Duration) {
         let mut layouts = self
             .topics
             .iter()
@@ -481,37 +507,57 @@ impl Driver {
                 let Some(&(_, deliveries)) = locked.filter(|it| it.0.contains(&offset)) else {
                     continue;
                 };
-                let floe_record::Record {
-                    timestamp_ms,
-                    key: record_key,
-                    value,
-                    headers,
-                    ..
-                } = record;
-                let (topic, partition) = (Arc::clone(&topic), key.partition);
+                let place = Place { key, offset };
+                let Some((id, lost)) = self.locks.fetched(place, deliveries, grant, now) else {
+                    continue;
+                };
+
                 let message = Message {
-                    topic,
-                    partition,
+                    topic: Arc::clone(&topic),
+                    partition: key.partition,
                     offset,
                     leader_epoch,
-                    timestamp_ms,
-                    key: record_key,
-                    value,
-                    headers,
+                    timestamp_ms: record.timestamp_ms,
+                    key: record.key,
+                    value: record.value,
+                    headers: record.headers,
                 };
-                self.last_id += 1;
-                self.locks.insert(self.last_id, lock(offset));
-                self.unseen.push_back((self.last_id, message, deliveries));
+                self.enqueue(Unseen {
+                    id,
+                    message,
+                    deliveries,
+                    fetched_at: now,
+                    lost,
+                });
             }
+        }
+    }
+
+    fn enqueue(&mut self, record: Unseen) {
+        if !self.isolation.applies_to(record.deliveries) {
+            self.unseen.push_back(record);
+        } else if self.is_isolating() {
+            self.locks
+                .finish(record.id, JobOutcome::Return, None, record.fetched_at);
+        } else {
+            self.solitary = Some(record);
         }
     }
 }
 
-fn refused_outcome(failure: &Failure) -> Error {
-    match failure.code {
-        ErrorCode::NotLeader => Cause::LockLost.into(),
-        _ => Error::refused(failure, None),
+/// Divides the errands for each node into requests.
+fn requests_of(by_node: BTreeMap<Arc<str>, Vec<Errand>>) -> Vec<(Arc<str>, Vec<Errand>)> {
+    let mut requests = Vec::new();
+
+    for (addr, mut errands) in by_node {
+        while errands.len() > ERRANDS_MAX {
+            let last = errands.split_off(errands.len() - ERRANDS_MAX);
+            requests.push((Arc::clone(&addr), last));
+        }
+        requests.push((addr, errands));
     }
+
+    requests
 }
 
 /// The topics of a queue that the client may describe.

@@ -14,12 +14,14 @@ use floe_rpc::PartitionKey;
 
 /// A partition that a leader gains is read from its next fetch on, so this adds to the time of a failover.
 const WAIT: Duration = Duration::from_millis(250);
+const HURRIED_WAIT: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 pub(super) struct Fetches {
     leaders: BTreeMap<String, Leader>,
     /// Counts the fetches, so that leaders with a backlog take turns.
     turn: u64,
+    hurried_until: Duration,
 }
 
 #[derive(Default)]
@@ -69,6 +71,7 @@ impl Fetches {
             let leader = self.leaders.entry(addr.clone()).or_default();
             let (records_max, wait) = match leader.has_backlog {
                 true => (backlog_share.min(free), Duration::ZERO),
+                false if now < self.hurried_until => (share, HURRIED_WAIT),
                 false => (share, WAIT),
             };
             if leader.asked.is_none() && leader.paused_until <= now && records_max > 0 {
@@ -102,6 +105,17 @@ impl Fetches {
             .values()
             .filter_map(|it| it.asked)
             .any(|(since, _)| now > since + 2 * WAIT)
+    }
+
+    /// Whether a fetch is in progress at a leader that is not late.
+    pub(super) fn expects_response(&self, now: Duration) -> bool {
+        let mut asked = self.leaders.values().filter_map(|it| it.asked);
+        asked.any(|(since, _)| now <= since + 2 * WAIT)
+    }
+
+    /// Shortens the next long polls. Last deliveries often come in a series, and each waits for all fetches to end.
+    pub(super) fn hurry(&mut self, now: Duration) {
+        self.hurried_until = now + WAIT;
     }
 
     pub(super) fn is_idle(&self) -> bool {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use floe_rpc::JobOutcome;
 use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 use super::driver::Command;
 use crate::error::Cause;
@@ -13,32 +14,38 @@ use crate::{Error, Message};
 
 const DELAY_MAX: Duration = Duration::from_secs(12 * 3600);
 
-/// A record that is locked for this consumer, which renews the lock for up to an hour. Dropping a job is like
-/// [`retry`](Self::retry).
+/// A locked record that the application has not taken yet.
+pub(super) struct Unseen {
+    pub(super) id: u64,
+    pub(super) message: Message,
+    pub(super) deliveries: u16,
+    pub(super) fetched_at: Duration,
+    pub(super) lost: CancellationToken,
+}
+
+/// A record that is locked for this consumer, which [renews](crate::QueueBuilder::renew_for) the lock and takes it along to
+/// a new leader. Dropping a job is like [`retry`](Self::retry).
 ///
 /// The methods that finish a job return when the outcome is on the disks of a majority. After an error, the record may
-/// be delivered again. The error is `Fenced` if the lock was lost, for example in a leader change.
+/// be delivered again. The error is `Fenced` if the lock was [lost](Self::lost).
 #[derive(Debug)]
 pub struct Job {
     message: Message,
     deliveries: u16,
     id: u64,
+    lost: CancellationToken,
     commands: mpsc::Sender<Command>,
     /// The outcome if the job is dropped, or `None` once another has been sent.
     when_dropped: Option<JobOutcome>,
 }
 
 impl Job {
-    pub(super) fn new(
-        id: u64,
-        message: Message,
-        deliveries: u16,
-        commands: mpsc::Sender<Command>,
-    ) -> Self {
+    pub(super) fn new(record: Unseen, commands: mpsc::Sender<Command>) -> Self {
         Self {
-            message,
-            deliveries,
-            id,
+            message: record.message,
+            deliveries: record.deliveries,
+            id: record.id,
+            lost: record.lost,
             commands,
             when_dropped: Some(JobOutcome::Return),
         }
@@ -59,6 +66,12 @@ impl Job {
     #[must_use]
     pub fn deliveries(&self) -> u16 {
         self.deliveries
+    }
+
+    /// Completes when the consumer learns that it has lost the lock, so that another consumer may have the record. Stop
+    /// the work then. It does not complete merely because the cluster is unreachable.
+    pub async fn lost(&self) {
+        self.lost.cancelled().await;
     }
 
     /// Accepts the record, which the queue then never delivers again.

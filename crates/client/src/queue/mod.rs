@@ -1,9 +1,12 @@
 //! [`QueueConsumer`]: receives the records of a queue, which Kafka calls a share group, as jobs.
 
+mod calls;
 mod driver;
 mod fetches;
+mod isolation;
 mod job;
 mod listing;
+mod locks;
 mod routes;
 
 use std::time::Duration;
@@ -28,7 +31,14 @@ pub struct QueueBuilder {
     client: Client,
     group: String,
     topics: Vec<String>,
+    options: Options,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Options {
     in_flight: usize,
+    renew_for: Duration,
+    isolate_for: Duration,
 }
 
 impl Client {
@@ -39,7 +49,11 @@ impl Client {
             client: self.clone(),
             group: group.into(),
             topics: Vec::new(),
-            in_flight: 8,
+            options: Options {
+                in_flight: 8,
+                renew_for: Duration::from_secs(3600),
+                isolate_for: Duration::ZERO,
+            },
         }
     }
 }
@@ -54,7 +68,21 @@ impl QueueBuilder {
     /// Sets how many records the consumer holds at most, from 1 to 10,000. The default is 8. While the application
     /// has that many unfinished jobs, [`QueueConsumer::try_next`] waits.
     pub fn in_flight(mut self, records: usize) -> Self {
-        self.in_flight = records;
+        self.options.in_flight = records;
+        self
+    }
+
+    /// Sets for how long the lock of a job is renewed. The default is one hour, after which a job that hangs is retried.
+    pub fn renew_for(mut self, duration: Duration) -> Self {
+        self.options.renew_for = duration;
+        self
+    }
+
+    /// Sets for how long the last delivery of a record runs alone, so that a crash makes no other record a dead letter.
+    /// Meanwhile, [`QueueConsumer::try_next`] waits. The job itself waits as long for the running ones, but at most 30
+    /// seconds. The default is zero, because this would stall an application that collects several jobs before it finishes them.
+    pub fn isolate_for(mut self, duration: Duration) -> Self {
+        self.options.isolate_for = duration;
         self
     }
 
@@ -68,9 +96,9 @@ impl QueueBuilder {
             client,
             group,
             topics,
-            in_flight,
+            options,
         } = self;
-        if !(1..=IN_FLIGHT_MAX).contains(&in_flight) {
+        if !(1..=IN_FLIGHT_MAX).contains(&options.in_flight) {
             return Err(Cause::Option {
                 option: "in_flight",
                 range: "from 1 to 10,000",
@@ -104,12 +132,12 @@ impl QueueBuilder {
         };
         let spawn = client.core.env.spawn.clone();
         // Each job sends one command, and the consumer a request for a job and one to close.
-        let (commands, received) = mpsc::channel(in_flight + 2);
+        let (commands, received) = mpsc::channel(options.in_flight + 2);
         let mut driver = Driver::join(
             client,
             member,
             topics,
-            in_flight,
+            options,
             commands.clone(),
             BUILD_TIMEOUT,
         )

@@ -170,7 +170,7 @@ async fn a_malformed_acknowledgement_gets_kafkas_error_and_changes_nothing() {
         KafkaError::INVALID_REQUEST,
         KafkaError::INVALID_RECORD_STATE,
     );
-    let cases: [(&[Range<'_>], _); 10] = [
+    let cases: [(&[Range<'_>], _); 11] = [
         (&[(0, 1, &[1]), (1, 2, &[1])], invalid),
         (&[(2, 0, &[1])], invalid),
         (&[(0, 2, &[1, 1])], invalid),
@@ -179,8 +179,9 @@ async fn a_malformed_acknowledgement_gets_kafkas_error_and_changes_nothing() {
         (&[(0, i64::MAX, &[1])], invalid),
         (&[(0, 1 << 62, &[1])], not_locked),
         (&[(0, 2, &[1]), (3, 3, &[1])], not_locked),
-        (&[(0, 2, &[1])], KafkaError::NONE),
-        (&[(0, 0, &[2])], not_locked),
+        (&[(1, 2, &[1])], KafkaError::NONE),
+        (&[(1, 1, &[2])], not_locked),
+        (&[(0, 0, &[1])], KafkaError::NONE),
     ];
     for (batches, expected) in cases {
         epoch += 1;

@@ -9,10 +9,13 @@ use std::sync::Arc;
 
 use floe_access::StoredPrincipal;
 use floe_model::limits::TOPIC_SHARE_GROUPS_MAX;
-use floe_model::{GroupName, MembershipKind, Offset, SubscriptionId, TopicId, TopicIdPartition};
+use floe_model::{
+    GroupName, Level, MembershipKind, Offset, SubscriptionId, TopicId, TopicIdPartition,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Reach, groups};
+use crate::share_settings::INTEGRITY_SETTINGS;
 use crate::{MetadataEffect, MetadataRefusal, ShareStart, State, Subscription};
 
 /// One change of a share group. Variants are stored in the log, so they may only be appended.
@@ -151,6 +154,17 @@ fn configure(
     }
     let refuse = |reason| MetadataRefusal::InvalidShareSetting { reason };
     let settings = before.edited(values).map_err(refuse)?;
+
+    // Older nodes refuse these as unknown, and all replicas must decide alike.
+    for key in INTEGRITY_SETTINGS {
+        if state.level() < Level::INTEGRITY && settings.overrides().contains_key(key) {
+            return Err(refuse(format!(
+                "{key} requires feature level {}; upgrade all nodes, and run floe cluster upgrade",
+                Level::INTEGRITY
+            )));
+        }
+    }
+
     // As in Kafka, the topic may be created later.
     if let Some(name) = &settings.dead_letter_topic
         && settings.dead_letter_topic != before.dead_letter_topic

@@ -4,8 +4,9 @@
 //!
 //! Invariants:
 //! - Only offsets that a read has shown to hold a deliverable record are locked. The others that it covers are finished.
-//! - A record's last two deliveries, but never its first, are alone in their response. A record that crashes its
-//!   consumer therefore does not use up the deliveries of its neighbors.
+//! - Once records have used half of their deliveries they are *throttled*: a response has only records with the same
+//!   number of failures, and each further failure halves it. The last delivery is alone, so a record that crashes its
+//!   consumers does not take its neighbors along. These are Kafka's rules.
 
 use std::ops::Range;
 
@@ -13,14 +14,26 @@ use floe_model::Offset;
 
 use super::{Delivery, Holder, Lock, Now, Rules};
 use crate::Step;
-use crate::ranges::{common, length};
+use crate::ranges::{common, first_of, length};
+
+/// A backlog that is only being loaded from the bucket should keep its order.
+const STALL_MAX_MS: i64 = 2_000;
+
+/// A new record that could not be read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stall {
+    offset: Offset,
+    since_ms: i64,
+}
 
 /// What one response still wants, across its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Demand {
     records: u64,
     is_strict: bool,
-    is_empty: bool,
+    is_native: bool,
+    /// The failed deliveries of its first record.
+    first_failures: Option<u16>,
 }
 
 impl Demand {
@@ -30,8 +43,22 @@ impl Demand {
         Self {
             records: records.into(),
             is_strict,
-            is_empty: true,
+            is_native: false,
+            first_failures: None,
         }
+    }
+
+    /// Says whether the consumer uses the native protocol, in which it can claim its records from the next leader.
+    #[must_use]
+    pub fn native(self, is_native: bool) -> Self {
+        Self { is_native, ..self }
+    }
+
+    /// Whether records with this many failed deliveries may join the response.
+    fn admits(&self, failures: u16, rules: &Rules) -> bool {
+        self.first_failures.is_none_or(|first| {
+            first == failures || halvings(first.max(failures), self.is_native, rules) == 0
+        })
     }
 
     /// Whether the response wants no more records.
@@ -59,12 +86,16 @@ pub struct Acquired {
     pub delivery: u16,
 }
 
-fn is_solitary(failures: u16, rules: &Rules) -> bool {
-    failures > 0 && failures.saturating_add(2) >= rules.deliveries_max
-}
+/// How often the batch is halved for a record with this many failed deliveries.
+fn halvings(failures: u16, is_native: bool, rules: &Rules) -> u32 {
+    let delivery = u32::from(failures) + 1;
+    let limit = u32::from(rules.deliveries_max);
 
-fn first_of(offsets: &Range<Offset>, count: u64) -> Range<Offset> {
-    offsets.start..offsets.start + count.min(length(offsets)).cast_signed()
+    // Kafka does not isolate the second of two deliveries.
+    if delivery >= limit && (is_native || limit > 2) {
+        return u64::BITS;
+    }
+    delivery.saturating_sub(limit.div_ceil(2).max(2))
 }
 
 /// The first part of `offsets` whose records are all present or all absent, and whether they are present.
@@ -77,15 +108,44 @@ fn first_part(offsets: &Range<Offset>, present: &[Range<Offset>]) -> (Range<Offs
 }
 
 impl Delivery {
-    fn lock_room(&self, rules: &Rules) -> u64 {
-        match self.dead.offset_count() < rules.dead_max {
-            true => rules.locks_max.saturating_sub(self.locked.offset_count()),
-            false => 0,
+    fn lock_room(&self, demand: &Demand, rules: &Rules) -> u64 {
+        if self.dead.offset_count() >= rules.dead_max
+            || (demand.is_native && self.is_handing_over())
+        {
+            return 0;
         }
+        rules.locks_max.saturating_sub(self.locked.offset_count())
     }
 
-    fn open_room(&self, rules: &Rules) -> u64 {
-        rules.open_max.saturating_sub(self.counts().open)
+    /// What `demand` becomes by taking records with this many failed deliveries, before those are subtracted.
+    fn throttled(&self, mut demand: Demand, failures: u16, rules: &Rules) -> Demand {
+        if demand.first_failures.is_some() {
+            return demand;
+        }
+        demand.first_failures = Some(failures);
+
+        if let halvings @ 1.. = halvings(failures, demand.is_native, rules) {
+            let batch = self.retry_batch.max(self.available.offset_count());
+            let part = batch.min(demand.records).unbounded_shr(halvings).max(1);
+            demand.records = demand.records.min(part);
+            demand.is_strict = true;
+        }
+        demand
+    }
+
+    /// The first of the deliverable `offsets`, as far as `count` and the limits allow.
+    fn within_limits(
+        &self,
+        offsets: &Range<Offset>,
+        count: u64,
+        demand: &Demand,
+        rules: &Rules,
+    ) -> Range<Offset> {
+        let mut count = count.min(self.lock_room(demand, rules));
+        if offsets.start >= self.cursor {
+            count = count.min(self.open_room(rules));
+        }
+        first_of(offsets, count)
     }
 
     /// The offsets within `readable` that the response should read next. Records that are due again come first.
@@ -96,18 +156,32 @@ impl Delivery {
         demand: &Demand,
         rules: &Rules,
     ) -> Option<Range<Offset>> {
-        let count = demand.records.min(self.lock_room(rules));
-        let due = self.available.within(readable.clone()).next();
-        let wanted = match due.map(|(offsets, it)| (offsets, is_solitary(*it, rules))) {
-            Some((offsets, false)) => first_of(&offsets, count),
-            Some((offsets, true)) if demand.is_empty => first_of(&offsets, count.min(1)),
-            Some(_) | None if self.cursor < readable.start => return None,
-            Some(_) | None => first_of(
-                &(self.cursor..readable.end),
-                count.min(self.open_room(rules)),
-            ),
-        };
+        let (offsets, failures) = self.first_deliverable(readable, demand, rules)?;
+        let count = self.throttled(*demand, failures, rules).records;
+        let wanted = self.within_limits(&offsets, count, demand, rules);
+
         (!wanted.is_empty()).then_some(wanted)
+    }
+
+    /// The first offset that has been neither delivered nor passed.
+    #[must_use]
+    pub fn first_new_offset(&self) -> Offset {
+        self.cursor
+    }
+
+    /// Notes that the first new record cannot be read. If that lasts, delivery continues at `end`. The records before it
+    /// become open, so this has no effect if they would take more than half of the room for open records.
+    pub fn pass_unreadable(&mut self, end: Offset, rules: &Rules, now: Now) {
+        let offset = self.cursor;
+        self.stall.take_if(|it| it.offset != offset);
+        let stall = self.stall.get_or_insert(Stall {
+            offset,
+            since_ms: now.monotonic_ms,
+        });
+
+        if now.monotonic_ms >= stall.since_ms + STALL_MAX_MS {
+            self.open_before(end, self.open_room(rules) / 2);
+        }
     }
 
     /// Locks as many of the records that were read as the demand and the limits allow. The steps finish the offsets that
@@ -120,65 +194,73 @@ impl Delivery {
         rules: &Rules,
         now: Now,
     ) -> (Vec<Acquired>, Vec<Step>) {
-        let (mut acquired, mut steps, mut rest) = (Vec::new(), Vec::new(), read.covered.clone());
-        while let Some((offsets, failures)) = self.first_deliverable(&rest, rules) {
+        let mut acquired = Vec::new();
+        let mut steps = Vec::new();
+        let mut rest = read.covered.clone();
+        self.retry_batch = match self.available.offset_count() {
+            0 => 0,
+            due => due.max(self.retry_batch),
+        };
+
+        while let Some((offsets, failures)) = self.first_deliverable(rest.clone(), demand, rules) {
             let (mut offsets, is_present) = first_part(&offsets, &read.present);
-            let (is_new, is_alone) = (offsets.start >= self.cursor, is_solitary(failures, rules));
+            let next = self.throttled(*demand, failures, rules);
             if is_present {
-                let wanted = match (is_alone, demand.is_strict) {
-                    (true, _) => u64::from(demand.is_empty),
-                    (false, true) => demand.records,
-                    (false, false) => u64::MAX,
-                };
-                let open_room = if is_new {
-                    self.open_room(rules)
+                let count = if next.is_strict {
+                    next.records
                 } else {
                     u64::MAX
                 };
-                offsets = first_of(&offsets, wanted.min(open_room).min(self.lock_room(rules)));
+                offsets = self.within_limits(&offsets, count, demand, rules);
             }
             if offsets.is_empty() {
                 break;
             }
+
             self.available.take(offsets.clone());
-            (self.cursor, rest.start) = (self.cursor.max(offsets.end), offsets.end);
+            self.cursor = self.cursor.max(offsets.end);
+            rest.start = offsets.end;
             if !is_present {
                 steps.push(self.finish(offsets));
                 continue;
             }
-            let until_ms = now.monotonic_ms + i64::from(rules.lock_ms);
-            self.locked.insert(
-                offsets.clone(),
-                Lock {
-                    holder,
-                    failures,
-                    until_ms,
-                },
-            );
-            self.note_deadline(until_ms);
+
+            let until_ms = rules.lock_end_ms(now);
+            let lock = Lock {
+                holder,
+                failures,
+                until_ms,
+                is_native: demand.is_native,
+            };
+            self.add_lock(offsets.clone(), lock);
+
+            *demand = next;
             demand.records = demand.records.saturating_sub(length(&offsets));
-            demand.is_empty = false;
             acquired.push(Acquired {
                 offsets,
                 delivery: failures.saturating_add(1),
             });
-            if is_alone {
-                demand.records = 0;
-                break;
-            }
         }
         (acquired, steps)
     }
 
-    /// The first offsets within `covered` that are due or new, with their failed deliveries.
+    /// The first offsets within `covered` that are due and may join the response, with their failed deliveries.
     fn first_deliverable(
         &self,
-        covered: &Range<Offset>,
+        covered: Range<Offset>,
+        demand: &Demand,
         rules: &Rules,
     ) -> Option<(Range<Offset>, u16)> {
-        let due = self.available.within(covered.clone()).next();
-        let has_new = covered.contains(&self.cursor) && self.open_room(rules) > 0;
-        due.map(|(offsets, failures)| (offsets, *failures))
-            .or(has_new.then_some((self.cursor..covered.end, 0)))
+        let new = self.cursor..covered.end.min(self.delay.due_before);
+        let has_new = covered.start <= new.start && !new.is_empty();
+
+        let mut due = self.available.within(covered);
+        if let Some((offsets, failures)) =
+            due.find(|(_, failures)| demand.admits(**failures, rules))
+        {
+            return Some((offsets, *failures));
+        }
+
+        (has_new && demand.admits(0, rules) && self.open_room(rules) > 0).then_some((new, 0))
     }
 }

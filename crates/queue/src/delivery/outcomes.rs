@@ -7,12 +7,11 @@ use std::sync::Arc;
 
 use floe_model::Offset;
 
-use super::{Delivery, Holder, Lock, Now, Rules};
+use super::{Becoming, Delivery, Holder, Lock, Now, Rules};
+use crate::Step;
 use crate::ranges::length;
-use crate::{Backoff, Step};
 
 const REASON_BYTES_MAX: usize = 200;
-const DELAY_MAX_MS: u32 = 12 * 3_600_000;
 const REJECTED: &str = "The consumer rejected the record.";
 const EXHAUSTED: &str = "The record reached the delivery limit.";
 
@@ -87,16 +86,41 @@ impl Delivery {
         Ok(steps)
     }
 
+    /// Like [`Self::acknowledge`], but ignores all offsets below the first unfinished one, as Kafka does.
+    ///
+    /// # Errors
+    /// The holder lacks one of the other locks. Nothing is changed then.
+    pub fn acknowledge_from_start(
+        &mut self,
+        holder: Holder,
+        acknowledgements: &[Acknowledgement],
+        rules: &Rules,
+        now: Now,
+    ) -> Result<Vec<Step>, NotLocked> {
+        if let Ok(steps) = self.acknowledge(holder, acknowledgements, rules, now) {
+            return Ok(steps);
+        }
+
+        let firsts = [
+            self.available.first_offset(),
+            self.locked.first_offset(),
+            self.committing.first_offset(),
+            self.waiting.first_offset(),
+            self.dead.first_offset(),
+        ];
+        let start = firsts.into_iter().flatten().fold(self.cursor, Offset::min);
+
+        let mut rest = acknowledgements.to_vec();
+        for one in &mut rest {
+            one.offsets.start = one.offsets.start.max(start);
+        }
+        self.acknowledge(holder, &rest, rules, now)
+    }
+
     /// Counts a failed delivery for every record that a consumer still holds.
     pub fn release_all(&mut self, holder: Holder, rules: &Rules, now: Now) -> Vec<Step> {
         let held = self.locked.take_if(|lock| lock.holder == holder);
         self.fail_all(held, rules, now)
-    }
-
-    /// Whether `holder` has a lock on any record.
-    #[must_use]
-    pub fn has_locks_of(&self, holder: Holder) -> bool {
-        self.locked.iter().any(|(_, lock)| lock.holder == holder)
     }
 
     pub(super) fn fail_all(
@@ -107,7 +131,7 @@ impl Delivery {
     ) -> Vec<Step> {
         let release = Outcome::Release { delay_ms: None };
         let fail = |(offsets, lock)| self.unlock(offsets, lock, &release, rules, now);
-        locks.into_iter().filter_map(fail).collect()
+        locks.into_iter().flat_map(fail).collect()
     }
 
     fn unlock(
@@ -117,52 +141,35 @@ impl Delivery {
         outcome: &Outcome,
         rules: &Rules,
         now: Now,
-    ) -> Option<Step> {
+    ) -> Vec<Step> {
         let failures = lock.failures.saturating_add(1);
         let reason = match outcome {
-            Outcome::Accept => return Some(self.finish(offsets)),
+            Outcome::Accept => return vec![self.finish(offsets)],
             Outcome::Renew => {
-                let until_ms = now.monotonic_ms + i64::from(rules.lock_ms);
-                self.locked.insert(offsets, Lock { until_ms, ..lock });
-                self.note_deadline(until_ms);
-                return None;
+                let until_ms = rules.lock_end_ms(now);
+                self.add_lock(offsets, Lock { until_ms, ..lock });
+                return Vec::new();
             }
             Outcome::Return => {
                 self.available.insert(offsets, lock.failures);
-                return None;
+                return Vec::new();
             }
             Outcome::Release { delay_ms } if failures < rules.deliveries_max => {
-                let doubled_ms = u64::from(rules.backoff_ms) << lock.failures.min(32);
-                let own_ms = u32::try_from(doubled_ms)
-                    .unwrap_or(u32::MAX)
-                    .min(rules.backoff_max_ms);
-                let backoff = match delay_ms.map_or(own_ms, |it| it.min(DELAY_MAX_MS)) {
-                    0 => Backoff::default(),
-                    length_ms => Backoff {
-                        until_ms: now.wall_ms + i64::from(length_ms),
-                        length_ms,
-                    },
-                };
-                self.committing.insert(offsets.clone(), ());
-                return Some(Step::Fail {
-                    offsets,
-                    failures,
-                    backoff,
-                });
+                return self.retry(offsets, lock, *delay_ms, rules, now);
             }
             Outcome::Release { .. } => EXHAUSTED,
             Outcome::Reject { reason } => reason.as_deref().unwrap_or(REJECTED),
         };
         if !rules.has_dead_letters {
             self.discarded += length(&offsets);
-            return Some(self.finish(offsets));
+            return vec![self.finish(offsets)];
         }
-        self.committing.insert(offsets.clone(), ());
-        Some(Step::Dead {
+        self.committing.insert(offsets.clone(), Becoming::Open);
+        vec![Step::Dead {
             offsets,
             failures,
             reason: shortened(reason),
-        })
+        }]
     }
 
     /// The number of records that were given up without a dead letter since the last call.

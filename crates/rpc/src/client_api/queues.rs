@@ -103,6 +103,76 @@ pub struct QueueReopen {
     pub offsets: Vec<Offset>,
 }
 
+/// A request for the locks of records that earlier leaders have delivered. Without jobs, any node answers it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueClaim {
+    /// The consumer.
+    pub member: QueueMember,
+    /// Records of partitions that the receiver leads.
+    pub jobs: Vec<ClaimedJob>,
+}
+
+/// A record that a consumer is still processing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClaimedJob {
+    /// Its partition.
+    pub key: PartitionKey,
+    /// Its offset.
+    pub offset: Offset,
+    /// The number of the delivery that the consumer has received.
+    pub delivery: u16,
+}
+
+/// The response to a [`QueueClaim`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueClaimed {
+    /// How long locks last.
+    pub lock_ms: u32,
+    /// The number of a record's last delivery, which the consumer should process alone.
+    pub deliveries_max: u16,
+    /// A result for each job.
+    pub results: Vec<Result<(), Failure>>,
+}
+
+/// Like [`QueueReopen`], but safe to repeat: the queue ignores all dead letters up to the highest one of earlier requests
+/// with the same two partitions and pass. It requires feature level 17.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueRedrive {
+    /// The queue.
+    pub group: GroupName,
+    /// The partition of the records, which the receiver leads.
+    pub key: PartitionKey,
+    /// The partition of the dead letters.
+    pub letters_key: PartitionKey,
+    /// Identifies one pass over the dead letters.
+    pub pass: u64,
+    /// From 1 to 1,000 dead letters.
+    pub letters: Vec<RedrivenLetter>,
+}
+
+/// A dead letter whose record should be delivered again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RedrivenLetter {
+    /// The offset of the dead letter.
+    pub letter_offset: Offset,
+    /// The offset of its record.
+    pub record_offset: Offset,
+}
+
+/// The response to a [`QueueRedrive`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QueueRedriven {
+    /// The reopening is committed.
+    Done {
+        /// The offsets of the records that no longer exist.
+        gone: Vec<Offset>,
+        /// How many of the other dead letters had been redriven before.
+        repeated: u32,
+    },
+    /// Nothing was changed, because the partition has reached its limit on open records.
+    Full,
+}
+
 /// An atomic change of a queue. The receiver must be its coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterQueue {

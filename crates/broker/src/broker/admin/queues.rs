@@ -3,7 +3,7 @@
 use floe_access::{Operation, Phase, Resource, StoredPrincipal};
 use floe_metadata::{DEAD_LETTER_TOPIC, ShareEdit, ShareSetting};
 use floe_model::{GroupName, Offset};
-use floe_rpc::PartitionKey;
+use floe_rpc::{PartitionKey, QueueRedrive, QueueRedriven};
 
 use super::Admin;
 use crate::error::Error;
@@ -115,6 +115,16 @@ impl Admin<'_> {
             }
         }
         Ok(is_arranged)
+    }
+
+    /// Like [`Self::reopen_records`], but each dead letter has an effect only once.
+    pub async fn redrive_letters(self, request: &QueueRedrive) -> Result<QueueRedriven, Error> {
+        let key = request.key;
+        let partition = format!("{}/{}", self.topic_resource(key.topic_id), key.partition);
+        let change = self.audit("redrive", Resource::Group(request.group.as_str()));
+        let change = change.with(&partition, request.letters.len());
+
+        change.record(self.broker.features.queues.redrive(request).await)
     }
 
     /// Makes a share group receive finished records again. Returns the offsets whose records no longer exist.

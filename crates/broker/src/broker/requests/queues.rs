@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use floe_group::consumer::HeartbeatReply;
 use floe_group::share::Heartbeat;
 use floe_model::{GroupName, MemberId, TopicId};
-use floe_queue::Acknowledgement;
+use floe_queue::{Acknowledgement, Claim};
 use floe_rpc::{PartitionKey, QueueDescription};
 
 use crate::broker::Broker;
 use crate::error::Error;
+use crate::features::queues::acknowledgements::BelowStart;
 use crate::features::queues::fetch::{ShareFetch, ShareReads};
 use crate::features::queues::sessions::ShareSession;
 
@@ -72,7 +73,7 @@ impl Broker {
     }
 
     /// Applies all acknowledgements of a partition or none. They must be ascending and must not overlap. The inner future
-    /// resolves when they are committed.
+    /// resolves when they are committed. As in Kafka, offsets below the first unfinished one are ignored.
     ///
     /// # Errors
     /// This node does not lead the partition or has a full disk, or the member lacks one of the locks.
@@ -84,8 +85,31 @@ impl Broker {
     ) -> Result<impl Future<Output = Result<(), Error>> + Send + use<>, Error> {
         self.features
             .queues
-            .acknowledge(session, key, acknowledgements)
+            .acknowledge(session, key, acknowledgements, BelowStart::Ignored)
             .await
+    }
+
+    /// Like [`Self::share_acknowledge`], but refuses all finished records, so that a worker learns of a lost lock.
+    pub(crate) async fn share_acknowledge_strictly(
+        &self,
+        session: &ShareSession,
+        key: PartitionKey,
+        acknowledgements: &[Acknowledgement],
+    ) -> Result<impl Future<Output = Result<(), Error>> + Send + use<>, Error> {
+        let queues = &self.features.queues;
+        queues
+            .acknowledge(session, key, acknowledgements, BelowStart::Refused)
+            .await
+    }
+
+    /// Locks a record that an earlier leader has delivered to the member.
+    pub(crate) async fn share_claim(
+        &self,
+        session: &ShareSession,
+        key: PartitionKey,
+        claim: Claim,
+    ) -> Result<(), Error> {
+        self.features.queues.claim(session, key, claim).await
     }
 
     /// Describes a share group, with its progress in every partition.

@@ -42,6 +42,9 @@ impl Leadership {
             self.chosen_groups.lock().remove(&group);
             let transfer = async {
                 raft.prepare_transfer(node).await?;
+                if node != me {
+                    self.core.hooks.before_transfer(&[group]).await;
+                }
                 raft.transfer_to(node).await
             };
             match transfer.await {

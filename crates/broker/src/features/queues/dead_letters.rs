@@ -3,6 +3,7 @@
 //! Invariants:
 //! - A record is finished only after its dead letter is committed. A failover can therefore repeat a dead letter.
 //! - A record of the dead-letter topic itself gets no dead letter, so none can loop.
+//! - A record that compaction or a repair has removed still gets a dead letter, which only names it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,6 +29,8 @@ const WRITE_TIMEOUT_MS: u32 = 5_000;
 const BATCH_BYTES: usize = 512 << 10;
 /// How many offsets one batch of dead letters spans at most.
 const OFFSETS_MAX: i64 = 1_000;
+/// The header with the record's timestamp. The letter's own is the time of the failure, from which its retention counts.
+const TIMESTAMP_HEADER: &str = "floe.record.timestamp";
 
 #[derive(Debug, thiserror::Error)]
 enum Failure {
@@ -97,12 +100,8 @@ async fn write_some(
     );
     let (settings, partition) = (state.shares().settings(group), &led.partition);
     let dead = led.decide(queues, id, |it, _, _| {
-        (
-            it.dead()
-                .map(|(offsets, why)| (offsets, why.clone()))
-                .collect::<Vec<_>>(),
-            Vec::new(),
-        )
+        let dead = it.dead().map(|(offsets, why)| (offsets, why.clone()));
+        (dead.collect::<Vec<_>>(), Vec::new())
     });
     let mut dead = dead.map(|it| it.0).unwrap_or_default();
     let (Some(first), Some(last)) = (dead.first(), dead.last()) else {
@@ -115,7 +114,12 @@ async fn write_some(
         .as_ref()
         .filter(|it| **it != partition.topic)
     {
-        None => drop(queues.counters.discarded.inc_by(count_before(&dead, end))),
+        None => {
+            let count = count_before(&dead, end);
+            queues
+                .counters
+                .note_discarded(group, &partition.topic, count, queues.now());
+        }
         Some(name) => {
             let topic = target(&state, name)?;
             let read = queues.fetching.read_range(
@@ -145,13 +149,10 @@ async fn write_some(
     }
     // Records that have died meanwhile have no dead letter yet.
     dead.retain(|(offsets, _)| offsets.start < end);
+    let written = dead.iter().map(|(it, _)| it.start..it.end.min(end));
     let finish = |it: &mut floe_queue::Delivery, _: &_, _| {
-        (
-            (),
-            dead.iter()
-                .flat_map(|(offsets, _)| it.finish_dead(offsets.start..offsets.end.min(end)))
-                .collect(),
-        )
+        let steps = written.flat_map(|offsets| it.finish_dead(offsets));
+        ((), steps.collect())
     };
     drop(led.decide(queues, id, finish));
     Ok(())
@@ -172,7 +173,7 @@ async fn append(
         .spawn
         .blocking(move || letters.build(&batches))
         .await;
-    let (batch, count, built_before) = built
+    let Built { builder, end } = built
         .unwrap_or(Err(Error::ShuttingDown))
         .map_err(Failure::Read)?;
     let index = PartitionIndex(origin.0 % u32::try_from(topic.partitions.len()).unwrap_or(1));
@@ -180,12 +181,14 @@ async fn append(
         topic_id: topic.topic_id,
         partition: index,
     };
+
+    let count = builder.record_count();
     if count > 0 {
-        let sent = send(queues, state, key, batch).await;
+        let sent = send(queues, state, key, builder.build()).await;
         sent.map_err(|error| Failure::Write(topic.name.clone(), index, error))?;
     }
     queues.counters.dead_letters.inc_by(count.into());
-    Ok(built_before)
+    Ok(end)
 }
 
 fn count_before(dead: &[(Range<Offset>, DeadRecords)], end: Offset) -> u64 {
@@ -259,94 +262,111 @@ struct Letters {
     dead: Vec<(Range<Offset>, DeadRecords)>,
 }
 
+/// One batch of dead letters.
+struct Built {
+    builder: BatchBuilder,
+    /// The batch covers all dead records before this offset.
+    end: Offset,
+}
+
 impl Letters {
-    /// Returns the batch, its number of records, and the offset before which it covers all dead records that still exist.
-    fn build(&self, batches: &[StampedBatch]) -> Result<(Bytes, u32, Offset), Error> {
+    /// `batches` must have been read from the first dead offset on.
+    fn build(&self, batches: &[StampedBatch]) -> Result<Built, Error> {
         let mut builder = BatchBuilder::new(Compression::None);
-        let (empty_bytes, mut end) = (builder.size_bytes(), Offset::ZERO);
-        let first_from = |offset| {
-            self.dead
-                .get(self.dead.partition_point(|it| it.0.end <= offset))
-        };
-        'full: for batch in batches {
-            let has_dead =
-                first_from(batch.base_offset()).is_some_and(|it| it.0.start < batch.next_offset());
-            let decoded = match has_dead && !batch.header().is_control() {
-                true => records(batch, &reading::LIMITS).map_err(|_| Error::StorageFailed)?,
-                false => Vec::new(),
+        let letter_bytes_max = self.bytes_max.saturating_sub(builder.size_bytes());
+        let mut dead = self.each_dead().peekable();
+
+        for batch in batches {
+            let end = batch.next_offset();
+            if dead.peek().is_none_or(|(offset, _)| *offset >= end) {
+                continue;
+            }
+            let stored = match batch.header().is_control() {
+                true => Vec::new(),
+                false => records(batch, &reading::LIMITS).map_err(|_| Error::StorageFailed)?,
             };
-            for (offset, record) in decoded {
-                let Some((_, why)) = first_from(offset).filter(|it| it.0.contains(&offset)) else {
-                    continue;
-                };
-                let letter = self.letter(
-                    offset,
-                    record,
-                    why,
-                    self.bytes_max.saturating_sub(empty_bytes),
-                );
-                if builder.record_count() > 0
-                    && builder.size_bytes() + letter.size_bytes_max()
-                        > self.bytes_max.min(BATCH_BYTES)
-                {
-                    end = offset;
-                    break 'full;
+
+            while let Some((offset, why)) = dead.next_if(|(offset, _)| *offset < end) {
+                let place = stored.binary_search_by_key(&offset, |(offset, _)| *offset);
+                let record = place.ok().map(|place| &stored[place].1);
+                let letter = self.letter(offset, record, why, letter_bytes_max);
+
+                let size_bytes = builder.size_bytes() + letter.size_bytes_max();
+                if builder.record_count() > 0 && size_bytes > self.bytes_max.min(BATCH_BYTES) {
+                    return Ok(Built {
+                        builder,
+                        end: offset,
+                    });
                 }
                 builder.push(&letter);
             }
-            end = batch.next_offset();
         }
-        let count = builder.record_count();
-        Ok((
-            if count > 0 {
-                builder.build()
-            } else {
-                Bytes::new()
-            },
-            count,
-            end,
-        ))
+
+        let end = batches
+            .last()
+            .map_or(Offset::ZERO, StampedBatch::next_offset);
+        Ok(Built { builder, end })
+    }
+
+    fn each_dead(&self) -> impl Iterator<Item = (Offset, &DeadRecords)> {
+        self.dead.iter().flat_map(|(offsets, why)| {
+            (offsets.start.0..offsets.end.0).map(move |offset| (Offset(offset), why))
+        })
     }
 
     /// A letter that exceeds `bytes_max` loses its key and value, and then the record's headers.
     fn letter(
         &self,
         offset: Offset,
-        mut record: Record,
+        record: Option<&Record>,
         why: &DeadRecords,
         bytes_max: usize,
     ) -> Record {
-        let (topic, key) = &self.origin;
-        let own = [
-            ("__dlq.errors.topic", topic.to_string()),
-            ("__dlq.errors.partition", key.partition.to_string()),
-            ("__dlq.errors.offset", offset.to_string()),
-            ("__dlq.errors.group", self.group.to_string()),
-            ("__dlq.errors.delivery.count", why.deliveries.to_string()),
-            ("__dlq.errors.message", why.reason.to_string()),
-            ("floe.topic.id", key.topic_id.to_string()),
-        ];
+        let record = if self.may_copy { record } else { None };
+        let mut own = self.describe(offset, why);
+        own.extend(record.map(|it| header(TIMESTAMP_HEADER, &it.timestamp_ms)));
+
+        let mut letter = record.cloned().unwrap_or_default();
+        letter.timestamp_ms = self.at_ms;
         // A producer must not be able to make a redrive reopen other records.
-        record
+        letter
             .headers
-            .retain(|header| self.may_copy && own.iter().all(|it| header.key != it.0));
-        let inherited = record.headers.len();
-        record.headers.extend(own.map(|(key, value)| Header {
-            key: key.into(),
-            value: Some(value.into()),
-        }));
-        record.timestamp_ms = self.at_ms;
-        let omitted = Header {
-            key: "floe.record.omitted".into(),
-            value: None,
-        };
-        if !(self.copies_records && self.may_copy) || record.size_bytes_max() > bytes_max {
-            (record.key, record.value) = (None, None);
-            record.headers.push(omitted);
+            .retain(|header| own.iter().all(|it| header.key != it.key));
+        let inherited = letter.headers.len();
+        letter.headers.extend(own);
+
+        if record.is_none() || !self.copies_records || letter.size_bytes_max() > bytes_max {
+            letter.key = None;
+            letter.value = None;
+            letter.headers.push(Header {
+                key: "floe.record.omitted".into(),
+                value: None,
+            });
         }
-        if record.size_bytes_max() > bytes_max {
-            record.headers.drain(..inherited);
+        if letter.size_bytes_max() > bytes_max {
+            letter.headers.drain(..inherited);
         }
-        record
+        letter
+    }
+
+    /// The headers that name a record and its failure.
+    fn describe(&self, offset: Offset, why: &DeadRecords) -> Vec<Header> {
+        let (topic, key) = &self.origin;
+        vec![
+            header("__dlq.errors.topic", topic),
+            header("__dlq.errors.partition", &key.partition),
+            header("__dlq.errors.offset", &offset),
+            header("__dlq.errors.group", &self.group),
+            header("__dlq.errors.delivery.count", &why.deliveries),
+            header("__dlq.errors.message", &why.reason),
+            header("floe.topic.id", &key.topic_id),
+        ]
+    }
+}
+
+fn header(key: &'static str, value: &dyn ToString) -> Header {
+    Header {
+        key: key.into(),
+        value: Some(value.to_string().into()),
     }
 }

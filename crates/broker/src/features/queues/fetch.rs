@@ -3,7 +3,9 @@
 //! Invariants:
 //! - Memory is reserved before records are read, and records are locked only after they have been read.
 //! - Within a partition, a response has its batches in offset order, and each batch once.
+//! - A record that cannot be read now stays due, and the fetch continues with later ones.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,10 +19,10 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::time::timeout;
 
+use super::Queues;
 use super::assignment::{ShareAssignment, SlotState};
 use super::led::Led;
 use super::sessions::{Member, ShareSession};
-use super::{Queues, reading};
 use crate::core::hold;
 use crate::error::Error;
 use crate::features::fetch::{Isolation, WAIT_MAX};
@@ -68,6 +70,16 @@ pub(super) struct Source {
     pub(super) id: SubscriptionId,
     /// The number with which it must have begun.
     pub(super) number: u64,
+}
+
+/// How the read of some wanted offsets has ended.
+enum Taken {
+    /// It has covered the offsets below this one.
+    Before(Offset),
+    /// The records are being loaded from the bucket.
+    Loading,
+    /// The response or the node has no room for them.
+    NoRoom,
 }
 
 /// One attempt to fill a response.
@@ -181,7 +193,7 @@ impl Queues {
                 Isolation::ReadUncommitted
             },
             deadline,
-            demand: Demand::new(request.records_max, request.is_strict),
+            demand: Demand::new(request.records_max, request.is_strict).native(request.is_native),
             bytes_max: BYTES_MAX
                 .min(request.bytes_max as usize)
                 .min(self.core.fetch_budget.share_bytes())
@@ -309,69 +321,126 @@ impl Pass<'_> {
         source: &Source,
         locked: &mut LockedRecords,
     ) -> Result<(), Error> {
-        let (queues, Source { led, id, number }) = (self.queues, source);
-        let (core, partition) = (&*queues.core, &*led.partition);
+        let Source { led, id, number } = source;
         let Some(reading) = led.reading(*id, *number) else {
             return Ok(());
         };
-        let (_turn, mut floor) = (reading.lock().await, Offset::ZERO);
+        let _turn = reading.lock().await;
+
+        let mut floor = Offset::ZERO;
+        let mut outcome = Ok(());
         for _ in 0..READS_MAX {
-            let end = match self.isolation {
-                Isolation::ReadUncommitted => partition.log().high_watermark(),
-                Isolation::ReadCommitted | Isolation::HideAborted => partition.last_stable_offset(),
-            };
-            let wanted = led.decide(queues, *id, |it, rules, _| {
-                (it.wanted(floor..end, &self.demand, rules), Vec::new())
-            });
-            let Some((Some(wanted), _)) = wanted.filter(|_| self.has_room()) else {
+            let Some(wanted) = self.wanted(source, floor) else {
                 break;
             };
-            let guess_bytes =
-                usize::try_from(wanted.end - wanted.start).unwrap_or(0) * RECORD_BYTES_GUESS;
-            let asked_bytes = guess_bytes.min(self.bytes_max - self.bytes);
-            let largest_bytes = partition
-                .produce_policy(&core.metadata.state())
-                .limits
-                .batch_bytes_max;
-            let Some(memory) = self.reserve(asked_bytes.max(largest_bytes)).await else {
-                break;
-            };
-            let (from, read) = (
-                wanted.start,
-                queues
-                    .fetching
-                    .read_range(partition, wanted, asked_bytes, self.isolation),
-            );
-            let batches = match read.await? {
-                Ok(batches)
-                    if self.bytes == 0 || size_of_all(&batches) + self.bytes <= BYTES_MAX =>
-                {
-                    batches
+
+            floor = match self.take(source, wanted.clone(), locked).await {
+                Ok(Taken::Before(end)) => end,
+                Ok(Taken::NoRoom) => break,
+                Ok(Taken::Loading) => self.skip(source, &wanted),
+                Err(error @ (Error::StorageFailed | Error::OffsetNotAvailable)) => {
+                    outcome = Err(error);
+                    self.skip(source, &wanted)
                 }
-                Ok(_) => break,
-                Err(load) => {
-                    self.waits.push(load.ended().boxed());
-                    break;
-                }
+                Err(error) => return Err(error),
             };
-            let (read, batches) = reading::describe(core, from, batches).await?;
-            let lock = |it: &mut floe_queue::Delivery, rules: &_, now| {
-                it.lock(self.member.holder, &read, &mut self.demand, rules, now)
-            };
-            let (acquired, _) = led.decide(queues, *id, lock).unzip();
-            let acquired = acquired.unwrap_or_default();
-            if !acquired.is_empty() {
-                self.member.partitions.lock().insert(partition.group());
-                queues.counters.note_deliveries(&acquired);
-                let mut batches = reading::reduce(core, batches, &acquired).await?;
-                hold(memory, &mut batches);
-                self.bytes += size_of_all(&batches);
-                locked.batches.append(&mut batches);
-                locked.acquired.extend(acquired);
-            }
-            floor = read.covered.end;
         }
-        Ok(())
+        outcome
+    }
+
+    fn readable_end(&self, partition: &Partition) -> Offset {
+        match self.isolation {
+            Isolation::ReadUncommitted => partition.log().high_watermark(),
+            Isolation::ReadCommitted | Isolation::HideAborted => partition.last_stable_offset(),
+        }
+    }
+
+    /// The next offsets to read, from `floor` on.
+    fn wanted(&self, source: &Source, floor: Offset) -> Option<Range<Offset>> {
+        if !self.has_room() {
+            return None;
+        }
+
+        let end = self.readable_end(&source.led.partition);
+        let (wanted, _) = source.led.decide(self.queues, source.id, |it, rules, _| {
+            (it.wanted(floor..end, &self.demand, rules), Vec::new())
+        })?;
+        wanted
+    }
+
+    /// Returns the offset at which to continue after offsets that cannot be read now.
+    fn skip(&self, source: &Source, unread: &Range<Offset>) -> Offset {
+        let local_start = source.led.partition.local_start_offset();
+        let decided = source.led.decide(self.queues, source.id, |it, rules, now| {
+            if unread.start == it.first_new_offset() {
+                it.pass_unreadable(local_start, rules, now);
+            }
+            (it.first_new_offset(), Vec::new())
+        });
+        let first_new = decided.map_or(unread.end, |(offset, _)| offset);
+
+        // The neighboring retries are probably unreadable too, and could use up the reads of every pass.
+        if unread.start < local_start {
+            return local_start.min(first_new.max(unread.end));
+        }
+        first_new.max(unread.end)
+    }
+
+    /// Reads the wanted offsets, and adds the records that it can lock to `locked`.
+    async fn take(
+        &mut self,
+        source: &Source,
+        wanted: Range<Offset>,
+        locked: &mut LockedRecords,
+    ) -> Result<Taken, Error> {
+        let queues = self.queues;
+        let partition = &*source.led.partition;
+        let from = wanted.start;
+
+        let guess_bytes = usize::try_from(wanted.end - from).unwrap_or(0) * RECORD_BYTES_GUESS;
+        let asked_bytes = guess_bytes.min(self.bytes_max - self.bytes);
+        let largest_bytes = partition
+            .produce_policy(&queues.core.metadata.state())
+            .limits
+            .batch_bytes_max;
+        let Some(memory) = self.reserve(asked_bytes.max(largest_bytes)).await else {
+            return Ok(Taken::NoRoom);
+        };
+
+        let read = queues
+            .fetching
+            .read_range(partition, wanted, asked_bytes, self.isolation);
+        let mut batches = match read.await? {
+            Ok(batches) => batches,
+            Err(load) => {
+                self.waits.push(load.ended().boxed());
+                return Ok(Taken::Loading);
+            }
+        };
+        if self.bytes > 0 && size_of_all(&batches) + self.bytes > BYTES_MAX {
+            return Ok(Taken::NoRoom);
+        }
+
+        let read = queues
+            .describe_read(partition.group(), from, &batches)
+            .await?;
+        let decided = source.led.decide(queues, source.id, |it, rules, now| {
+            it.lock(self.member.holder, &read, &mut self.demand, rules, now)
+        });
+        let acquired = decided.map(|(acquired, _)| acquired).unwrap_or_default();
+
+        if !acquired.is_empty() {
+            self.member.partitions.lock().insert(partition.group());
+            queues.counters.note_deliveries(&acquired);
+            queues
+                .reduce(partition.group(), &mut batches, &acquired)
+                .await?;
+            hold(memory, &mut batches);
+            self.bytes += size_of_all(&batches);
+            locked.batches.append(&mut batches);
+            locked.acquired.extend(acquired);
+        }
+        Ok(Taken::Before(read.covered.end))
     }
 
     /// Only a response without records waits for memory.

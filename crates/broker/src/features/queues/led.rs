@@ -49,7 +49,7 @@ struct Write {
 struct Inner {
     shares: BTreeMap<SubscriptionId, Share>,
     dropping: BTreeSet<SubscriptionId>,
-    /// Every waiting step but `Begin` and `Drop` holds an open record, so the limit on those bounds this queue.
+    /// Every step that consumers cause holds an open record, so the limit on those bounds this queue.
     writes: VecDeque<Write>,
     has_writer: bool,
     has_dead_letter_task: bool,
@@ -167,7 +167,20 @@ impl Led {
             reading: Arc::default(),
         };
         inner.shares.insert(id, share);
-        drop(self.submit(queues, &mut inner, id, vec![Step::Begin { number, at }]));
+
+        // In a later entry, the delay would count the backlog as having arrived with this one.
+        let mut steps = vec![Step::Begin { number, at }];
+        if let length_ms @ 1.. = queues
+            .core
+            .metadata
+            .state()
+            .shares()
+            .settings(group)
+            .delay_ms
+        {
+            steps.push(Step::Delay { length_ms });
+        }
+        drop(self.submit(queues, &mut inner, id, steps));
     }
 
     /// Removes the state of the subscriptions that are deleted.
@@ -220,12 +233,33 @@ impl Led {
                 .counters
                 .note_removed(&share.group, &self.partition.topic, count, now);
         }
-        let (decided, steps) = decide(delivery, &rules, now);
+
+        let changed_delay = self.follow_delay(id, delivery, &rules, now);
+        let (decided, mut steps) = decide(delivery, &rules, now);
+        steps.extend(changed_delay);
+
         if let count @ 1.. = delivery.take_discarded() {
-            queues.counters.discarded.inc_by(count);
+            queues
+                .counters
+                .note_discarded(&share.group, &self.partition.topic, count, now);
         }
         self.start_tasks(queues, &mut inner, id);
         Some((decided, self.submit(queues, &mut inner, id, steps)))
+    }
+
+    fn follow_delay(
+        &self,
+        id: SubscriptionId,
+        delivery: &mut Delivery,
+        rules: &Rules,
+        now: Now,
+    ) -> Option<Step> {
+        if !delivery.has_delay(rules) {
+            return None;
+        }
+
+        let state = self.partition.state().lock();
+        delivery.follow_delay(state.shares.get(id)?, state.next_offset, rules, now)
     }
 
     /// Sets the timer, and starts writing dead letters, if a share partition needs that.
@@ -259,7 +293,7 @@ impl Led {
         found
     }
 
-    /// Applies trims, and ends the locks and backoffs that are over.
+    /// Applies trims, and ends the locks, backoffs and delays that are over.
     pub(super) fn tick(self: &Arc<Self>, queues: &Arc<Queues>) {
         self.inner.lock().timer_at_ms = None;
         for (id, ..) in self.shares() {

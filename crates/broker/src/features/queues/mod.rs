@@ -4,17 +4,20 @@
 //! Invariants:
 //! - An acknowledgement is confirmed only after it is committed.
 //! - Locks exist only in the leader's memory, and last as long as its epoch.
-//! - A share partition without locks, backoffs and dead records has no task and no timer, and writes nothing.
+//! - A share partition without locks, backoffs, delayed and dead records has no task and no timer, and writes nothing.
 
-mod acknowledgements;
+pub(crate) mod acknowledgements;
 mod administration;
 pub(crate) mod assignment;
 mod dead_letters;
+mod decoded;
 pub(crate) mod fetch;
+mod handover;
 mod led;
 mod progress;
 mod reading;
 mod relay;
+mod reopening;
 mod report;
 pub(crate) mod sessions;
 mod starts;
@@ -27,10 +30,12 @@ use std::time::Duration;
 use floe_metadata::{ShareSettings, State};
 use floe_model::{Level, RaftGroupId};
 use floe_queue::{Now, Rules};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use self::assignment::Assignments;
+use self::decoded::DecodedBatches;
 use self::led::Led;
 use self::report::Counters;
 use self::sessions::Sessions;
@@ -62,9 +67,10 @@ pub(crate) struct Queues {
     led: Mutex<BTreeMap<RaftGroupId, Arc<Led>>>,
     /// The partitions whose state must be compared with the metadata.
     changed: Schedule,
-    /// When a lock or a backoff ends, in milliseconds of the monotonic clock.
+    /// When a lock, a backoff or a delay ends, in milliseconds of the monotonic clock.
     timers: Schedule,
     sessions: Sessions,
+    decoded: Mutex<DecodedBatches>,
     assignments: Arc<Assignments>,
     dead_letter_writers: Semaphore,
     counters: Counters,
@@ -88,6 +94,7 @@ impl Queues {
             changed: Schedule::default(),
             timers: Schedule::default(),
             sessions: Sessions::default(),
+            decoded: Mutex::default(),
             assignments: Arc::default(),
             dead_letter_writers: Semaphore::new(DEAD_LETTER_WRITERS),
             counters: Counters::default(),
@@ -125,6 +132,8 @@ impl Queues {
             dead_max: DEAD_MAX,
             backoff_ms: settings.backoff_ms,
             backoff_max_ms: settings.backoff_max_ms,
+            jitter_percent: settings.jitter_percent,
+            delay_ms: settings.delay_ms,
             has_dead_letters: settings.dead_letter_topic.is_some(),
         }
     }
@@ -156,6 +165,7 @@ impl Feature for Queues {
         core.spawn_until_stop(subscriptions::follow_metadata(Arc::clone(&self)));
         core.spawn_until_stop(subscriptions::run(Arc::clone(&self)));
         core.spawn_until_stop(run_timers(Arc::clone(&self)));
+        core.spawn_until_stop(report::backlog::run(Arc::clone(&self)));
     }
 
     fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
@@ -167,6 +177,10 @@ impl Feature for Queues {
         if matters && !self.core.metadata.state().shares().is_unused() {
             self.changed.now(group);
         }
+    }
+
+    fn before_transfer(self: Arc<Self>, group: RaftGroupId) -> Option<BoxFuture<'static, ()>> {
+        self.hold_records(group)
     }
 
     fn metrics(&self, scrape: &mut Scrape<'_>) {

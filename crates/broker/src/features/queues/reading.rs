@@ -1,15 +1,17 @@
 //! Finds out which offsets of a read hold deliverable records, and removes the others from a response.
 //!
-//! Batches are decoded on the blocking pool, unless they are small and uncompressed.
+//! Batches are decoded on the blocking pool and cached, unless they are small and uncompressed.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use floe_model::Offset;
 use floe_model::limits::BATCH_BYTES_MAX;
+use floe_model::{Offset, RaftGroupId};
 use floe_queue::{Acquired, Read};
-use floe_record::{Compression, Limits, StampedBatch, retain_records, visit_keys};
+use floe_record::{Compression, IndexedBatch, Limits, StampedBatch, retain_records};
 
-use crate::core::Core;
+use super::Queues;
+use super::decoded::BatchKey;
 use crate::error::Error;
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
 
@@ -20,32 +22,10 @@ pub(super) const LIMITS: Limits = Limits {
 /// Handing a batch to another thread takes longer than decoding this much.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
-/// Runs `work` on the batches, of which it decodes those that are `decoded`.
-async fn process<T: Send + 'static>(
-    core: &Core,
-    batches: Vec<StampedBatch>,
-    decoded: impl Fn(&StampedBatch) -> bool,
-    work: impl FnOnce(Vec<StampedBatch>) -> T + Send + 'static,
-) -> Result<T, Error> {
-    let cost = |batch: &StampedBatch| match batch.header().compression() {
-        Ok(Compression::None) => batch.size_bytes(),
-        _ => INLINE_BYTES_MAX + 1,
-    };
-    match batches
-        .iter()
-        .filter(|it| decoded(it))
-        .map(cost)
-        .sum::<usize>()
-        <= INLINE_BYTES_MAX
-    {
-        true => Ok(work(batches)),
-        false => core
-            .env
-            .spawn
-            .blocking(move || work(batches))
-            .await
-            .map_err(|_| Error::ShuttingDown),
-    }
+/// Whether decoding the batch is so quick that neither the blocking pool nor the cache would pay.
+fn is_light(batch: &StampedBatch) -> bool {
+    matches!(batch.header().compression(), Ok(Compression::None))
+        && batch.size_bytes() <= INLINE_BYTES_MAX
 }
 
 fn record_count(batch: &StampedBatch) -> i64 {
@@ -60,64 +40,156 @@ fn is_sparse(batch: &StampedBatch) -> bool {
     (1..batch.offset_count().into()).contains(&record_count(batch))
 }
 
-/// Describes the batches that a read from the offset `from` has returned. There must be at least one.
-pub(super) async fn describe(
-    core: &Core,
-    from: Offset,
-    batches: Vec<StampedBatch>,
-) -> Result<(Read, Vec<StampedBatch>), Error> {
-    let work = move |batches: Vec<StampedBatch>| {
+/// The acquired offsets within a batch.
+fn acquired_in(acquired: &[Acquired], batch: &StampedBatch) -> impl Iterator<Item = Range<Offset>> {
+    let start = batch.base_offset();
+    let end = batch.next_offset();
+
+    let from_first = acquired[acquired.partition_point(|it| it.offsets.end <= start)..].iter();
+    from_first
+        .take_while(move |it| it.offsets.start < end)
+        .map(move |it| it.offsets.start.max(start)..it.offsets.end.min(end))
+}
+
+/// Keeps the many light batches of one read from occupying the task's thread.
+#[derive(Default)]
+struct InlineWork {
+    bytes: usize,
+}
+
+impl InlineWork {
+    async fn add(&mut self, batch: &StampedBatch) {
+        if self.bytes >= INLINE_BYTES_MAX {
+            self.bytes = 0;
+            tokio::task::yield_now().await;
+        }
+        self.bytes += batch.size_bytes();
+    }
+}
+
+impl Queues {
+    /// Describes the batches that a read from the offset `from` has returned. There must be at least one.
+    pub(super) async fn describe_read(
+        &self,
+        group: RaftGroupId,
+        from: Offset,
+        batches: &[StampedBatch],
+    ) -> Result<Read, Error> {
         let mut present = Vec::<Range<Offset>>::new();
         let mut add = |offsets: Range<Offset>| match present.last_mut() {
             Some(last) if last.end >= offsets.start => last.end = last.end.max(offsets.end),
             Some(_) | None => present.push(offsets),
         };
-        for batch in batches.iter().filter(|it| record_count(it) > 0) {
-            // Consumers must see a batch that cannot be decoded, or its records would be finished unnoticed.
-            if !is_sparse(batch)
-                || visit_keys(batch, &LIMITS, |it| add(it.offset..it.offset + 1)).is_err()
-            {
+
+        let mut work = InlineWork::default();
+        for batch in batches {
+            if is_sparse(batch) {
+                work.add(batch).await;
+                if let Some(decoded) = Box::pin(self.decode(group, batch)).await? {
+                    decoded.offsets().for_each(|it| add(it..it + 1));
+                    continue;
+                }
+            }
+
+            // Consumers must also see a batch that cannot be decoded, or its records would be finished unnoticed.
+            if record_count(batch) > 0 {
                 add(batch.base_offset()..batch.next_offset());
             }
         }
+
         let covered = from..batches.last().map_or(from, StampedBatch::next_offset);
-        (Read { covered, present }, batches)
-    };
-    process(core, batches, is_sparse, work).await
-}
+        Ok(Read { covered, present })
+    }
 
-fn acquired_in(acquired: &[Acquired], batch: &StampedBatch) -> i64 {
-    let (start, end) = (batch.base_offset(), batch.next_offset());
-    let from_first = acquired[acquired.partition_point(|it| it.offsets.end <= start)..].iter();
-    let overlapping = from_first.take_while(|it| it.offsets.start < end);
-    overlapping
-        .map(|it| it.offsets.end.min(end) - it.offsets.start.max(start))
-        .sum()
-}
+    /// Keeps the batches with acquired records, and reduces those of which fewer than half were acquired.
+    pub(super) async fn reduce(
+        &self,
+        group: RaftGroupId,
+        batches: &mut Vec<StampedBatch>,
+        acquired: &[Acquired],
+    ) -> Result<(), Error> {
+        batches.retain(|batch| acquired_in(acquired, batch).next().is_some());
 
-/// Keeps the batches with acquired records, and reduces those of which fewer than half were acquired.
-pub(super) async fn reduce(
-    core: &Core,
-    mut batches: Vec<StampedBatch>,
-    acquired: &[Acquired],
-) -> Result<Vec<StampedBatch>, Error> {
-    batches.retain(|batch| acquired_in(acquired, batch) > 0);
-    let is_wasteful = |acquired: &[Acquired], batch: &StampedBatch| {
-        2 * acquired_in(acquired, batch) < record_count(batch)
-    };
-    let owned = acquired.to_vec();
-    let work = move |mut batches: Vec<StampedBatch>| {
-        let is_acquired = |offset| {
-            let first = owned.get(owned.partition_point(|it| it.offsets.end <= offset));
-            first.is_some_and(|it| it.offsets.contains(&offset))
-        };
-        for batch in batches.iter_mut().filter(|it| is_wasteful(&owned, it)) {
-            // The whole batch is a valid response too.
-            if let Ok(Some(reduced)) = retain_records(batch, &LIMITS, |it| is_acquired(it.offset)) {
-                *batch = reduced;
+        let mut work = InlineWork::default();
+        for batch in batches {
+            let count: i64 = acquired_in(acquired, batch)
+                .map(|it| it.end - it.start)
+                .sum();
+            if 2 * count >= record_count(batch) {
+                continue;
+            }
+
+            work.add(batch).await;
+            let wanted: Vec<_> = acquired_in(acquired, batch).collect();
+            let part = if is_light(batch) {
+                light_part(batch, &wanted)
+            } else {
+                Box::pin(self.cached_part(group, batch, wanted)).await?
+            };
+
+            // The whole batch is a valid response too, and the reserved memory covers no more than that.
+            if let Some(part) = part
+                && part.size_bytes() <= batch.size_bytes()
+            {
+                *batch = part;
             }
         }
-        batches
+        Ok(())
+    }
+
+    async fn cached_part(
+        &self,
+        group: RaftGroupId,
+        batch: &StampedBatch,
+        wanted: Vec<Range<Offset>>,
+    ) -> Result<Option<StampedBatch>, Error> {
+        let Some(decoded) = self.decode(group, batch).await? else {
+            return Ok(None);
+        };
+
+        // Only retries return to a batch whose last record is delivered, so an empty queue leaves little in the cache.
+        if wanted.last().map(|it| it.end) > decoded.offsets().next_back() {
+            self.decoded.lock().remove(BatchKey::new(group, batch));
+        }
+
+        if decoded.is_small_part(&wanted) {
+            return Ok(decoded.part(&wanted));
+        }
+        let part = self.core.env.spawn.blocking(move || decoded.part(&wanted));
+        part.await.map_err(|_| Error::ShuttingDown)
+    }
+
+    /// Returns `None` if the batch is malformed.
+    async fn decode(
+        &self,
+        group: RaftGroupId,
+        batch: &StampedBatch,
+    ) -> Result<Option<Arc<IndexedBatch>>, Error> {
+        let index = |batch: &StampedBatch| IndexedBatch::new(batch, &LIMITS).ok().map(Arc::new);
+        if is_light(batch) {
+            return Ok(index(batch));
+        }
+
+        let key = BatchKey::new(group, batch);
+        let cached = self.decoded.lock().get(key);
+        if cached.is_some() {
+            return Ok(cached);
+        }
+
+        let batch = batch.clone();
+        let decoding = self.core.env.spawn.blocking(move || index(&batch));
+        let decoded = decoding.await.map_err(|_| Error::ShuttingDown)?;
+        if let Some(decoded) = &decoded {
+            self.decoded.lock().insert(key, Arc::clone(decoded));
+        }
+        Ok(decoded)
+    }
+}
+
+fn light_part(batch: &StampedBatch, wanted: &[Range<Offset>]) -> Option<StampedBatch> {
+    let is_wanted = |offset| {
+        let first = wanted.get(wanted.partition_point(|it| it.end <= offset));
+        first.is_some_and(|it| it.contains(&offset))
     };
-    process(core, batches, |batch| is_wasteful(acquired, batch), work).await
+    retain_records(batch, &LIMITS, |it| is_wanted(it.offset)).ok()?
 }

@@ -1,5 +1,8 @@
 //! The metrics, budgets and findings of share groups. A node reports on the partitions that it leads.
 
+pub(super) mod backlog;
+mod losses;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -7,10 +10,11 @@ use std::time::Duration;
 use floe_model::{GroupName, TopicName};
 use floe_queue::{Acquired, Now};
 use floe_rpc::FindingReport;
-use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 
+use self::backlog::Backlogs;
+use self::losses::{Loss, Losses};
 use super::Queues;
 use super::assignment::ASSIGNED_PARTITIONS_MAX;
 use super::sessions::SESSIONS_MAX;
@@ -22,7 +26,10 @@ use crate::report::message::Message;
 const SERIES_MAX: usize = 2_000;
 /// Shorter failures to write dead letters are normal during a failover.
 const DEAD_LETTERS_FAILING_MIN: Duration = Duration::from_secs(10);
-const REMOVAL_SHOWN_MS: i64 = 3_600_000;
+/// How many pairs of group and topic get their own finding about expiring or lost records.
+const NAMED_MAX: usize = 5;
+const KEEP_UP: &str =
+    "run more consumers, extend the topic's retention, or delete the queue if it is unused";
 
 const STATE: Budget = Budget {
     kind: "share_state_bytes",
@@ -50,10 +57,9 @@ pub(super) struct Counters {
     deliveries: Counter,
     redeliveries: Counter,
     pub(super) dead_letters: Counter,
-    pub(super) discarded: Counter,
-    removed: Counter,
-    /// The latest removal of unfinished records, and its time by the monotonic clock.
-    last_removal: Mutex<Option<(GroupName, TopicName, u64, i64)>>,
+    discarded: Losses,
+    removed: Losses,
+    backlogs: Backlogs,
 }
 
 impl Counters {
@@ -67,8 +73,17 @@ impl Counters {
     }
 
     pub(super) fn note_removed(&self, group: &GroupName, topic: &TopicName, count: u64, now: Now) {
-        self.removed.inc_by(count);
-        *self.last_removal.lock() = Some((group.clone(), topic.clone(), count, now.monotonic_ms));
+        self.removed.note(group, topic, count, now);
+    }
+
+    pub(super) fn note_discarded(
+        &self,
+        group: &GroupName,
+        topic: &TopicName,
+        count: u64,
+        now: Now,
+    ) {
+        self.discarded.note(group, topic, count, now);
     }
 }
 
@@ -99,12 +114,12 @@ pub(super) fn add_metrics(queues: &Queues, scrape: &mut Scrape<'_>) {
         (
             "share_discarded_records",
             "Records that a share group gave up without a dead letter",
-            &counters.discarded,
+            &counters.discarded.total,
         ),
         (
             "share_removed_records",
             "Offsets that were deleted before a share group had finished them",
-            &counters.removed,
+            &counters.removed.total,
         ),
     ] {
         scrape.registry.register(name, help, counter.clone());
@@ -112,10 +127,24 @@ pub(super) fn add_metrics(queues: &Queues, scrape: &mut Scrape<'_>) {
     add_gauges(queues, scrape);
 }
 
-fn add_gauges(queues: &Queues, scrape: &mut Scrape<'_>) {
-    let mut sums = BTreeMap::<Labels, [u64; 4]>::new();
+/// The state of a group in the partitions of one topic that this node leads.
+#[derive(Default)]
+struct Totals {
+    lag: u64,
+    locked: u64,
+    waiting: u64,
+    dead: u64,
+    oldest_age_ms: u64,
+    expiring_partitions: u64,
+}
+
+fn totals(queues: &Queues) -> BTreeMap<Labels, Totals> {
+    let state = queues.core.metadata.state();
+    let mut all = BTreeMap::<Labels, Totals>::new();
+
     for led in queues.all_led().iter().filter(|it| it.is_current()) {
-        let (partition, end) = (&led.partition, led.partition.log().high_watermark());
+        let partition = &led.partition;
+        let end = partition.log().high_watermark();
         for (id, group, counts) in led.shares() {
             let lag = partition
                 .state()
@@ -123,45 +152,70 @@ fn add_gauges(queues: &Queues, scrape: &mut Scrape<'_>) {
                 .shares
                 .get(id)
                 .map_or(0, |it| it.lag(end));
-            let sum = sums
-                .entry(Labels {
-                    group: group.into(),
-                    topic: partition.topic.to_string(),
-                })
-                .or_default();
-            sum.iter_mut()
-                .zip([lag, counts.locked, counts.waiting, counts.dead])
-                .for_each(|(sum, it)| *sum += it);
+            let delay_ms = state.shares().settings(&group).delay_ms;
+            let labels = Labels {
+                group: group.into(),
+                topic: partition.topic.to_string(),
+            };
+
+            let totals = all.entry(labels).or_default();
+            totals.lag += lag;
+            totals.locked += counts.locked;
+            totals.waiting += counts.waiting;
+            totals.dead += counts.dead;
+
+            if lag > 0 {
+                let oldest = queues.counters.backlogs.oldest((partition.group(), id));
+                let due_for_ms = oldest.age_ms.saturating_sub(delay_ms.into());
+                totals.oldest_age_ms = totals.oldest_age_ms.max(due_for_ms);
+                totals.expiring_partitions += u64::from(oldest.is_expiring);
+            }
         }
     }
+    all
+}
+
+fn add_gauges(queues: &Queues, scrape: &mut Scrape<'_>) {
+    let all = totals(queues);
     scrape
         .omitted
-        .push(("share_groups", sums.len().saturating_sub(SERIES_MAX)));
-    let gauges = [
-        (
-            "share_lag_records",
-            "Unfinished offsets of a share group in the partitions that this node leads",
-        ),
-        (
-            "share_locked_records",
-            "Records that consumers of a share group hold",
-        ),
-        (
-            "share_waiting_records",
-            "Records of a share group that wait for a retry",
-        ),
-        (
-            "share_dead_records",
-            "Records of a share group whose dead letters have not been written yet",
-        ),
-    ];
-    for (place, (name, help)) in gauges.into_iter().enumerate() {
-        let values = sums
-            .iter()
-            .take(SERIES_MAX)
-            .map(|(labels, it)| (labels.clone(), it[place].cast_signed()));
+        .push(("share_groups", all.len().saturating_sub(SERIES_MAX)));
+
+    let mut add = |name: &str, help: &str, value: fn(&Totals) -> u64| {
+        let shown = all.iter().take(SERIES_MAX);
+        let values = shown.map(|(labels, it)| (labels.clone(), value(it).cast_signed()));
         scrape.registry.register(name, help, family(values));
-    }
+    };
+    add(
+        "share_lag_records",
+        "Unfinished offsets of a share group in the partitions that this node leads",
+        |it| it.lag,
+    );
+    add(
+        "share_locked_records",
+        "Records that consumers of a share group hold",
+        |it| it.locked,
+    );
+    add(
+        "share_waiting_records",
+        "Records of a share group that wait for a retry",
+        |it| it.waiting,
+    );
+    add(
+        "share_dead_records",
+        "Records of a share group whose dead letters have not been written yet",
+        |it| it.dead,
+    );
+    add(
+        "share_oldest_record_age_seconds",
+        "Age of the first unfinished record of a share group, without its delivery delay",
+        |it| it.oldest_age_ms / 1000,
+    );
+    add(
+        "share_expiring_partitions",
+        "Partitions in which retention will soon delete unfinished records of a share group",
+        |it| it.expiring_partitions,
+    );
 }
 
 pub(super) fn budgets(queues: &Queues) -> Vec<BudgetUsage> {
@@ -223,19 +277,54 @@ pub(super) fn findings(queues: &Queues) -> Vec<FindingReport> {
             }
         }
     }
-    let removal = queues.counters.last_removal.lock().clone();
-    let removal = removal.filter(|it| {
-        state.is_share_group(&it.0) && queues.now().monotonic_ms < it.3 + REMOVAL_SHOWN_MS
-    });
-    let removed = removal.map(|(group, topic, count, _)| {
-        let what = format!("{count} offsets of the topic '{topic}' were deleted before the queue '{group}' had finished them");
-        let advice = "run more consumers, extend the topic's retention, or delete the queue if it is unused";
-        Message::new(what, advice).warning("queue_records_removed", node)
-    });
-    [blocked, full, removed, withheld_copies(queues)]
+
+    [blocked, full, withheld_copies(queues)]
         .into_iter()
         .flatten()
+        .chain(expiring_records(queues))
+        .chain(lost_records(queues))
         .collect()
+}
+
+fn expiring_records(queues: &Queues) -> Vec<FindingReport> {
+    let mut expiring = totals(queues);
+    expiring.retain(|_, it| it.expiring_partitions > 0);
+
+    let warn = |Labels { group, topic }| {
+        let what = format!(
+            "retention will soon delete records of the topic '{topic}' that the queue '{group}' has not finished"
+        );
+        Message::new(what, KEEP_UP)
+            .command("floe queue list")
+            .warning("queue_records_expiring", Some(queues.core.config.node_id))
+    };
+    expiring.into_keys().take(NAMED_MAX).map(warn).collect()
+}
+
+fn lost_records(queues: &Queues) -> Vec<FindingReport> {
+    let state = queues.core.metadata.state();
+    let node = Some(queues.core.config.node_id);
+    let mut found = Vec::new();
+
+    for loss in queues.counters.removed.recent(&state, queues.now()) {
+        let Loss { group, topic, .. } = &loss;
+        let what = format!(
+            "{} offsets of the topic '{topic}' were deleted before the queue '{group}' had finished them",
+            loss.count
+        );
+        found.push(Message::new(what, KEEP_UP).warning("queue_records_removed", node));
+    }
+
+    for loss in queues.counters.discarded.recent(&state, queues.now()) {
+        let Loss { group, topic, .. } = &loss;
+        let what = format!(
+            "the queue '{group}' has given up {} of the records of the topic '{topic}' without a dead letter",
+            loss.count
+        );
+        let advice = "to keep such records, set the queue's errors.deadletterqueue.topic.name";
+        found.push(Message::new(what, advice).warning("queue_records_discarded", node));
+    }
+    found
 }
 
 fn withheld_copies(queues: &Queues) -> Option<FindingReport> {

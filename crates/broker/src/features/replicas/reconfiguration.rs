@@ -398,6 +398,7 @@ async fn hand_over(
             Err(ChangeError::Timeout(_)) => continue,
             prepared => prepared?,
         }
+        core.hooks.before_transfer(&[raft.id()]).await;
         raft.transfer_to(successor.node_id).await?;
         return Ok(Progress::HandedOver);
     }

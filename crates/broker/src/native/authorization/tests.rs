@@ -119,6 +119,8 @@ fn expected(request: &Request) -> Answer {
         | Request::QueueFetch { .. }
         | Request::QueueAcknowledge { .. }
         | Request::QueueReopen { .. }
+        | Request::QueueClaim { .. }
+        | Request::QueueRedrive { .. }
         | Request::AlterQueue { .. }
         | Request::DescribeQueue { .. }
         | Request::NodeTraffic { .. }

@@ -59,6 +59,7 @@ impl PartitionState {
 
     /// Applies a committed entry, whose command the caller has decoded with [`Control::of`].
     pub(crate) fn apply_decoded(&mut self, entry: &Entry, command: Option<Control>) {
+        let previous_ms = self.log_time_ms;
         let passed_ms = entry.appended_at_ms.saturating_sub(self.log_time_ms);
         if passed_ms > 0 {
             self.producers.postpone_expiry(passed_ms - IDLE_STEP_MAX_MS);
@@ -95,6 +96,16 @@ impl PartitionState {
             },
             EntryBody::Blank | EntryBody::Membership(_) => {}
         }
+
+        // The backlog of a queue that has just got a delay is older than this entry. A restored log has no earlier time.
+        let is_backlog = entry.next_offset() == self.next_offset && previous_ms > 0;
+        let arrived_ms = if is_backlog {
+            previous_ms
+        } else {
+            self.log_time_ms
+        };
+        self.shares.note_arrivals(entry.next_offset(), arrived_ms);
+
         self.next_offset = entry.next_offset();
         self.producers
             .expire(self.log_time_ms, |id| self.transactions.forget_idle(id));

@@ -7,6 +7,10 @@ use super::*;
 const DEAD: &str = "dead";
 
 async fn with_dead_letters(cluster: &Cluster) -> Queue {
+    with_dead_letters_of(cluster, &[]).await
+}
+
+async fn with_dead_letters_of(cluster: &Cluster, of_topic: &[(&str, &str)]) -> Queue {
     create(
         &cluster.broker(1),
         DEAD,
@@ -20,7 +24,7 @@ async fn with_dead_letters(cluster: &Cluster) -> Queue {
         ("errors.deadletterqueue.topic.name", DEAD),
         ("errors.deadletterqueue.copy.record.enable", "true"),
     ];
-    Queue::create(cluster, &[], &settings).await
+    Queue::create(cluster, of_topic, &settings).await
 }
 
 async fn letters(queue: &Queue, count: usize) -> Vec<Message> {
@@ -163,5 +167,50 @@ async fn a_dead_record_waits_for_a_missing_topic_and_the_doctor_says_so() {
         .reaches("the record to be finished", |it| it.lag == 0)
         .await;
     assert_eq!(finding(&broker, "dead_letters_blocked"), None);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_letter_has_the_timestamp_of_its_record_or_only_names_a_compacted_one() {
+    let cluster = Cluster::start_with(1, often).await;
+    let queue = with_dead_letters_of(&cluster, &crate::compaction::EAGER).await;
+    let kept = Record::new("kept")
+        .key("c")
+        .timestamp_ms(77)
+        .header("floe.record.timestamp", "1");
+    queue.send([Record::new("old").key("a")]).await;
+    queue.send([Record::new("old").key("b"), kept]).await;
+    let mut jobs = queue.consumer(3).await;
+    let held = take(&mut jobs, 3).await;
+
+    queue
+        .send(["a", "b"].map(|key| Record::new("new").key(key)))
+        .await;
+    eventually("the compaction", async || {
+        let stored = crate::harness::read_all(&cluster, queue.key).await;
+        stored.iter().all(|it| it.1 != "old")
+    })
+    .await;
+    for job in held {
+        job.reject("bad").await.unwrap();
+    }
+
+    let letters = letters(&queue, 3).await;
+    let expected = [
+        [Some("0"), Some(""), None],
+        [Some("1"), Some(""), None],
+        [Some("2"), None, Some("77")],
+    ];
+    for (letter, expected) in letters.iter().zip(expected) {
+        let names = [
+            "__dlq.errors.offset",
+            "floe.record.omitted",
+            "floe.record.timestamp",
+        ];
+        assert_eq!(
+            names.map(|name| header(letter, name)),
+            expected.map(|it| it.map(str::as_bytes))
+        );
+    }
     cluster.stop().await;
 }

@@ -1,7 +1,9 @@
 //! Queues on whole nodes, through the Rust client.
 
 mod dead_letters;
+mod delivery;
 mod recovery;
+mod retention;
 mod sessions;
 
 use std::collections::BTreeSet;

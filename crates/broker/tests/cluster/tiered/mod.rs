@@ -29,7 +29,7 @@ use crate::members::somewhere;
 use crate::retention::{create, often};
 
 /// While a file with one of these names exists beside the bucket, the bucket has that fault.
-const DOWN: &str = "down";
+pub(crate) const DOWN: &str = "down";
 const SLOW: &str = "slow";
 /// Two of every four uploads are stored, but reported as failed. The pattern is fixed, because the node doubles its
 /// backoff with each failure, so a long random run of failures would outlast a test's wait.
@@ -149,7 +149,7 @@ fn beside_nodes(cluster: &Cluster, name: &str) -> PathBuf {
     cluster.data_dir(floe_model::NodeId(1)).with_file_name(name)
 }
 
-fn set_fault(cluster: &Cluster, fault: &str, is_on: bool) {
+pub(crate) fn set_fault(cluster: &Cluster, fault: &str, is_on: bool) {
     match is_on {
         true => std::fs::write(beside_nodes(cluster, fault), "").unwrap(),
         false => std::fs::remove_file(beside_nodes(cluster, fault)).unwrap(),

@@ -12,7 +12,7 @@ use floe_kafka_codec::messages::{
 };
 
 use super::model::Decision;
-use super::{BACKOFF, LOCK, PARTITIONS, QueueRun, TOPIC};
+use super::{LOCK, PARTITIONS, QueueRun, TOPIC, shortest_backoff};
 use crate::book::now;
 use crate::signals::{Phase, Progress};
 use crate::workload::RETRY;
@@ -123,7 +123,7 @@ impl<'a> Session<'a> {
         for &(offset, count) in locked {
             let (item, decision) = (
                 (self.group, (self.key.1, offset)),
-                run.decide(&self.env.rng, BACKOFF),
+                run.decide(&self.env.rng, shortest_backoff(self.group)),
             );
             let kind = match decision {
                 Decision::Accept => 1,
@@ -240,6 +240,7 @@ impl QueueRun<'_> {
                     job.deliveries(),
                 );
                 self.delivered(item, count, None);
+                self.model.borrow_mut().set_running(item, true);
                 self.work(rng).await;
                 if !self.is_calm() && rng.chance(0.02) {
                     break;
@@ -251,6 +252,7 @@ impl QueueRun<'_> {
                     Decision::Reject => job.reject("bad").await,
                     Decision::Release(_) => job.retry_after(LONG_DELAY).await,
                 };
+                self.model.borrow_mut().set_running(item, false);
                 if outcome.is_ok() {
                     self.model.borrow_mut().confirmed(
                         item,

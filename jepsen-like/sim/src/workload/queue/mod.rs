@@ -1,10 +1,12 @@
 //! Two queues read a topic that is trimmed or compacted, and that also gets transactions. One queue is created during the
-//! faults, and may be reset. Like the table, the topic is not part of the history. The rules are in [`model`].
+//! faults, has a delay and jitter, and may be reset. Like the table, the topic is not part of the history.
+//! The rules are in [`model`].
 //!
 //! Invariant: a run is valid only if both queues have run empty, and a waiting fetch was woken by a new record.
 
 mod consumers;
 mod model;
+mod redrive;
 mod reset;
 
 use std::cell::{Cell, RefCell};
@@ -30,7 +32,10 @@ pub const FIRST_GROUP: &str = "early";
 pub const TRANSACTIONAL_ID: &str = "job-writer";
 const DEAD_LETTERS: &str = "jobs-dead";
 const PARTITIONS: u32 = 2;
-const GROUPS: [&str; 2] = [FIRST_GROUP, "late"];
+const LATE_GROUP: &str = "late";
+const GROUPS: [&str; 2] = [FIRST_GROUP, LATE_GROUP];
+const LATE_DELAY: Duration = Duration::from_millis(1_200);
+const LATE_JITTER_PERCENT: u32 = 25;
 const LOCK: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -92,8 +97,15 @@ pub(super) async fn create(client: &Client, replication: u32, rng: &Rng) -> (Top
     )
 }
 
+fn shortest_backoff(group: &str) -> Duration {
+    if group == LATE_GROUP {
+        return BACKOFF * (100 - LATE_JITTER_PERCENT) / 100;
+    }
+    BACKOFF
+}
+
 async fn create_queue(client: &Client, group: &str) {
-    let settings = [
+    let mut settings = vec![
         (
             "share.record.lock.duration.ms",
             LOCK.as_millis().to_string(),
@@ -105,6 +117,17 @@ async fn create_queue(client: &Client, group: &str) {
         ("share.isolation.level", "read_committed".to_owned()),
         ("errors.deadletterqueue.topic.name", DEAD_LETTERS.to_owned()),
     ];
+    if group == LATE_GROUP {
+        settings.push((
+            "share.delivery.delay.ms",
+            LATE_DELAY.as_millis().to_string(),
+        ));
+        settings.push((
+            "share.retry.backoff.jitter.percent",
+            LATE_JITTER_PERCENT.to_string(),
+        ));
+    }
+
     let request = || {
         client
             .admin()
@@ -158,7 +181,7 @@ pub async fn use_queues(workload: &Workload, env: &Env) {
         tokio::join!(
             run.write(client, &env.rng),
             run.transact(client, &env.rng),
-            run.redrive(client)
+            Box::pin(run.redrive(client, env))
         );
         tokio::time::timeout(FINISH_LIMIT, run.drained(client))
             .await
@@ -219,7 +242,12 @@ impl QueueRun<'_> {
             let partition = rng.below(PARTITIONS.into()) as u32;
             let sends = (0..=rng.below(3))
                 .map(|_| producer.send(Record::new("job").key(key()).partition(partition)));
+
+            let sent_at = now();
             let acks: Vec<_> = join_all(sends).await.into_iter().flatten().collect();
+            let times = acks.iter().map(|it| ((partition, it.offset.0), sent_at));
+            self.model.borrow_mut().sent_at.extend(times);
+
             self.model.borrow_mut().committed.extend(
                 acks.iter()
                     .filter(|_| !is_replaced)
@@ -276,30 +304,6 @@ impl QueueRun<'_> {
         }
     }
 
-    async fn redrive(&self, client: &Client) {
-        while !self.workload.is_over() {
-            tokio::time::sleep(LOCK).await;
-            let Some((item @ (group, (partition, offset)), deliveries)) =
-                self.model.borrow_mut().begin_redrive()
-            else {
-                continue;
-            };
-            let (admin, offsets) = (client.admin().timeout(TIMEOUT), [Offset(offset)]);
-            if admin
-                .reopen_records(
-                    group,
-                    (TOPIC, self.topic_id),
-                    PartitionIndex(partition),
-                    &offsets,
-                )
-                .await
-                .is_ok()
-            {
-                self.model.borrow_mut().redriven(item, deliveries);
-            }
-        }
-    }
-
     async fn drained(&self, client: &Client) {
         let admin = client.admin().timeout(TIMEOUT);
         while self.is_resetting.get() {
@@ -344,6 +348,12 @@ impl QueueRun<'_> {
         GROUPS
             .iter()
             .for_each(|group| self.model.borrow_mut().check_finished(group));
+        if !self.workload.has_skew {
+            self.model
+                .borrow_mut()
+                .check_delay(LATE_GROUP, LATE_DELAY.mul_f64(0.9));
+        }
+
         // The final power cut may spoil an attempt.
         for _ in 0..4 {
             if Box::pin(self.is_woken(client, env)).await {

@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `delivered-after-finish` | a fetch that began after a confirmed accept or reject returns the record |
 //! | `wrong-count` | the count does not increase after a confirmed release, or exceeds the limit |
-//! | `two-holders` | an acknowledgement succeeds, although the record was delivered to another consumer in between |
+//! | `two-holders` | an acknowledgement succeeds, although another consumer has received the record since, and it is not finished |
 //! | `early-retry` | a record is delivered during its backoff |
+//! | `early-delivery` | a record is delivered during its queue's delay |
 //! | `aborted-delivered` | an aborted or undecided record is delivered |
 //! | `never-finished` | a committed record was neither accepted, dead-lettered nor removed, or a redrive had no effect |
+//! | `redriven-twice` | a leader does not recognize the repetition of a confirmed redrive |
 //! | `false-dead-letter` | the record was neither rejected nor at its limit |
 //!
 //! A redrive excuses the first four for its record, and a reset with an unknown outcome for its partition. After a confirmed
@@ -36,6 +38,11 @@ struct Row {
     deliveries: u32,
     /// The start of the latest fetch that has returned the record.
     fetched_at: Duration,
+    first_delivered_at: Option<Duration>,
+    /// The native consumer has it, and may claim it after a redrive without another delivery.
+    is_running: bool,
+    /// A former holder's acknowledgement has succeeded, which only the delivery limit can explain.
+    must_be_exhausted: bool,
     was_accepted: bool,
     was_rejected: bool,
     has_dead_letter: bool,
@@ -52,6 +59,8 @@ pub struct Model {
     rows: BTreeMap<Item, Row>,
     /// The acknowledged records that compaction does not remove.
     pub committed: BTreeSet<Place>,
+    /// When the producer began to send each record.
+    pub sent_at: BTreeMap<Place, Duration>,
     hidden: BTreeSet<Place>,
     /// The groups and partitions in which a reset may take effect at any time.
     doubtful: BTreeSet<(&'static str, u32)>,
@@ -61,7 +70,7 @@ pub struct Model {
 }
 
 impl Model {
-    fn violate(&mut self, rule: &str, (group, (partition, offset)): Item) {
+    pub fn violate(&mut self, rule: &str, (group, (partition, offset)): Item) {
         self.violations.push(format!(
             "{rule}: record {partition}@{offset} of the queue {group}"
         ));
@@ -95,6 +104,7 @@ impl Model {
     ) {
         let row = self.rows.entry(item).or_default();
         row.deliveries += 1;
+        row.first_delivered_at.get_or_insert(now);
         row.is_redriven |= self.doubtful.contains(&(item.0, item.1.0));
         row.fetched_at = row.fetched_at.max(fetched_at.unwrap_or_default());
         let is_after = |at: Duration| !row.is_redriven && Some(at) < fetched_at;
@@ -112,9 +122,17 @@ impl Model {
     /// Notes a decision before it is sent. Returns whether another consumer has fetched the record since `received_at`.
     pub fn decided(&mut self, item: Item, decision: Decision, received_at: Duration) -> bool {
         let row = self.rows.entry(item).or_default();
-        row.was_accepted |= decision == Decision::Accept;
-        row.was_rejected |= decision == Decision::Reject;
-        row.fetched_at > received_at
+        let was_taken = row.fetched_at > received_at;
+
+        if !was_taken || row.is_redriven {
+            row.was_accepted |= decision == Decision::Accept;
+            row.was_rejected |= decision == Decision::Reject;
+        }
+        was_taken
+    }
+
+    pub fn set_running(&mut self, item: Item, is_running: bool) {
+        self.rows.entry(item).or_default().is_running = is_running;
     }
 
     pub fn confirmed(
@@ -134,15 +152,21 @@ impl Model {
             Decision::Accept | Decision::Reject => row.finished_at = row.finished_at.or(Some(now)),
             Decision::Release(backoff) => row.released = Some((now, count, sent_at + backoff)),
         }
+
+        // As in Kafka, the leader may ignore the acknowledgement of a finished record.
         if was_taken && !row.is_redriven {
-            self.violate("two-holders", item);
+            row.finished_at.get_or_insert(now);
+            row.must_be_exhausted |= !row.was_accepted && !row.was_rejected;
         }
     }
 
     /// Chooses a finished record for a redrive, and returns it with its deliveries so far.
     pub fn begin_redrive(&mut self) -> Option<(Item, u32)> {
         let is_suitable = |(item, row): &(&Item, &mut Row)| {
-            row.finished_at.is_some() && !row.is_redriven && self.committed.contains(&item.1)
+            row.finished_at.is_some()
+                && !row.is_redriven
+                && !row.is_running
+                && self.committed.contains(&item.1)
         };
         let (item, row) = self.rows.iter_mut().rfind(is_suitable)?;
         row.is_redriven = true;
@@ -167,13 +191,36 @@ impl Model {
     pub fn dead_letter(&mut self, item: Item, count: u16) {
         let row = self.rows.entry(item).or_default();
         row.has_dead_letter = true;
+        row.must_be_exhausted &= count < DELIVERIES_MAX;
         if !row.was_rejected && count < DELIVERIES_MAX {
             self.violate("false-dead-letter", item);
         }
     }
 
+    pub fn check_delay(&mut self, group: &'static str, delay: Duration) {
+        let early = self.sent_at.iter().find(|(place, sent_at)| {
+            let row = self.rows.get(&(group, **place));
+            row.and_then(|it| it.first_delivered_at)
+                .is_some_and(|at| at < **sent_at + delay)
+        });
+
+        if let Some((&place, _)) = early {
+            self.violate("early-delivery", (group, place));
+        }
+    }
+
     /// Checks a group whose lag is zero, after its dead letters have been read.
     pub fn check_finished(&mut self, group: &'static str) {
+        let unexplained = self.rows.iter().find(|((of, place), row)| {
+            *of == group
+                && row.must_be_exhausted
+                && self.committed.contains(place)
+                && self.is_kept(*place)
+        });
+        if let Some((&item, _)) = unexplained {
+            self.violate("two-holders", item);
+        }
+
         let is_finished = |row: &Row| {
             row.has_dead_letter || (row.was_accepted && row.deliveries >= row.deliveries_min)
         };
@@ -221,10 +268,19 @@ mod tests {
             after(Decision::Accept, 1, 1).is_empty()
                 && after(Decision::Release(at(1)), 2, 3).is_empty()
         );
-        assert_eq!(
-            rules(|it| it.confirmed(ITEM, (Decision::Accept, 1), true, at(1), at(2))),
-            ["two-holders"]
-        );
+        let taken = |it: &mut Model| {
+            it.confirmed(ITEM, (Decision::Accept, 1), true, at(1), at(2));
+            it.decided(ITEM, Decision::Accept, at(3));
+            it.check_finished("g");
+        };
+        assert_eq!(rules(taken), ["two-holders"]);
+        let early = |it: &mut Model| {
+            it.sent_at.insert(ITEM.1, at(1));
+            it.delivered(ITEM, 1, None, at(3));
+            it.check_delay("g", at(2));
+            it.check_delay("g", at(3));
+        };
+        assert_eq!(rules(early), ["early-delivery"]);
         assert_eq!(rules(|it| it.dead_letter(ITEM, 1)), ["false-dead-letter"]);
         assert_eq!(rules(|it| it.check_finished("g")), ["never-finished"]);
         let reset = |it: &mut Model| {

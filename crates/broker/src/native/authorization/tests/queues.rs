@@ -41,6 +41,28 @@ pub(super) fn requests(key: PartitionKey) -> Vec<Request> {
                 offsets: vec![Offset(0)],
             },
         },
+        Request::QueueClaim {
+            request: floe_rpc::QueueClaim {
+                member: member(),
+                jobs: vec![floe_rpc::ClaimedJob {
+                    key,
+                    offset: Offset(3),
+                    delivery: 1,
+                }],
+            },
+        },
+        Request::QueueRedrive {
+            request: floe_rpc::QueueRedrive {
+                group: group(),
+                key,
+                letters_key: key,
+                pass: 1,
+                letters: vec![floe_rpc::RedrivenLetter {
+                    letter_offset: Offset(0),
+                    record_offset: Offset(3),
+                }],
+            },
+        },
         Request::AlterQueue {
             request: AlterQueue {
                 group: group(),

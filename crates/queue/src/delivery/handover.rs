@@ -1,0 +1,102 @@
+//! Lets a consumer keep a running job when the leader changes (ADR 89).
+//!
+//! The consumer *claims* its record from the new leader. Before a planned change, the old leader *holds* the locked
+//! records, which is a backoff without a failure, so that no fetch is faster than the claim.
+//!
+//! Invariant: a claim succeeds only if nobody else has the lock, and the claimed delivery has not ended.
+
+use floe_model::Offset;
+
+use super::{Delivery, Holder, Lock, NotLocked, Now, Rules};
+use crate::{Backoff, SharePartition, Step};
+
+/// How long a consumer has for its claim.
+const HOLD_MS: u32 = 5_000;
+/// How long the old leader grants no locks that its hold would miss. This matters only if the transfer fails.
+const PAUSE_MS: i64 = 2_000;
+
+/// A delivery that an earlier leader has made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// The record.
+    pub offset: Offset,
+    /// The number of the delivery, from 1.
+    pub delivery: u16,
+}
+
+/// The replicated state does not distinguish a hold from a retry's backoff of the same length, so both count.
+pub(super) fn holds_end_ms(state: &SharePartition, now: Now) -> Option<i64> {
+    let mut open = state.open.iter();
+    let may_have_holds = open.any(|(_, it)| it.backoff.length_ms == HOLD_MS);
+    may_have_holds.then_some(now.monotonic_ms + i64::from(HOLD_MS))
+}
+
+impl Delivery {
+    /// Holds the records of the consumers that can claim them. Their locks remain valid on this leader.
+    pub fn hand_over(&mut self, now: Now) -> Vec<Step> {
+        self.paused_until_ms = Some(now.monotonic_ms + PAUSE_MS);
+
+        let claimable = self.locked.iter().filter(|(_, lock)| lock.is_native);
+        claimable
+            .map(|(offsets, lock)| Step::Hold {
+                offsets,
+                failures: lock.failures,
+                backoff: Backoff::starting(now.wall_ms, HOLD_MS),
+            })
+            .collect()
+    }
+
+    /// Whether [`Self::hand_over`] was called a moment ago. Claims should then wait for the next leader.
+    #[must_use]
+    pub fn is_handing_over(&self) -> bool {
+        self.paused_until_ms.is_some()
+    }
+
+    /// Whether a waiting record may be a running job that its consumer has yet to claim.
+    pub(super) fn awaits_claims(&self) -> bool {
+        self.holds_end_ms
+            .is_some_and(|end_ms| self.waiting.iter().any(|(_, it)| it.until_ms <= end_ms))
+    }
+
+    /// Locks a record below `end` without delivering it. As with acknowledgements, a trimmed record is ignored.
+    ///
+    /// # Errors
+    /// The delivery has ended, or another consumer has the record.
+    pub fn claim(
+        &mut self,
+        holder: Holder,
+        claim: Claim,
+        end: Offset,
+        rules: &Rules,
+        now: Now,
+    ) -> Result<(), NotLocked> {
+        let offset = claim.offset;
+        let failures = claim.delivery.checked_sub(1).ok_or(NotLocked)?;
+        let is_own = |it: &Lock| it.holder == holder && it.failures == failures;
+        if offset < self.log_start || self.locked.get(offset).is_some_and(is_own) {
+            return Ok(());
+        }
+
+        // A leader that has crashed leaves no trace of first deliveries.
+        if failures == 0 && offset < end {
+            self.open_before(offset + 1, self.open_room(rules));
+        }
+
+        let waiting = self.waiting.get(offset).map(|it| &it.failures);
+        if waiting.or(self.available.get(offset)) != Some(&failures) {
+            return Err(NotLocked);
+        }
+
+        let offsets = offset..offset + 1;
+        self.waiting.take(offsets.clone());
+        self.available.take(offsets.clone());
+        let lock = Lock {
+            holder,
+            failures,
+            until_ms: rules.lock_end_ms(now),
+            is_native: true,
+        };
+        self.add_lock(offsets, lock);
+        Ok(())
+    }
+}
