@@ -1,8 +1,18 @@
 //! Input that is easily misread gets a warning or an error that names the cause.
 
+use std::process::{Command, Output};
+
 use tempfile::TempDir;
 
+use crate::cluster::binary;
 use crate::process::{Node, floe, refused, stdout};
+
+/// Runs a command that must succeed.
+fn run(node: &Node, command: &str, input: &str) -> Output {
+    let output = node.floe(&command.split(' ').collect::<Vec<_>>(), input.as_bytes());
+    refused(&output, 0, &[]);
+    output
+}
 
 #[test]
 fn an_expired_timestamp_causes_one_warning() {
@@ -70,4 +80,150 @@ fn a_configuration_file_in_another_encoding_is_refused_with_the_remedy() {
         );
         refused(&checked, 1, &["save the file as UTF-8"]);
     }
+}
+
+#[test]
+fn a_line_of_spaces_is_skipped_only_where_it_cannot_be_a_record() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &[]);
+    run(&node, "schema add s - --type avro", "\"long\"");
+
+    for (topic, options, input, expected) in [
+        ("plain", "--key k", " \n", "[k| ]"),
+        ("keyed", "--key-separator :", " \t\r\na:b\n", "[a|b]"),
+        ("tabs", "--key-separator \\t", " \n \t\n", "[ |]"),
+        (
+            "json",
+            "--input json",
+            " \n{\"key\":\"a\",\"value\":\"b\"}",
+            "[a|b]",
+        ),
+        ("values", "--key k --schema s", "1\n \n2.0\n", "[k|1][k|2]"),
+        (
+            "keys",
+            "--key-separator \\t --key-schema s",
+            "\t\n1\tb\n",
+            "[1|b]",
+        ),
+        ("one-key", "--key 1 --key-schema s", " \n", "[1| ]"),
+    ] {
+        run(&node, &format!("topic create {topic}"), "");
+        run(&node, &format!("produce {topic} {options}"), input);
+
+        let consume = format!("consume {topic} --until-end --decode --format [%k|%v]");
+        assert_eq!(stdout(&run(&node, &consume, "")), expected, "{topic}");
+    }
+}
+
+#[test]
+fn a_group_moves_by_a_distance_only_with_shift_by() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &[]);
+    run(&node, "topic create t --partitions 2", "");
+    run(&node, "produce t --partition 0", "0\n1\n2\n3\n4\n");
+    run(&node, "group reset g --topic t --partition 0 --to 3", "");
+    let reset = |group, flag, value| {
+        node.floe(
+            &[
+                "group", "reset", group, "--topic", "t", flag, value, "-o", "json",
+            ],
+            b"",
+        )
+    };
+
+    refused(&reset("g", "--to", "+1"), 2, &["--shift-by"]);
+    refused(
+        &reset("other", "--shift-by", "1"),
+        3,
+        &["no committed offset"],
+    );
+
+    for (distance, expected) in [("+1", 4), ("-2", 2), ("9", 5), ("-9", 0)] {
+        let output = reset("g", "--shift-by", distance);
+        let rows: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(rows.len(), 1);
+        assert_eq!(rows[0]["offset"], expected);
+    }
+
+    let read = run(&node, "consume t --partition 0 --offset +4 --until-end", "");
+    refused(&read, 0, &["absolute position"]);
+    assert_eq!(stdout(&read), "4\n");
+}
+
+#[test]
+fn a_setting_that_deletes_records_causes_a_warning() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &[]);
+    run(&node, "topic create t --set retention.ms=-1", "");
+    run(
+        &node,
+        "produce t --input json",
+        r#"{"value":"old","timestamp_ms":1500000000000}"#,
+    );
+    let alter = |options: &str| run(&node, &format!("topic alter t {options}"), "");
+
+    for (change, words) in [
+        ("--set retention.ms=7", "would lose records older than 7ms"),
+        ("--unset retention.ms", "would lose records older than 7d"),
+        ("--set retention.bytes=1GiB", "would lose nothing yet"),
+        (
+            "--set cleanup.policy=compact",
+            "would lose superseded records",
+        ),
+        ("--partitions 2", "loses no records"),
+    ] {
+        refused(&alter(&format!("{change} --dry-run")), 0, &[words]);
+    }
+    let invalid = [
+        "topic",
+        "alter",
+        "t",
+        "--set",
+        "cleanup.policy=x",
+        "--dry-run",
+    ];
+    refused(&node.floe(&invalid, b""), 2, &["cleanup.policy"]);
+
+    let harmless = alter("--set max.message.bytes=1000");
+    assert!(harmless.stderr.is_empty());
+    assert!(stdout(&harmless).contains("retention.ms=-1"));
+
+    let harmful = alter("--set retention.ms=7");
+    refused(&harmful, 0, &["warning: topic 't' will lose records"]);
+    assert!(stdout(&harmful).contains("retention.ms=7"));
+}
+
+#[test]
+fn a_profile_that_overrides_the_environment_is_named() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &[]);
+    let server = node.client_addr();
+    run(&node, "topic create t", "");
+
+    std::fs::create_dir(home.path().join("floe")).unwrap();
+    let profiles = format!("[production]\nserver = '{server}'\n");
+    std::fs::write(home.path().join("floe/profiles.toml"), profiles).unwrap();
+    let list_with = |variable, value| {
+        Command::new(binary())
+            .args(["topic", "list"])
+            .env("XDG_CONFIG_HOME", home.path())
+            .env("FLOE_PROFILE", "production")
+            .env(variable, value)
+            .output()
+            .unwrap()
+    };
+
+    let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let other = other.local_addr().unwrap().to_string();
+    refused(
+        &list_with("FLOE_SERVER", other.as_str()),
+        0,
+        &["'production'", server, &other],
+    );
+    refused(
+        &list_with("FLOE_USER", "bob"),
+        0,
+        &["'production'", "FLOE_USER"],
+    );
+    assert!(list_with("FLOE_SERVER", server).stderr.is_empty());
 }

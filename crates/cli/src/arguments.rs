@@ -101,6 +101,18 @@ pub(crate) fn here(server: &str) -> String {
         .collect()
 }
 
+/// Parses a position in which a plus sign is allowed, but does not mean a distance.
+pub(crate) fn parse_position(text: &str) -> Result<LogPosition, String> {
+    let position = LogPosition::parse_ignoring_sign(text)?;
+    if text.parse::<LogPosition>().is_err() {
+        say(format_args!(
+            "warning: {text} is read as an absolute position, not as a distance"
+        ));
+    }
+
+    Ok(position)
+}
+
 /// Makes a relative time absolute. Warns about a time of ten digits, which other tools read as epoch seconds.
 pub(crate) fn absolute_position(position: LogPosition, now_ms: i64) -> LogPosition {
     if let LogPosition::Time(time_ms @ 1_000_000_000..10_000_000_000) = position {

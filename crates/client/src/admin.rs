@@ -30,7 +30,7 @@ pub use queues::AlterQueueRequest;
 pub use topic_defaults::{AffectedTopic, TopicDefaultsPreview};
 pub use topic_details::TopicSizes;
 pub use topic_restore::RestoreTopicRequest;
-pub use topics::{AlterTopicRequest, CreateTopicRequest};
+pub use topics::{AlterTopicPreview, AlterTopicRequest, CreateTopicRequest};
 pub use transactions::TransactionList;
 
 use std::time::Duration;

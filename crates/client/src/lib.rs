@@ -62,8 +62,9 @@ mod table;
 mod transaction;
 
 pub use admin::{
-    Admin, AffectedTopic, AlterQueueRequest, AlterTopicRequest, CreateTopicRequest, GroupList,
-    RestoreTopicRequest, TopicDefaultsPreview, TopicSizes, TransactionList,
+    Admin, AffectedTopic, AlterQueueRequest, AlterTopicPreview, AlterTopicRequest,
+    CreateTopicRequest, GroupList, RestoreTopicRequest, TopicDefaultsPreview, TopicSizes,
+    TransactionList,
 };
 pub use builder::ClientBuilder;
 pub use client::{Client, ClientStats};

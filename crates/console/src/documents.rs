@@ -38,5 +38,5 @@ pub(crate) use summary::hidden_replicas;
 pub use summary::{Summary, SummaryState, stopped_without};
 pub(crate) use topic::live_leader;
 pub use topic::{Offsets, PartitionRow, SettingRow, TopicDocument, TopicRow};
-pub use topic_defaults::{AffectedTopicRow, DefaultsChange};
+pub use topic_defaults::{AffectedTopicRow, DefaultsChange, TopicChangeEffect};
 pub use transaction::{TransactionPartition, TransactionRow, TransactionRows};

@@ -1,7 +1,9 @@
 //! Parses log positions as users write them: `start` or `earliest`, `end` or `latest`, `1234`,
 //! `@2026-11-24T05:00:00Z`, `@2026-11-24`, `@1764000000000` or `@-10m`.
 //!
-//! Invariant: a date or time without a zone is in UTC, so that it means the same on every machine.
+//! Invariants:
+//! - A date or time without a zone is in UTC, so that it means the same on every machine.
+//! - A number with a sign looks like a distance, so [`FromStr`] refuses it. Otherwise `+1` would rewind a group.
 
 use std::str::FromStr;
 
@@ -33,12 +35,12 @@ impl LogPosition {
             fixed => fixed,
         }
     }
-}
 
-impl FromStr for LogPosition {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
+    /// Also reads `+5` as offset 5, for the commands and routes that have always done so and move no group.
+    ///
+    /// # Errors
+    /// The text is not a position.
+    pub fn parse_ignoring_sign(text: &str) -> Result<Self, String> {
         match text {
             "start" | "earliest" | "beginning" => return Ok(Self::Start),
             "end" | "latest" => return Ok(Self::End),
@@ -54,6 +56,20 @@ impl FromStr for LogPosition {
                 "expected start (earliest), end (latest), an offset, or @ and a time".to_owned(),
             ),
         }
+    }
+}
+
+impl FromStr for LogPosition {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let number = text.strip_prefix('@').unwrap_or(text);
+        let position = Self::parse_ignoring_sign(text)?;
+
+        if number.starts_with(['+', '-']) && number.parse::<i64>().is_ok() {
+            return Err("a position is absolute and has no sign; to move a group by a distance, use:  floe group reset --shift-by N".to_owned());
+        }
+        Ok(position)
     }
 }
 
@@ -117,6 +133,23 @@ mod tests {
         for bad in ["", "-1", "begin", "@", "@yesterday", "@-10", "1.5"] {
             assert!(place(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_number_with_a_sign_is_a_position_only_on_request() {
+        for signed in ["+1", "+0", "-0", "@+60000"] {
+            assert!(
+                signed
+                    .parse::<LogPosition>()
+                    .unwrap_err()
+                    .contains("--shift-by")
+            );
+        }
+
+        assert_eq!(
+            LogPosition::parse_ignoring_sign("+1"),
+            Ok(LogPosition::Offset(1))
+        );
     }
 
     #[test]

@@ -41,7 +41,7 @@ pub(crate) fn position(
     let Some(text) = request.parameter(name).filter(|text| !text.is_empty()) else {
         return Ok(None);
     };
-    match text.parse::<LogPosition>() {
+    match LogPosition::parse_ignoring_sign(&text) {
         Ok(position) => Ok(Some(position.at(now_ms))),
         Err(error) => Err(ApiError::invalid(format!("{name}: {error}"))),
     }

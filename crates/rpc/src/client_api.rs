@@ -78,7 +78,9 @@ pub use schemas::{
     CheckedVersions, Liveness, RegisteredSchema, SchemaChange, SchemaImport, SchemaKey,
     SchemaQuery, SchemaReply, SchemaRequest, SchemaVersion, SubjectSettings, SubjectSummary,
 };
-pub use topic_defaults::{StricterCleanup, StricterCleanups, TopicDefault, TopicDefaultEdits};
+pub use topic_defaults::{
+    StricterCleanup, StricterCleanups, TopicDefault, TopicDefaultEdits, TopicRemovals,
+};
 pub use topic_details::{ReplicaSize, TopicSetting, TopicSettingsRequest};
 pub use topic_restore::{PartitionRestore, RestoreTopic, TopicRestore};
 pub use transaction::{
@@ -380,4 +382,6 @@ pub trait ClientApi {
     async fn queue_claim(request: QueueClaim) -> Result<QueueClaimed, Failure>;
     /// Delivers the records of dead letters again, once for each letter.
     async fn queue_redrive(request: QueueRedrive) -> Result<QueueRedriven, Failure>;
+    /// Validates a change of a topic, and reports which records it would remove. It changes nothing.
+    async fn preview_alter_topic(request: AlterTopic) -> Result<TopicRemovals, Failure>;
 }

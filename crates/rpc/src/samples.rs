@@ -428,6 +428,14 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 }],
             },
         },
+        R::PreviewAlterTopic {
+            request: AlterTopic {
+                name: TopicName::new("t").unwrap(),
+                configs: BTreeMap::new(),
+                partitions: None,
+                request_id: RequestId([8; 16]),
+            },
+        },
     ]
 }
 

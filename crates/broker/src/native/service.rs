@@ -47,6 +47,15 @@ impl ClientApi for ClientService {
         Ok(self.change_topic(request).await?)
     }
 
+    async fn preview_alter_topic(
+        self,
+        _: Context,
+        request: AlterTopic,
+    ) -> Result<floe_rpc::TopicRemovals, Failure> {
+        let broker = self.for_topic_change(&request).await?;
+        Ok(Box::pin(broker.preview_alter_topic(request)).await?)
+    }
+
     async fn current_topic(self, _: Context, name: TopicName) -> Result<TopicId, Failure> {
         let topic = Resource::Topic(name.as_str());
         let broker = self.with(Operation::Describe, topic).await?;

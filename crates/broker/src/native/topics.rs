@@ -9,6 +9,7 @@ use floe_rpc::{
     TopicsRequest, Trim,
 };
 
+use crate::broker::Broker;
 use crate::error::Error;
 use crate::native::authorization::ClientService;
 
@@ -25,6 +26,11 @@ impl ClientService {
     }
 
     pub(super) async fn change_topic(&self, request: AlterTopic) -> Result<TopicInfo, Error> {
+        let broker = self.for_topic_change(&request).await?;
+        Ok(self.shown(self.admin(broker).alter_topic(request).await?))
+    }
+
+    pub(super) async fn for_topic_change(&self, request: &AlterTopic) -> Result<&Broker, Error> {
         let topic = Resource::Topic(request.name.as_str());
         let configs = RequiredPermission::On(Operation::AlterConfigs, topic);
         let partitions = RequiredPermission::On(Operation::Alter, topic);
@@ -33,8 +39,7 @@ impl ClientService {
             (false, None) => &[configs],
             (true, _) => &[partitions],
         };
-        let broker = self.with_all(needs).await?;
-        Ok(self.shown(self.admin(broker).alter_topic(request).await?))
+        self.with_all(needs).await
     }
 
     pub(super) async fn delete_records(&self, request: Trim) -> Result<(), Error> {

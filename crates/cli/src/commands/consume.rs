@@ -14,7 +14,7 @@ use clap::Args;
 use floe_console::LogPosition;
 use regex::bytes::Regex;
 
-use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::arguments::{ConnectArgs, OutputArgs, parse_position};
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::{Connection, topic_name};
 use crate::process::{Signals, real_env};
@@ -74,6 +74,7 @@ pub(crate) struct ConsumeArgs {
         long,
         value_name = "POSITION",
         allow_hyphen_values = true,
+        value_parser = parse_position,
         conflicts_with = "until_end"
     )]
     until: Option<LogPosition>,

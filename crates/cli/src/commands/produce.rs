@@ -58,7 +58,7 @@ pub(crate) struct ProduceArgs {
         conflicts_with = "key_separator"
     )]
     key: Option<String>,
-    /// Split each line into key and value at the first SEP, and skip empty lines. The escapes \t, \n and \xNN
+    /// Split each line into key and value at the first SEP, and skip blank lines without one. The escapes \t, \n and \xNN
     /// are supported
     #[arg(long, value_parser = Separator::parse, value_name = "SEP")]
     key_separator: Option<Separator>,
@@ -293,12 +293,11 @@ impl ProduceRun {
     fn read(&mut self, line: Bytes) -> Result<Option<(u64, Record)>, CommandError> {
         self.lines_read += 1;
         let number = self.lines_read;
-        // In these formats, an empty line cannot be a record. Files often end with one.
-        let is_structured = self.input == InputForm::Json || self.template.key_separator.is_some();
-        let is_key_list = self.template.is_tombstone && self.template.key.is_none();
-        if (is_structured || is_key_list || self.encoder.is_some()) && line.is_empty() {
+        if self.is_filler(&line) {
             return Ok(None);
         }
+
+        let is_structured = self.input == InputForm::Json || self.template.key_separator.is_some();
         if number == 1 && !is_structured && json::is_exported(&line) {
             say(
                 "warning: the input looks like the output of 'floe consume -o json', and each whole line becomes a \
@@ -315,6 +314,28 @@ impl ProduceRun {
             self.timestamps = None;
         }
         Ok(Some((number, record)))
+    }
+
+    /// Whether the line is blank, and cannot be a record in this kind of input. Files often end with such a line.
+    fn is_filler(&self, line: &Bytes) -> bool {
+        if !line.trim_ascii().is_empty() {
+            return false;
+        }
+
+        let template = &self.template;
+        let is_key_list = template.is_tombstone && template.key.is_none();
+        let has_key = is_key_list || template.key_separator.is_some();
+        let needs_json = match &self.encoder {
+            Some(encoder) => encoder.encodes_values() || has_key,
+            None => self.input == InputForm::Json,
+        };
+
+        if line.is_empty() {
+            return needs_json || has_key || self.encoder.is_some();
+        }
+
+        // As plain text, spaces are a valid key or value, unless the key separator is missing.
+        needs_json || template.record(line.clone()).is_none()
     }
 
     async fn send(&mut self, number: u64, record: Record) -> Result<(), CommandError> {
@@ -398,10 +419,10 @@ impl ProduceRun {
                 self.acked, self.sent
             );
             let unsure = error.kind() == ErrorKind::TimedOut || self.acked > 0;
-            let is_keyless = lacks_key(error);
+            let fault_of_record = record_fault(error);
             let status = match unsure {
                 true => ExitStatus::Partial,
-                false if is_keyless => ExitStatus::Usage,
+                false if fault_of_record.is_some() => ExitStatus::Usage,
                 false => status_of(error.kind(), ExitStatus::Failed),
             };
             let shown = connection.explain_topic(error, &topic).await;
@@ -409,12 +430,9 @@ impl ProduceRun {
                 .replace(status, what)
                 .timeout_set_by(DELIVERY_TIMEOUT)
                 .at(failure.written(self.acked, self.last_line_sent));
-            return Err(match is_keyless && self.input == InputForm::Text {
-                true => shown.next(
-                    "set one key for all records:  --key KEY,  or read a key from each line:  \
-                 --key-separator SEP",
-                ),
-                false => shown,
+            return Err(match fault_of_record {
+                Some(reason) if self.input == InputForm::Text => shown.next(remedy(reason, &topic)),
+                _ => shown,
             });
         }
         match (fault, unwritten) {
@@ -427,10 +445,27 @@ impl ProduceRun {
     }
 }
 
-/// Whether `error` means that a record had no key although its topic requires keys.
-fn lacks_key(error: &Error) -> bool {
-    let is_of_records = matches!(error.detail(), Some(FailureDetail::Records { .. }));
-    is_of_records && error.code() == Some(ErrorCode::InvalidRecord)
+/// The reason, if `error` means that a record lacks the key or the schema that its topic requires.
+fn record_fault(error: &Error) -> Option<&str> {
+    match error.detail() {
+        Some(FailureDetail::Records { fault, .. })
+            if error.code() == Some(ErrorCode::InvalidRecord) =>
+        {
+            Some(fault.as_str())
+        }
+        _ => None,
+    }
+}
+
+/// The option that avoids a [`record_fault`].
+fn remedy(fault: &str, topic: &str) -> String {
+    if !fault.contains("schema") {
+        "set one key for all records:  --key KEY,  or read a key from each line:  --key-separator SEP".to_owned()
+    } else if fault.contains("the key") {
+        format!("write the keys as JSON, and encode them:  --key-schema {topic}-key")
+    } else {
+        format!("write the values as JSON, and encode them:  --schema {topic}-value")
+    }
 }
 
 /// Describes how many lines were written before an invalid line.

@@ -2,6 +2,7 @@
 
 mod defaults;
 mod delete_records;
+mod preview;
 mod restore;
 mod row;
 pub(super) mod settings;
@@ -10,8 +11,10 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use floe_client::{Error, ErrorKind, Start, TopicId, TopicInfo, TopicSizes};
-use floe_console::documents::{PartitionRow, TopicDocument, TopicRow};
+use floe_client::{
+    Admin, AlterTopicRequest, Error, ErrorKind, Start, TopicId, TopicInfo, TopicSizes,
+};
+use floe_console::documents::{PartitionRow, TopicChangeEffect, TopicDocument, TopicRow};
 use floe_model::ordering::OrderBy as _;
 use futures::StreamExt as _;
 
@@ -47,6 +50,8 @@ pub(crate) enum TopicCommand {
     /// settings.
     Describe(DescribeArgs),
     /// Change the settings or the replication factor of a topic, or add partitions
+    ///
+    /// If the new settings delete records sooner, the command warns but does not ask. Use --dry-run to check first.
     Alter(AlterArgs),
     /// Delete a topic and its records
     #[command(visible_alias = "rm")]
@@ -165,6 +170,9 @@ pub(crate) struct AlterArgs {
         value_delimiter = ','
     )]
     unset: Vec<String>,
+    /// Validate the settings and partitions, and show which records the topic would lose, without changing anything
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -365,7 +373,12 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
         let what = format!("'{key}' is both in --set and in --unset");
         return Err(CommandError::usage(what).next("pass it only once:  floe topic alter --help"));
     }
+
     let connection = Connection::open(&args.connect).await?;
+    if args.dry_run {
+        return Box::pin(dry_run(&connection, &args, &pairs)).await;
+    }
+
     if let Some(replication) = args.replication {
         set_replication(&connection, &args.topic, replication).await?;
         if !changes_settings {
@@ -374,16 +387,17 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
             return show(&connection, &info, args.output.output).await;
         }
     }
-    let mut request = connection.working_admin().alter_topic(args.topic.as_str());
-    if let Some(partitions) = args.partitions {
-        request = request.partitions(partitions);
+
+    if !pairs.is_empty() || !args.unset.is_empty() {
+        let admin = connection.client.admin().timeout(preview::WARNING_TIMEOUT);
+        Box::pin(preview::warn(
+            alteration(&admin, &args, &pairs),
+            &args.topic,
+        ))
+        .await;
     }
-    for (key, value) in pairs {
-        request = request.config(key, value);
-    }
-    for key in args.unset {
-        request = request.reset_config(key);
-    }
+
+    let request = alteration(&connection.working_admin(), &args, &pairs);
     let info = match request.send().await {
         Ok(info) => info,
         Err(error) => {
@@ -391,6 +405,40 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
         }
     };
     show(&connection, &info, args.output.output).await
+}
+
+fn alteration(admin: &Admin, args: &AlterArgs, pairs: &[(String, String)]) -> AlterTopicRequest {
+    let mut request = admin.alter_topic(args.topic.as_str());
+    if let Some(partitions) = args.partitions {
+        request = request.partitions(partitions);
+    }
+    for (key, value) in pairs {
+        request = request.config(key, value);
+    }
+    for key in &args.unset {
+        request = request.reset_config(key);
+    }
+
+    request
+}
+
+async fn dry_run(
+    connection: &Connection,
+    args: &AlterArgs,
+    pairs: &[(String, String)],
+) -> Result<(), CommandError> {
+    if args.replication.is_some() {
+        say("a dry run does not check the replication factor");
+    }
+
+    let request = alteration(&connection.admin(), args, pairs);
+    match request.preview().await {
+        Ok(found) => preview::print(
+            &TopicChangeEffect::new(&args.topic, &found),
+            args.output.output,
+        ),
+        Err(error) => Err(explain_alter(connection, &error, &args.topic, args.partitions).await),
+    }
 }
 
 async fn set_replication(

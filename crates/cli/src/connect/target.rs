@@ -6,6 +6,7 @@
 //! Invariants:
 //! - No flag takes a password or a token, because command lines are visible to other users and saved in shell history.
 //! - The credentials of a profile are sent only to the servers of that profile.
+//! - If a profile overrides the server or the identity that the environment names, a warning says so.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -89,6 +90,7 @@ struct Profile {
 pub(crate) fn find(args: &ConnectArgs) -> Result<Target, CommandError> {
     if let Some(dir) = &args.local {
         let key = LocalKey::read(dir)?;
+        warn_of_flags_beside_local(&key.address);
         return Ok(Target {
             server: key.address,
             trust: key.certificate.map(Trust::Certificate),
@@ -128,9 +130,9 @@ fn two_logins(one: &str, other: &str) -> CommandError {
 fn of_profile(name: &str, args: &ConnectArgs) -> Result<Target, CommandError> {
     let path = profiles_path()?;
     let profile = read_profile(&path, name)?;
+
     if let Some(server) = typed("--server") {
-        let known: Vec<_> = profile.server.split(',').map(str::trim).collect();
-        if !server.split(',').all(|one| known.contains(&one.trim())) {
+        if !is_among(&server, &profile.server) {
             let what = format!(
                 "profile '{name}' is for {}, not for {server}",
                 profile.server
@@ -141,9 +143,24 @@ fn of_profile(name: &str, args: &ConnectArgs) -> Result<Target, CommandError> {
                     "pass credentials instead of the profile:  --user NAME --password-file FILE",
                 ));
         }
+    } else if let Ok(server) = std::env::var("FLOE_SERVER")
+        && !server.is_empty()
+        && !is_among(&server, &profile.server)
+    {
+        say(format_args!(
+            "warning: using profile '{name}' at {}; FLOE_SERVER={server} is ignored",
+            profile.server
+        ));
     }
+
     // Flags take precedence over the profile, and the profile over environment variables.
     let has_flag = typed("--user").or_else(|| typed("--token-file")).is_some();
+    if !has_flag && let Some(variable) = overridden_identity(&profile, args) {
+        say(format_args!(
+            "warning: using the credentials of profile '{name}'; {variable} is ignored"
+        ));
+    }
+
     let login = match (profile.user, &profile.token_file) {
         _ if has_flag => login(args)?,
         (Some(_), Some(_)) => return Err(two_logins("user", "token_file")),
@@ -165,6 +182,40 @@ fn of_profile(name: &str, args: &ConnectArgs) -> Result<Target, CommandError> {
         trust: trust(ca.or_else(|| args.ca.clone()), cert)?,
         login,
     })
+}
+
+/// Whether every address in the list `servers` is in the list `known`.
+fn is_among(servers: &str, known: &str) -> bool {
+    let known: Vec<_> = known.split(',').map(str::trim).collect();
+    servers.split(',').all(|one| known.contains(&one.trim()))
+}
+
+/// The environment variable that names another identity than the profile does.
+fn overridden_identity(profile: &Profile, args: &ConnectArgs) -> Option<&'static str> {
+    if args.user.is_some() && args.user != profile.user {
+        Some("FLOE_USER")
+    } else if args.token_file.is_some() && args.token_file != profile.token_file {
+        Some("FLOE_TOKEN_FILE")
+    } else if args.token_file.is_none() && Token::is_given(args) {
+        Some("FLOE_TOKEN")
+    } else if args.cert.is_some() && args.cert != profile.cert && typed("--cert").is_none() {
+        Some("FLOE_CERT")
+    } else {
+        None
+    }
+}
+
+/// `--local` takes precedence over the other flags that select a cluster.
+fn warn_of_flags_beside_local(address: &str) {
+    for flag in ["--server", "--profile"] {
+        if let Some(value) = typed(flag)
+            && value != address
+        {
+            say(format_args!(
+                "warning: using the local node at {address}; {flag} {value} is ignored"
+            ));
+        }
+    }
 }
 
 fn trust(ca: Option<PathBuf>, own: Option<PathBuf>) -> Result<Option<Trust>, CommandError> {

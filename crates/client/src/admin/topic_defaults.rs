@@ -76,19 +76,7 @@ impl Admin {
         let found = self.ask_first_node("preview_topic_defaults", ask).await?;
         let clock = &self.client.core.env.clock;
         let deadline = clock.now() + self.timeout.min(EXAMINATION_TIMEOUT);
-        let examine = |cleanup: StricterCleanup| async move {
-            let loses_records = match deadline.checked_sub(clock.now()) {
-                Some(left) => tokio::time::timeout(left, Box::pin(self.exceeds(&cleanup)))
-                    .await
-                    .ok()
-                    .flatten(),
-                None => None,
-            };
-            AffectedTopic {
-                cleanup,
-                loses_records,
-            }
-        };
+        let examine = |cleanup| self.examine(cleanup, deadline.saturating_sub(clock.now()));
         let examined = futures::stream::iter(found.topics).map(examine);
         let mut topics: Vec<_> = examined.buffer_unordered(TOPICS_AT_ONCE).collect().await;
         topics.order_by(|one, other| one.cleanup.topic.cmp(&other.cleanup.topic));
@@ -96,6 +84,20 @@ impl Admin {
             topics,
             unlisted: found.unlisted,
         })
+    }
+
+    /// Finds out within `limit` whether the stricter limits affect existing records.
+    pub(super) async fn examine(&self, cleanup: StricterCleanup, limit: Duration) -> AffectedTopic {
+        let mut loses_records = None;
+        if !limit.is_zero() {
+            let examining = Box::pin(self.exceeds(&cleanup));
+            loses_records = tokio::time::timeout(limit, examining).await.ok().flatten();
+        }
+
+        AffectedTopic {
+            cleanup,
+            loses_records,
+        }
     }
 
     /// Whether the topic has records beyond its new limits, or `None` if that is not known.

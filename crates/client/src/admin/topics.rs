@@ -10,7 +10,7 @@ use floe_rpc::{
     SetReplication, TopicInfo, TopicsRequest, Trim, UpgradeCluster,
 };
 
-use super::Admin;
+use super::{Admin, AffectedTopic};
 use crate::error::Cause;
 use crate::routing::{ATTEMPT_TIMEOUT, Call, SupportedBy, topic_name};
 use crate::{Error, ErrorCode, Start};
@@ -366,6 +366,16 @@ impl CreateTopicRequest {
     }
 }
 
+/// The records that a change of a topic would remove, returned by [`AlterTopicRequest::preview`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AlterTopicPreview {
+    /// The limits of retention and compaction that become stricter, if any do.
+    pub affected: Option<AffectedTopic>,
+    /// Whether the topic gives up the records that only the bucket has.
+    pub discards_remote_records: bool,
+}
+
 /// A request to alter a topic, returned by [`Admin::alter_topic`].
 #[derive(Clone, Debug)]
 #[must_use = "the request does nothing until send() is called"]
@@ -400,13 +410,8 @@ impl AlterTopicRequest {
     /// # Errors
     /// `NotFound`, `InvalidInput`, `Unavailable`, `TimedOut`.
     pub async fn send(self) -> Result<TopicInfo, Error> {
-        let name = topic_name(self.topic)?;
-        let request = AlterTopic {
-            name: name.clone(),
-            configs: self.configs,
-            partitions: self.partitions,
-            request_id: RequestId(self.admin.client.core.env.rng.bytes16()),
-        };
+        let request = self.message()?;
+        let name = request.name.clone();
         let ask = |call: Call| {
             let request = request.clone();
             async move { call.api.alter_topic(call.context, request).await }
@@ -419,6 +424,38 @@ impl AlterTopicRequest {
         outcome
             .inspect(|info| admin.client.core.layouts.merge_topic(info))
             .map_err(|error| error.in_topic(&name))
+    }
+
+    /// Validates the changes, and returns which records they would remove. Nothing is changed.
+    ///
+    /// # Errors
+    /// As for [`AlterTopicRequest::send`], and `Incompatible` if the node runs an older release.
+    pub async fn preview(&self) -> Result<AlterTopicPreview, Error> {
+        let request = self.message()?;
+        let ask = |call: Call| {
+            let request = request.clone();
+            async move { call.api.preview_alter_topic(call.context, request).await }
+        };
+        let removals = self.admin.ask_first_node("preview_alter_topic", ask).await;
+        let removals = removals.map_err(|error| error.in_topic(&request.name))?;
+
+        let affected = match removals.cleanup {
+            Some(cleanup) => Some(self.admin.examine(cleanup, self.admin.timeout).await),
+            None => None,
+        };
+        Ok(AlterTopicPreview {
+            affected,
+            discards_remote_records: removals.discards_remote_records,
+        })
+    }
+
+    fn message(&self) -> Result<AlterTopic, Error> {
+        Ok(AlterTopic {
+            name: topic_name(self.topic.clone())?,
+            configs: self.configs.clone(),
+            partitions: self.partitions,
+            request_id: RequestId(self.admin.client.core.env.rng.bytes16()),
+        })
     }
 }
 

@@ -1,6 +1,6 @@
-//! The effect of a change of the cluster-wide topic defaults.
+//! The effect of a change of the cluster-wide topic defaults, or of one topic's settings.
 
-use floe_client::{AffectedTopic, TopicDefault, TopicDefaultsPreview};
+use floe_client::{AffectedTopic, AlterTopicPreview, TopicDefault, TopicDefaultsPreview};
 use floe_model::ordering::OrderBy as _;
 use floe_model::units::{show_bytes, show_ms};
 use serde::Serialize;
@@ -50,6 +50,44 @@ impl DefaultsChange {
             preview: false,
             defaults: Some(defaults),
             ..self
+        }
+    }
+}
+
+/// What a change of one topic would remove.
+#[derive(Clone, Debug, Serialize)]
+pub struct TopicChangeEffect {
+    /// The name of the topic.
+    pub topic: String,
+    /// Whether it already holds records that the change allows to be removed, if that is known.
+    pub loses_records: Option<bool>,
+    /// Which records are removed, as text for people, or `None` if none is removed sooner.
+    pub removes: Option<String>,
+}
+
+impl TopicChangeEffect {
+    /// Describes a change that has not been applied.
+    #[must_use]
+    pub fn new(topic: &str, preview: &AlterTopicPreview) -> Self {
+        let mut loses_records = Some(false);
+        let mut reasons = Vec::new();
+
+        if let Some(affected) = &preview.affected {
+            loses_records = affected.loses_records;
+            reasons.push(row(affected).removes);
+        }
+
+        if preview.discards_remote_records {
+            reasons.push("the records that only the bucket has".to_owned());
+            if loses_records == Some(false) {
+                loses_records = None;
+            }
+        }
+
+        Self {
+            topic: topic.to_owned(),
+            loses_records,
+            removes: (!reasons.is_empty()).then(|| reasons.join("; ")),
         }
     }
 }

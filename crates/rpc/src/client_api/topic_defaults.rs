@@ -26,7 +26,7 @@ pub struct TopicDefault {
 /// New defaults, by the name of the topic setting or of Kafka's broker setting. `None` removes a default.
 pub type TopicDefaultEdits = BTreeMap<String, Option<String>>;
 
-/// How a change of the defaults makes one topic remove records sooner.
+/// How a change of settings makes one topic remove records sooner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StricterCleanup {
     /// The topic.
@@ -37,6 +37,15 @@ pub struct StricterCleanup {
     pub retention_bytes: Option<u64>,
     /// Whether compaction begins, or must keep superseded records or tombstones for a shorter time.
     pub compacts_sooner: bool,
+}
+
+/// The records that a topic removes because of a change of its own settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicRemovals {
+    /// The limits that become stricter, if any do.
+    pub cleanup: Option<StricterCleanup>,
+    /// Whether the topic gives up the records that only the bucket has.
+    pub discards_remote_records: bool,
 }
 
 /// The topics that a change of the defaults makes remove records sooner.

@@ -6,7 +6,7 @@ use floe_metadata::{ConfigEdit, State, Topic};
 use floe_model::{NodeId, TopicId, TopicName};
 use floe_rpc::{
     AlterTopic, CreateTopic, SetReplication, StricterCleanup, TopicDefault, TopicInfo,
-    TopicSetting, TopicSettingsRequest, Topics, TopicsRequest,
+    TopicRemovals, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest,
 };
 
 use crate::broker::Broker;
@@ -124,6 +124,13 @@ impl Broker {
         self.features
             .topics
             .edit_topic_defaults(replace, edits, intent)
+    }
+
+    pub(crate) fn preview_alter_topic(
+        &self,
+        request: AlterTopic,
+    ) -> impl Future<Output = Result<TopicRemovals, Error>> {
+        self.features.topics.preview_alter_topic(request)
     }
 
     pub(crate) fn preview_topic_defaults(

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use floe_metadata::{Command, ConfigEdit, MetadataRefusal};
 use floe_model::{NodeId, TopicId, TopicName};
-use floe_rpc::{AlterTopic, TopicInfo, WaitTarget};
+use floe_rpc::{AlterTopic, TopicInfo, TopicRemovals, WaitTarget};
 
 use super::TopicCatalog;
+use super::defaults::stricter;
 use super::plan::Intent;
 use super::plan::REMOTE_STORAGE;
 use crate::error::{Error, timed_out};
@@ -18,10 +19,7 @@ impl TopicCatalog {
     /// # Errors
     /// The topic does not exist, the change is invalid, or the request timed out.
     pub(crate) async fn alter_topic(&self, request: AlterTopic) -> Result<TopicInfo, Error> {
-        self.core.check_serving_metadata()?;
-        self.check_bucket(request.configs.get(REMOTE_STORAGE).and_then(Option::as_ref))?;
-        self.await_level_of(&request.configs).await;
-        let topic_id = self.core.current_topic(&request.name).await?;
+        let topic_id = self.topic_to_alter(&request).await?;
         let command = self.topic_alteration(topic_id, request.configs, request.partitions);
         let controller = &self.core.controller;
         controller
@@ -29,6 +27,35 @@ impl TopicCatalog {
             .await?;
         let led = tokio::time::timeout(METADATA_TIMEOUT, self.when_led(topic_id)).await;
         led.unwrap_or_else(|_| Err(timed_out(WaitTarget::Leaders, METADATA_TIMEOUT)))
+    }
+
+    /// Applies a change to a copy of the metadata, and reports which records it would remove.
+    pub(crate) async fn preview_alter_topic(
+        &self,
+        request: AlterTopic,
+    ) -> Result<TopicRemovals, Error> {
+        let topic_id = self.topic_to_alter(&request).await?;
+        let before = self.core.confirmed_metadata().await?;
+
+        let command = self.topic_alteration(topic_id, request.configs, request.partitions);
+        let after = self.carry_out(&command, Intent::Check).await?;
+
+        let versions = before.topic(&topic_id).zip(after.topic(&topic_id));
+        Ok(TopicRemovals {
+            cleanup: versions.and_then(|(old, new)| stricter(&after, old, new)),
+            discards_remote_records: versions.is_some_and(|(old, new)| {
+                old.config.is_tiered() && new.config.discards_remote_records()
+            }),
+        })
+    }
+
+    /// Checks what the metadata's state machine cannot, and finds the topic.
+    async fn topic_to_alter(&self, request: &AlterTopic) -> Result<TopicId, Error> {
+        self.core.check_serving_metadata()?;
+        self.check_bucket(request.configs.get(REMOTE_STORAGE).and_then(Option::as_ref))?;
+        self.await_level_of(&request.configs).await;
+
+        self.core.current_topic(&request.name).await
     }
 
     /// Increases the number of partitions to `count`, or validates that change. `nodes` optionally assigns the

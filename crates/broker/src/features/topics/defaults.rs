@@ -117,7 +117,8 @@ pub(crate) fn resolve_names(
     Ok(resolved)
 }
 
-fn stricter(state: &State, old: &Topic, new: &Topic) -> Option<StricterCleanup> {
+/// The limits of a topic that have become stricter, if any have.
+pub(super) fn stricter(state: &State, old: &Topic, new: &Topic) -> Option<StricterCleanup> {
     let lower =
         |old: Option<u64>, new: Option<u64>| new.filter(|&new| old.is_none_or(|old| new < old));
     let retention_ms = lower(old.config.retention_ms(), new.config.retention_ms());

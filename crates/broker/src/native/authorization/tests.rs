@@ -57,6 +57,7 @@ fn expected(request: &Request) -> Answer {
         Request::Topics { .. }
         | Request::CreateTopic { .. }
         | Request::AlterTopic { .. }
+        | Request::PreviewAlterTopic { .. }
         | Request::DeleteTopic { .. }
         | Request::ElectLeaders { .. }
         | Request::InitProducer { .. }
@@ -172,6 +173,14 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
             },
         },
         Request::AlterTopic {
+            request: AlterTopic {
+                name: topic.clone(),
+                configs: [("retention.ms".to_owned(), None)].into(),
+                partitions: None,
+                request_id: RequestId([2; 16]),
+            },
+        },
+        Request::PreviewAlterTopic {
             request: AlterTopic {
                 name: topic.clone(),
                 configs: [("retention.ms".to_owned(), None)].into(),

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use floe_console::LogPosition;
 
-use crate::arguments::absolute_position;
+use crate::arguments::{absolute_position, parse_position};
 
 /// A half-open range of log positions. It is written as `START` or `START:END`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl FromStr for ReadRange {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let reason = match text.parse() {
+        let reason = match parse_position(text) {
             Ok(start) => return Ok(Self { start, until: None }),
             Err(reason) => reason,
         };
@@ -52,9 +52,9 @@ impl FromStr for ReadRange {
         Ok(Self {
             start: match start {
                 "" => LogPosition::Start,
-                start => start.parse()?,
+                start => parse_position(start)?,
             },
-            until: Some(until.parse()?),
+            until: Some(parse_position(until)?),
         })
     }
 }

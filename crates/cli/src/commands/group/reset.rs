@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use floe_client::{
-    Admin, ErrorKind, GroupDescription, GroupPhase, Offset, PartitionIndex, PartitionKey,
-    TopicInfo, TopicPartition,
+    Admin, ErrorKind, GroupDescription, GroupPhase, Offset, PartitionIndex, TopicInfo,
+    TopicPartition,
 };
 use floe_console::documents::SeekRow;
 use floe_console::{LogPosition, find_group_offsets, find_offsets};
@@ -17,7 +17,7 @@ use serde::Serialize;
 use crate::arguments::{ConnectArgs, OutputArgs, absolute_position};
 use crate::connect::connection::{Connection, topic_name};
 use crate::process::real_env;
-use crate::ui::failure::CommandError;
+use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::stderr::say;
 
@@ -36,8 +36,21 @@ pub(crate) struct ResetArgs {
     partition: Option<u32>,
     /// New position: start (or earliest), end (or latest), an offset, or @TIME (a date, RFC 3339, epoch ms, or a
     /// relative time such as -10m; UTC unless it has a zone)
-    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
-    to: LogPosition,
+    #[arg(
+        long,
+        value_name = "POSITION",
+        allow_hyphen_values = true,
+        required_unless_present = "shift_by"
+    )]
+    to: Option<LogPosition>,
+    /// Move each committed offset forward by N, or back if N is negative. Partitions without one are left alone
+    #[arg(
+        long,
+        value_name = "N",
+        allow_negative_numbers = true,
+        conflicts_with = "to"
+    )]
+    shift_by: Option<i64>,
     /// Show the old and new offsets without changing them
     #[arg(long)]
     dry_run: bool,
@@ -73,7 +86,10 @@ pub(super) async fn run(args: ResetArgs) -> Result<(), CommandError> {
     let (group, topic) = (args.group.as_str(), args.topic.as_str());
     topic_name(topic, &args.connect.server)?;
     let connection = Connection::open(&args.connect).await?;
-    let offsets = Box::pin(new_offsets(&connection, &args)).await?;
+    connection
+        .check_partitions(topic, args.partition.as_slice())
+        .await?;
+
     let info = match connection.admin().describe_topic(topic).await {
         Ok(info) => info,
         Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
@@ -83,9 +99,18 @@ pub(super) async fn run(args: ResetArgs) -> Result<(), CommandError> {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         Err(error) => return Err(connection.explain_group(&error, group).await),
     };
+
+    let offsets = match args.to {
+        Some(to) => Box::pin(offsets_at(&connection, &args, to)).await?,
+        None => {
+            let committed = committed_offsets(&info, before.as_ref());
+            Box::pin(shifted(&connection, &args, committed)).await?
+        }
+    };
     if !args.dry_run {
         Box::pin(commit(&connection, group, &info, &offsets)).await?;
     }
+
     match &before {
         None => {
             let verb = if args.dry_run {
@@ -130,32 +155,37 @@ async fn commit(
 }
 
 fn rows(topic: &TopicInfo, offsets: &Offsets, before: Option<&GroupDescription>) -> Vec<ResetRow> {
-    let committed = before.into_iter().flat_map(|group| &group.offsets);
-    let committed = committed.map(|one| (one.key, one.offset.0)).collect_map();
-    let rows = offsets.iter().map(|(&partition, offset)| {
-        let key = PartitionKey {
-            topic_id: topic.topic_id,
-            partition,
-        };
-        ResetRow {
-            new: SeekRow {
-                topic: topic.name.to_string(),
-                partition: partition.0,
-                offset: offset.0,
-            },
-            previous_offset: committed.get(&key).copied(),
-        }
+    let committed = committed_offsets(topic, before);
+    let rows = offsets.iter().map(|(partition, offset)| ResetRow {
+        new: SeekRow {
+            topic: topic.name.to_string(),
+            partition: partition.0,
+            offset: offset.0,
+        },
+        previous_offset: committed.get(partition).map(|offset| offset.0),
     });
     rows.collect()
 }
 
-/// The new offset for each selected partition.
-async fn new_offsets(connection: &Connection, args: &ResetArgs) -> Result<Offsets, CommandError> {
+fn committed_offsets(topic: &TopicInfo, group: Option<&GroupDescription>) -> Offsets {
+    let all = group.into_iter().flat_map(|group| &group.offsets);
+    all.filter(|one| one.key.topic_id == topic.topic_id)
+        .map(|one| (one.key.partition, one.offset))
+        .collect_map()
+}
+
+/// The offset of a position in each selected partition.
+async fn offsets_at(
+    connection: &Connection,
+    args: &ResetArgs,
+    to: LogPosition,
+) -> Result<Offsets, CommandError> {
     let topic = args.topic.as_str();
-    let place = absolute_position(args.to, real_env()?.clock.wall_ms());
-    let selected = args.partition.as_slice();
-    connection.check_partitions(topic, selected).await?;
-    let admin = connection.admin().select_partitions(selected);
+    let place = absolute_position(to, real_env()?.clock.wall_ms());
+    let admin = connection
+        .admin()
+        .select_partitions(args.partition.as_slice());
+
     let mut offsets = match find_group_offsets(&admin, topic, place).await {
         Ok(offsets) => offsets,
         Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
@@ -164,6 +194,33 @@ async fn new_offsets(connection: &Connection, args: &ResetArgs) -> Result<Offset
         let kept = keep_in_log(&admin, topic, &mut offsets).await;
         kept.map_err(|error| connection.explain(&error))?;
     }
+    Ok(offsets)
+}
+
+/// Applies `--shift-by` to the committed offsets of the selected partitions.
+async fn shifted(
+    connection: &Connection,
+    args: &ResetArgs,
+    mut offsets: Offsets,
+) -> Result<Offsets, CommandError> {
+    offsets.retain(|index, _| args.partition.is_none_or(|only| only == index.0));
+    if offsets.is_empty() {
+        let what = format!(
+            "group '{}' has no committed offset to shift in the selected partitions of '{}'",
+            args.group, args.topic
+        );
+        return Err(CommandError::new(ExitStatus::NotFound, what).next("set one:  --to POSITION"));
+    }
+
+    for offset in offsets.values_mut() {
+        offset.0 = offset.0.saturating_add(args.shift_by.unwrap_or(0));
+    }
+
+    let admin = connection
+        .admin()
+        .select_partitions(args.partition.as_slice());
+    let kept = keep_in_log(&admin, &args.topic, &mut offsets).await;
+    kept.map_err(|error| connection.explain(&error))?;
     Ok(offsets)
 }
 

@@ -7,20 +7,20 @@ use clap::Args;
 use floe_broker::MemoryBound;
 use floe_broker::api::SchemaParsers;
 use floe_client::Record;
-use floe_client::schema::{SchemaId, Subject};
+use floe_client::schema::Subject;
 use floe_env::Env;
-use floe_model::schema::{JobError, JobOutput, ResolvedSchema, SchemaJob, frame};
-use floe_registry::Registry;
+use floe_model::schema::JobError;
+use floe_registry::Encoder as PartEncoder;
 
 use crate::connect::connection::Connection;
 use crate::schemas::registry::{RegistryArgs, explain};
 use crate::schemas::supervision::ParserProcess;
-use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::failure::CommandError;
 
 /// The options of `floe produce` for encoding.
 #[derive(Args, Debug)]
 pub(super) struct EncodeArgs {
-    /// Read each value as JSON, and encode it with the latest schema of this subject. Empty lines are skipped
+    /// Read each value as JSON, and encode it with the latest schema of this subject. Blank lines are skipped
     #[arg(long, value_name = "SUBJECT", conflicts_with_all = ["input", "tombstone"])]
     schema: Option<Subject>,
     /// Use this version of the subject
@@ -36,91 +36,56 @@ pub(super) struct EncodeArgs {
     registry: RegistryArgs,
 }
 
-/// The schema of the keys or of the values.
-struct Target {
-    id: SchemaId,
-    schema: ResolvedSchema,
-    message: Option<String>,
+/// The first key or value that could not be encoded.
+struct Mismatch {
+    index: usize,
+    why: String,
 }
 
-impl Target {
-    async fn find(
-        registry: &Registry,
-        subject: &Subject,
-        version: Option<u32>,
-        connection: &Connection,
-    ) -> Result<Self, CommandError> {
-        let explained = |fault| explain(&fault, Some(connection));
-        let found = registry
-            .version(subject, version)
-            .await
-            .map_err(explained)?;
-        if found.is_deleted {
-            let what = format!("version {} of '{subject}' is deleted", found.version);
-            return Err(CommandError::new(ExitStatus::NotFound, what));
+/// Replaces each key or value by its encoding, up to the first mismatch.
+async fn encode_parts(
+    encoder: &PartEncoder,
+    parsers: &dyn SchemaParsers,
+    parts: Vec<&mut Option<Bytes>>,
+) -> Result<(), Mismatch> {
+    let present: Vec<_> = parts
+        .into_iter()
+        .enumerate()
+        .filter_map(|(index, part)| Some((index, part.as_mut()?)))
+        .collect();
+
+    // Text that is not UTF-8 is sent as an empty document, which is no JSON either.
+    let documents = present
+        .iter()
+        .map(|(_, bytes)| str::from_utf8(bytes).unwrap_or_default().to_owned())
+        .collect();
+    let results = encoder.encode(parsers, documents).await.map_err(|error| {
+        let why = match error {
+            JobError::Invalid(why) => why,
+            other => format!("this line or a following one: {other}"),
+        };
+        Mismatch { index: 0, why }
+    })?;
+
+    for ((index, bytes), result) in present.into_iter().zip(results) {
+        match result {
+            Ok(encoded) => *bytes = encoded.into(),
+            Err(why) if str::from_utf8(bytes).is_ok() => return Err(Mismatch { index, why }),
+            Err(_) => {
+                let why = "it is not UTF-8".to_owned();
+                return Err(Mismatch { index, why });
+            }
         }
-        Ok(Self {
-            id: found.registered.id,
-            schema: registry
-                .resolve(&found.registered.schema)
-                .await
-                .map_err(explained)?,
-            message: None,
-        })
     }
 
-    /// Replaces each part by its encoding, and returns the position and the reason of the first failure.
-    async fn encode(
-        &self,
-        parsers: &dyn SchemaParsers,
-        parts: Vec<&mut Option<Bytes>>,
-    ) -> Result<(), (usize, String)> {
-        let present = parts
-            .into_iter()
-            .enumerate()
-            .filter_map(|(index, part)| Some((index, part.as_mut()?)));
-        let present = Vec::from_iter(present);
-        // Text that is not UTF-8 is sent as an empty document, which is no JSON either.
-        let documents = present
-            .iter()
-            .map(|(_, bytes)| str::from_utf8(bytes).unwrap_or_default().to_owned());
-        let (schema, message) = (self.schema.clone(), self.message.clone());
-        let job = SchemaJob::Encode {
-            schema,
-            message,
-            documents: documents.collect(),
-        };
-        let results = match parsers.run(job).await {
-            Ok(JobOutput::Encoded(results)) if results.len() == present.len() => results,
-            Ok(_) => {
-                return Err((
-                    0,
-                    "the parser returned the result of another job".to_owned(),
-                ));
-            }
-            Err(JobError::Invalid(why)) => return Err((0, why)),
-            Err(error) => return Err((0, format!("this line or a following one: {error}"))),
-        };
-        for ((index, bytes), result) in present.into_iter().zip(results) {
-            let why = |why| {
-                if str::from_utf8(bytes).is_ok() {
-                    why
-                } else {
-                    "it is not UTF-8".to_owned()
-                }
-            };
-            let payload = result.map_err(|reason| (index, why(reason)))?;
-            *bytes = frame(self.id, &payload).into();
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Encodes the records of one command.
 pub(super) struct Encoder {
     parsers: Arc<dyn SchemaParsers>,
-    key: Option<Target>,
-    value: Option<Target>,
+    key: Option<PartEncoder>,
+    value: Option<PartEncoder>,
 }
 
 impl Encoder {
@@ -138,23 +103,32 @@ impl Encoder {
                 false => Ok(None),
             };
         }
-        let (registry, mut key, mut value) = (args.registry.open(connection)?, None, None);
+
+        let registry = args.registry.open(connection)?;
+        let explained = |fault| explain(&fault, Some(connection));
+
+        let mut key = None;
         if let Some(subject) = &args.key_schema {
-            key = Some(Target::find(&registry, subject, None, connection).await?);
+            let found = PartEncoder::find(&registry, subject, None).await;
+            key = Some(found.map_err(explained)?);
         }
+
+        let mut value = None;
         if let Some(subject) = &args.schema {
-            let found = Target::find(&registry, subject, args.schema_version, connection).await?;
-            value = Some(Target {
-                message: args.message.clone(),
-                ..found
-            });
+            let found = PartEncoder::find(&registry, subject, args.schema_version).await;
+            value = Some(found.map_err(explained)?.with_message(args.message.clone()));
         }
+
         let parsers = ParserProcess::start(env, MemoryBound::default());
         Ok(Some(Self {
             parsers,
             key,
             value,
         }))
+    }
+
+    pub(super) fn encodes_values(&self) -> bool {
+        self.value.is_some()
     }
 
     /// Encodes records, which have their line numbers. If one does not match its schema, it is removed with all later ones.
@@ -170,13 +144,15 @@ impl Encoder {
             let parts = records
                 .iter_mut()
                 .map(|(_, it)| if is_key { &mut it.key } else { &mut it.value });
-            if let Err((index, why)) = target.encode(&*self.parsers, parts.collect()).await {
+            if let Err(Mismatch { index, why }) =
+                encode_parts(target, &*self.parsers, parts.collect()).await
+            {
                 let (line, part) = (records[index].0, if is_key { "key" } else { "value" });
                 // The parser sees each line as a document of its own.
                 let why = why.replace("line 1, column", "column");
                 outcome = Err(CommandError::usage(format!(
                     "line {line}: the {part} does not match the schema {}: {why}",
-                    target.id
+                    target.id()
                 ))
                 .next("write each one as complete JSON on a single line, with the fields of:  floe schema show SUBJECT"));
                 records.truncate(index);

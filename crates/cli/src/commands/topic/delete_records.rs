@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use serde::Serialize;
 
 use super::counted;
-use crate::arguments::{ConnectArgs, OutputArgs, absolute_position};
+use crate::arguments::{ConnectArgs, OutputArgs, absolute_position, parse_position};
 use crate::connect::connection::{Connection, topic_name};
 use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus};
@@ -28,7 +28,7 @@ pub(crate) struct DeleteRecordsArgs {
     topic: String,
     /// Delete the records before this position: an offset, end (or latest) for all records, or @TIME (a date,
     /// RFC 3339, epoch ms, or a relative time such as -7d; UTC unless it has a zone)
-    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    #[arg(long, value_parser = parse_position, value_name = "POSITION", allow_hyphen_values = true)]
     before: LogPosition,
     /// Delete records only in these partitions [default: all partitions]
     #[arg(short = 'p', long, value_name = "N,...", value_delimiter = ',')]

@@ -1,0 +1,68 @@
+//! Reports which records `floe topic alter` makes a topic delete.
+//!
+//! Invariant: outside a dry run, the preview neither asks nor fails, because scripts rely on the change being made.
+
+use std::time::Duration;
+
+use floe_client::{AlterTopicRequest, ErrorKind};
+use floe_console::documents::TopicChangeEffect;
+
+use crate::arguments::OutputForm;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// The limit of each step of a preview that delays a change. That change may be needed to free a full disk.
+pub(super) const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Warns if the change, which is about to be made, deletes records sooner.
+pub(super) async fn warn(request: AlterTopicRequest, topic: &str) {
+    match request.preview().await {
+        Ok(preview) => say_loss(&TopicChangeEffect::new(topic, &preview), "will"),
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::Incompatible | ErrorKind::TimedOut | ErrorKind::Unavailable
+            ) =>
+        {
+            say(format_args!(
+                "warning: cannot check whether this change deletes records: {error}"
+            ))
+        }
+        // The change fails for the same reason, and reports it.
+        Err(_) => {}
+    }
+}
+
+/// Prints the result of `--dry-run`.
+pub(super) fn print(effect: &TopicChangeEffect, form: OutputForm) -> Result<(), CommandError> {
+    if effect.removes.is_none() {
+        say(format_args!(
+            "topic '{}' loses no records through this change",
+            effect.topic
+        ));
+    }
+    say_loss(effect, "would");
+    say("dry run: nothing was changed");
+
+    let mut out = Stdout::new();
+    if form == OutputForm::Json {
+        out.json(effect)?;
+    }
+    out.flush()
+}
+
+fn say_loss(effect: &TopicChangeEffect, modal_verb: &str) {
+    let Some(removes) = &effect.removes else {
+        return;
+    };
+
+    let topic = &effect.topic;
+    say(match effect.loses_records {
+        Some(true) => format!("warning: topic '{topic}' {modal_verb} lose {removes}"),
+        Some(false) => {
+            format!("topic '{topic}' {modal_verb} lose nothing yet, but later {removes}")
+        }
+        None => format!("warning: topic '{topic}' could not be examined, and may lose {removes}"),
+    });
+}
