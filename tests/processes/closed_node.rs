@@ -6,6 +6,7 @@ mod credential_files;
 mod group_names;
 mod mistakes;
 mod sessions;
+mod workers;
 
 use std::fs;
 use std::process::Output;

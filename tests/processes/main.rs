@@ -55,4 +55,5 @@ mod topic_defaults;
 mod transactions;
 mod upgrade;
 mod views;
+mod workers;
 mod zombies;

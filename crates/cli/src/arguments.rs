@@ -131,10 +131,14 @@ fn repeated(flag: &str) -> Option<String> {
 /// The value of `flag` on the command line. Environment variables are ignored, because the caller builds a command to
 /// suggest to the user, and that command inherits the environment anyway.
 pub(crate) fn typed(flag: &str) -> Option<String> {
-    typed_in(flag, std::env::args())
+    // The arguments of a worker's command need not be UTF-8.
+    let words = std::env::args_os().map(|it| it.to_string_lossy().into_owned());
+    typed_in(flag, words)
 }
 
-fn typed_in(flag: &str, mut words: impl Iterator<Item = String>) -> Option<String> {
+fn typed_in(flag: &str, words: impl Iterator<Item = String>) -> Option<String> {
+    let mut words = words.take_while(|word| word != "--");
+
     while let Some(word) = words.next() {
         let alias = word.strip_prefix("--bootstrap-server");
         let alias = alias.filter(|_| flag == "--server");
@@ -189,6 +193,12 @@ mod tests {
         assert_eq!(typed("floe topic list --user=a=b").as_deref(), Some("a=b"));
         assert_eq!(typed("floe topic list --users alice"), None);
         assert_eq!(typed("floe topic list --bootstrap-server a:1"), None);
+    }
+
+    #[test]
+    fn the_flags_of_a_workers_command_are_not_floes() {
+        let words = "floe queue work mailer -- send --user bob".split(' ');
+        assert_eq!(typed_in("--user", words.map(str::to_owned)), None);
     }
 
     #[test]

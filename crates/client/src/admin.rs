@@ -8,6 +8,7 @@ mod access;
 mod chaos;
 mod clients;
 mod compaction;
+mod dead_letters;
 mod findings;
 mod groups;
 mod init;
@@ -16,6 +17,7 @@ mod node_details;
 mod nodes;
 mod positions;
 mod probes;
+mod queue_offsets;
 mod queues;
 mod remote;
 mod schemas;
@@ -25,6 +27,10 @@ mod topic_restore;
 mod topics;
 mod transactions;
 
+pub use dead_letters::{
+    DeadLetter, DeadLetterError, DeadLetters, DeadLettersRequest, Redrive, RedriveCounts,
+    RedriveRequest, RedriveStep,
+};
 pub use groups::GroupList;
 pub use queues::AlterQueueRequest;
 pub use topic_defaults::{AffectedTopic, TopicDefaultsPreview};

@@ -66,6 +66,10 @@ pub use admin::{
     CreateTopicRequest, GroupList, RestoreTopicRequest, TopicDefaultsPreview, TopicSizes,
     TransactionList,
 };
+pub use admin::{
+    DeadLetter, DeadLetterError, DeadLetters, DeadLettersRequest, Redrive, RedriveCounts,
+    RedriveRequest, RedriveStep,
+};
 pub use builder::ClientBuilder;
 pub use client::{Client, ClientStats};
 pub use consumer::{

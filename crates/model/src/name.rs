@@ -83,6 +83,9 @@ impl TopicName {
 pub struct GroupName(Arc<str>);
 
 impl GroupName {
+    /// A queue's name with this suffix is the consumer group that stores how far its dead letters have been redriven.
+    pub const REDRIVE_SUFFIX: &str = ".redrive";
+
     /// Validates a group name.
     ///
     /// # Errors

@@ -63,10 +63,10 @@ pub use nodes::{
 };
 pub use positions::{GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
 pub use queues::{
-    AlterQueue, ClaimedJob, JobOutcome, QueueAcknowledge, QueueClaim, QueueClaimed,
+    AlterQueue, ClaimedJob, JobOutcome, MarkRedrive, QueueAcknowledge, QueueClaim, QueueClaimed,
     QueueDescription, QueueFetch, QueueHeartbeat, QueueMember, QueuePart, QueueProgress,
-    QueueRecords, QueueRedrive, QueueRedriven, QueueReopen, QueueSetting, QueueTopic,
-    RedrivenLetter,
+    QueuePurge, QueueRecords, QueueRedrive, QueueRedriven, QueueReopen, QueueSetting, QueueTopic,
+    RedriveMark, RedrivenLetter, ResetQueue,
 };
 pub use records::{
     Fetch, FetchPart, FetchPartReply, ListOffsets, ListOffsetsPart, ListedOffset, OffsetAt,
@@ -384,4 +384,10 @@ pub trait ClientApi {
     async fn queue_redrive(request: QueueRedrive) -> Result<QueueRedriven, Failure>;
     /// Validates a change of a topic, and reports which records it would remove. It changes nothing.
     async fn preview_alter_topic(request: AlterTopic) -> Result<TopicRemovals, Failure>;
+    /// Finishes a queue's backlog in one partition. Returns the number of its offsets.
+    async fn queue_purge(request: QueuePurge) -> Result<u64, Failure>;
+    /// Starts a queue without consumers again at other offsets.
+    async fn reset_queue(request: ResetQueue) -> Result<(), Failure>;
+    /// Reads or advances the position of a queue's redrives.
+    async fn mark_redrive(request: MarkRedrive) -> Result<RedriveMark, Failure>;
 }

@@ -4,9 +4,9 @@
 //! Metadata commands and their outcomes are opaque bytes here; the `metadata` crate encodes them.
 
 use floe_model::{
-    ClusterId, Incarnation, LeaderEpoch, Level, LogId, LogIndex, NodeId, NodeUuid, Offset,
-    Participant, ProducerIdentity, RaftGroupId, ReplicaId, SubscriptionId, TransactionError,
-    TransactionMarker, TransactionNumber, TransactionalId,
+    ClusterId, GroupName, Incarnation, LeaderEpoch, Level, LogId, LogIndex, NodeId, NodeUuid,
+    Offset, Participant, ProducerIdentity, RaftGroupId, ReplicaId, SubscriptionId,
+    TransactionError, TransactionMarker, TransactionNumber, TransactionalId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -121,6 +121,13 @@ pub enum ClusterRequest {
     Mirror(crate::MirrorCall),
     /// A share consumer's heartbeat for its coordinator, in the broker's encoding. The receiver must support feature level 16.
     ShareHeartbeat(Payload),
+    /// Asks a coordinator how far dead letters have been redriven. The receiver must support feature level 17.
+    RedrivePosition {
+        /// The group that stores the position.
+        group: GroupName,
+        /// The partition of the dead-letter topic.
+        key: PartitionKey,
+    },
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -187,6 +194,8 @@ pub enum ClusterReply {
     Mirror(crate::MirrorReply),
     /// To `ShareHeartbeat`.
     ShareHeartbeat(Payload),
+    /// To `RedrivePosition`. It is 0 before the first redrive.
+    RedrivePosition(Offset),
 }
 
 /// A leader's confirmation that a follower is in sync and may serve consumers.

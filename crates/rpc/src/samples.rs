@@ -436,6 +436,29 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 request_id: RequestId([8; 16]),
             },
         },
+        R::QueuePurge {
+            request: crate::QueuePurge {
+                group: queue_member().group,
+                key: key(),
+                before: Offset(9),
+            },
+        },
+        R::ResetQueue {
+            request: crate::ResetQueue {
+                group: queue_member().group,
+                offsets: vec![(key(), Offset(9))],
+            },
+        },
+        R::MarkRedrive {
+            request: crate::MarkRedrive {
+                group: queue_member().group,
+                key: key(),
+                reached: Some(crate::RedriveMark {
+                    pass: 1,
+                    offset: Offset(9),
+                }),
+            },
+        },
     ]
 }
 

@@ -241,6 +241,8 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::QueueAcknowledge(answer) => answer.as_ref().err(),
         R::QueueClaim(answer) => answer.as_ref().err(),
         R::QueueRedrive(answer) => answer.as_ref().err(),
+        R::MarkRedrive(answer) => answer.as_ref().err(),
+        R::QueuePurge(answer) => answer.as_ref().err(),
         R::QueueReopen(answer) => answer.as_ref().err(),
         R::RestoreTopic(answer) => answer.as_ref().err(),
         R::AwaitTopicRestore(answer) => answer.as_ref().err(),
@@ -248,6 +250,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::DescribeQueue(answer) => answer.as_ref().err(),
         R::Trim(answer)
         | R::AlterQueue(answer)
+        | R::ResetQueue(answer)
         | R::AcceptLargeFrames(answer)
         | R::TakeOverBucket(answer)
         | R::StageOffsets(answer)

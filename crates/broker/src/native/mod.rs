@@ -12,6 +12,7 @@ pub(crate) mod listener;
 mod offsets;
 mod probes;
 mod produce;
+mod queue_offsets;
 mod queues;
 mod requests;
 pub(crate) mod service;

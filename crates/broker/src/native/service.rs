@@ -12,14 +12,15 @@ use floe_rpc::{
     Failure, Fetch, FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat,
     GroupHeartbeatReply, GroupListing, InitOutcome, InitTransactions, JoinGroup, JoinGroupReply,
     Latest, LatestPage, LeaveGroup, ListOffsets, ListTransactions, ListedOffset, LocateKeys,
-    MovePlan, NodeFindings, NodeSetting, NodeState, NodeStats, OpenTransaction, OrderMoves,
-    PartitionKey, PositionsPage, PositionsRequest, Produce, ProducePartReply, ProducerIdentity,
-    QueueAcknowledge, QueueClaim, QueueClaimed, QueueDescription, QueueFetch, QueueHeartbeat,
-    QueueRecords, QueueRedrive, QueueRedriven, QueueReopen, RecordTime, RecordTimes, RemoteStatus,
-    ReplicaSize, SessionFetch, SessionRecords, SetReplication, StageOffsets, StopVerdict,
-    StricterCleanups, TopicDefault, TopicDefaultEdits, TopicInfo, TopicSetting,
-    TopicSettingsRequest, Topics, TopicsRequest, TrafficSample, TransactionInfo,
-    TransactionalProduce, TransactionsPage, Trim, UnreadQuery, UnreadRecord, UpgradeCluster,
+    MarkRedrive, MovePlan, NodeFindings, NodeSetting, NodeState, NodeStats, OpenTransaction,
+    OrderMoves, PartitionKey, PositionsPage, PositionsRequest, Produce, ProducePartReply,
+    ProducerIdentity, QueueAcknowledge, QueueClaim, QueueClaimed, QueueDescription, QueueFetch,
+    QueueHeartbeat, QueuePurge, QueueRecords, QueueRedrive, QueueRedriven, QueueReopen, RecordTime,
+    RecordTimes, RedriveMark, RemoteStatus, ReplicaSize, ResetQueue, SessionFetch, SessionRecords,
+    SetReplication, StageOffsets, StopVerdict, StricterCleanups, TopicDefault, TopicDefaultEdits,
+    TopicInfo, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest, TrafficSample,
+    TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UnreadQuery, UnreadRecord,
+    UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -525,6 +526,18 @@ impl ClientApi for ClientService {
         request: QueueRedrive,
     ) -> Result<QueueRedriven, Failure> {
         Ok(Box::pin(self.redrive_in_queue(request)).await?)
+    }
+
+    async fn mark_redrive(self, _: Context, request: MarkRedrive) -> Result<RedriveMark, Failure> {
+        Ok(Box::pin(self.mark_redrive_in_group(request)).await?)
+    }
+
+    async fn queue_purge(self, _: Context, request: QueuePurge) -> Result<u64, Failure> {
+        Ok(Box::pin(self.purge_in_queue(request)).await?)
+    }
+
+    async fn reset_queue(self, _: Context, request: ResetQueue) -> Result<(), Failure> {
+        Ok(Box::pin(self.reset_in_queue(request)).await?)
     }
 
     async fn alter_queue(self, _: Context, request: AlterQueue) -> Result<(), Failure> {

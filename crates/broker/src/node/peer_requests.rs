@@ -143,6 +143,10 @@ impl ClusterHandler for PeerRequestHandler {
                 ClusterRequest::ShareHeartbeat(beat) => Ok(ClusterReply::ShareHeartbeat(
                     Box::pin(features.queues.serve_relayed(&beat)).await?,
                 )),
+                ClusterRequest::RedrivePosition { group, key } => {
+                    let position = Box::pin(features.groups.redrive_position(&group, key)).await?;
+                    Ok(ClusterReply::RedrivePosition(position))
+                }
                 ClusterRequest::InitCluster => Ok(ClusterReply::Init(
                     Box::pin(init::init_here(&features.lifecycle)).await?,
                 )),

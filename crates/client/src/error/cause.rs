@@ -90,8 +90,12 @@ pub(crate) enum Cause {
         "the group reassigned the partition to another member, or this consumer is no longer a member"
     )]
     Lost,
-    #[error("the partition's leader has changed, so the record may be delivered again")]
+    #[error(
+        "the lock has expired or the partition's leader has changed, so the record may be delivered again"
+    )]
     LockLost,
+    #[error("the group that stores the position was reset or deleted during the redrive")]
+    RedriveMoved,
     #[error("offset {offset} is outside {log_start_offset}..{high_watermark}")]
     OutOfRange {
         offset: Offset,

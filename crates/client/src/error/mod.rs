@@ -111,7 +111,7 @@ impl Error {
             | Cause::DeadlineExceeded { .. } => ErrorKind::TimedOut,
             Cause::RecordTooLarge { .. } | Cause::RequestTooLarge => ErrorKind::TooLarge,
             Cause::NoSuchPartition { .. } | Cause::NoSuchNode { .. } => ErrorKind::NotFound,
-            Cause::Lost | Cause::LockLost => ErrorKind::Fenced,
+            Cause::Lost | Cause::LockLost | Cause::RedriveMoved => ErrorKind::Fenced,
             Cause::OutOfRange { .. } => ErrorKind::OutOfRange,
             Cause::Corrupt { .. } => ErrorKind::Corrupt,
             Cause::Closed => ErrorKind::Closed,

@@ -32,6 +32,8 @@ pub struct QueueDocument {
     pub keeps_dead_letters: Option<bool>,
     /// The number of offsets in that topic, including the dead letters of other queues and redriven ones.
     pub dead_letters: Option<u64>,
+    /// Those of them that no redrive of this queue has passed.
+    pub pending_dead_letters: Option<u64>,
     /// Its settings.
     pub settings: Vec<QueueSettingRow>,
     /// Its partitions.
@@ -122,6 +124,7 @@ impl From<&QueueDescription> for QueueDocument {
             dead_letter_topic: target.map(|it| it.value.clone()),
             keeps_dead_letters: (!queue.settings.is_empty()).then_some(target.is_some()),
             dead_letters: None,
+            pending_dead_letters: None,
             settings: queue.settings.iter().map(setting).collect(),
             partitions,
         }
@@ -150,6 +153,11 @@ impl QueueDocument {
             document.dead_letters = start
                 .zip(end)
                 .and_then(|(start, end)| u64::try_from(end - start).ok());
+
+            document.pending_dead_letters = match document.dead_letters {
+                Some(1..) => admin.pending_dead_letters(queue, topic).await.ok(),
+                none => none,
+            };
         }
         Ok(document)
     }

@@ -144,7 +144,7 @@ pub struct QueueRedrive {
     pub key: PartitionKey,
     /// The partition of the dead letters.
     pub letters_key: PartitionKey,
-    /// Identifies one pass over the dead letters.
+    /// See [`RedriveMark::pass`].
     pub pass: u64,
     /// From 1 to 1,000 dead letters.
     pub letters: Vec<RedrivenLetter>,
@@ -171,6 +171,46 @@ pub enum QueueRedriven {
     },
     /// Nothing was changed, because the partition has reached its limit on open records.
     Full,
+}
+
+/// A request for the position of redrives, which begins a pass if there is none. The receiver must be the group's coordinator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MarkRedrive {
+    /// The consumer group that stores the position.
+    pub group: GroupName,
+    /// A partition of the dead-letter topic.
+    pub key: PartitionKey,
+    /// A position to store, if it is a later one of the current pass.
+    pub reached: Option<RedriveMark>,
+}
+
+/// The position of redrives in one partition of a dead-letter topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RedriveMark {
+    /// A random number, which changes whenever anything but a redrive moves or deletes the position.
+    pub pass: u64,
+    /// The first dead letter that has not been handled.
+    pub offset: Offset,
+}
+
+/// A request to finish the records that no consumer holds, without delivering them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueuePurge {
+    /// The queue.
+    pub group: GroupName,
+    /// A partition that the receiver leads.
+    pub key: PartitionKey,
+    /// The first offset that remains.
+    pub before: Offset,
+}
+
+/// A request to start a queue again. Without offsets, it only shows that the node supports it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResetQueue {
+    /// The queue.
+    pub group: GroupName,
+    /// The first offset to deliver in each partition.
+    pub offsets: Vec<(PartitionKey, Offset)>,
 }
 
 /// An atomic change of a queue. The receiver must be its coordinator.

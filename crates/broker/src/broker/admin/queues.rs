@@ -147,4 +147,15 @@ impl Admin<'_> {
                 .await,
         )
     }
+
+    /// Finishes a share group's backlog in one partition. Returns the number of its offsets.
+    pub(crate) async fn purge_queue(self, request: &floe_rpc::QueuePurge) -> Result<u64, Error> {
+        let key = request.key;
+        let partition = format!("{}/{}", self.topic_resource(key.topic_id), key.partition);
+        let change = self
+            .audit("purge_queue", Resource::Group(request.group.as_str()))
+            .with(&partition, request.before.0);
+
+        change.record(self.broker.features.queues.purge(request).await)
+    }
 }

@@ -159,6 +159,14 @@ impl Broker {
         self.features.groups.commit_offsets(request)
     }
 
+    /// Reads or advances the position of a queue's redrives.
+    pub(crate) fn mark_redrive(
+        &self,
+        request: floe_rpc::MarkRedrive,
+    ) -> impl Future<Output = Result<floe_rpc::RedriveMark, Error>> {
+        self.features.groups.mark_redrive(request)
+    }
+
     /// Commits offsets for a classic or KIP-848 group, atomically.
     pub fn store_offsets(
         &self,

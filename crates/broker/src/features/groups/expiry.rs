@@ -38,6 +38,10 @@ async fn expire_offsets(core: &Core, coordinator: &Coordinator, moment: Moment) 
     let before_ms = moment.older_than_ms(kept_ms);
     let aged: Vec<GroupName> = coordinator.state.lock().aged(before_ms).cloned().collect();
     for group in aged {
+        if is_redrive_position(core, &group).await {
+            continue;
+        }
+
         let command = offsets::Command::Expire { group, before_ms };
         // The state machine refuses the command if the group has members again.
         if let Err(failure) = coordinator.command(epoch, &command).await {
@@ -47,6 +51,21 @@ async fn expire_offsets(core: &Core, coordinator: &Coordinator, moment: Moment) 
             return;
         }
     }
+}
+
+/// Whether the group stores how far the dead letters of an existing queue have been redriven.
+async fn is_redrive_position(core: &Core, group: &GroupName) -> bool {
+    let queue = group.as_str().strip_suffix(GroupName::REDRIVE_SUFFIX);
+    let Some(queue) = queue.and_then(|it| GroupName::new(it).ok()) else {
+        return false;
+    };
+    if core.metadata.state().is_share_group(&queue) {
+        return true;
+    }
+
+    // A node that is catching up may not know the queue yet.
+    let confirmed = core.confirmed_metadata().await.ok();
+    confirmed.is_none_or(|state| state.is_share_group(&queue))
 }
 
 /// Deletes groups that have neither members nor offsets. Otherwise applications that generate a group name at

@@ -20,6 +20,7 @@ pub(crate) mod offsets_view;
 mod old_assignments;
 pub(crate) mod rebalances;
 pub(crate) mod recreated_topics;
+mod redrive_marks;
 pub(crate) mod request;
 
 use std::sync::Arc;
@@ -46,6 +47,8 @@ pub(crate) struct Groups {
     /// Consumer groups coordinated here that have a committed offset beyond the end of a log.
     groups_beyond_end: Mutex<Vec<GroupName>>,
     old_assignments: Mutex<OldAssignments>,
+    /// Held between reading and storing the position of a redrive.
+    marking_redrive: tokio::sync::Mutex<()>,
     metrics: Counters,
 }
 
@@ -57,6 +60,7 @@ impl Groups {
             rebalances: Mutex::default(),
             groups_beyond_end: Mutex::default(),
             old_assignments: Mutex::default(),
+            marking_redrive: tokio::sync::Mutex::default(),
             metrics: Counters::default(),
         })
     }

@@ -15,6 +15,7 @@ pub(crate) mod fetch;
 mod handover;
 mod led;
 mod progress;
+mod purge;
 mod reading;
 mod relay;
 mod reopening;
@@ -166,6 +167,7 @@ impl Feature for Queues {
         core.spawn_until_stop(subscriptions::run(Arc::clone(&self)));
         core.spawn_until_stop(run_timers(Arc::clone(&self)));
         core.spawn_until_stop(report::backlog::run(Arc::clone(&self)));
+        core.spawn_until_stop(report::letters::run(Arc::clone(&self)));
     }
 
     fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {

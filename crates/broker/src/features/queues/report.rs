@@ -1,15 +1,17 @@
 //! The metrics, budgets and findings of share groups. A node reports on the partitions that it leads.
 
 pub(super) mod backlog;
+pub(super) mod letters;
 mod losses;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use floe_model::{GroupName, TopicName};
 use floe_queue::{Acquired, Now};
 use floe_rpc::FindingReport;
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 
@@ -60,6 +62,7 @@ pub(super) struct Counters {
     discarded: Losses,
     removed: Losses,
     backlogs: Backlogs,
+    expiring_letters: Mutex<BTreeSet<(GroupName, TopicName)>>,
 }
 
 impl Counters {
@@ -290,15 +293,20 @@ fn expiring_records(queues: &Queues) -> Vec<FindingReport> {
     let mut expiring = totals(queues);
     expiring.retain(|_, it| it.expiring_partitions > 0);
 
-    let warn = |Labels { group, topic }| {
+    let describe = |Labels { group, topic }| {
         let what = format!(
             "retention will soon delete records of the topic '{topic}' that the queue '{group}' has not finished"
         );
         Message::new(what, KEEP_UP)
+    };
+    let warn = |message: Message| {
+        message
             .command("floe queue list")
             .warning("queue_records_expiring", Some(queues.core.config.node_id))
     };
-    expiring.into_keys().take(NAMED_MAX).map(warn).collect()
+
+    let of_jobs = expiring.into_keys().take(NAMED_MAX).map(describe);
+    of_jobs.chain(letters::messages(queues)).map(warn).collect()
 }
 
 fn lost_records(queues: &Queues) -> Vec<FindingReport> {

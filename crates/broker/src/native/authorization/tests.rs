@@ -122,6 +122,9 @@ fn expected(request: &Request) -> Answer {
         | Request::QueueReopen { .. }
         | Request::QueueClaim { .. }
         | Request::QueueRedrive { .. }
+        | Request::MarkRedrive { .. }
+        | Request::QueuePurge { .. }
+        | Request::ResetQueue { .. }
         | Request::AlterQueue { .. }
         | Request::DescribeQueue { .. }
         | Request::NodeTraffic { .. }

@@ -1,5 +1,6 @@
 //! Queues on whole nodes, through the Rust client.
 
+mod consumers;
 mod dead_letters;
 mod delivery;
 mod recovery;

@@ -1,6 +1,7 @@
 //! What retention does to queues, and how operators learn of old and lost jobs.
 
 use floe_broker::Broker;
+use floe_model::TopicPartition;
 
 use super::*;
 use crate::retention::{lead, now_ms, replicas};
@@ -169,5 +170,39 @@ async fn jobs_that_expire_or_are_given_up_are_counted_and_reported() {
     let metrics = broker.metrics_text();
     assert!(metrics.contains("floe_share_removed_records_total 3\n"));
     assert!(metrics.contains("floe_share_discarded_records_total 2\n"));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_dead_letter_has_a_warning_until_the_redrive_position_passes_it() {
+    let cluster = Cluster::start_with(3, often).await;
+    let of_letters = [
+        ("errors.deadletterqueue.group.enable", "true"),
+        ("retention.ms", "100000000"),
+    ];
+    let letters = create(&cluster.broker(1), "dead", &of_letters).await;
+    let of_queue = [("errors.deadletterqueue.topic.name", "dead")];
+    let queue = Queue::create(&cluster, &[], &of_queue).await;
+    let is_warned = || {
+        (1..=3)
+            .filter_map(|id| finding(&cluster.broker(id), "queue_records_expiring"))
+            .any(|it| it.what.contains("'dead'") && it.what.contains(QUEUE))
+    };
+
+    let producer = queue.client.producer("dead").build().await.unwrap();
+    let letter = Record::new("letter").timestamp_ms(now_ms() - 90_000_000);
+    producer.send(letter).await.unwrap();
+    eventually("the warning", async || is_warned()).await;
+
+    let target = TopicPartition {
+        topic: letters.name,
+        partition: PartitionIndex(0),
+    };
+    let admin = queue.client.admin();
+    admin
+        .seek_group(format!("{QUEUE}.redrive"), &[(target, Offset(1))])
+        .await
+        .unwrap();
+    eventually("the warning to end", async || !is_warned()).await;
     cluster.stop().await;
 }

@@ -26,6 +26,11 @@ fn cells(counts: QueueCounts) -> Vec<String> {
         .into()
 }
 
+/// A client that may not read the redrive position sees all letters of the topic.
+fn dead_letters(queue: &QueueDocument) -> String {
+    or_dash(queue.pending_dead_letters.or(queue.dead_letters))
+}
+
 pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
     let admin = connection.admin();
@@ -64,7 +69,7 @@ pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {
             topics,
             row.members.to_string(),
         ];
-        [first, cells(row.counts), vec![or_dash(row.dead_letters)]].concat()
+        [first, cells(row.counts), vec![dead_letters(row)]].concat()
     })?;
     failure.map_or(Ok(()), Err)
 }
@@ -79,7 +84,7 @@ pub(super) async fn describe(args: QueueArgs) -> Result<(), CommandError> {
         let letters = queue
             .dead_letter_topic
             .as_ref()
-            .map(|topic| format!("{} in topic {topic}", or_dash(queue.dead_letters)));
+            .map(|topic| format!("{} in topic {topic}", dead_letters(queue)));
         vec![
             ("queue", queue.queue.escape_debug().to_string()),
             ("consumers", queue.members.to_string()),
@@ -123,7 +128,7 @@ pub(super) async fn describe(args: QueueArgs) -> Result<(), CommandError> {
                 "LAG",
                 "LOCKED",
                 "WAITING",
-                "DEAD",
+                "AWAITING-DLQ",
                 "OLDEST",
             ],
             queue.partitions.iter().map(partition),

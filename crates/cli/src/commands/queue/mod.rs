@@ -1,7 +1,9 @@
 //! `floe queue`: manages queues, which Kafka calls share groups, and processes their records.
 
+mod dead_letter_topic;
 mod dead_letters;
 mod describe;
+mod offsets;
 mod settings;
 mod work;
 
@@ -11,6 +13,7 @@ use floe_client::{Error, ErrorKind};
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::nearest::nearest;
 use crate::ui::stderr::say;
 
 /// Subcommands of `floe queue`.
@@ -29,20 +32,37 @@ pub(crate) enum QueueCommand {
     /// Show a queue's settings, and its progress in each partition
     Describe(QueueArgs),
     /// Delete a queue that has no consumers; its dead-letter topic remains
+    #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
     /// Run a command for each record of a queue
     ///
     /// The command is run without a shell, and gets the record's value on standard input. Its environment has
-    /// FLOE_RECORD_TOPIC, FLOE_RECORD_PARTITION, FLOE_RECORD_OFFSET, FLOE_RECORD_DELIVERY and, if the key is text,
-    /// FLOE_RECORD_KEY. Exit code 0 accepts the record, 65 rejects it, and any other outcome retries it. After SIGINT or
-    /// SIGTERM, running commands may finish; a second signal kills them.
+    /// FLOE_RECORD_TOPIC, FLOE_RECORD_PARTITION, FLOE_RECORD_OFFSET, FLOE_RECORD_TIMESTAMP, FLOE_RECORD_DELIVERY, and all
+    /// headers as JSON in FLOE_RECORD_HEADERS. If the key or a header is text, it is also in FLOE_RECORD_KEY or
+    /// FLOE_RECORD_HEADER_NAME. Exit code 0 accepts the record, 65 rejects it, and any other outcome retries it. After SIGINT
+    /// or SIGTERM, running commands may finish; a second signal kills them, and so does the worker's death. With --topic, a
+    /// missing queue is created.
     Work(work::WorkArgs),
+    /// Kill the commands of the parent process when it dies
+    #[command(hide = true)]
+    Guard,
     /// List the dead letters that have not been redriven, with their reasons
+    ///
+    /// With -o json, each letter is one line.
     Dead(dead_letters::DeadArgs),
     /// Deliver the records of the dead letters again, to this queue only
     ///
+    /// While the queue is at its limit of open records, the command waits for its consumers, or until a given --timeout.
     /// The position in the dead-letter topic is stored as the consumer group QUEUE.redrive.
     Redrive(dead_letters::RedriveArgs),
+    /// Discard the records that wait for a delivery, for this queue only
+    ///
+    /// Consumers may be running, and keep the records that they hold. The topics and the dead letters remain.
+    Purge(offsets::PurgeArgs),
+    /// Start a queue that has no consumers again at another position
+    ///
+    /// The queue then delivers all records from that position on, including finished ones, and none before it.
+    Reset(offsets::ResetArgs),
 }
 
 /// The arguments of a command that prints something about one queue.
@@ -74,6 +94,9 @@ pub(crate) async fn run(command: QueueCommand) -> Result<(), CommandError> {
         QueueCommand::Describe(args) => Box::pin(describe::describe(args)).await,
         QueueCommand::Delete(args) => Box::pin(delete(args)).await,
         QueueCommand::Work(args) => Box::pin(work::run(args)).await,
+        QueueCommand::Guard => work::guard::run().await,
+        QueueCommand::Purge(args) => Box::pin(offsets::purge(args)).await,
+        QueueCommand::Reset(args) => Box::pin(offsets::reset(args)).await,
         QueueCommand::Dead(args) => Box::pin(dead_letters::list(args)).await,
         QueueCommand::Redrive(args) => Box::pin(dead_letters::redrive(args)).await,
     }
@@ -108,6 +131,16 @@ fn explain(connection: &Connection, error: &Error, queue: &str) -> CommandError 
         }
         _ => connection.explain(error),
     }
+}
+
+/// The existing queue whose name is closest to `queue`, to suggest after a typo.
+async fn similar_queue(connection: &Connection, queue: &str) -> Option<String> {
+    let queues = connection.admin().queues().await.ok()?;
+    let others = queues
+        .iter()
+        .map(|it| it.as_str())
+        .filter(|it| *it != queue);
+    nearest(queue, others).map(|it| it.escape_debug().to_string())
 }
 
 fn or_dash(value: Option<impl ToString>) -> String {

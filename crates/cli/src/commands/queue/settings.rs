@@ -1,28 +1,68 @@
 //! `floe queue create` and `floe queue alter`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use floe_client::{AlterQueueRequest, Error, TopicInfo, TopicName};
+use floe_client::{AlterQueueRequest, TopicName};
 use floe_metadata::{DEAD_LETTER_TOPIC, SHARE_SETTINGS};
 
+use super::dead_letter_topic::{self, Needs};
 use super::explain;
 use crate::arguments::ConnectArgs;
 use crate::commands::topic::settings::checked_pairs;
 use crate::connect::connection::Connection;
+use crate::server::config::value::parse_duration;
 use crate::ui::failure::CommandError;
 use crate::ui::nearest::nearest;
 use crate::ui::stderr::say;
 
-const REMOTE_STORAGE: &str = "remote.storage.enable";
-
 /// Where a new queue differs from the defaults, which are Kafka's.
-const INITIAL: [(&str, &str); 4] = [
+pub(super) const INITIAL: [(&str, &str); 4] = [
     ("share.auto.offset.reset", "earliest"),
     ("share.isolation.level", "read_committed"),
     ("share.retry.backoff.ms", "1000"),
     ("errors.deadletterqueue.copy.record.enable", "true"),
 ];
+
+/// The settings that have flags of their own.
+#[derive(Args, Debug)]
+struct TimingArgs {
+    /// Deliver each record only this long after it was produced, up to 24h (share.delivery.delay.ms)
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    delay: Option<Duration>,
+    /// Shorten each backoff by a random part of up to this percentage (share.retry.backoff.jitter.percent)
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(..=100))]
+    jitter: Option<u8>,
+}
+
+impl TimingArgs {
+    /// Returns these settings together with those given as KEY=VALUE.
+    fn joined_with(&self, pairs: &[String]) -> Result<BTreeMap<String, String>, CommandError> {
+        let mut settings = BTreeMap::from_iter(checked_pairs(pairs, check_key)?);
+        let flagged = [
+            (
+                "share.delivery.delay.ms",
+                self.delay.map(|it| it.as_millis()),
+            ),
+            (
+                "share.retry.backoff.jitter.percent",
+                self.jitter.map(u128::from),
+            ),
+        ];
+
+        for (key, value) in flagged {
+            if let Some(value) = value
+                && settings.insert(key.to_owned(), value.to_string()).is_some()
+            {
+                return Err(CommandError::usage(format!(
+                    "{key} is given both as a flag and as a setting"
+                )));
+            }
+        }
+        Ok(settings)
+    }
+}
 
 /// Arguments of `floe queue create`.
 #[derive(Args, Debug)]
@@ -33,8 +73,15 @@ pub(crate) struct CreateArgs {
     #[arg(long = "topic", short = 't', value_name = "TOPIC")]
     topics: Vec<String>,
     /// A setting of the queue, such as share.delivery.count.limit=3; may be repeated
-    #[arg(long = "config", visible_alias = "set", value_name = "KEY=VALUE")]
+    #[arg(
+        long = "config",
+        short = 'c',
+        visible_alias = "set",
+        value_name = "KEY=VALUE"
+    )]
     settings: Vec<String>,
+    #[command(flatten)]
+    timing: TimingArgs,
     /// Succeed without a change if the queue exists
     #[arg(long)]
     if_not_exists: bool,
@@ -44,7 +91,7 @@ pub(crate) struct CreateArgs {
 
 /// Arguments of `floe queue alter`.
 #[derive(Args, Debug)]
-#[command(group = ArgGroup::new("change").required(true).multiple(true).args(["topics", "settings", "resets"]))]
+#[command(group = ArgGroup::new("change").required(true).multiple(true).args(["topics", "settings", "resets", "delay", "jitter"]))]
 pub(crate) struct AlterArgs {
     /// The queue
     queue: String,
@@ -54,8 +101,10 @@ pub(crate) struct AlterArgs {
     /// A new value, such as share.retry.backoff.ms=5s; may be repeated
     #[arg(long = "set", visible_alias = "config", value_name = "KEY=VALUE")]
     settings: Vec<String>,
+    #[command(flatten)]
+    timing: TimingArgs,
     /// A setting that returns to its default; may be repeated
-    #[arg(long = "reset", value_name = "KEY")]
+    #[arg(long = "reset", visible_alias = "unset", value_name = "KEY")]
     resets: Vec<String>,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -74,7 +123,7 @@ fn check_key(key: &str) -> Result<(), CommandError> {
     })
 }
 
-fn with(
+pub(super) fn with(
     request: AlterQueueRequest,
     topics: &[String],
     settings: &BTreeMap<String, String>,
@@ -85,70 +134,15 @@ fn with(
         .fold(request, |request, (key, value)| request.config(key, value))
 }
 
-fn is_tiered(topic: &TopicInfo) -> bool {
-    topic
-        .configs
-        .get(REMOTE_STORAGE)
-        .is_some_and(|it| it.eq_ignore_ascii_case("true"))
-}
-
-/// Whether backups have the records of any of these topics, which must exist.
-async fn any_backed_up(connection: &Connection, topics: &[String]) -> Result<bool, CommandError> {
-    let admin = connection.working_admin();
-    let mut found = Vec::new();
-    for topic in topics {
-        match admin.describe_topic(topic).await {
-            Ok(info) => found.push(info),
-            Err(error) => return Err(connection.explain_topic(&error, topic).await),
-        }
-    }
-
-    let is_compacted = |topic: &TopicInfo| {
-        topic
-            .configs
-            .get("cleanup.policy")
-            .is_some_and(|it| it.contains("compact"))
-    };
-    Ok(found.iter().any(is_tiered)
-        || (found.iter().any(is_compacted)
-            && admin
-                .remote_status()
-                .await
-                .is_ok_and(|it| it.bucket.is_some())))
-}
-
-/// Creates the dead-letter topic unless it exists. A restored queue has passed its failed jobs, so a backup that has the
-/// jobs needs their dead letters too.
-async fn prepare_dead_letters(
-    connection: &Connection,
-    target: &str,
-    is_backed_up: bool,
-) -> Result<(), Error> {
-    let admin = connection.working_admin();
-    if admin.describe_topic(target).await.is_ok() {
-        if is_backed_up {
-            warn_unless_tiered(connection, target).await;
-        }
-        return Ok(());
-    }
-
-    let mut request = admin
-        .create_topic(target)
-        .partitions(1)
-        .config("cleanup.policy", "delete")
-        .config("errors.deadletterqueue.group.enable", "true");
-    if is_backed_up {
-        request = request.config(REMOTE_STORAGE, "true");
-    }
-    request.if_not_exists().send().await.map(drop)
-}
-
-async fn warn_unless_tiered(connection: &Connection, target: &str) {
-    let topic = connection.working_admin().describe_topic(target).await;
-    if topic.is_ok_and(|it| !is_tiered(&it)) {
+/// `target` is the dead-letter topic, or empty.
+pub(super) fn announce_creation(queue: &str, target: &str) {
+    if target.is_empty() {
         say(format_args!(
-            "a restore would lose the dead letters; tier them:  floe topic alter {target} --set {REMOTE_STORAGE}=true{}",
-            connection.here()
+            "created queue '{queue}', which discards the records that it gives up"
+        ));
+    } else {
+        say(format_args!(
+            "created queue '{queue}', with dead letters in topic '{target}'"
         ));
     }
 }
@@ -157,10 +151,10 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
     let CreateArgs { queue, topics, .. } = &args;
     let mut settings =
         BTreeMap::from(INITIAL.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    settings.extend(checked_pairs(&args.settings, check_key)?);
+    settings.extend(args.timing.joined_with(&args.settings)?);
     let target = settings
         .remove(DEAD_LETTER_TOPIC)
-        .unwrap_or_else(|| format!("dlq.{queue}"));
+        .unwrap_or_else(|| dead_letter_topic::default_name(queue));
     if !target.is_empty() && TopicName::new(target.as_str()).is_err() {
         let error = CommandError::usage(format!(
             "'{target}' cannot be the name of the dead-letter topic"
@@ -189,12 +183,13 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
             Err(error)
         };
     }
-    let is_backed_up = any_backed_up(&connection, topics).await?;
+
+    let needs = Needs::of(&connection, topics).await?;
     // A mistake must not leave a dead-letter topic behind.
     let request = || with(admin.alter_queue(queue).create(), topics, &settings);
     request().validate_only().send().await.map_err(explain)?;
     if !target.is_empty() {
-        prepare_dead_letters(&connection, &target, is_backed_up)
+        dead_letter_topic::prepare(&connection, &target, needs)
             .await
             .map_err(explain)?;
     }
@@ -203,19 +198,13 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
         .send()
         .await
         .map_err(explain)?;
-    match target.is_empty() {
-        true => say(format_args!(
-            "created queue '{queue}', which discards the records that it gives up"
-        )),
-        false => say(format_args!(
-            "created queue '{queue}', with dead letters in topic '{target}'"
-        )),
-    }
+
+    announce_creation(queue, &target);
     Ok(())
 }
 
 pub(super) async fn alter(args: AlterArgs) -> Result<(), CommandError> {
-    let settings = BTreeMap::from_iter(checked_pairs(&args.settings, check_key)?);
+    let settings = args.timing.joined_with(&args.settings)?;
     args.resets.iter().try_for_each(|key| check_key(key))?;
     let (connection, queue) = (Connection::open(&args.connect).await?, &args.queue);
     let (admin, explain) = (connection.working_admin(), |error| {
@@ -252,9 +241,10 @@ pub(super) async fn alter(args: AlterArgs) -> Result<(), CommandError> {
     let mut topics = args.topics.clone();
     topics.extend(former.topics.iter().map(|it| it.name.to_string()));
     if let Some(target) = target
-        && any_backed_up(&connection, &topics).await.unwrap_or(false)
+        && let Ok(target) = admin.describe_topic(target).await
+        && let Ok(needs) = Needs::of(&connection, &topics).await
     {
-        warn_unless_tiered(&connection, target).await;
+        needs.warn_unless_met_by(&target, &connection);
     }
 
     say(format_args!("altered queue '{queue}'"));

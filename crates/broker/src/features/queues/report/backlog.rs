@@ -20,7 +20,7 @@ use crate::features::queues::progress::Share;
 use crate::features::retention::forecast::is_expiring_by_object;
 use crate::partition::Partition;
 
-const INTERVAL_MAX: Duration = Duration::from_secs(5);
+pub(super) const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Compaction or an abort can remove the first record of a queue that has not moved.
 const REREAD_MS: i64 = 300_000;
 

@@ -6,6 +6,7 @@ use floe_rpc::{
     QueueFetch, QueueHeartbeat, QueueMember, QueueReopen,
 };
 
+#[expect(clippy::too_many_lines, reason = "one of each request")]
 pub(super) fn requests(key: PartitionKey) -> Vec<Request> {
     let group = || GroupName::new("mailer").unwrap();
     let member = || QueueMember {
@@ -70,6 +71,26 @@ pub(super) fn requests(key: PartitionKey) -> Vec<Request> {
                 settings: [].into(),
                 topics: Vec::new(),
                 is_dry_run: false,
+            },
+        },
+        Request::QueuePurge {
+            request: floe_rpc::QueuePurge {
+                group: group(),
+                key,
+                before: Offset(1),
+            },
+        },
+        Request::ResetQueue {
+            request: floe_rpc::ResetQueue {
+                group: group(),
+                offsets: vec![(key, Offset(0))],
+            },
+        },
+        Request::MarkRedrive {
+            request: floe_rpc::MarkRedrive {
+                group: group(),
+                key,
+                reached: None,
             },
         },
         Request::ListQueues {},

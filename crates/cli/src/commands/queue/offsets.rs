@@ -1,0 +1,284 @@
+//! `floe queue purge` and `floe queue reset`.
+//!
+//! Invariant: both print each partition's previous start offset, from which a reset brings the records back.
+
+use std::io::{self, IsTerminal as _};
+
+use clap::Args;
+use floe_client::{Error, Offset, QueueDescription, QueueProgress, QueueTopic, TopicPartition};
+use floe_console::{LogPosition, find_offsets};
+use futures::StreamExt as _;
+use serde::Serialize;
+
+use super::{QueueArgs, explain, or_dash};
+use crate::arguments::absolute_position;
+use crate::connect::connection::Connection;
+use crate::process::real_env;
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::output::Stdout;
+use crate::ui::stderr::{draw, say};
+
+const CONCURRENT_PURGES: usize = 16;
+
+/// The partitions that a command concerns.
+#[derive(Args, Debug)]
+struct Selection {
+    #[command(flatten)]
+    common: QueueArgs,
+    /// Only this topic [default: all topics of the queue]
+    #[arg(long, short = 't')]
+    topic: Option<String>,
+    /// Only this partition of the topic
+    #[arg(long, short = 'p', value_name = "N", requires = "topic")]
+    partition: Option<u32>,
+    /// Show what would be done, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Arguments of `floe queue purge`.
+#[derive(Args, Debug)]
+pub(crate) struct PurgeArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Do not ask for confirmation on a terminal
+    #[arg(long, short = 'y')]
+    yes: bool,
+}
+
+/// Arguments of `floe queue reset`.
+#[derive(Args, Debug)]
+pub(crate) struct ResetArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// New position: start (or earliest), end (or latest), an offset, or @TIME (a date, RFC 3339, epoch ms, or a
+    /// relative time such as -10m; UTC unless it has a zone)
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    to: LogPosition,
+}
+
+/// Where the queue is in one partition, and where it goes.
+struct Move {
+    target: TopicPartition,
+    progress: Option<QueueProgress>,
+    to: Offset,
+}
+
+#[derive(Serialize)]
+struct Row {
+    topic: String,
+    partition: u32,
+    offset: i64,
+    previous_offset: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    purged: Option<u64>,
+}
+
+impl Move {
+    fn backlog(&self) -> Option<u64> {
+        self.progress
+            .map(|it| it.lag.saturating_sub(it.locked + it.dead))
+    }
+
+    fn row(&self, purged: Option<u64>) -> Row {
+        Row {
+            topic: self.target.topic.to_string(),
+            partition: self.target.partition.0,
+            offset: self.to.0,
+            previous_offset: self.progress.map(|it| it.start_offset.0),
+            purged,
+        }
+    }
+}
+
+impl Row {
+    fn cells(&self, change: String) -> Vec<String> {
+        vec![
+            self.topic.clone(),
+            self.partition.to_string(),
+            change,
+            or_dash(self.previous_offset),
+        ]
+    }
+}
+
+impl Selection {
+    /// Describes the queue with only the selected topics.
+    async fn describe(&self, connection: &Connection) -> Result<QueueDescription, CommandError> {
+        let name = &self.common.queue;
+        let described = connection.admin().describe_queue(name).await;
+        let mut queue = described.map_err(|error| explain(connection, &error, name))?;
+
+        let Some(topic) = &self.topic else {
+            connection.note_hidden_topics(self.common.output.output);
+            return Ok(queue);
+        };
+
+        queue.topics.retain(|it| it.name.as_str() == topic);
+        if queue.topics.is_empty() {
+            let what = format!("queue '{name}' does not read topic '{topic}'");
+            let next = format!(
+                "see its topics:  floe queue describe {name}{}",
+                connection.here()
+            );
+            return Err(CommandError::new(ExitStatus::NotFound, what).next(next));
+        }
+
+        connection
+            .check_partitions(topic, self.partition.as_slice())
+            .await?;
+        Ok(queue)
+    }
+
+    /// The end is the last stable offset, so the jobs of an open transaction remain.
+    async fn moves(
+        &self,
+        connection: &Connection,
+        topics: &[QueueTopic],
+        to: LogPosition,
+    ) -> Result<Vec<Move>, Error> {
+        let admin = connection
+            .admin()
+            .select_partitions(self.partition.as_slice());
+        let mut moves = Vec::new();
+
+        for topic in topics {
+            let name = topic.name.as_str();
+            let starts = find_offsets(&admin, name, LogPosition::Start).await?;
+            let wanted = find_offsets(&admin, name, to).await?;
+            let ends = find_offsets(&admin, name, LogPosition::End).await?;
+
+            for (partition, wanted) in wanted {
+                let start = starts.get(&partition).copied().unwrap_or(wanted);
+                let end = ends.get(&partition).copied().unwrap_or(wanted);
+                let to = wanted.min(end).max(start);
+                if to != wanted {
+                    say(format_args!(
+                        "warning: {name}/{partition} has offsets {start} to {end}; the new offset is {to} instead of {wanted}"
+                    ));
+                }
+
+                moves.push(Move {
+                    target: TopicPartition {
+                        topic: topic.name.clone(),
+                        partition,
+                    },
+                    progress: topic
+                        .partitions
+                        .get(partition.0 as usize)
+                        .copied()
+                        .flatten(),
+                    to,
+                });
+            }
+        }
+
+        Ok(moves)
+    }
+}
+
+fn confirm_purge(queue: &str, moves: &[Move]) -> Result<(), CommandError> {
+    let count: u64 = moves.iter().filter_map(Move::backlog).sum();
+    draw(format_args!(
+        "discard about {count} records of queue '{queue}'? [y/N] "
+    ));
+
+    let mut answer = String::new();
+    match io::stdin().read_line(&mut answer) {
+        Ok(_) if matches!(answer.trim(), "y" | "Y" | "yes") => Ok(()),
+        _ => Err(CommandError::failed("cancelled; nothing was changed")),
+    }
+}
+
+pub(super) async fn purge(PurgeArgs { selection, yes }: PurgeArgs) -> Result<(), CommandError> {
+    let QueueArgs {
+        queue,
+        connect,
+        output,
+    } = &selection.common;
+    let connection = Connection::open(connect).await?;
+    let topics = selection.describe(&connection).await?.topics;
+    let moves = selection
+        .moves(&connection, &topics, LogPosition::End)
+        .await;
+    let moves = moves.map_err(|error| connection.explain(&error))?;
+
+    let mut rows = Vec::new();
+    let mut failure = None;
+    if selection.dry_run {
+        say("dry run: nothing was changed");
+        rows.extend(moves.iter().map(|it| it.row(it.backlog())));
+    } else {
+        if !yes && io::stdin().is_terminal() {
+            confirm_purge(queue, &moves)?;
+        }
+
+        let admin = connection.working_admin();
+        let purges = moves
+            .iter()
+            .map(|it| admin.purge_queue(queue, &it.target, it.to));
+        let results: Vec<_> = futures::stream::iter(purges)
+            .buffered(CONCURRENT_PURGES)
+            .collect()
+            .await;
+        for (one, result) in moves.iter().zip(results) {
+            match result {
+                Ok(count) => rows.push(one.row(Some(count))),
+                Err(error) => failure = Some(error),
+            }
+        }
+    }
+
+    if let Some(error) = &failure
+        && rows.is_empty()
+    {
+        return Err(explain(&connection, error, queue).unknown_if(error.is_outcome_unknown()));
+    }
+
+    let header = ["TOPIC", "PARTITION", "PURGED", "OLD OFFSET"];
+    Stdout::new().rows(output.output, &rows, &header, |it| {
+        it.cells(or_dash(it.purged))
+    })?;
+    failure.map_or(Ok(()), |error| {
+        let what = format!("only the listed partitions are known to be purged: {error}");
+        Err(CommandError::new(ExitStatus::Partial, what))
+    })
+}
+
+pub(super) async fn reset(ResetArgs { selection, to }: ResetArgs) -> Result<(), CommandError> {
+    let QueueArgs {
+        queue,
+        connect,
+        output,
+    } = &selection.common;
+    let connection = Connection::open(connect).await?;
+    let described = selection.describe(&connection).await?;
+
+    let to = absolute_position(to, real_env()?.clock.wall_ms());
+    let moves = selection.moves(&connection, &described.topics, to).await;
+    let moves = moves.map_err(|error| connection.explain(&error))?;
+
+    if selection.dry_run {
+        if described.members > 0 {
+            say(format_args!(
+                "warning: queue '{queue}' has consumers; the reset fails unless they are stopped first"
+            ));
+        }
+        say("dry run: nothing was changed");
+    } else {
+        let offsets: Vec<_> = moves.iter().map(|it| (it.target.clone(), it.to)).collect();
+        if let Err(error) = connection
+            .working_admin()
+            .reset_queue(queue, &offsets)
+            .await
+        {
+            return Err(explain(&connection, &error, queue).unknown_if(error.is_outcome_unknown()));
+        }
+    }
+
+    let rows: Vec<_> = moves.iter().map(|it| it.row(None)).collect();
+    let header = ["TOPIC", "PARTITION", "NEW OFFSET", "OLD OFFSET"];
+    Stdout::new().rows(output.output, &rows, &header, |it| {
+        it.cells(it.offset.to_string())
+    })
+}

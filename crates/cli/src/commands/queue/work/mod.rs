@@ -1,0 +1,204 @@
+//! `floe queue work`: runs a command for each record of a queue.
+//!
+//! Invariants:
+//! - No shell is involved, and no part of a record becomes an argument.
+//! - A command that cannot be started does not count as a delivery.
+
+mod environment;
+pub(super) mod guard;
+mod missing_queue;
+mod running;
+
+use std::cell::RefCell;
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::Args;
+use floe_client::{ErrorCode, Job, QueueConsumer};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+
+use self::guard::SharedGuard;
+use self::running::Running;
+use super::{explain, similar_queue};
+use crate::arguments::ConnectArgs;
+use crate::connect::acl_advice::NeededAcls;
+use crate::connect::connection::Connection;
+use crate::process::Signals;
+use crate::server::config::value::parse_duration;
+use crate::ui::failure::CommandError;
+use crate::ui::stderr::say;
+
+/// `EX_DATAERR` of sysexits.h.
+const REJECT_CODE: i32 = 65;
+
+/// Arguments of `floe queue work`.
+#[derive(Args, Debug)]
+pub(crate) struct WorkArgs {
+    /// The queue
+    queue: String,
+    /// A topic to read; may be repeated [default: all topics of the queue]
+    #[arg(long = "topic", short = 't', value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// How many commands run at the same time
+    #[arg(long, short = 'j', default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    jobs: u16,
+    /// Exit after this many deliveries
+    #[arg(long, short = 'n', alias = "number", value_name = "COUNT")]
+    count: Option<u64>,
+    /// Kill a command that runs longer, with its children, and retry its record
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
+    time_limit: Duration,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    /// The command and its arguments
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+}
+
+pub(super) async fn run(args: WorkArgs) -> Result<(), CommandError> {
+    if args.time_limit.is_zero() {
+        return Err(CommandError::usage("--time-limit must be above 0"));
+    }
+
+    let connection = Connection::open(&args.connect).await?;
+    let named = if args.topics.is_empty() {
+        &["TOPIC".to_owned()][..]
+    } else {
+        &args.topics
+    };
+    let connection = connection.needing(NeededAcls::to_consume(named, Some(&args.queue)));
+
+    let mut jobs = Box::pin(join(&connection, &args)).await?;
+    let outcome = work(&mut jobs, &connection, &args).await;
+    jobs.close().await;
+    outcome
+}
+
+async fn join(connection: &Connection, args: &WorkArgs) -> Result<QueueConsumer, CommandError> {
+    let queue = &args.queue;
+    if !args.topics.is_empty() {
+        Box::pin(missing_queue::create(connection, queue, &args.topics)).await?;
+    }
+
+    // The time limit ends every job, so the consumer needs no limits of its own.
+    let builder = connection
+        .client
+        .queue(queue)
+        .topics(&args.topics)
+        .in_flight(args.jobs.into())
+        .renew_for(Duration::MAX)
+        .isolate_for(Duration::MAX);
+    let error = match builder.build().await {
+        Ok(jobs) => return Ok(jobs),
+        Err(error) => error,
+    };
+
+    let shown = explain(connection, &error, queue);
+    if error.code() == Some(ErrorCode::UnknownGroup)
+        && let Some(meant) = similar_queue(connection, queue).await
+    {
+        return Err(shown.at(format!("did you mean '{meant}'?")));
+    }
+    Err(shown)
+}
+
+async fn work(
+    jobs: &mut QueueConsumer,
+    connection: &Connection,
+    args: &WorkArgs,
+) -> Result<(), CommandError> {
+    let mut signals = Signals::install()?;
+    let guard = RefCell::new(SharedGuard::start());
+    let mut running = FuturesUnordered::new();
+
+    let mut left = args.count.unwrap_or(u64::MAX);
+    let mut outcome = Ok(());
+    let mut is_signalled = false;
+    let mut is_asking = false;
+
+    loop {
+        let wants_job = left > 0 && outcome.is_ok() && !is_signalled;
+        if !wants_job && running.is_empty() {
+            return outcome;
+        }
+
+        // A request outlasts a signal. Its job must go back, or it would stay locked until the last command ends.
+        is_asking |= wants_job;
+        let next = tokio::select! {
+            biased;
+            () = signals.next() => if std::mem::replace(&mut is_signalled, true) {
+                let what = "the running commands were killed, and their records will be retried";
+                return Err(CommandError::failed(what));
+            } else {
+                continue;
+            },
+            Some(()) = running.next() => continue,
+            next = jobs.try_next(), if is_asking => next,
+        };
+        is_asking = false;
+
+        match next {
+            Ok(Some(job)) if is_signalled => drop(job.give_back().await),
+            Ok(Some(job)) => match Running::start(&args.command, &job, &guard) {
+                Ok(command) => {
+                    left -= 1;
+                    running.push(supervise(job, command, args.time_limit));
+                }
+                Err(error) => {
+                    drop(job.give_back().await);
+                    let what = format!("cannot run '{}': {error}", args.command[0].display());
+                    outcome =
+                        Err(CommandError::failed(what).next("to use a shell:  -- sh -c 'COMMAND'"));
+                }
+            },
+            Ok(None) => left = 0,
+            Err(error) => outcome = Err(explain(connection, &error, &args.queue)),
+        }
+    }
+}
+
+async fn supervise(job: Job, mut command: Running<'_>, time_limit: Duration) {
+    let record = job.message();
+    let name = format!(
+        "{}/{}@{}, delivery {}",
+        record.topic,
+        record.partition,
+        record.offset,
+        job.deliveries()
+    );
+
+    let status = tokio::select! {
+        biased;
+        status = command.wait() => Some(status.map_err(|error| error.to_string())),
+        () = tokio::time::sleep(time_limit) => Some(Err("the time limit was exceeded".to_owned())),
+        () = job.lost() => None,
+    };
+    drop(command);
+
+    let Some(status) = status else {
+        say(format_args!(
+            "{name}: killed, because its lock was lost and another consumer may have the record"
+        ));
+        return drop(job.give_back().await);
+    };
+
+    let finished = match status {
+        Ok(status) if status.success() => job.ack().await,
+        Ok(status) if status.code() == Some(REJECT_CODE) => {
+            say(format_args!("{name}: rejected"));
+            job.reject(format!("the command exited with code {REJECT_CODE}"))
+                .await
+        }
+        failed => {
+            let why = failed.map_or_else(|why| why, |status| status.to_string());
+            say(format_args!("{name}: failed ({why})"));
+            job.retry().await
+        }
+    };
+    if let Err(error) = finished {
+        say(format_args!(
+            "{name}: the outcome may not have been stored: {error}"
+        ));
+    }
+}
