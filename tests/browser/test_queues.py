@@ -1,12 +1,13 @@
 """The pages of queues."""
 
+import json
 import os
 import re
 import subprocess
 import unittest
 
 from browser.browser import Visitor, chromium
-from browser.dev import Dev
+from browser.dev import HOSTILE, Dev
 
 FLOE = os.environ["FLOE_BIN"]
 QUEUE = "<b>mail & more</b>"
@@ -31,3 +32,85 @@ class QueuesTest(unittest.TestCase):
             visitor.wait_until(lambda: any(map(partition.match, rows.all_inner_texts())), "its partition is shown")
             self.assertEqual(visitor.text("h1"), QUEUE)
             self.assertEqual(visitor.complaints, [])
+
+    def test_dead_letters_show_their_reasons_and_are_redriven_after_a_preview(self) -> None:
+        with Dev(FLOE) as dev, chromium() as browser:
+            dev.command("topic", "create", "emails", "-p", "1")
+            dev.command("queue", "create", QUEUE, "--topic", "emails", "--config", "errors.deadletterqueue.topic.name=dead")
+            dev.produce("emails", [{"key": "k", "value": HOSTILE}] * 3)
+            work = [FLOE, "queue", "work", QUEUE, "-n", "3", "--server", dev.server, "--", "sh", "-c", "exit 65"]
+            subprocess.run(work, check=True, capture_output=True, timeout=60)
+            visitor = Visitor(browser, width=360)
+            page = visitor.page
+            dialog = page.locator("dialog")
+
+            page.goto(f"{dev.url}/topics/dead")
+            page.locator(".records summary").first.click()
+            page.get_by_role("button", name="Send again").click()
+            self.assertEqual(dialog.get_by_label("Destination topic").input_value(), "emails")
+            dialog.get_by_role("link", name=QUEUE).click()
+
+            page.locator(".records .note").nth(2).wait_for()
+            self.assertRegex(visitor.text(".reasons tbody"), r"65.*\s3$")
+            self.assertRegex(visitor.text(".records .note"), r"65.* emails/0@0 · deliveries: 1")
+            self.assertEqual(visitor.text(".records code"), HOSTILE)
+            self.assertEqual(page.locator(".chart polyline").count(), 1)
+            self.assertLessEqual(visitor.overflow(), 0)
+
+            dev.ask("POST", "topics/emails/trim", {"to": "1"})
+            page.get_by_role("button", name="Redrive").click()
+            dialog.get_by_role("button", name="Preview").click()
+            self.assertIn("stops at emails/0@0", visitor.text(".preview"))
+            dialog.get_by_label("Skip the records").check()
+            dialog.get_by_role("button", name="Preview").click()
+            self.assertIn("2 reopened, 0 republished, 1 skipped", visitor.text(".preview"))
+            self.assertEqual(dev.ask("GET", "queues")["queues"][0]["pending_dead_letters"], 3)
+
+            dialog.get_by_role("button", name="Redrive").click()
+            dialog.get_by_text("Done: 2 reopened, 0 republished, 1 skipped").wait_for()
+            dialog.get_by_role("button", name="Close").click()
+            page.get_by_text("No dead letter awaits a redrive.").wait_for()
+            self.assertRegex(visitor.text(".overview .facts"), r"(?s)Lag\s+2\s.*Dead letters\s+0$")
+            self.assertEqual(visitor.complaints, [])
+
+    def test_a_topic_and_its_delete_dialog_name_its_queues(self) -> None:
+        with Dev(FLOE) as dev, chromium() as browser:
+            dev.command("topic", "create", "jobs", "-p", "1")
+            dev.command("queue", "create", "thumbnailer", "--topic", "jobs")
+            dev.produce("jobs", [{"value": "job"}] * 50)
+            visitor = Visitor(browser)
+
+            visitor.page.goto(f"{dev.url}/topics/jobs?tab=groups")
+            visitor.wait_until(lambda: re.search(r"thumbnailer\s+0\s+50", visitor.text("main")), "the queue is listed")
+            self.assertNotIn("No consumer group", visitor.text("main"))
+
+            visitor.page.get_by_role("link", name="Settings").click()
+            visitor.page.get_by_role("button", name="Delete the topic").click()
+            self.assertIn("thumbnailer reads it. Unfinished records: 50", visitor.text("dialog"))
+            self.assertEqual(visitor.complaints, [])
+
+    def test_a_large_redrive_waits_for_room_and_leaves_the_records_that_fail_again(self) -> None:
+        # A partition has room for 20,000 open records.
+        count = 20_100
+        with Dev(FLOE, "--nodes", "1") as dev, chromium() as browser:
+            topic_id = dev.ask("POST", "topics", {"name": "jobs"})["topic_id"]
+            dev.command("produce", "jobs", stdin="job\n" * count)
+            dev.command("queue", "create", "q", "--topic", "jobs", "--config", "errors.deadletterqueue.topic.name=dead,share.auto.offset.reset=latest")
+
+            def letter(offset: int) -> str:
+                place = {"group": "q", "topic": "jobs", "partition": "0", "offset": str(offset)}
+                headers = [{"key": f"__dlq.errors.{name}", "value": value} for name, value in place.items()]
+                return json.dumps({"key": "k", "value": "job", "headers": [*headers, {"key": "floe.topic.id", "value": topic_id}]})
+
+            dev.command("produce", "dead", "--input", "json", stdin="\n".join(map(letter, range(count))))
+            page = Visitor(browser).page
+            dialog = page.locator("dialog")
+            page.goto(f"{dev.url}/queue?name=q")
+            page.get_by_role("button", name="Redrive").click()
+            dialog.get_by_role("button", name="Preview").click()
+            dialog.get_by_role("button", name="Redrive").click()
+            dialog.get_by_text("Waiting for consumers").wait_for()
+
+            work = [FLOE, "queue", "work", "q", "-n", "200", "--jobs", "8", "--server", dev.server, "--", "sh", "-c", "exit 65"]
+            subprocess.run(work, check=True, capture_output=True, timeout=60)
+            dialog.get_by_text("Done: 20,100 reopened").wait_for()

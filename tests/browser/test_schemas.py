@@ -108,6 +108,79 @@ class SchemasTest(unittest.TestCase):
                 self.assertRegex(self.visitor.text(".records pre"), rf"^0000  {prefix} ")
                 self.assertRegex(self.page.locator(".records code").last.inner_text(), rf"hex {prefix} .* {b'Texas'.hex(' ')}$")
 
+    def compose(self, topic: str, **fields: str) -> None:
+        self.open(f"/topics/{topic}")
+        self.page.get_by_role("button", name="Send a record").click()
+        for name, text in fields.items():
+            self.page.locator(f"dialog [name={name}]").fill(text)
+
+    def submit(self, expected: str = "The record was written") -> None:
+        self.page.get_by_role("button", name="Send", exact=True).click()
+        self.page.locator("dialog").get_by_text(expected).wait_for()
+
+    def test_a_sent_record_is_encoded_with_exact_numbers(self) -> None:
+        # The bytes are the zigzag and the plain varint of LONG. Protobuf's begin with the index of the second message.
+        avro_long = "8280808080808020"
+        cases = {
+            "avro": (json.dumps({"type": "record", "name": "Sent", "fields": ORDER_FIELDS[:1]}), avro_long),
+            "protobuf": ('syntax = "proto3"; message Other {} message Sent { int64 id = 1; }', "0202088180808080808010"),
+            "json": ('{"required": ["id"]}', f'{{"id":{LONG}}}'.encode().hex()),
+        }
+        for name, (schema, payload) in cases.items():
+            with self.subTest(name):
+                topic = f"sent-{name}"
+                self.create(topic)
+                self.register(f"{topic}-key", "avro", '"long"')
+                self.register(f"{topic}-value", name, schema)
+
+                self.compose(topic, key=str(LONG), value=f'{{"id":{LONG}}}')
+                if name == "protobuf":
+                    self.page.get_by_label("Message").fill("Sent")
+                self.submit()
+
+                stored = self.dev.ask("GET", f"topics/{topic}/records/0/0")
+                for part, expected in (("key", avro_long), ("value", payload)):
+                    found = stored.get(f"{part}_hex") or stored[part].encode().hex()
+                    self.assertEqual(found, f"{self.schema_id(f'{topic}-{part}'):010x}{expected}")
+                self.open(f"/topics/{topic}")
+                self.assertIn(str(LONG), self.visitor.text(".records code"))
+
+    def test_plain_text_reaches_a_topic_with_a_subject_only_on_request(self) -> None:
+        self.create("strict")
+        self.register("strict-value", "avro", AVRO)
+        self.compose("strict", value="{}")
+        self.submit("cannot be encoded with 'strict-value'")
+
+        self.page.get_by_label("Encode this JSON").uncheck()
+        self.page.get_by_text("will fail on plain text").wait_for()
+        self.submit("at offset 0")
+
+        self.page.route("**/strict/schemas", lambda route: route.fulfill(status=503, json={"error": "no registry"}))
+        self.compose("strict", value="{}")
+        self.page.get_by_role("button", name="Send", exact=True).click()
+        self.page.get_by_label("Send plain text, although").check()
+        self.submit("at offset 1")
+
+        self.dev.ask("POST", "topics/strict/records", {"value": "{}"})
+        self.assertEqual([row["value"] for row in self.dev.ask("GET", "topics/strict/records")["records"]], ["{}"] * 3)
+        self.visitor.complaints[:] = [one for one in self.visitor.complaints if "status of 400" not in one and "status of 503" not in one]
+
+    def test_two_versions_are_compared_line_by_line(self) -> None:
+        for doc, default in (("first", LONG - 1), (HOSTILE, LONG)):
+            fields = [{"name": "id", "type": "long", "default": default}]
+            self.register("compared-value", "avro", json.dumps({"type": "record", "name": "Compared", "doc": doc, "fields": fields}))
+        self.page.set_viewport_size({"width": 360, "height": 740})
+
+        for shown, other in (("2", "1"), ("1", "2")):
+            self.open(f"/schema?subject=compared-value&version={shown}")
+            self.page.get_by_label("Compare with").select_option(other)
+            self.page.get_by_text("Lines from version 1 to 2: 2 added, 2 removed").wait_for()
+
+            for tag, doc, default in (("del", "first", LONG - 1), ("ins", HOSTILE, LONG)):
+                lines = {line.strip("+-, ") for line in self.page.locator(f".diff {tag}").all_inner_texts()}
+                self.assertEqual(lines, {f'"doc": "{doc}"', f'"default": {default}'})
+            self.assertLessEqual(self.visitor.overflow(), 0, "no sideways scrolling")
+
     def test_keys_are_decoded(self) -> None:
         self.create("keyed")
         self.register("keyed-key", "avro", '"long"')
@@ -197,7 +270,7 @@ class SchemasTest(unittest.TestCase):
             self.register("invoices-value", "protobuf", text, "--reference", "customer.proto=shop/customer.proto:1")
         self.open("/")
         self.page.get_by_role("link", name="Schemas").click()
-        self.page.get_by_role("link", name="avro-value").wait_for()
+        self.page.get_by_role("link", name="avro-value", exact=True).wait_for()
         self.page.get_by_label("Subject prefix").fill("invoices")
         self.page.get_by_role("button", name="Find").click()
         cells = ["invoices-value", "PROTOBUF", "2", str(self.schema_id("invoices-value")), "BACKWARD"]

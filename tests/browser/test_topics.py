@@ -71,6 +71,32 @@ class TopicsTest(unittest.TestCase):
         dialog.get_by_role("button", name="Change").click()
         self.page.locator("tr", has_text="259200000").get_by_text("cluster", exact=True).wait_for()
 
+    def test_a_setting_is_changed_after_a_preview_of_the_records_that_it_removes(self) -> None:
+        self.dev.command("produce", "kept", stdin="old")
+        self.page.goto(f"{self.dev.url}/topics/kept?tab=settings")
+        self.page.get_by_role("button", name="Change a setting").click()
+        dialog = self.page.locator("dialog")
+        dialog.locator("[name=key]").fill("retention.ms")
+        dialog.locator("[name=value]").fill("7")
+
+        dialog.get_by_role("button", name="Preview").click()
+        self.assertRegex(self.visitor.text(".preview"), r"^The topic loses (?!no).*7")
+        self.assertEqual(self.dev.ask("GET", "topics/kept")["topic"]["configs"], {})
+
+        dialog.get_by_role("button", name="Change").click()
+        dialog.wait_for(state="detached")
+        self.assertEqual(self.dev.ask("GET", "topics/kept")["topic"]["configs"], {"retention.ms": "7"})
+
+    def test_a_page_whose_script_does_not_arrive_says_so(self) -> None:
+        self.page.route("**/schemas.js", lambda route: route.abort())
+        self.page.goto(f"{self.dev.url}/topics")
+        self.page.get_by_role("link", name="Schemas").click()
+        self.assertIn("could not be loaded", self.visitor.text(".refusal"))
+
+        self.page.unroute("**/schemas.js")
+        self.page.reload()
+        self.page.get_by_role("heading", name="Schemas").wait_for()
+
     def test_the_first_chart_shows_the_records_from_before_the_visit(self) -> None:
         line = json.dumps({"value": "v", "timestamp_ms": int(time.time() - 120) * 1000})
         self.dev.command("produce", "earlier", "--input", "json", stdin=f"{line}\n" * 90)

@@ -85,6 +85,8 @@ pub use message::Message;
 pub use partitioner::{murmur2, partition_for_key};
 pub use piece::{Piece, PieceReader};
 pub use producer::{Ack, Delivery, Producer, ProducerBuilder, Undelivered, UndeliveredRecord};
+#[doc(hidden)]
+pub use producer::{PooledWriter, ProducerPool};
 pub use queue::{Job, QueueBuilder, QueueConsumer};
 pub use record::Record;
 pub use table::{

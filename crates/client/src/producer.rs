@@ -11,12 +11,14 @@ mod builder;
 mod delivery;
 mod flushing;
 mod partition_queue;
+mod pool;
 mod sender;
 mod transactional;
 mod undelivered;
 
 pub use builder::ProducerBuilder;
 pub use delivery::{Ack, Delivery};
+pub use pool::{PooledWriter, ProducerPool};
 pub use undelivered::{Undelivered, UndeliveredRecord};
 
 use std::sync::Arc;
@@ -286,21 +288,25 @@ impl Producer {
 impl ProducerCore {
     /// Completes a batch: frees its buffer memory and wakes everything that waits for its outcome.
     fn settle(&self, sealed: SealedBatch, outcome: Result<Offset, Error>) {
-        sealed.slot.settle(outcome.clone());
         let charged_bytes = sealed.charged_bytes;
-        {
-            let mut buffers = self.buffers.lock();
-            buffers.settled(sealed.number, sealed.record_count);
-            if let Err(error) = outcome {
-                buffers.failure.get_or_insert_with(|| error.clone());
-                if self.stops_on_failure {
-                    let stopped = buffers.stopped.entry(sealed.partition);
-                    stopped.or_insert_with(|| error.clone());
-                }
-                buffers.failed.keep(sealed, error, self.buffer_bytes);
+
+        // One lock covers both, so whoever sees the outcome sees the new count, and a flush that ends sees the outcome.
+        let mut buffers = self.buffers.lock();
+        buffers.settled(sealed.number, sealed.record_count);
+        let waiters = sealed.slot.settle(outcome.clone());
+
+        if let Err(error) = outcome {
+            buffers.failure.get_or_insert_with(|| error.clone());
+            if self.stops_on_failure {
+                let stopped = buffers.stopped.entry(sealed.partition);
+                stopped.or_insert_with(|| error.clone());
             }
+            buffers.failed.keep(sealed, error, self.buffer_bytes);
         }
+        drop(buffers);
+
         self.budget.add_permits(charged_bytes);
+        waiters.for_each(std::task::Waker::wake);
         self.settled.notify_waiters();
     }
 

@@ -2,13 +2,13 @@
 
 import { ask, count, html, url } from "./ui.js";
 import { go, redraw, refresh, state } from "./state.js";
-import { Refusal, known, marks, name, topicLink } from "./parts.js";
+import { Refusal, known, marks, name, numberOf, pairsOf, queueLink, topicLink, topicPath } from "./parts.js";
 import { accessDialogs } from "./access.js";
 import { exportDialog } from "./export.js";
 import { field, oneLine } from "./formats.js";
+import { produceDialog } from "./produce.js";
+import { redriveDialog } from "./redrive.js";
 
-const topicPath = (topic) => `/api/v1/topics/${encodeURIComponent(topic)}`;
-const numberOf = (text) => (text ? Number(text) : undefined);
 const sum = (rows, column) => (rows.some((row) => row[column] === null) ? null : rows.reduce((all, row) => all + row[column], 0));
 
 const Partition = ({ topic }) => html`
@@ -28,13 +28,6 @@ const Place = () => html`
     <label>Time <input name="time" type="datetime-local" step="1" /></label>
     <label>or offset <input name="offset" inputmode="numeric" pattern="[0-9]*" /></label>`}`;
 const placeOf = ({ place, time, offset }) => place || (time ? `@${new Date(time).toISOString()}` : offset || "");
-
-/** Parses lines of the form `name=value`. */
-const pairsOf = (text, noun) => text.split(/\r?\n/).filter((line) => line.trim()).map((line) => {
-  const at = line.indexOf("=");
-  if (at < 1) throw new Error(`A ${noun} must have the form name=value: ${line}`);
-  return { key: line.slice(0, at), value: line.slice(at + 1) };
-});
 
 /** The settings of a new topic. An empty field leaves the cluster's default in effect. */
 const NewSettings = () => html`
@@ -70,6 +63,10 @@ function keyOf(row) {
   return `, key ${marks(text)}${note && ` (${note})`}`;
 }
 
+const verb = (row) => (row.loses_records === null ? "may lose" : row.loses_records ? "loses" : "loses nothing yet, but later");
+const headerOf = (row, key) => row.headers.findLast((header) => header.key === key)?.value;
+const queueOf = (row) => headerOf(row, "__dlq.errors.group");
+
 /** Offers the topics whose names contain what the user has typed. */
 async function suggestTopics(event) {
   const mine = state.dialog;
@@ -80,11 +77,14 @@ async function suggestTopics(event) {
 
 /**
  * Each dialog has a title, a view, a button label and `send(fields, context, isPreview)`. If it has a
- * `preview`, the first submit only shows the effect, and the second applies it.
+ * `preview`, the first submit only shows the effect, and the second applies it. If it has `load`, it
+ * cannot be submitted until that request has ended.
  */
 const DIALOGS = {
   ...accessDialogs,
   export: exportDialog,
+  produce: produceDialog,
+  redrive: redriveDialog,
   create: {
     title: () => "New topic",
     button: "Create",
@@ -116,13 +116,14 @@ const DIALOGS = {
   settings: {
     title: ({ topic }) => `Change a setting of ${topic.name}`,
     button: "Change",
+    preview: (row) => (row.removes ? html`<span class="bad">The topic ${verb(row)} ${row.removes}.</span>` : "The topic loses no records through this change."),
     view: ({ topic }) => html`
       <label>Setting <input name="key" list="settings-known" required placeholder="retention.ms" autocomplete="off" /></label>
       <datalist id="settings-known">
         ${(topic.settings ?? []).filter((row) => row.has_effect).map((row) => html`<option value=${row.name} />`)}
       </datalist>
       <label>Value <input name="value" placeholder="such as 7d or 1GiB; empty for the default" autocomplete="off" /></label>`,
-    send: (fields, { topic }) => ask(topicPath(topic.name), { method: "PATCH", body: { configs: { [fields.key]: fields.value || null } } }),
+    send: (fields, { topic }, preview) => ask(topicPath(topic.name), { method: "PATCH", body: { configs: { [fields.key]: fields.value || null }, preview } }),
   },
   defaults: {
     title: () => "Change a default of all topics",
@@ -131,7 +132,6 @@ const DIALOGS = {
     preview: ({ topics, unlisted }) => {
       const [shown, total] = [topics.slice(0, 100), topics.length + unlisted];
       if (total === 0) return "No topic loses records through this change.";
-      const verb = (row) => (row.loses_records === null ? "may lose" : row.loses_records ? "loses" : "loses nothing yet, but later");
       return html`
         Topics that will permanently delete records sooner: <b>${count(total)}</b>
         ${shown.map((row) => html`<br /><b>${row.topic}</b> ${verb(row)} ${row.removes}.`)}
@@ -166,6 +166,8 @@ const DIALOGS = {
     isDanger: true,
     view: ({ topic, document }) => html`
       <p>${document.records === 0 ? "The topic is empty" : html`The topic’s ${known(document.records)} records will be permanently deleted`}${document.groups.length > 0 ? `. Consumer groups that read it: ${count(document.groups.length)}` : ""}.</p>
+      ${document.queues === null && html`<p class="warning">The queues that read it are unknown.</p>`}
+      ${document.queues?.map((row) => html`<p class="warning">The queue <b>${name(row.queue)}</b> reads it. Unfinished records: ${known(row.lag)}</p>`)}
       <label>Type the name to confirm <input name="name" required autocomplete="off" /></label>`,
     async send(fields, { topic }) {
       if (fields.name !== topic.name) throw new Error(`The name does not match: ${topic.name}`);
@@ -173,32 +175,14 @@ const DIALOGS = {
       go(url("/topics"));
     },
   },
-  produce: {
-    title: ({ topic }) => `Send a record to ${topic.name}`,
-    button: "Send",
-    view: ({ topic }) => html`
-      <label>Key <input name="key" placeholder="none" autocomplete="off" /></label>
-      <label>Value <textarea name="value" rows="5" disabled=${state.dialog.isTombstone}></textarea></label>
-      <label class="check">
-        <input name="tombstone" type="checkbox" onChange=${(event) => { state.dialog.isTombstone = event.target.checked; redraw(); }} /> Send a tombstone (null)
-      </label>
-      <label>Headers <textarea name="headers" rows="2" placeholder="name=value, one per line"></textarea></label>
-      <label>Partition
-        <select name="partition"><option value="">choose by key</option>${topic.partitions.map((row) => html`<option>${row.partition}</option>`)}</select>
-      </label>`,
-    async send(fields, { topic }) {
-      const body = { key: fields.key || null, value: fields.tombstone ? null : fields.value, headers: pairsOf(fields.headers, "header"), partition: numberOf(fields.partition) };
-      const sent = await ask(`${topicPath(topic.name)}/records`, { method: "POST", body });
-      return `The record was written to partition ${sent.partition}, at offset ${count(sent.offset)}.`;
-    },
-  },
   again: {
     title: () => "Send this record again",
     button: "Send again",
     view: ({ row }) => html`
       <p>A copy with the same key, value and headers is appended to the topic below. All consumers of that topic will receive it.</p>
+      ${queueOf(row) && html`<p class="warning">This is a dead letter. To repeat it only for its queue, redrive <a href=${queueLink(queueOf(row))} onClick=${close}>${name(queueOf(row))}</a>.</p>`}
       <p class="quiet">From ${row.topic}, partition ${row.partition}, offset ${count(row.offset)}${keyOf(row)}</p>
-      <label>Destination topic <input name="topic" list="topics-found" required defaultValue=${row.topic} autocomplete="off" onInput=${suggestTopics} /></label>
+      <label>Destination topic <input name="topic" list="topics-found" required defaultValue=${headerOf(row, "__dlq.errors.topic") ?? row.topic} autocomplete="off" onInput=${suggestTopics} /></label>
       <datalist id="topics-found">${(state.dialog.suggestions ?? []).map((topic) => html`<option value=${topic.name} />`)}</datalist>
       <label>Partition <input name="partition" type="number" min="0" placeholder="choose by key, like Kafka’s Java client" /></label>`,
     async send(fields, { row }) {
@@ -253,8 +237,15 @@ const DIALOGS = {
 };
 
 /** Opens a dialog; `context` is what it is about. */
-export function open(kind, context = {}) {
-  state.dialog = { kind, context };
+export async function open(kind, context = {}) {
+  const { load } = DIALOGS[kind];
+  const mine = { kind, context, isBusy: Boolean(load) };
+  state.dialog = mine;
+  redraw();
+  if (!load) return;
+
+  mine.loaded = await load(context).catch((error) => { mine.loadError = error; });
+  mine.isBusy = false;
   redraw();
 }
 
@@ -302,7 +293,7 @@ export function Dialog() {
       <form onSubmit=${submit} onInput=${changed}>
         <h2 id="dialog-title">${dialog.title(mine.context)}</h2>
         ${mine.done ? html`<p role="status">${mine.done}</p>` : dialog.view(mine.context)}
-        ${mine.preview && html`<p class="preview" role="status">${dialog.preview(mine.preview)}</p>`}
+        ${mine.preview && !mine.done && html`<p class="preview" role="status">${dialog.preview(mine.preview)}</p>`}
         ${mine.error && html`<${Refusal} error=${mine.error} />`}
         <p class="buttons">
           ${!mine.done && html`<button class=${dialog.isDanger && isPreviewed ? "danger strong" : "strong"} disabled=${mine.isBusy}>${isPreviewed ? dialog.button : "Preview"}</button>`}

@@ -83,7 +83,7 @@ export function oneLine(data, format, most) {
     return { text: digits, note: `int${bits}` };
   }
   const cut = (text) => (text.length > most ? `${text.slice(0, most)}…` : text);
-  if (shown === "json") return { text: cut(data.schema.json), note: `schema id ${data.schema.id ?? "unknown"}` };
+  if (shown === "json") return { text: cut(data.schema.json), note: `schema id ${data.schema.id ?? "unknown"}${data.schema.warning ? ", ambiguous" : ""}` };
   if (shown === "text") return { text: cut(textOf(data, most + 1)), note: data.text === null ? "Latin-1" : "" };
   const bytes = bytesOf(data, most + 1);
   const id = schemaId(data);

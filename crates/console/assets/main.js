@@ -5,15 +5,35 @@ import { go, redraw, start, state } from "./state.js";
 import { Refusal, Sentence, groupLink, marks, name, span, topicLink } from "./parts.js";
 import { Dialog } from "./changes.js";
 import { cluster } from "./cluster.js";
-import { node } from "./node.js";
 import { topic, topicDefaults, topics } from "./topics.js";
 import { group, groups } from "./groups.js";
-import { acls, quotas, users } from "./security.js";
-import { transactions } from "./transactions.js";
-import { backups } from "./backups.js";
-import { mirrors } from "./mirrors.js";
 import { queue, queues } from "./queues.js";
-import { schema, schemas } from "./schemas.js";
+
+/** Stands in for a rarely used page, and becomes that page when it is first opened. */
+const lazy = (exported, load) => ({
+  title: () => "Loading",
+  view: () => html`<p class="quiet">…</p>`,
+  async open() {
+    const page = await load().then((module) => module[exported], () => notLoaded);
+    Object.assign(this, { open: null }, page);
+    if (state.page === this) go(location.href, true);
+  },
+});
+
+const notLoaded = {
+  title: () => "Not loaded",
+  view: () => html`<${Refusal} error=${{ message: "This page could not be loaded. The node may be unreachable or have been upgraded. Reload the page." }} />`,
+};
+
+const node = lazy("node", () => import("./node.js"));
+const acls = lazy("acls", () => import("./security.js"));
+const quotas = lazy("quotas", () => import("./security.js"));
+const users = lazy("users", () => import("./security.js"));
+const transactions = lazy("transactions", () => import("./transactions.js"));
+const backups = lazy("backups", () => import("./backups.js"));
+const mirrors = lazy("mirrors", () => import("./mirrors.js"));
+const schema = lazy("schema", () => import("./schemas.js"));
+const schemas = lazy("schemas", () => import("./schemas.js"));
 
 const missing = {
   title: () => "Not found",

@@ -66,6 +66,16 @@ export const name = (text) => (text === "" ? html`<i>no name</i>` : marks(text))
 export const topicLink = (topic) => url(`/topics/${encodeURIComponent(topic)}`);
 export const groupLink = (group) => url(`/group?name=${encodeURIComponent(group)}`);
 export const nodeLink = (node) => url(`/nodes/${node}`);
+export const queueLink = (queue) => url(`/queue?name=${encodeURIComponent(queue)}`);
+export const topicPath = (topic) => `/api/v1/topics/${encodeURIComponent(topic)}`;
+export const numberOf = (text) => (text ? Number(text) : undefined);
+
+/** Parses lines of the form `name=value`. */
+export const pairsOf = (text, noun) => text.split(/\r?\n/).filter((line) => line.trim()).map((line) => {
+  const at = line.indexOf("=");
+  if (at < 1) throw new Error(`A ${noun} must have the form name=value: ${line}`);
+  return { key: line.slice(0, at), value: line.slice(at + 1) };
+});
 
 const PACES = {
   keeps_up: ["●", "good", "keeping up"],
@@ -79,7 +89,7 @@ const PACES = {
 /** A group's lag trend, shown by shape and text as well as colour. */
 export function Pace({ behind }) {
   // A group whose consumers were shut down is not a fault.
-  const isInactive = behind.members === 0 && behind.pace === "stands_still";
+  const isInactive = behind.members === 0 && ["stands_still", "keeps_up"].includes(behind.pace);
   const [shape, colour, word] = isInactive ? ["○", "quiet", "no active members"] : PACES[behind.pace] ?? PACES.unknown;
   const left = behind.caught_up_in_ms ? `, ~${span(behind.caught_up_in_ms)}` : "";
   return html`<span class="pace ${behind.unused ? "quiet" : colour}" title=${behind.unknown}><i aria-hidden="true">${shape}</i> ${word}${left}</span>`;

@@ -1,16 +1,19 @@
 // The queues, with their waiting, locked and dead records.
 
-import { count, html, url } from "./ui.js";
-import { Command, Table, known, marks, name, time, topicLink } from "./parts.js";
+import { ask, count, html } from "./ui.js";
+import { redraw, state } from "./state.js";
+import { Command, Facts, Refusal, Table, known, marks, name, queueLink, time, topicLink } from "./parts.js";
+import { Chart, Ranges } from "./chart.js";
+import { open } from "./changes.js";
+import { RecordList, place } from "./record.js";
 
-const queueLink = (queue) => url(`/queue?name=${encodeURIComponent(queue)}`);
 const topicCell = (topic) => html`<a href=${topicLink(topic)}>${name(topic)}</a> `;
 const pending = (dead) => (dead > 0 ? html` <span class="warning">+${count(dead)} not written yet</span>` : null);
 
-function deadLetters({ dead_letter_topic, dead_letters, dead, keeps_dead_letters }) {
+function deadLetters({ dead_letter_topic, dead_letters, pending_dead_letters, dead, keeps_dead_letters }) {
   if (typeof keeps_dead_letters !== "boolean") return known(null);
   if (!dead_letter_topic) return html`<span class="quiet">not kept</span>`;
-  return html`<a href=${topicLink(dead_letter_topic)}>${known(dead_letters)}</a>${pending(dead)}`;
+  return html`<a href=${topicLink(dead_letter_topic)}>${known(pending_dead_letters ?? dead_letters)}</a>${pending(dead)}`;
 }
 
 const COUNTS = [
@@ -27,12 +30,15 @@ const QUEUES = [
   { title: "Dead letters", number: true, cell: deadLetters },
 ];
 
+/** The queues on the page of a topic. */
+export const READER_COLUMNS = [QUEUES[0], QUEUES[2], ...COUNTS];
+
 const PARTITIONS = [
   { title: "Topic", cell: (row) => topicCell(row.topic) },
   { title: "Partition", number: true, cell: (row) => row.partition },
   { title: "Start offset", number: true, wide: 1, cell: (row) => known(row.start_offset) },
   ...COUNTS,
-  { title: "Dead", number: true, wide: 1, cell: (row) => known(row.dead) },
+  { title: "Awaiting DLQ", number: true, wide: 1, cell: (row) => known(row.dead) },
   { title: "Oldest record", wide: 1, cell: (row) => (row.oldest_at_ms === null ? "" : time(row.oldest_at_ms)) },
 ];
 
@@ -59,6 +65,42 @@ export const queues = {
   },
 };
 
+const reasonOf = (row) => marks(row.reason ?? "no reason given");
+const REASONS = [{ title: "Reason", cell: reasonOf }, { title: "Letters", number: true, cell: (row) => count(row.count) }];
+const LETTERS_AGE_MAX_MS = 30_000;
+
+/** Reading the letters is expensive, so they are loaded again only when their number changes, and rarely otherwise. */
+async function loadLetters(own, { queue, dead_letters, pending_dead_letters }) {
+  const stamp = `${queue}/${dead_letters}/${pending_dead_letters}`;
+  const isCurrent = (own.stamp === stamp || own.error) && Date.now() - own.loadedAt < LETTERS_AGE_MAX_MS;
+  if (own.isLoading || isCurrent) return;
+
+  own.isLoading = true;
+  const [{ value, reason }] = await Promise.allSettled([ask(`/api/v1/queue/dead-letters?decode=1&name=${encodeURIComponent(queue)}`)]);
+  Object.assign(own, { page: value, error: reason, stamp, loadedAt: Date.now(), isLoading: false });
+  redraw();
+}
+
+function Letters({ document }) {
+  if (!document.allows.records) return html`<p class="quiet">To see them here, set http.records to true.</p>`;
+
+  loadLetters(state.own, document);
+  const { page, error } = state.own;
+  if (error) return html`<${Refusal} error=${error} />`;
+  if (!page) return html`<p class="quiet">…</p>`;
+
+  const { letters, reasons, complete } = page;
+  if (complete && letters.length === 0) return html`<p class="quiet">No dead letter awaits a redrive.</p>`;
+
+  const total = reasons.reduce((sum, row) => sum + row.count, 0);
+  const note = (row) => html`${reasonOf(row)} <span class="quiet">· ${marks(row.topic)}/${row.partition}@${row.offset} · deliveries: ${known(row.deliveries)}</span>`;
+  return html`
+    <section class="card reasons"><${Table} id="reasons" columns=${REASONS} rows=${reasons.slice(0, 10)} rowKey=${reasonOf} /></section>
+    <${RecordList} rows=${letters.map((row) => [place(row.letter), row.letter, note(row)])} allows=${document.allows} />
+    ${(!complete || total > letters.length) && html`
+      <p class="quiet">The list has the first ${letters.length} letters, and the reasons cover ${count(total)}. To list more: <${Command} text="floe queue dead NAME" /></p>`}`;
+}
+
 export const queue = {
   title: (_, query) => query.get("name") || "Queue",
   source: (_, query) => `/api/v1/queue?name=${encodeURIComponent(query.get("name") ?? "")}`,
@@ -67,12 +109,22 @@ export const queue = {
     const { partitions, settings } = document;
     return html`
       <h1>${name(document.queue)}</h1>
-      <section class="card"><${Table} id="queue" columns=${QUEUES.slice(1)} rows=${[document]} rowKey=${(row) => row.queue} /></section>
+      <div class="overview">
+        <${Facts} of=${QUEUES.slice(1).map((column) => [column.title, column.cell(document)])} />
+        <${Chart} points=${document.history} value=${known(document.lag)} label="Lag in records"><${Ranges} /><//>
+      </div>
       ${LEGEND}
+      ${document.dead_letter_topic && html`
+        <div class="title">
+          <h2>Dead letters</h2>
+          ${document.allows.changes && html`<button disabled=${document.pending_dead_letters === 0} onClick=${() => open("redrive", document)}>Redrive …</button>`}
+        </div>
+        <${Letters} document=${document} />`}
+      <h2>Partitions</h2>
       <section class="card">
         <${Table} id="partitions" columns=${PARTITIONS} rows=${partitions.slice(0, PARTITIONS_MAX)} rowKey=${(row) => `${row.topic}/${row.partition}`} empty="The queue reads no topic yet." />
       </section>
       ${partitions.length > PARTITIONS_MAX && html`<p class="quiet">These are the first ${PARTITIONS_MAX} partitions. To list all: <${Command} text="floe queue describe NAME" /></p>`}
-      ${settings.length > 0 && html`<section class="card"><${Table} id="settings" columns=${SETTINGS} rows=${settings} rowKey=${(row) => row.name} /></section>`}`;
+      ${settings.length > 0 && html`<h2>Settings</h2><section class="card"><${Table} id="settings" columns=${SETTINGS} rows=${settings} rowKey=${(row) => row.name} /></section>`}`;
   },
 };

@@ -76,6 +76,7 @@ function Details({ row, keyData, value, allows }) {
     ]} />
     ${value !== null && html`<${Value} data=${value} />`}
     ${value?.schema?.error && html`<p class="quiet">The value is not decoded: ${marks(value.schema.error)}</p>`}
+    ${[keyData, value].map((data) => data?.schema?.warning && html`<p class="warning">${marks(data.schema.warning)}</p>`)}
     ${(row.truncated || value?.schema?.truncated) && html`<p class="quiet">Only the first 16 KiB of each part and the first 32 headers are shown. An export contains the whole record.</p>`}
     <p class="buttons">
       ${value !== null && html`<a href=${url(`/api/v1/topics/${encodeURIComponent(row.topic)}/records/${place(row)}?value`)} download>Download the value</a>`}
@@ -83,7 +84,7 @@ function Details({ row, keyData, value, allows }) {
     </p>`;
 }
 
-function Record({ id, row, allows }) {
+function Record({ id, row, note, allows }) {
   const { opened, ...formats } = display();
   const [key, value] = [field(row, "key"), field(row, "value")];
   // Formatting a large value is slow, so the details are rendered only while the record is open.
@@ -101,6 +102,7 @@ function Record({ id, row, allows }) {
           <span class="offset number">${row.offset}</span>
           <span class="key">${key === null ? html`<span class="quiet">no key</span>` : html`<${Line} data=${key} format=${formats.key} isNarrow />`}</span>
           <code>${value === null ? html`<i class="quiet">tombstone</i>` : html`<${Line} data=${value} format=${formats.value} />`}</code>
+          ${note && html`<small class="note">${note}</small>`}
         </summary>
         ${opened.has(id) && html`<${Details} row=${row} keyData=${key} value=${value} allows=${allows} />`}
       </details>
@@ -118,7 +120,7 @@ function FormatChoice({ part, title }) {
     </select>`;
 }
 
-/** `rows` are pairs of an id and a record. A record stays open for as long as its id is listed. */
+/** `rows` consist of an id, a record and an optional note. A record stays open for as long as its id is listed. */
 export const RecordList = ({ rows, allows }) => html`
   <div class="records card">
     <div class="headings">
@@ -128,5 +130,5 @@ export const RecordList = ({ rows, allows }) => html`
       <span class="choice">Key <${FormatChoice} part="key" title="Key" /></span>
       <span class="choice">Value <${FormatChoice} part="value" title="Value" /></span>
     </div>
-    <ul>${rows.map(([id, row]) => html`<${Record} key=${id} id=${id} row=${row} allows=${allows} />`)}</ul>
+    <ul>${rows.map(([id, row, note]) => html`<${Record} key=${id} id=${id} row=${row} note=${note} allows=${allows} />`)}</ul>
   </div>`;

@@ -3,6 +3,7 @@
 import { count, html, url } from "./ui.js";
 import { go, state } from "./state.js";
 import { Command, Facts, Table, marks } from "./parts.js";
+import { diff } from "./diff.js";
 import { indented } from "./record.js";
 
 const link = (subject, version) => url(`/schema?${new URLSearchParams(version ? { subject, version } : { subject })}`);
@@ -36,6 +37,24 @@ export const schemas = {
     ${document.total > document.subjects.length && html`<p class="quiet">These are the first of ${count(document.total)} subjects.</p>`}`,
 };
 
+/** A version as text, with the type and the references, which can change while the schema stays the same. */
+function wholeText({ schemaType = "AVRO", references = [], schema }) {
+  const imports = references.map((one) => `Imports ${one.name}: ${one.subject}, version ${one.version}`);
+  return [`Type: ${schemaType}`, ...imports, "", indented(schema)].join("\n");
+}
+
+const TAGS = { "+": "ins", "-": "del", " ": "span" };
+
+function Difference({ versions }) {
+  const [older, newer] = versions.sort((a, b) => a.version - b.version);
+  const rows = diff(wholeText(older), wholeText(newer));
+  const lines = (sign) => count(rows.filter((row) => row.sign === sign).length);
+
+  return html`
+    <p role="status">Lines from version ${older.version} to ${newer.version}: ${lines("+")} added, ${lines("-")} removed</p>
+    <pre class="diff" tabindex="0">${rows.map(({ sign, line }) => html`<${TAGS[sign]}>${sign} ${marks(line)}<//>`)}</pre>`;
+}
+
 export const schema = {
   title: () => "Schema",
   source: (_, query) => `/api/v1/schema?${query}`,
@@ -43,8 +62,16 @@ export const schema = {
     if (!document) return null;
     const { subject, version, id, schemaType = "AVRO", references = [], deleted, schema: text } = document.shown;
     const near = document.versions.filter((one) => Math.abs(one - version) <= 50);
+    const compare = ({ target }) => go(link(subject, version) + (target.value && `&compare=${target.value}`));
     return html`
-      <h1>${marks(subject)}</h1>
+      <div class="title">
+        <h1>${marks(subject)}</h1>
+        ${near.length > 1 && html`
+          <select aria-label="Compare with" value=${state.query.get("compare") ?? ""} onChange=${compare}>
+            <option value="">Compare with …</option>
+            ${near.filter((one) => one !== version).map((one) => html`<option value=${one}>Compare with version ${one}</option>`)}
+          </select>`}
+      </div>
       <section class="card schema">
         <${Facts} of=${[
           ["Version", html`<span class="names">${near.map((one) => (one === version ? html`<b>${one}${deleted && " (deleted)"}</b> ` : html`<a href=${link(subject, one)}>${one}</a> `))}</span>`],
@@ -54,7 +81,7 @@ export const schema = {
           ["Mode", document.mode],
           ...references.map((one) => [`Imports ${marks(one.name)}`, html`<a href=${link(one.subject, one.version)}>${marks(one.subject)}, version ${one.version}</a>`]),
         ]} />
-        <pre tabindex="0">${marks(indented(text))}</pre>
+        ${document.compared ? html`<${Difference} versions=${[document.compared, document.shown]} />` : html`<pre tabindex="0">${marks(indented(text))}</pre>`}
       </section>`;
   },
 };

@@ -6,6 +6,7 @@ import { Facts, Table, bytes, known, marks, name, nodeLink, rate, size, span, to
 import { Chart, Ranges } from "./chart.js";
 import { GROUP_COLUMNS, TOPIC_COLUMNS, topicSize } from "./cluster.js";
 import { open } from "./changes.js";
+import { READER_COLUMNS } from "./queues.js";
 import { Records, closeRecords, openRecords, showRecords } from "./records.js";
 import { Latest, closeLatest, openLatest, showLatest } from "./latest.js";
 
@@ -80,7 +81,7 @@ export const topics = {
   },
 };
 
-const TABS = [["", "Records"], ["latest", "Latest values"], ["partitions", "Partitions"], ["groups", "Groups"], ["settings", "Settings"]];
+const TABS = [["", "Records"], ["latest", "Latest values"], ["partitions", "Partitions"], ["groups", "Groups and queues"], ["settings", "Settings"]];
 
 export const PARTITION_COLUMNS = [
   { title: "Partition", cell: (row) => row.partition },
@@ -100,8 +101,10 @@ export const PARTITION_COLUMNS = [
 const Partitions = ({ topic }) => html`
   <section class="card"><${Table} id="partitions" columns=${PARTITION_COLUMNS} rows=${topic.partitions} rowKey=${(row) => row.partition} /></section>`;
 
-const Groups = ({ groups }) => html`
-  <section class="card"><${Table} id="readers" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} empty="No consumer group reads this topic." /></section>`;
+const Groups = ({ groups, queues }) => html`
+  ${queues?.length > 0 && html`<section class="card"><${Table} id="queues" columns=${READER_COLUMNS} rows=${queues} rowKey=${(row) => row.queue} /></section>`}
+  ${(groups.length > 0 || !queues?.length) && html`
+    <section class="card"><${Table} id="readers" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} empty="No consumer group reads this topic." /></section>`}`;
 
 const TIME_UNITS = [[864e5, "d"], [36e5, "h"], [6e4, "m"], [1e3, "s"]];
 const SIZE_UNITS = [[2 ** 40, " TiB"], [2 ** 30, " GiB"], [2 ** 20, " MiB"], [2 ** 10, " KiB"]];
@@ -123,7 +126,7 @@ export const withCode = (text) => text.replace(/\[([^\]]+)\]\([^)]+\)/g, "$1").s
 const SETTING_COLUMNS = [
   { title: "Setting", cell: (row) => html`${row.name}${row.description && html`<br /><small class="quiet wide-1">${withCode(row.description)}</small>`}` },
   { title: "Value", cell: (row) => html`${marks(row.value)}${readable(row) && html` <span class="quiet">(${readable(row)})</span>`}` },
-  { title: "Source", cell: (row) => html`${row.is_default ? html`<span class="quiet">default</span>` : html`<b>topic</b>`}${row.has_effect === false && html`<span class="quiet">, no effect</span>`}` },
+  { title: "Source", cell: (row) => html`${row.is_default ? html`<span class="quiet words">default</span>` : html`<b class="words">topic</b>`}${row.has_effect === false && html`<span class="quiet">, no effect</span>`}` },
 ];
 
 const DEFAULT_COLUMNS = [
@@ -191,7 +194,7 @@ export const topic = {
   },
   view({ document, params }) {
     if (!document) return null;
-    const { topic, groups, allows } = document;
+    const { topic, groups, queues, allows } = document;
     const tab = tabOf();
     const estimated = document.estimated_history ?? [];
     const rates = [...document.history, ...estimated].sort(([a], [b]) => a - b);
@@ -209,6 +212,7 @@ export const topic = {
           ["Partitions", count(topic.partitions.length)],
           ["Replication factor", topic.replication],
           ["Groups", count(groups.length)],
+          ["Queues", known(queues?.length)],
         ]} />
         <${Chart} points=${rates} value=${rate(document.records_per_s)} label=${`Produced records per second${estimated.length > 0 ? " (earlier values estimated)" : ""}`}><${Ranges} /><//>
       </div>
@@ -218,7 +222,7 @@ export const topic = {
       ${tab === "" && html`<${Records} topic=${topic} allows=${allows} />`}
       ${tab === "latest" && html`<${Latest} topic=${topic} allows=${allows} />`}
       ${tab === "partitions" && html`<${Partitions} topic=${topic} />`}
-      ${tab === "groups" && html`<${Groups} groups=${groups} />`}
+      ${tab === "groups" && html`<${Groups} groups=${groups} queues=${queues} />`}
       ${tab === "settings" && html`<${Settings} topic=${topic} allows=${allows} />`}
       ${!allows.records && html`<p class="quiet">Viewing records is disabled on this node. Set http.records to true to enable it.</p>`}`;
   },

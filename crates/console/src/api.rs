@@ -4,24 +4,28 @@ mod access;
 mod access_changes;
 mod backups;
 mod cluster;
+mod dead_letters;
 mod estimated_rates;
 mod groups;
 mod list;
 mod mirrors;
 mod nodes;
+mod produce;
 mod queues;
 mod schemas;
 pub(crate) mod topic_defaults;
 mod topics;
 mod transactions;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use floe_access::Principal;
-use floe_broker::Broker;
-use floe_client::{Admin, ClientBuilder, NodeId, NodeInfo, PieceReader};
-use floe_env::Env;
+use floe_broker::{Broker, OpenSession};
+use floe_client::{
+    Admin, ClientBuilder, NodeId, NodeInfo, PieceReader, PooledWriter, ProducerPool,
+};
+use floe_env::{Env, RuntimeThread};
 use floe_web::{Answer, Document, Request, StatusCode};
 use futures::FutureExt as _;
 use serde_json::{Value, json};
@@ -41,7 +45,7 @@ use crate::{ConsoleOptions, search};
 const STREAMS_MAX: usize = 64;
 
 /// Every path, as `GET /api/v1` lists them.
-const PATHS: [&str; 40] = [
+const PATHS: [&str; 43] = [
     "GET /api/v1/cluster",
     "GET /api/v1/traffic",
     "GET /api/v1/nodes/N",
@@ -52,12 +56,14 @@ const PATHS: [&str; 40] = [
     "GET /api/v1/topics/T/records",
     "GET /api/v1/topics/T/records/P/OFFSET",
     "GET /api/v1/topics/T/latest",
+    "GET /api/v1/topics/T/schemas",
     "GET /api/v1/topic-defaults",
     "GET /api/v1/groups",
     "GET /api/v1/group?name=G",
     "GET /api/v1/transactions",
     "GET /api/v1/queues",
     "GET /api/v1/queue?name=Q",
+    "GET /api/v1/queue/dead-letters?name=Q",
     "GET /api/v1/backups",
     "GET /api/v1/mirrors",
     "GET /api/v1/schemas",
@@ -73,6 +79,7 @@ const PATHS: [&str; 40] = [
     "PATCH /api/v1/topic-defaults",
     "POST /api/v1/group/seek",
     "DELETE /api/v1/group?name=G",
+    "POST /api/v1/queue/redrive",
     "POST /api/v1/leaders",
     "POST /api/v1/users",
     "PATCH /api/v1/user?name=U",
@@ -84,14 +91,21 @@ const PATHS: [&str; 40] = [
     "GET /metrics",
 ];
 
-/// Where the background work of all users of a console runs.
+/// What all users of a console share.
 #[derive(Clone)]
-pub(crate) struct Tasks {
+pub(crate) struct Shared {
+    /// Cancelled when the console shuts down.
+    pub(crate) stop: CancellationToken,
+    pub(crate) producers: ProducerPool,
+    /// Held while a redrive runs.
+    pub(crate) redrive_turn: Arc<tokio::sync::Mutex<()>>,
     pub(crate) tracker: TaskTracker,
+    /// Runs the watches of keys for authenticated users. It starts with the first one.
+    pub(crate) watch_thread: Arc<OnceLock<Option<RuntimeThread>>>,
     pub(crate) live_thread: Arc<LiveThread>,
 }
 
-/// Answers everything under `/api/v1`.
+/// Answers everything under `/api/v1` for one user. Every request and stream holds it, and its tasks end with it.
 pub(crate) struct Api {
     pub(crate) options: ConsoleOptions,
     pub(crate) poller: Arc<Poller>,
@@ -101,10 +115,20 @@ pub(crate) struct Api {
     pub(crate) streams: Arc<Semaphore>,
     pub(crate) watches: Arc<Watches>,
     pub(crate) stop: CancellationToken,
-    /// Cancelled when the viewer's user is deleted.
+    /// `None` for anonymous users.
+    pub(crate) session: Option<OpenSession>,
+    /// Cancelled when the user is deleted, or the token expires.
     pub(crate) session_ended: CancellationToken,
-    pub(crate) tasks: Tasks,
+    pub(crate) shared: Shared,
+    paused_redrives: dead_letters::PausedRedrives,
+    writer: OnceLock<PooledWriter>,
     node: NodeId,
+}
+
+impl Drop for Api {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
 }
 
 impl Api {
@@ -115,10 +139,12 @@ impl Api {
         options: ConsoleOptions,
         env: &Env,
         login: ClientBuilder,
-        session_ended: CancellationToken,
-        stop: &CancellationToken,
-        tasks: &Tasks,
+        session: Option<OpenSession>,
+        shared: &Shared,
     ) -> Self {
+        let session_ended = session.as_ref().map(|session| session.ended().clone());
+        let session_ended = session_ended.unwrap_or_default();
+
         let poller = Poller::new(broker.clone(), &options, login, env.clone());
         let poller = Arc::new(poller);
         let api = Self {
@@ -127,9 +153,12 @@ impl Api {
             searches: Semaphore::new(search::AT_ONCE),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             watches: Arc::default(),
-            stop: stop.clone(),
+            stop: shared.stop.child_token(),
+            session,
             session_ended: session_ended.clone(),
-            tasks: tasks.clone(),
+            shared: shared.clone(),
+            paused_redrives: dead_letters::PausedRedrives::default(),
+            writer: OnceLock::new(),
             node: broker.node_id(),
             poller: Arc::clone(&poller),
         };
@@ -139,7 +168,7 @@ impl Api {
         api
     }
 
-    /// Starts a task that stops when the console shuts down.
+    /// Starts a task that stops when this value is dropped, or the console shuts down.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         let task = async move {
@@ -151,13 +180,13 @@ impl Api {
             self.poller
                 .env
                 .spawn
-                .task(self.tasks.tracker.track_future(task)),
+                .task(self.shared.tracker.track_future(task)),
         );
     }
 
     /// Handles a request. `path` is the part after `/api/v1`.
     pub(crate) async fn answer(
-        &self,
+        self: &Arc<Self>,
         principal: &Principal,
         request: &Request,
         path: &[&str],
@@ -198,6 +227,7 @@ impl Api {
             ["nodes", node, "settings"] => self.node_settings(node).boxed().await?,
             ["topics"] => self.topics(request).boxed().await?,
             ["topics", topic] => self.topic(topic).boxed().await?,
+            ["topics", topic, "schemas"] => self.topic_subjects(topic).boxed().await?,
             ["topic-defaults"] => self.topic_defaults().boxed().await?,
             ["groups"] => self.groups(request).boxed().await?,
             ["group"] => {
@@ -208,6 +238,7 @@ impl Api {
             ["transactions"] => self.transactions().boxed().await?,
             ["queues"] => self.queues(request).boxed().await?,
             ["queue"] => self.queue(&parameter(request, "name")?).boxed().await?,
+            ["queue", "dead-letters"] => self.dead_letters(request).boxed().await?,
             ["mirrors"] => self.mirrors().boxed().await?,
             ["schemas"] => self.subjects(request).boxed().await?,
             ["schema"] => self.subject(request).boxed().await?,

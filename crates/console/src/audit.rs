@@ -40,6 +40,7 @@ pub(crate) fn begin(
         (&Method::DELETE, ["topics", topic]) => ("delete_topic", Resource::Topic(topic)),
         (&Method::POST, ["topics", topic, "trim"]) => ("delete_records", Resource::Topic(topic)),
         (&Method::POST, ["group", "seek"]) => ("reset_offsets", Resource::Group(text("group"))),
+        (&Method::POST, ["queue", "redrive"]) => ("redrive_queue", Resource::Group(text("queue"))),
         (&Method::DELETE, ["group"]) => ("delete_group", Resource::Group(&named)),
         (&Method::PATCH, ["topic-defaults"]) => ("alter_topic_defaults", Resource::Cluster),
         (&Method::POST, ["leaders"]) => ("elect_leaders", Resource::Cluster),
@@ -53,7 +54,11 @@ pub(crate) fn begin(
     // the audit record.
     let has_preview = matches!(
         action,
-        "delete_records" | "reset_offsets" | "alter_topic_defaults"
+        "delete_records"
+            | "reset_offsets"
+            | "alter_topic_defaults"
+            | "redrive_queue"
+            | "alter_topic"
     );
     let mut change = AuditedChange::begin(principal, action, resource);
     for name in LOGGED_FIELDS {

@@ -1,12 +1,10 @@
 //! Handles the API requests that change topics, records and group offsets. A preview only reports the effect.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use floe_client::{
-    Admin, ElectLeaders, Header, Message, Offset, PartitionIndex, Record, Start, TopicName,
-    TopicPartition,
-};
+use floe_client::{Admin, ElectLeaders, Offset, PartitionIndex, Start, TopicName, TopicPartition};
 use floe_model::ordering::CollectMap as _;
 use floe_model::units::setting_value;
 use floe_web::{Document, Method, Request, StatusCode};
@@ -15,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::api::{Api, no_such_path, topic_defaults};
-use crate::documents::TopicDocument;
+use crate::documents::{TopicChangeEffect, TopicDocument};
 use crate::error::ApiError;
 use crate::query::parameter;
 use crate::{LogPosition, find_group_offsets};
@@ -43,34 +41,8 @@ struct TopicChange {
     /// A `null` value resets a setting to its default.
     #[serde(default)]
     configs: BTreeMap<String, Option<String>>,
-}
-
-/// A record to produce: either a new one, or a copy of an existing one.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewRecord {
-    partition: Option<u32>,
-    key: Option<String>,
-    value: Option<String>,
     #[serde(default)]
-    headers: Vec<NewHeader>,
-    copy_of: Option<RecordAddress>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewHeader {
-    key: String,
-    value: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RecordAddress {
-    /// The topic of the original record, if the copy goes to another topic.
-    topic: Option<String>,
-    partition: u32,
-    offset: i64,
+    preview: bool,
 }
 
 /// A request to delete the oldest records of one partition or of all partitions.
@@ -98,25 +70,28 @@ struct Seek {
 impl Api {
     /// Applies the change that `path` and the request body describe.
     pub(crate) async fn change(
-        &self,
+        self: &Arc<Self>,
         request: &Request,
         path: &[&str],
     ) -> Result<Document, ApiError> {
         let admin = self.admin().await?.timeout(WORK_TIMEOUT);
         let answer = match (request.method(), path) {
             (&Method::POST, ["topics"]) => create(&admin, body(request)?).await?,
-            (&Method::PATCH, ["topics", topic]) => alter(&admin, topic, body(request)?).await?,
+            (&Method::PATCH, ["topics", topic]) => {
+                Box::pin(alter(&admin, topic, body(request)?)).await?
+            }
             (&Method::DELETE, ["topics", topic]) => {
                 let topic_id = admin.delete_topic(*topic).await?;
                 json!({ "name": topic, "deleted": true, "topic_id": topic_id.to_string() })
             }
             (&Method::POST, ["topics", topic, "records"]) => {
-                self.produce(topic, body(request)?).await?
+                Box::pin(self.produce(topic, body(request)?)).await?
             }
             (&Method::POST, ["topics", topic, "trim"]) => {
                 self.trim(&admin, topic, &body(request)?).await?
             }
             (&Method::POST, ["group", "seek"]) => self.seek(&admin, &body(request)?).await?,
+            (&Method::POST, ["queue", "redrive"]) => Box::pin(self.redrive(body(request)?)).await?,
             (&Method::DELETE, ["group"]) => {
                 let group = parameter(request, "name")?;
                 admin.delete_group(group.as_str()).await?;
@@ -146,34 +121,6 @@ impl Api {
         Ok(Document::json(StatusCode::OK, &answer))
     }
 
-    async fn produce(&self, topic: &str, record: NewRecord) -> Result<Value, ApiError> {
-        let mut new = match &record.copy_of {
-            Some(place) => {
-                let source = place.topic.as_deref().unwrap_or(topic);
-                let original = self.read_one(source, place.partition, place.offset).await?;
-                // A producer could create the destination automatically, which would hide a misspelled name.
-                self.admin().await?.describe_topic(topic).await?;
-                again(original, topic)
-            }
-            None => Record {
-                key: record.key.map(Into::into),
-                value: record.value.map(Into::into),
-                headers: record.headers.into_iter().map(header).collect(),
-                ..Record::default()
-            },
-        };
-        if let Some(partition) = record.partition {
-            new = new.partition(partition);
-        }
-        let producer = self.poller.client().await?.producer(topic);
-        let producer = producer.delivery_timeout(WORK_TIMEOUT).build().await?;
-        let sent = producer.send(new).await;
-        drop(producer.close().await);
-        let ack = sent?;
-        let (partition, offset) = (ack.partition.0, ack.offset.0);
-        Ok(json!({ "topic": topic, "partition": partition, "offset": offset }))
-    }
-
     async fn trim(&self, admin: &Admin, topic: &str, trim: &TrimTo) -> Result<Value, ApiError> {
         // The broker refuses this too, but a preview does not reach it.
         let settings = admin.describe_topic(topic).await?.configs;
@@ -185,7 +132,9 @@ impl Api {
                 "records cannot be deleted from a topic with cleanup.policy=compact",
             ));
         }
-        let targets = self.targets(admin, topic, trim.partition, &trim.to).await?;
+
+        let to = LogPosition::parse_ignoring_sign(&trim.to).map_err(ApiError::invalid)?;
+        let targets = self.targets(admin, topic, trim.partition, to).await?;
         let mut rows = Vec::new();
         for target in targets.into_iter().filter(|one| one.start < one.to) {
             if !trim.preview {
@@ -215,9 +164,9 @@ impl Api {
             .map(|stored| (stored.key.partition, stored.offset))
             .collect_map();
         let topic = TopicName::new(seek.topic.as_str()).map_err(ApiError::invalid)?;
-        let targets = self
-            .targets(admin, &seek.topic, seek.partition, &seek.to)
-            .await?;
+
+        let to = seek.to.parse::<LogPosition>().map_err(ApiError::invalid)?;
+        let targets = self.targets(admin, &seek.topic, seek.partition, to).await?;
         let (mut rows, mut offsets) = (Vec::new(), Vec::new());
         for target in targets {
             let from = stored.get(&target.partition).copied();
@@ -252,10 +201,9 @@ impl Api {
         admin: &Admin,
         topic: &str,
         partition: Option<u32>,
-        to: &str,
+        to: LogPosition,
     ) -> Result<Vec<Target>, ApiError> {
-        let place: LogPosition = to.parse().map_err(ApiError::invalid)?;
-        let place = place.at(self.poller.env.clock.wall_ms());
+        let place = to.at(self.poller.env.clock.wall_ms());
         let (starts, ends, wanted) = futures::try_join!(
             admin.offsets(topic, Start::Start),
             admin.offsets(topic, Start::End),
@@ -314,27 +262,6 @@ pub(crate) fn check_preview(request: &Request) -> Result<(), ApiError> {
     }
 }
 
-fn header(header: NewHeader) -> Header {
-    Header {
-        key: header.key.into(),
-        value: header.value.map(Into::into),
-    }
-}
-
-/// Copies a consumed record so that it can be produced to `topic`. The copy is partitioned by its key. Within the same
-/// topic, a copy without a key goes to the original record's partition.
-fn again(message: Message, topic: &str) -> Record {
-    let keeps_partition = message.key.is_none() && message.topic.as_str() == topic;
-    let partition = keeps_partition.then_some(message.partition);
-    Record {
-        key: message.key,
-        value: message.value,
-        headers: message.headers,
-        timestamp_ms: None,
-        partition,
-    }
-}
-
 async fn create(admin: &Admin, topic: NewTopic) -> Result<Value, ApiError> {
     let mut request = admin
         .create_topic(topic.name)
@@ -351,13 +278,7 @@ async fn create(admin: &Admin, topic: NewTopic) -> Result<Value, ApiError> {
 }
 
 async fn alter(admin: &Admin, topic: &str, change: TopicChange) -> Result<Value, ApiError> {
-    if let Some(replication) = change.replication {
-        admin.set_replication(topic, replication).await?;
-    }
-    if change.partitions.is_none() && change.configs.is_empty() {
-        let info = admin.describe_topic(topic).await?;
-        return Ok(json!(TopicDocument::new(&info)));
-    }
+    let is_empty = change.partitions.is_none() && change.configs.is_empty();
     let mut request = admin.alter_topic(topic);
     if let Some(partitions) = change.partitions {
         request = request.partitions(partitions);
@@ -371,6 +292,32 @@ async fn alter(admin: &Admin, topic: &str, change: TopicChange) -> Result<Value,
             None => request.reset_config(key),
         };
     }
-    let changed = request.send().await?;
+
+    if change.preview {
+        let effect = match request.preview().await {
+            Ok(preview) => TopicChangeEffect::new(topic, &preview),
+            // The dialog requires a preview, and must keep working during a rolling upgrade.
+            Err(error) if error.kind() == floe_client::ErrorKind::Incompatible => {
+                TopicChangeEffect {
+                    topic: topic.to_owned(),
+                    loses_records: None,
+                    removes: Some(
+                        "records, which a node of an older release cannot check".to_owned(),
+                    ),
+                }
+            }
+            Err(error) => return Err(error.into()),
+        };
+        return Ok(json!(effect));
+    }
+
+    if let Some(replication) = change.replication {
+        admin.set_replication(topic, replication).await?;
+    }
+    let changed = if is_empty {
+        admin.describe_topic(topic).await?
+    } else {
+        request.send().await?
+    };
     Ok(json!(TopicDocument::new(&changed)))
 }

@@ -18,16 +18,21 @@ use crate::snapshot::Poller;
 /// How long the lookup of a schema is retried.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The registry whose ids the cluster's records carry.
+pub(crate) async fn registry_of(poller: &Poller) -> Result<Registry, Error> {
+    Ok(match &poller.external_registry {
+        Some(external) => Registry::External(Arc::clone(external)),
+        None => Registry::Cluster(poller.admin().await?.timeout(LOOKUP_TIMEOUT)),
+    })
+}
+
 /// Decodes records, or does nothing.
 #[derive(Clone, Default)]
 pub(crate) struct Decoding(Option<Arc<Mutex<Decoder>>>);
 
 impl Decoding {
     pub(crate) async fn start(poller: &Poller) -> Result<Self, Error> {
-        let registry = match &poller.external_registry {
-            Some(external) => Registry::External(Arc::clone(external)),
-            None => Registry::Cluster(poller.admin().await?.timeout(LOOKUP_TIMEOUT)),
-        };
+        let registry = registry_of(poller).await?;
         let (parsers, clock) = (
             poller.broker.config().schema_parsers.clone(),
             Arc::clone(&poller.env.clock),

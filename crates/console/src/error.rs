@@ -86,6 +86,8 @@ impl From<ApiError> for Answer {
 impl From<Error> for ApiError {
     fn from(error: Error) -> Self {
         let (status, code) = match error.kind() {
+            // A status below 500 would tell the client that its change had no effect.
+            _ if error.is_outcome_unknown() => (StatusCode::GATEWAY_TIMEOUT, "timed_out"),
             _ if error.access() == Some(AccessFault::Denied) => (StatusCode::FORBIDDEN, "denied"),
             _ if error.access().is_some() => (StatusCode::UNAUTHORIZED, "login_required"),
             _ if error.code() == Some(ErrorCode::InvalidRecord) => {

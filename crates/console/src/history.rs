@@ -33,6 +33,8 @@ pub(crate) struct History {
     /// The estimated rates of recently viewed topics, each with the time of the estimate.
     pub(crate) estimates: HashMap<TopicId, (Duration, ChartPoints)>,
     pub(crate) groups: HashMap<GroupName, GroupHistory>,
+    /// The lag of the queues that requests have described.
+    queues: HashMap<String, Timeline<u64>>,
     /// The timestamps of the groups' oldest unread records, by partition and committed offset.
     pub(crate) times: HashMap<(PartitionKey, Offset), UnreadTime>,
 }
@@ -123,6 +125,28 @@ impl History {
             .retain(|_, (at, _)| now.saturating_sub(*at) < ESTIMATED);
         self.groups
             .retain(|_, past| now.saturating_sub(past.seen_at) < FINE);
+    }
+
+    /// Records a queue's lag, and forgets the queues that have not been described for a long time.
+    pub(crate) fn note_queue_lag(&mut self, now: Duration, queue: &str, lag: u64) {
+        let is_recent = |(at, _): &(Duration, u64)| now.saturating_sub(*at) < FINE;
+        self.queues
+            .retain(|_, lags| lags.recent.back().is_some_and(is_recent));
+
+        self.queues
+            .entry(queue.to_owned())
+            .or_default()
+            .push(now, lag);
+    }
+
+    /// A queue's lag for each chart interval, oldest first.
+    pub(crate) fn queue_lags(&self, queue: &str) -> Vec<(Duration, f64)> {
+        let lags = self
+            .queues
+            .get(queue)
+            .into_iter()
+            .flat_map(|it| &it.history);
+        lags.map(|&(at, lag)| (at, lag as f64)).collect()
     }
 
     /// Records a second, now.
@@ -223,6 +247,17 @@ mod tests {
     use floe_client::PartitionIndex;
 
     use super::*;
+
+    #[test]
+    fn a_queue_keeps_its_chart_only_while_it_is_described() {
+        let mut history = History::default();
+        history.note_queue_lag(STEP, "mailer", 5);
+        history.note_queue_lag(2 * STEP, "mailer", 3);
+        assert_eq!(history.queue_lags("mailer"), [(STEP, 5.0), (2 * STEP, 3.0)]);
+
+        history.note_queue_lag(HISTORY, "other", 1);
+        assert!(history.queue_lags("mailer").is_empty());
+    }
 
     const TOPIC: TopicId = TopicId([1; 16]);
     const KEY: PartitionKey = PartitionKey {

@@ -3,6 +3,7 @@
 mod shared;
 mod stream;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -109,7 +110,7 @@ async fn open(poller: &Poller, topic: &TableTopic) -> Result<Table, Error> {
 impl Api {
     /// Handles `GET topics/T/latest`.
     pub(crate) async fn latest(
-        &self,
+        self: &Arc<Self>,
         principal: &Principal,
         request: &Request,
         topic: &str,

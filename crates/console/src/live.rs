@@ -54,14 +54,13 @@ impl LiveThread {
 impl Api {
     /// Handles `GET topics/T/records` from an `EventSource`. The stream always starts, and reports errors as
     /// an `end` event.
-    pub(crate) async fn live(&self, request: &Request, topic: &str) -> Answer {
+    pub(crate) async fn live(self: &Arc<Self>, request: &Request, topic: &str) -> Answer {
         let (events, answer) = mpsc::channel(QUEUE);
         let begun = match Arc::clone(&self.streams).try_acquire_owned() {
             Ok(place) => self.begin(request, topic).await.map(|begun| (place, begun)),
             Err(_) => Err("too many streams are open; close another tab".to_owned()),
         };
-        let session_ended = self.session_ended.clone();
-        let thread = Arc::clone(&self.tasks.live_thread);
+        let api = Arc::clone(self);
         match begun {
             Err(reason) => {
                 // The channel is empty, so this send cannot fail.
@@ -71,8 +70,8 @@ impl Api {
                 let _place = place;
                 tokio::select! {
                     biased;
-                    () = session_ended.cancelled() => drop(events.try_send(end(SESSION_ENDED))),
-                    reason = thread.show(record_query, consumer, events.clone()) => drop(events.try_send(end(&reason))),
+                    () = api.session_ended.cancelled() => drop(events.try_send(end(SESSION_ENDED))),
+                    reason = api.shared.live_thread.show(record_query, consumer, events.clone()) => drop(events.try_send(end(&reason))),
                     () = events.closed() => {}
                 }
             }),

@@ -71,6 +71,9 @@ struct ShownJson<'a> {
     json: Option<&'a str>,
     /// Why there is no JSON.
     error: Option<&'a str>,
+    /// Why the JSON may not be what the producer meant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'a str>,
     truncated: bool,
 }
 
@@ -86,6 +89,7 @@ impl<'a> From<&'a Decoded> for ShownJson<'a> {
             id: decoded.id.map(|id| id.0),
             json,
             error: decoded.json.as_ref().err().map(String::as_str),
+            warning: decoded.warning.as_deref(),
             truncated: json.map(str::len) != whole.map(str::len),
         }
     }

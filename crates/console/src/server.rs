@@ -5,7 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use floe_access::{Operation, Phase, Protocol};
 use floe_broker::{Broker, GatewayBudget};
 use floe_env::{Env, Listener, TlsError};
-use floe_web::{Answer, Assets, Document, Guards, Handler, Request, Server, StatusCode, assets};
+use floe_web::{
+    Answer, Assets, Document, EventStream, Guards, Handler, Request, Server, StatusCode, assets,
+};
 use futures::future::BoxFuture;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -73,6 +75,9 @@ impl Console {
             "queues.js",
             "schemas.js",
             "changes.js",
+            "produce.js",
+            "redrive.js",
+            "diff.js",
             "chart.js",
             "record.js",
             "formats.js",
@@ -155,7 +160,13 @@ impl Pages {
         let parts = request.parts();
         match parts.as_slice() {
             ["api", "v1", path @ ..] => {
-                let (principal, api) = self.viewers.api(request).await?;
+                let (principal, proof) = self.viewers.authenticate(request).await?;
+                let Some(api) = self.viewers.api(&principal, proof, request.wants_events()) else {
+                    return Ok(Answer::Watch(EventStream::refused(
+                        "users with open streams",
+                    )));
+                };
+
                 let change = audit::begin(&principal, request, path);
                 let answer = Box::pin(api.answer(&principal, request, path)).await;
                 audit::finish(&self.broker, &principal, request, change, &answer);
@@ -169,7 +180,7 @@ impl Pages {
             | ["nodes" | "topics", _]
                 if request.is_read_only() =>
             {
-                self.viewers.api(request).await?;
+                self.viewers.authenticate(request).await?;
                 Ok(Answer::Asset("index.html"))
             }
             _ => Ok(missing(request).into()),
@@ -181,7 +192,7 @@ impl Handler for Pages {
     fn admit<'a>(&'a self, head: &'a Request) -> BoxFuture<'a, Result<(), Document>> {
         Box::pin(async move {
             match self.broker.seems_closed() {
-                true => self.viewers.api(head).await.map(drop),
+                true => self.viewers.authenticate(head).await.map(drop),
                 false => Ok(()),
             }
         })

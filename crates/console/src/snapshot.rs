@@ -184,10 +184,15 @@ impl Poller {
         snapshot.ok_or(failure)
     }
 
-    /// Marks the current snapshot as stale, so that later requests see the effect of a change.
+    /// Marks the current snapshot as stale, so that later requests see the effect of a change. The next such request
+    /// starts the poll, so that a stream of writes causes none.
     pub(crate) fn expire(&self) {
         self.wanted.lock().1 = self.env.clock.now();
-        self.wake.notify_one();
+    }
+
+    /// Whether any request has asked for a snapshot.
+    pub(crate) fn was_asked(&self) -> bool {
+        !self.wanted.lock().0.is_zero()
     }
 
     /// Polls the cluster repeatedly for as long as API requests keep arriving. Runs until the future is dropped.

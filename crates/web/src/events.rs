@@ -83,6 +83,14 @@ impl EventStream {
     pub fn new(events: impl Stream<Item = Event> + Send + 'static) -> Self {
         Self(events.boxed())
     }
+
+    /// A stream that ends at once, because the server has reached its limit of the things that `limit` names.
+    #[must_use]
+    pub fn refused(limit: &str) -> Self {
+        let reason = format!("the server has reached its limit of {limit}; try again later");
+        let end = serde_json::json!({ "code": "busy", "reason": reason });
+        Self::new(stream::iter([Event::json("end", &end)]))
+    }
 }
 
 impl From<mpsc::Receiver<Event>> for EventStream {

@@ -17,20 +17,22 @@ use hyper::service::service_fn;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::answer::{Body, protect};
 use crate::slots::{Slot, Slots};
 use crate::timed_writes::TimedWrites;
-use crate::{Answer, Assets, Document, Event, EventStream, Guards, Peer, Request};
+use crate::{Answer, Assets, Document, EventStream, Guards, Peer, Request};
 use crate::{events, request_body};
 
 /// The unsent bytes at which a connection stops taking data, so that few old events wait for a stalled browser.
 const UNSENT_BYTES_MAX: u32 = 4 << 10;
 /// The maximum number of concurrent `/api` requests. An event stream counts only until it has started.
 const API_REQUESTS_MAX: usize = 32;
+/// How long a further request waits for its turn. This outlasts a burst of clients, and a leader election.
+const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for receiving the next request's headers, which also closes idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Like [`HEAD_TIMEOUT`], for applications. Their libraries close idle connections earlier, so no request meets a
@@ -304,7 +306,7 @@ impl Site {
             return event_stream(events);
         }
 
-        let mut refusal = event_stream(refused_stream(limit));
+        let mut refusal = event_stream(EventStream::refused(limit));
         close_after(&mut refusal);
         refusal
     }
@@ -335,17 +337,7 @@ impl Site {
             Some(&"assets") => return Ok(None),
             Some(&"api") => {
                 self.handler.admit(&request).await?;
-                self.slots.admit(place);
-
-                // An `EventSource` never reconnects after an error status, so its request waits for its turn. It counts
-                // as a stream meanwhile, because thousands can arrive together.
-                let turn = if request.wants_events() {
-                    self.slots.admit_stream(place);
-                    self.api_requests.acquire().await.ok()
-                } else {
-                    self.api_requests.try_acquire().ok()
-                };
-                Some(turn.ok_or_else(busy)?)
+                Some(self.turn(&request, place).await.ok_or_else(busy)?)
             }
             _ => None,
         };
@@ -354,6 +346,26 @@ impl Site {
             false => request,
         };
         self.handle(request).await
+    }
+
+    /// Waits until an `/api` request may run. Returns `None` if the server is too busy.
+    async fn turn(&self, request: &Request, place: &Slot) -> Option<SemaphorePermit<'_>> {
+        let is_admitted = self.slots.admit(place);
+
+        // An `EventSource` never reconnects after an error status, so its request waits for its turn. It counts as a
+        // stream meanwhile, because thousands can arrive together.
+        if request.wants_events() {
+            self.slots.admit_stream(place);
+            return self.api_requests.acquire().await.ok();
+        }
+
+        // An unadmitted connection would wait in the place of a probe.
+        if !is_admitted {
+            return self.api_requests.try_acquire().ok();
+        }
+
+        let turn = tokio::time::timeout(TURN_TIMEOUT, self.api_requests.acquire());
+        turn.await.ok()?.ok()
     }
 
     async fn handle(&self, request: Request) -> Result<Option<Answer>, Document> {
@@ -369,12 +381,6 @@ impl Site {
 fn close_after(response: &mut Response<Body>) {
     let close = HeaderValue::from_static("close");
     response.headers_mut().insert(CONNECTION, close);
-}
-
-fn refused_stream(limit: &str) -> EventStream {
-    let reason = format!("the server has reached its limit of {limit}; try again later");
-    let end = serde_json::json!({ "code": "busy", "reason": reason });
-    EventStream::new(futures::stream::iter([Event::json("end", &end)]))
 }
 
 fn event_stream(events: EventStream) -> Response<Body> {

@@ -103,16 +103,18 @@ impl Slots {
         }
     }
 
-    /// Protects a connection from eviction if there is room. Otherwise its request is served without that protection.
-    pub(crate) fn admit(&self, slot: &Slot) {
+    /// Protects a connection from eviction, and returns whether there was room. If not, its request is still served.
+    pub(crate) fn admit(&self, slot: &Slot) -> bool {
         let mut permits = slot.permits();
         if permits.admitted.is_none() {
             permits.admitted = Arc::clone(&self.admitted).try_acquire_owned().ok();
         }
 
-        if permits.admitted.is_some() && self.take_shared_descriptor(&mut permits) {
+        let is_admitted = permits.admitted.is_some() && self.take_shared_descriptor(&mut permits);
+        if is_admitted {
             slot.unadmitted.leave();
         }
+        is_admitted
     }
 
     /// Moves a connection to the limit of streams, and returns whether there was room.

@@ -190,7 +190,7 @@ async fn events_that_were_sent_arrive_though_the_server_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_beyond_the_limit_are_refused_and_not_queued() {
+async fn requests_beyond_the_limit_are_refused_unless_a_turn_comes_soon() {
     let (server, env) = serve().await;
     let mut waiting = Vec::new();
     for _ in 0..32 {
@@ -201,8 +201,15 @@ async fn requests_beyond_the_limit_are_refused_and_not_queued() {
     arrived.unwrap().unwrap().forget();
     let (head, _) = ask(&server, &env, "GET /api/length HTTP/1.1", b"").await;
     assert!(head.starts_with("http/1.1 503"), "{head}");
+
+    let mut next = send(&server, &env, "GET /api/length HTTP/1.1", b"").await;
     let (head, _) = ask(&server, &env, "GET / HTTP/1.1", b"").await;
     assert!(head.starts_with("http/1.1 200"), "{head}");
+
+    waiting.pop();
+    let mut status = [0; 12];
+    next.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
     server.shutdown().await;
 }
 

@@ -69,16 +69,14 @@ impl BatchSlot {
         }
     }
 
-    /// Sets the outcome and wakes all waiters. Later outcomes are ignored.
-    pub(super) fn settle(&self, outcome: Result<Offset, Error>) {
-        let wakers = {
-            let mut state = self.state.lock();
-            if state.outcome.is_none() {
-                state.outcome = Some(outcome);
-            }
-            std::mem::take(&mut state.wakers)
-        };
-        wakers.into_values().for_each(Waker::wake);
+    /// Sets the outcome, and returns the waiters, which the caller must wake. Later outcomes are ignored.
+    pub(super) fn settle(
+        &self,
+        outcome: Result<Offset, Error>,
+    ) -> impl Iterator<Item = Waker> + use<> {
+        let mut state = self.state.lock();
+        state.outcome.get_or_insert(outcome);
+        std::mem::take(&mut state.wakers).into_values()
     }
 
     /// Whether the application has seen the failure of the record at `index` through its

@@ -5,6 +5,7 @@ mod client;
 mod consumer;
 mod fake;
 mod group;
+mod pool;
 mod producer;
 mod slow_nodes;
 mod transaction;

@@ -1,6 +1,9 @@
 //! Producing: batching, order, retries under the same sequence, failover, bounds, closing.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use floe_client::{
@@ -475,6 +478,39 @@ async fn a_full_buffer_makes_the_caller_wait_not_fail() {
     producer.send(Record::new(value)).await.unwrap();
     producer.close().await.unwrap();
     assert_eq!(cluster.values(&orders, 0).len(), 11);
+}
+
+#[tokio::test]
+async fn a_record_is_no_longer_pending_when_its_sender_wakes() {
+    struct Sender {
+        producer: Producer,
+        pending_on_waking: OnceLock<u64>,
+    }
+
+    impl Wake for Sender {
+        fn wake(self: Arc<Self>) {
+            self.pending_on_waking
+                .get_or_init(|| self.producer.pending_records());
+        }
+    }
+
+    let cluster = Cluster::start(1).await;
+    let orders = cluster.topic("orders", 1);
+    let sender = Arc::new(Sender {
+        producer: produce(&cluster.client().await, &orders).await,
+        pending_on_waking: OnceLock::new(),
+    });
+
+    let mut delivery = sender.producer.enqueue(Record::new("one")).await.unwrap();
+    let waker = Waker::from(Arc::clone(&sender));
+    assert!(
+        Pin::new(&mut delivery)
+            .poll(&mut Context::from_waker(&waker))
+            .is_pending()
+    );
+
+    sender.producer.flush().await.unwrap();
+    assert_eq!(sender.pending_on_waking.get(), Some(&0));
 }
 
 #[tokio::test]

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use floe_client::{Admin, Error, ErrorKind, GroupName, TopicId};
 use floe_web::{Document, Request};
 use futures::StreamExt as _;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Api;
 use super::list::{Page, contains};
@@ -13,51 +14,114 @@ use crate::error::ApiError;
 
 /// A queue whose coordinator does not answer within this time is listed with unknown figures.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The number of queues that are described at the same time. A topic's page has the figures of only that many.
+const DESCRIBED_AT_ONCE: usize = 16;
 
 impl Api {
     pub(super) async fn queues(&self, request: &Request) -> Result<Document, ApiError> {
-        let (admin, snapshot) = (self.admin().await?, self.snapshot().await?);
-        let (all, search) = (
-            admin.queues().await?,
-            request.parameter("search").unwrap_or_default(),
-        );
-        let found: Vec<_> = all
-            .iter()
-            .filter(|name| contains(name.as_str(), &search))
-            .collect();
+        let admin = self.admin().await?;
+        let snapshot = self.snapshot().await?;
+        let search = request.parameter("search").unwrap_or_default();
+
+        let all = admin.queues().await?;
+        let found = Vec::from_iter(all.iter().filter(|name| contains(name.as_str(), &search)));
         let page = Page::of(request, &found, ToString::to_string)?;
-        let (admin, mut loads) = (&admin.timeout(DESCRIBE_TIMEOUT), Vec::new());
+
+        let admin = admin.timeout(DESCRIBE_TIMEOUT);
+        let mut loads = Vec::new();
         for name in page.rows.iter().map(ToString::to_string) {
-            loads.push(async move {
-                match Box::pin(QueueDocument::load(admin, &name)).await {
-                    Ok(queue) => json!(QueueDocument {
-                        settings: Vec::new(),
-                        partitions: Vec::new(),
-                        ..queue
-                    }),
-                    Err(error) => json!({ "queue": name, "unknown": error.to_string() }),
-                }
-            });
+            let admin = &admin;
+            loads.push(async move { row(&name, Box::pin(self.load_queue(admin, &name)).await) });
         }
-        let rows: Vec<_> = futures::stream::iter(loads).buffered(16).collect().await;
-        Ok(self.document(
-            &snapshot,
-            json!({ "queues": rows, "total": found.len(), "next": page.next }),
-        ))
+        let rows: Vec<_> = futures::stream::iter(loads)
+            .buffered(DESCRIBED_AT_ONCE)
+            .collect()
+            .await;
+
+        let list = json!({ "queues": rows, "total": found.len(), "next": page.next });
+        Ok(self.document(&snapshot, list))
     }
 
     pub(super) async fn queue(&self, name: &str) -> Result<Document, ApiError> {
-        let (admin, snapshot) = (self.admin().await?, self.snapshot().await?);
-        let mut queue =
-            QueueDocument::load(&admin, name)
-                .await
-                .map_err(|error| match error.kind() {
-                    floe_client::ErrorKind::NotFound => {
-                        ApiError::from(error).next("floe queue list")
-                    }
-                    _ => ApiError::from(error),
-                })?;
+        let admin = self.admin().await?;
+        let snapshot = self.snapshot().await?;
+        let mut queue = Box::pin(self.load_queue(&admin, name))
+            .await
+            .map_err(queue_error)?;
         queue.find_ages(self.poller.client().await?).await;
-        Ok(self.document(&snapshot, json!(queue)))
+
+        let lags = self.poller.memory.lock().queue_lags(name);
+        let mut document = json!(queue);
+        document["history"] = json!(self.chart(lags, queue.counts.lag.map(|lag| lag as f64)));
+        Ok(self.document(&snapshot, document))
     }
+
+    /// The queues that read a topic and that the user may describe, with their figures in that topic. `None` if they
+    /// are unknown.
+    pub(super) async fn queues_of_topic(
+        &self,
+        admin: &Admin,
+        topic_id: TopicId,
+    ) -> Option<Vec<Value>> {
+        // The local metadata only saves describing every queue. The cluster decides which ones the user sees.
+        let state = self.poller.broker.metadata_state();
+        let mut names = Vec::from_iter(
+            state
+                .shares()
+                .of_topic(&topic_id)
+                .map(|(name, _)| name.clone()),
+        );
+        if !names.is_empty() {
+            let visible = admin.queues().await.ok()?;
+            names.retain(|name| visible.binary_search(name).is_ok());
+        }
+
+        let others = names.split_off(names.len().min(DESCRIBED_AT_ONCE));
+        let describe = |name: GroupName| async move {
+            let described = admin.describe_queue(name.as_str()).await.map(|mut queue| {
+                queue.topics.retain(|topic| topic.topic_id == topic_id);
+                QueueDocument::from(&queue)
+            });
+            row(name.as_str(), described)
+        };
+
+        let mut rows = futures::future::join_all(names.into_iter().map(describe)).await;
+        for name in others {
+            rows.push(
+                json!({ "queue": name.as_str(), "unknown": "the topic has too many queues" }),
+            );
+        }
+        Some(rows)
+    }
+
+    /// Describes a queue, and adds its lag to its chart.
+    async fn load_queue(&self, admin: &Admin, name: &str) -> Result<QueueDocument, Error> {
+        let queue = QueueDocument::load(admin, name).await?;
+        if let Some(lag) = queue.counts.lag {
+            let now = self.poller.env.clock.now();
+            self.poller.memory.lock().note_queue_lag(now, name, lag);
+        }
+
+        Ok(queue)
+    }
+}
+
+/// A queue as lists show it.
+fn row(name: &str, described: Result<QueueDocument, Error>) -> Value {
+    match described {
+        Ok(queue) => json!(QueueDocument {
+            settings: Vec::new(),
+            partitions: Vec::new(),
+            ..queue
+        }),
+        Err(error) => json!({ "queue": name, "unknown": error.to_string() }),
+    }
+}
+
+pub(super) fn queue_error(error: Error) -> ApiError {
+    if error.kind() == ErrorKind::NotFound && error.topic().is_none() {
+        return ApiError::from(error).next("floe queue list");
+    }
+
+    error.into()
 }

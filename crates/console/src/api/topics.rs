@@ -57,9 +57,10 @@ impl Api {
         let snapshot = self.snapshot().await?;
         let (admin, alive) = (admin.timeout(DETAIL_TIMEOUT), alive(&snapshot));
         complete_start_offsets(&admin, &alive, std::slice::from_mut(&mut info)).await;
-        let (ends, mut document) = futures::join!(
+        let (ends, mut document, queues) = futures::join!(
             ask_ends(&admin, &alive, std::slice::from_ref(&info)),
             describe(&admin, &info),
+            Box::pin(self.queues_of_topic(&admin, info.topic_id)),
         );
         for row in &mut document.partitions {
             let partition = floe_client::PartitionIndex(row.partition);
@@ -92,6 +93,7 @@ impl Api {
                 "history": history,
                 "estimated_history": estimated,
                 "groups": groups,
+                "queues": queues,
             }),
         ))
     }

@@ -12,6 +12,7 @@
 //! - A topic is in the map exactly as long as its task runs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use floe_registry::DecodedRecord;
 use floe_web::Event;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
 
 use super::TableTopic;
@@ -34,6 +35,8 @@ const KEYS_MAX: usize = 100_000;
 const INTERVAL_PER_KEY: Duration = Duration::from_micros(250);
 /// Keys without a stream are looked for at every n-th tick.
 const PRUNE_TICKS: u64 = 10;
+/// The time between ticks while no key waits for a group. Each user has a timer, so short ticks would add up.
+const REST: Duration = Duration::from_secs(1);
 
 /// What is known about a key, and thereby what its streams send next.
 #[derive(Clone, PartialEq, Eq)]
@@ -55,6 +58,8 @@ struct Cells {
     by_key: BTreeMap<Bytes, Cell>,
     /// The keys that wait for a new group.
     ungrouped: BTreeSet<Bytes>,
+    /// Ends the rest of the topic's task.
+    subscribed: Arc<Notify>,
     /// The number of the newest group. Numbers start at 1.
     newest_group: u64,
     /// The partitions that any group lacks, in ascending order.
@@ -133,6 +138,7 @@ impl SharedWatches {
             }
         };
         let keys = keys.into_iter().map(subscribe).collect();
+        cells.subscribed.notify_one();
         let mut unavailable = cells.unavailable.subscribe();
         if !unavailable.borrow().is_empty() {
             unavailable.mark_changed();
@@ -158,11 +164,25 @@ impl SharedWatches {
         let (mut groups, mut ticks) = (Vec::new(), 0_u64);
         let mut timer = tokio::time::interval(INTERVAL);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
+        let subscribed = self
+            .topics
+            .lock()
+            .get(topic)
+            .map(|it| Arc::clone(&it.subscribed));
+        let subscribed = subscribed.unwrap_or_default();
+        let mut is_resting = false;
         loop {
             let next = std::future::poll_fn(|context| poll_groups(&mut groups, context));
             let change = tokio::select! {
                 biased;
                 _ = timer.tick() => None,
+                () = subscribed.notified(), if is_resting => {
+                    // Streams that arrive together still form one group.
+                    timer.reset();
+                    is_resting = false;
+                    continue;
+                }
                 change = next => Some(change),
             };
             if let Some(cells) = self.topics.lock().get(topic) {
@@ -186,9 +206,18 @@ impl SharedWatches {
                         topic,
                         &table,
                         &mut groups,
-                        ticks.is_multiple_of(PRUNE_TICKS),
+                        is_resting || ticks.is_multiple_of(PRUNE_TICKS),
                     ) {
                         return Ok(());
+                    }
+
+                    is_resting = self
+                        .topics
+                        .lock()
+                        .get(topic)
+                        .is_some_and(|it| it.ungrouped.is_empty());
+                    if is_resting {
+                        timer.reset_after(REST);
                     }
                 }
             }

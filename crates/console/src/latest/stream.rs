@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_access::Principal;
-use floe_broker::{Broker, SESSION_ENDED};
+use floe_broker::SESSION_ENDED;
 use floe_client::{Change, Error, PartitionIndex, Table, Watch, WatchCursor};
+use floe_env::RuntimeThread;
 use floe_registry::DecodedRecord;
 use floe_web::{Answer, Event, EventStream, Request, StatusCode};
 use futures::stream::{self, BoxStream, PollNext, Stream, StreamExt as _};
@@ -60,7 +61,8 @@ type States = BoxStream<'static, KeyState>;
 /// The events of one browser. Its connection polls them, so a stream needs no task of its own.
 struct BrowserEvents {
     states: States,
-    broker: Broker,
+    /// Keeps the user's client and session for as long as the stream is open.
+    api: Arc<Api>,
     principal: Principal,
     session_ended: Pin<Box<WaitForCancellationFutureOwned>>,
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -77,7 +79,8 @@ impl BrowserEvents {
             return Poll::Ready(None);
         }
         let state = ready!(self.states.poll_next_unpin(context));
-        let (broker, principal) = (&self.broker, &self.principal);
+        let broker = &self.api.poller.broker;
+        let principal = &self.principal;
         if broker.seems_closed() && broker.access().denies_by_address(principal) {
             let reason = format!(
                 "an ACL denies {principal} access from {}",
@@ -111,7 +114,7 @@ impl Stream for BrowserEvents {
 impl Api {
     /// Starts an event stream. It never waits, so that thousands of browsers can connect at once.
     pub(super) fn watch(
-        &self,
+        self: &Arc<Self>,
         principal: &Principal,
         request: &Request,
         topic: &TableTopic,
@@ -126,7 +129,7 @@ impl Api {
         });
         Answer::Watch(EventStream::new(BrowserEvents {
             states: states.unwrap_or_else(|error| stream::iter([ended(&error)]).boxed()),
-            broker: self.poller.broker.clone(),
+            api: Arc::clone(self),
             principal: principal.clone(),
             session_ended: Box::pin(self.session_ended.clone().cancelled_owned()),
             stopped: Box::pin(self.stop.clone().cancelled_owned()),
@@ -178,11 +181,29 @@ impl Api {
         let (receivers, is_first) =
             subscribed.ok_or_else(|| busy("too many keys are being watched"))?;
         if is_first {
-            let (poller, watches) = (Arc::clone(&self.poller), Arc::clone(&self.watches));
-            let topic = topic.clone();
-            self.spawn(async move { Box::pin(watches.shared.run(&poller, &topic)).await });
+            self.start_watching(topic.clone());
         }
         Ok(receivers)
+    }
+
+    /// Anonymous streams share one client. A thousand users have a thousand, which all reconnect after a failover. They
+    /// run on another thread, so that they do not delay the node's heartbeats.
+    fn start_watching(&self, topic: TableTopic) {
+        let poller = Arc::clone(&self.poller);
+        let watches = Arc::clone(&self.watches);
+        let watching = async move { Box::pin(watches.shared.run(&poller, &topic)).await };
+        if self.session.is_none() {
+            self.spawn(watching);
+            return;
+        }
+
+        let thread = Arc::clone(&self.shared.watch_thread);
+        self.spawn(async move {
+            match thread.get_or_init(|| RuntimeThread::start("floe-watches").ok()) {
+                Some(thread) => drop(thread.run(watching).await),
+                None => watching.await,
+            }
+        });
     }
 }
 

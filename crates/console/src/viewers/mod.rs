@@ -7,56 +7,70 @@
 //! - Passwords reach other nodes only as SCRAM proofs.
 //! - The console acts for a user without a password only after it has verified the user's certificate or token.
 //! - The client of a deleted user is never used again.
+//! - No user's requests end another user's streams.
 
-mod tokens;
+mod cache;
+mod net;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{Credential, Operation, Principal, Resource, Secret, UserName};
-use floe_broker::{Broker, OpenSession};
-use floe_client::Client;
-use floe_env::{Env, Port};
+use floe_access::{Operation, Principal, Resource, UserName};
+use floe_broker::Broker;
+use floe_client::{Client, ProducerPool};
+use floe_env::{ClientPriority, Env, Port};
 use floe_http_auth::{Authenticator, Proof};
 use floe_web::{Document, Request, StatusCode};
 use parking_lot::Mutex;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::tokens::KnownToken;
+use self::cache::{Cache, Cached};
 use crate::ConsoleOptions;
-use crate::api::{Api, Tasks};
+use crate::api::{Api, Shared};
 
-/// The maximum number of users for whom the console caches a client. At this limit, the client of the least recently
-/// active user is dropped.
-const USERS_MAX: usize = 32;
+/// The bounds of the number of users who have a client at the same time.
+const USERS_MIN: usize = 64;
+const USERS_MAX: usize = 10_000;
+/// A user needs up to three native connections to a node: for metadata, watches and writes. One is left for others.
+const CONNECTIONS_PER_USER: usize = 4;
+/// In a cluster of three, a user takes up to 14 descriptors of the console's node.
+const DESCRIPTORS_PER_USER: usize = 14;
+/// The memory of such a user after a failover. All users together get half of the node's memory bound.
+const USER_BYTES: usize = 512 << 10;
+/// How long an unused client is kept, and how long while the node uses half of its native connections.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+const CROWDED_IDLE_MAX: Duration = Duration::from_secs(2);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The users of the web console, each with a client that sends requests to the cluster as that user.
 pub(crate) struct Viewers {
     broker: Broker,
     options: ConsoleOptions,
     env: Env,
-    stop: CancellationToken,
-    tasks: Tasks,
+    shared: Shared,
     anonymous_api: Arc<Api>,
-    /// The authenticated users, keyed by user name and by whether the user authenticated with a password. The lock is
-    /// held only for a single lookup or update.
-    users: Mutex<BTreeMap<(UserName, bool), KnownUser>>,
-    /// The bearer tokens in use. The lock is held only for a single lookup or update.
-    tokens: Mutex<Vec<KnownToken>>,
+    clients: Arc<Mutex<Cache<Login, Api>>>,
     authenticator: Authenticator,
 }
 
-/// An authenticated user.
-struct KnownUser {
-    /// `None` for a user with a certificate.
-    password: Option<Secret>,
-    session: OpenSession,
-    api: Arc<Api>,
-    /// Ends the client's background work when the entry is dropped.
-    _stop: DropGuard,
-    last_seen: Duration,
+/// Requests with equal logins share a client. Each request is authenticated before its login is looked up.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Login {
+    Certificate(UserName),
+    Password(UserName),
+    /// Two tokens of one user can differ in their groups and their expiry.
+    Token(Arc<[u8]>),
+}
+
+impl Cached for Api {
+    fn has_ended(&self) -> bool {
+        self.session_ended.is_cancelled()
+    }
+
+    fn has_snapshot(&self) -> bool {
+        self.poller.was_asked()
+    }
 }
 
 impl Viewers {
@@ -73,45 +87,47 @@ impl Viewers {
             let _created = broker.console_secret();
         }
 
-        let tasks = Tasks {
+        let shared = Shared {
+            stop: stop.clone(),
+            producers: ProducerPool::default(),
+            redrive_turn: Arc::default(),
             tracker: tracker.clone(),
+            watch_thread: Arc::default(),
             live_thread: Arc::default(),
         };
-        let (anonymous, never) = (Client::builder(), CancellationToken::new());
-        let anonymous_api = Api::start(
+        let anonymous = Api::start(
             &broker,
             options.clone(),
             env,
-            anonymous,
-            never,
-            stop,
-            &tasks,
+            Client::builder(),
+            None,
+            &shared,
         );
+
+        let clients = Arc::new(Mutex::new(Cache::new()));
+        anonymous.spawn(sweep(Arc::clone(&clients), broker.clone(), env.clone()));
+
         Self {
             authenticator: Authenticator::new(broker.clone(), env),
+            env: net::counted(env, broker.config().client_descriptors.clone()),
             broker,
             options,
-            env: env.clone(),
-            stop: stop.clone(),
-            tasks,
-            anonymous_api: Arc::new(anonymous_api),
-            users: Mutex::default(),
-            tokens: Mutex::default(),
+            shared,
+            anonymous_api: Arc::new(anonymous),
+            clients,
         }
     }
 
-    /// Authenticates an HTTP request. Returns the request's principal, and the `Api` instance that queries the
-    /// cluster as that principal.
-    pub(crate) async fn api(&self, request: &Request) -> Result<(Principal, Arc<Api>), Document> {
+    /// Authenticates a request for a page or for the API.
+    pub(crate) async fn authenticate(
+        &self,
+        request: &Request,
+    ) -> Result<(Principal, Proof), Document> {
         let (principal, proof) = self.authenticator.authenticate(request).await?;
-        let api = match proof {
-            Proof::Anonymous => return Ok((principal, Arc::clone(&self.anonymous_api))),
-            Proof::Token(token) => self.api_of_token(&principal, token),
-            Proof::Certificate(user) => self.api_of(&principal, user, None),
-            Proof::Password(user, password, credential) => {
-                self.api_of(&principal, user, Some((&password, credential)))
-            }
-        };
+        if matches!(proof, Proof::Anonymous) {
+            return Ok((principal, proof));
+        }
+
         // Refuse a user whom an ACL denies by IP address. The cluster cannot enforce such an ACL here, because it
         // sees the address of this node, from which the console connects, rather than the user's address.
         if self.broker.access().denies_by_address(&principal) {
@@ -124,7 +140,8 @@ impl Viewers {
             self.broker.audit_denial(&principal, method, path, &error);
             return Err(Document::error(StatusCode::FORBIDDEN, "denied", &error));
         }
-        Ok((principal, api))
+
+        Ok((principal, proof))
     }
 
     /// The principal of a request, if it is authorized for an operation on the cluster.
@@ -142,67 +159,111 @@ impl Viewers {
         Ok(principal)
     }
 
-    /// Returns the cached `Api` instance of `user`, if the request has the same credentials as the cached entry and
-    /// those credentials are still valid.
-    fn cached(
-        &self,
-        users: &mut BTreeMap<(UserName, bool), KnownUser>,
-        user: &UserName,
-        password: Option<&Secret>,
-    ) -> Option<Arc<Api>> {
-        let known = users.get_mut(&(user.clone(), password.is_some()))?;
-        let session = known.session.principal().session.as_ref()?;
-        let (credential, passwords) = (session.credential(), known.password.as_ref().zip(password));
-        let holds = !session.has_ended()
-            && credential.is_none_or(|one| one.is_current(&self.broker.access(), user))
-            && passwords.is_none_or(|(known, sent)| known.is_same(sent));
-        holds.then(|| {
-            known.last_seen = self.env.clock.now();
-            Arc::clone(&known.api)
-        })
-    }
-
-    /// Returns or creates the `Api` instance of a user who has just been authenticated. `verified` holds the user's
-    /// password, or is `None` if the user presented a certificate.
-    fn api_of(
+    /// Returns the `Api` that queries the cluster as an authenticated principal. If all cached clients are in use, a
+    /// request gets a client for its own duration, and a stream gets none.
+    pub(crate) fn api(
         &self,
         principal: &Principal,
-        user: UserName,
-        verified: Option<(&Secret, Credential)>,
-    ) -> Arc<Api> {
-        let (broker, (password, credential)) = (&self.broker, verified.unzip());
-        let mut users = self.users.lock();
-        // A concurrent request of the same user may already have created the client.
-        if let Some(api) = self.cached(&mut users, &user, password) {
-            return api;
+        proof: Proof,
+        is_stream: bool,
+    ) -> Option<Arc<Api>> {
+        let login = match &proof {
+            Proof::Anonymous => return Some(Arc::clone(&self.anonymous_api)),
+            Proof::Certificate(user) => Login::Certificate(user.clone()),
+            Proof::Password(user, ..) => Login::Password(user.clone()),
+            Proof::Token(token) => Login::Token(token.expose().into()),
+        };
+
+        let now = self.env.clock.now();
+        let mut clients = self.clients.lock();
+        if let Some(api) = clients.get(&login, now)
+            && !api.has_ended()
+        {
+            if !self.has_old_password(&api) {
+                return Some(api);
+            }
+            // This client could not reconnect, so its streams must start again.
+            api.stop.cancel();
         }
-        let login = match password {
-            Some(password) => Client::builder().login(user.as_str(), password.expose()),
-            None => {
+
+        let api = Arc::new(self.start_api(principal, proof));
+        let is_cached = clients.insert(login, Arc::clone(&api), users_max(&self.broker), now);
+        (is_cached || !is_stream).then_some(api)
+    }
+
+    fn has_old_password(&self, api: &Api) -> bool {
+        let Some(principal) = api.session.as_ref().map(|it| it.principal()) else {
+            return false;
+        };
+
+        let credential = principal.session.as_ref().and_then(|it| it.credential());
+        match (credential, &principal.user) {
+            (Some(credential), Some(user)) => !credential.is_current(&self.broker.access(), user),
+            _ => false,
+        }
+    }
+
+    fn start_api(&self, principal: &Principal, proof: Proof) -> Api {
+        let broker = &self.broker;
+        let builder = Client::builder();
+        let mut credential = None;
+        let builder = match proof {
+            Proof::Anonymous => builder,
+            Proof::Token(token) => builder.token(token.expose()),
+            Proof::Certificate(user) => {
                 let secret = broker.console_secret().expose();
-                Client::builder().console_login(broker.node_id(), user.as_str(), secret)
+                builder.console_login(broker.node_id(), user.as_str(), secret)
+            }
+            Proof::Password(user, password, verified) => {
+                credential = Some(verified);
+                builder.login(user.as_str(), password.expose())
             }
         };
-        let (stop, ended) = (self.stop.child_token(), CancellationToken::new());
-        let session = broker.open_session(principal.clone(), credential, None, ended.clone());
+
+        let ended = CancellationToken::new();
+        let session = broker.open_session(principal.clone(), credential, None, ended);
         let options = self.options.clone();
-        let api = Api::start(broker, options, &self.env, login, ended, &stop, &self.tasks);
-        let api = Arc::new(api);
-        let known = KnownUser {
-            password: password.cloned(),
-            session,
-            api: Arc::clone(&api),
-            _stop: stop.drop_guard(),
-            last_seen: self.env.clock.now(),
+        Api::start(
+            broker,
+            options,
+            &self.env,
+            builder,
+            Some(session),
+            &self.shared,
+        )
+    }
+}
+
+/// The number of users whose connections the node has room for.
+fn users_max(broker: &Broker) -> usize {
+    // The consoles of all nodes connect to this one, and together must leave room for other clients.
+    let config = broker.config();
+    if broker.native_connections() >= config.client_connections_max / 4 * 3 {
+        return USERS_MIN;
+    }
+
+    let descriptors = config.client_descriptors.limit(ClientPriority::Application);
+
+    let by_descriptors = descriptors.unwrap_or(usize::MAX) / DESCRIPTORS_PER_USER;
+    let by_memory = config.memory.share_bytes(2, usize::MAX) / USER_BYTES;
+    let by_connections = config.client_connections_max / CONNECTIONS_PER_USER;
+    by_descriptors
+        .min(by_connections)
+        .min(by_memory)
+        .clamp(USERS_MIN, USERS_MAX)
+}
+
+async fn sweep(clients: Arc<Mutex<Cache<Login, Api>>>, broker: Broker, env: Env) {
+    loop {
+        tokio::time::sleep(SWEEP_INTERVAL).await;
+
+        let is_crowded = broker.native_connections() >= broker.config().client_connections_max / 2;
+        let idle_max = if is_crowded {
+            CROWDED_IDLE_MAX
+        } else {
+            IDLE_MAX
         };
-        users.insert((user, password.is_some()), known);
-        if users.len() > USERS_MAX {
-            let oldest = users.iter().min_by_key(|(_, known)| known.last_seen);
-            if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
-                users.remove(&oldest);
-            }
-        }
-        api
+        clients.lock().sweep(env.clock.now(), idle_max);
     }
 }
 

@@ -197,3 +197,63 @@ async fn a_preview_of_defaults_names_the_topics_that_would_lose_records() {
         ["3600000"]
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_follow_added_partitions_and_a_topic_that_is_created_again() {
+    let served = serve().await;
+    served.become_ready().await;
+    let admin = served.client().await.admin();
+    let path = "/api/v1/topics/orders/records";
+    let record = r#"{"key":"abc","value":"espresso"}"#;
+
+    for _ in 0..2 {
+        admin
+            .create_topic("orders")
+            .partitions(1)
+            .send()
+            .await
+            .unwrap();
+        assert_eq!(served.ask("POST", path, record).await.1["offset"], 0);
+
+        admin
+            .alter_topic("orders")
+            .partitions(4)
+            .send()
+            .await
+            .unwrap();
+        assert_eq!(served.ask("POST", path, record).await.1["partition"], 3);
+        assert_eq!(served.ask("POST", path, r#"{"partition":4}"#).await.0, 404);
+        admin.delete_topic("orders").await.unwrap();
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_value_is_a_tombstone_unless_the_request_names_a_schema() {
+    let served = serve().await;
+    served.become_ready().await;
+    served
+        .ask("POST", "/api/v1/topics", r#"{"name":"orders"}"#)
+        .await;
+    let path = "/api/v1/topics/orders/records";
+
+    for (body, status) in [
+        (r#"{"key":"a"}"#, 200),
+        (r#"{"key":"a","value_schema":{"subject":"s"}}"#, 400),
+        (
+            r#"{"key":"a","value_schema":{"subject":"s"},"value":null}"#,
+            200,
+        ),
+    ] {
+        assert_eq!(served.ask("POST", path, body).await.0, status, "{body}");
+    }
+
+    let page = served.get(path).await;
+    let values = page["records"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| &it["value"]);
+    assert!(values.eq([&Value::Null; 2]), "{page}");
+    served.stop().await;
+}

@@ -198,3 +198,11 @@ async fn gets_and_watches_count_against_the_consumer_quota() {
     }
     secured.served.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_ends_when_its_user_is_deleted() {
+    let secured = Secured::start().await;
+    let deletion = AccessEdit::RemoveUser { user: user("ann") };
+    secured.ends_streams(deletion).await;
+    secured.served.stop().await;
+}

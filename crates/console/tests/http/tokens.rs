@@ -13,9 +13,9 @@ use floe_testkit::{UNVERIFIABLE_TOKEN, UnsignedTokens, eventually, unsigned_toke
 
 use super::*;
 
-const HOUR_MS: i64 = 3_600_000;
+pub(super) const HOUR_MS: i64 = 3_600_000;
 
-fn owner() -> Principal {
+pub(super) fn owner() -> Principal {
     Principal {
         is_local_administrator: true,
         ..Principal::anonymous(Ipv4Addr::LOCALHOST.into())
@@ -33,9 +33,12 @@ async fn start(allows_plaintext: bool) -> TestServer {
     serve_tuned(Env::real().unwrap(), true, true, &tune).await
 }
 
-/// A closed cluster with the superuser `admin`. The group `devs` may use the topic `orders`, but not `salaries`.
 async fn closed(allows_plaintext: bool) -> TestServer {
-    let served = start(allows_plaintext).await;
+    close(start(allows_plaintext).await).await
+}
+
+/// Closes a cluster with the superuser `admin`. The group `devs` may use the topic `orders`, but not `salaries`.
+pub(super) async fn close(served: TestServer) -> TestServer {
     served.become_ready().await;
     let admin = served.client().await.admin();
     for topic in ["orders", "salaries"] {
@@ -60,7 +63,7 @@ async fn closed(allows_plaintext: bool) -> TestServer {
     served
 }
 
-fn token(user: &str, groups: &[&str], lifetime_ms: i64) -> String {
+pub(super) fn token(user: &str, groups: &[&str], lifetime_ms: i64) -> String {
     let now_ms = Env::real().unwrap().clock.wall_ms();
     unsigned_token(user, groups, now_ms + lifetime_ms)
 }

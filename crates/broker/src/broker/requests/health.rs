@@ -6,6 +6,12 @@ use crate::broker::Broker;
 use crate::report::budget::GatewayBudget;
 
 impl Broker {
+    /// The number of native connections that clients have open to this node.
+    #[must_use]
+    pub fn native_connections(&self) -> usize {
+        usize::try_from(self.core().metrics.connections.get()).unwrap_or(0)
+    }
+
     /// Includes a gateway's budget in the metrics and findings. `read` returns the usage and the limit. The node keeps
     /// it, so it must not own a `Broker`.
     pub fn report_budget(

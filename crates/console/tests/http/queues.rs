@@ -1,0 +1,110 @@
+//! Queues on the page of their topic, their dead letters, and redrives.
+
+use floe_testkit::eventually;
+use serde_json::json;
+
+use super::*;
+
+const LETTERS: &str = "/api/v1/queue/dead-letters?name=mailer";
+const REDRIVE: &str = "/api/v1/queue/redrive";
+
+/// Creates the queue `mailer` with three records in `emails`.
+async fn fill(served: &TestServer) -> Client {
+    served.become_ready().await;
+    let client = served.client().await;
+    let admin = client.admin();
+    for topic in ["emails", "texts", "dead"] {
+        let topic = admin.create_topic(topic).partitions(1);
+        topic
+            .config("errors.deadletterqueue.group.enable", "true")
+            .send()
+            .await
+            .unwrap();
+    }
+
+    let create = async || {
+        let queue = admin
+            .alter_queue("mailer")
+            .create()
+            .topic("emails")
+            .topic("texts");
+        queue
+            .config("errors.deadletterqueue.topic.name", "dead")
+            .send()
+            .await
+            .is_ok()
+    };
+    eventually("the queue to be created", create).await;
+
+    let producer = client.producer("emails").build().await.unwrap();
+    for _ in 0..3 {
+        producer.send(Record::new("hello")).await.unwrap();
+    }
+    client
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_names_its_queues_with_their_lag_in_that_topic() {
+    let served = serve_with(false, false).await;
+    fill(&served).await;
+    let queues =
+        async |topic: &str| served.get(&format!("/api/v1/topics/{topic}")).await["queues"].take();
+
+    eventually("the lag", async || queues("emails").await[0]["lag"] == 3).await;
+    eventually("no lag", async || queues("texts").await[0]["lag"] == 0).await;
+    assert_eq!(queues("texts").await[0]["queue"], "mailer");
+    assert_eq!(queues("dead").await, json!([]));
+
+    assert_eq!(
+        served.ask("GET", LETTERS, "").await.1["code"],
+        "records_off"
+    );
+    assert_eq!(
+        served.ask("POST", REDRIVE, "{}").await.1["code"],
+        "changes_off"
+    );
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_have_their_reasons_and_two_redrives_reopen_them_once() {
+    let served = serve().await;
+    let client = fill(&served).await;
+    let mut jobs = client.queue("mailer").build().await.unwrap();
+    for reason in ["bounced", "no address", "no address"] {
+        jobs.try_next()
+            .await
+            .unwrap()
+            .unwrap()
+            .reject(reason)
+            .await
+            .unwrap();
+    }
+    drop(jobs);
+
+    let has_all = async || served.get(LETTERS).await["letters"][2].is_object();
+    eventually("three dead letters", has_all).await;
+    let page = served.get(&format!("{LETTERS}&limit=1")).await;
+    assert_eq!(page["letters"].as_array().unwrap().len(), 1);
+    assert_eq!(page["reasons"][0]["count"], 2, "{page}");
+    assert!(
+        page["reasons"][0]["reason"]
+            .to_string()
+            .contains("no address")
+    );
+
+    let redrive = async |preview: bool| {
+        let body = json!({ "queue": "mailer", "preview": preview }).to_string();
+        let (status, outcome) = served.ask("POST", REDRIVE, &body).await;
+        assert_eq!(status, 200, "{outcome}");
+        outcome["reopened"].as_u64().unwrap()
+    };
+    assert_eq!(redrive(true).await, 3);
+    let is_settled = async || served.get("/api/v1/queue?name=mailer").await["lag"] == 0;
+    eventually("the records to be finished", is_settled).await;
+
+    let (first, second) = tokio::join!(redrive(false), redrive(false));
+    assert_eq!(first + second, 3);
+    assert_eq!(served.get(LETTERS).await["letters"], json!([]));
+    served.stop().await;
+}
