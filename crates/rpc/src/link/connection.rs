@@ -147,7 +147,10 @@ impl LinkConnection {
 
     async fn keep_on(&self, env: &Env, me: &watch::Receiver<PeerIdentity>, target: &PeerTarget) {
         let mut backoff = BACKOFF_FIRST;
-        let (mut is_elsewhere, mut failing_since, mut foreign) = (false, None, None);
+        let mut is_elsewhere = false;
+        let mut failing_since = None;
+        let mut foreign: Option<Refusal> = None;
+
         loop {
             if self.channel != Channel::Control {
                 self.status.send_replace(Status::Idle);
@@ -156,17 +159,19 @@ impl LinkConnection {
             self.status.send_replace(Status::Dialling);
             let started = env.clock.now();
             let other = target.other_addr.as_ref().filter(|_| is_elsewhere);
-            let outcome = self.attempt(env, me, target, other).await;
+            let mut outcome = self.attempt(env, me, target, other).await;
+
             // A failure at the registered address must not hide the node of another cluster at the alternative one.
-            match (&foreign, outcome.is_err() && other.is_none()) {
-                (Some(foreign), true) => self.note_refusal(foreign),
-                (None, true) => {}
-                (_, false) => {
-                    foreign = self
-                        .refusal()
-                        .filter(|it| matches!(it, Refusal::WrongCluster { .. }))
-                }
+            if outcome.is_ok() || other.is_some() {
+                let refusal = self.refusal();
+                foreign = refusal.filter(|it| matches!(it, Refusal::WrongCluster { .. }));
+            } else if let Some(foreign) = &foreign
+                && outcome == Err(LinkError::Down)
+            {
+                self.note_refusal(foreign);
+                outcome = Err(LinkError::Refused(foreign.clone()));
             }
+
             match outcome {
                 Ok(()) if env.clock.now().saturating_sub(started) >= SETTLED_AFTER => {
                     (backoff, failing_since) = (BACKOFF_FIRST, None);

@@ -473,6 +473,43 @@ async fn a_peer_that_moved_is_found_also_where_its_former_address_is_silent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_report_another_cluster_also_after_an_attempt_at_the_former_address() {
+    let mut stranger = identity(2);
+    stranger.cluster_id = Some(floe_model::ClusterId([8; 16]));
+    let foreign = peer_node("127.0.0.1:0", stranger, answer).await;
+    let former = ReservedPort::any().unwrap();
+    let target = PeerTarget {
+        node_id: NodeId(2),
+        addr: former.addr().to_string(),
+        other_addr: Some((foreign.addr.to_string(), identity(2).node_uuid)),
+        node_uuid: None,
+    };
+    let (_, me) = watch::channel(identity(1));
+    let link = PeerLink::start(&env(), &me, &target, LinkLimits::default());
+
+    let has_tried_both = |state: &LinkState| {
+        matches!(
+            state,
+            LinkState::Down {
+                refused: true,
+                refusal: Some(_)
+            }
+        )
+    };
+    state(&link, has_tried_both).await;
+
+    let reply = link
+        .control(PATIENCE, |api, context| async move {
+            api.append(context, Vec::new()).await
+        })
+        .await;
+    assert!(
+        matches!(reply, Err(LinkError::Refused(Refusal::WrongCluster { .. }))),
+        "{reply:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropping_the_link_ends_its_connections() {
     let mut node = peer_node("127.0.0.1:0", identity(2), answer).await;
     let link = link_to(&node.addr.to_string(), 2, LinkLimits::default());
