@@ -206,15 +206,21 @@ async fn restore(
         .await
         .map_err(|error| error.to_string())?;
 
-    // A backup from the time of the faults may declare itself incomplete, but must have all that it lists.
-    let may_be_incomplete = !is_current && restore.summary().state == BackupState::Incomplete;
+    // A backup from the time of the faults may declare itself incomplete, or that input was deleted while it lagged.
+    // It must still have all that it lists.
+    let state = restore.summary().state;
     let listed = restore.partitions();
     let losses = restore
         .salvage(false)
         .await
         .map_err(|error| error.to_string())?;
     let named = restore.partitions();
-    let is_declared = may_be_incomplete && named == listed;
+    let lacks_only_input = losses
+        .iter()
+        .all(|loss| loss.starts_with("records were deleted after"));
+    let is_expected =
+        state == BackupState::Incomplete || (state == BackupState::Lagging && lacks_only_input);
+    let is_declared = !is_current && is_expected && named == listed;
     if !losses.is_empty() && !is_declared {
         return Err(losses.join("; "));
     }
