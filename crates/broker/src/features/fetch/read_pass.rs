@@ -240,7 +240,10 @@ impl ReadPass {
     /// Whether to respond now instead of waiting for more records.
     pub(super) fn is_enough(&self) -> bool {
         let is_full = (self.lacking_bytes.is_some() || !self.can_grow) && self.bytes > 0;
-        self.failed || is_full || self.bytes + self.unfillable_bytes >= self.min_bytes
+        // As in Kafka, even a fetch that asks for no minimum waits for a read from the bucket.
+        let min_bytes = self.min_bytes.max(usize::from(!self.loads.is_empty()));
+
+        self.failed || is_full || self.bytes + self.unfillable_bytes >= min_bytes
     }
 
     /// Reserves memory for reading `asked` bytes, and at least for the largest batch that the topic allows.
