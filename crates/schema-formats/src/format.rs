@@ -90,9 +90,9 @@ impl Parsed {
         findings.or_at("schema")
     }
 
-    pub(crate) fn serialize(&self) -> Result<String, Invalid> {
+    pub(crate) fn serialize(&self, source: &ResolvedSchema) -> Result<String, Invalid> {
         match &self.format {
-            Format::Protobuf(schema) => schema.serialize(),
+            Format::Protobuf(schema) => schema.serialize(source),
             Format::Avro(_) | Format::Json(_) => {
                 Err(Invalid::new("only a Protobuf schema has a serialized form"))
             }

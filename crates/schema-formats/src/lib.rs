@@ -64,7 +64,7 @@ impl Parsers {
                 JobOutput::Compared(self.compare(reader, writer)?)
             }
             SchemaJob::Serialize(schema) => {
-                JobOutput::Serialized(self.cache.parsed(schema)?.serialize()?)
+                JobOutput::Serialized(self.cache.parsed(schema)?.serialize(schema)?)
             }
             SchemaJob::Decode { schema, payloads } => {
                 JobOutput::Decoded(self.cache.parsed(schema)?.decode(payloads)?)

@@ -135,9 +135,25 @@ impl Call<'_> {
         Ok(sent)
     }
 
-    /// Applies the parameter `normalize`.
+    /// Whether the client leaves out map entries when it numbers the messages of this schema. Several clients send equal
+    /// descriptors but count differently, so only their headers can tell.
+    fn skips_map_entries(&self, schema: &Schema) -> bool {
+        // A descriptor in base64 has no braces.
+        if schema.text.contains('{') {
+            return self.flag("normalize");
+        }
+
+        let client = self.request.header("confluent-client-version");
+        let client = client.or_else(|| self.request.header("user-agent"));
+        let client = client.unwrap_or_default().to_ascii_lowercase();
+
+        let is_javascript = client.starts_with("javascript/") || client.starts_with("axios/");
+        is_javascript || (client.contains("java/") && self.flag("normalize"))
+    }
+
+    /// Gives a Protobuf schema the spelling that has the client's message indexes.
     async fn normalized(&self, subject: &Subject, schema: Schema) -> Result<Schema, Refusal> {
-        if !self.flag("normalize") {
+        if !self.skips_map_entries(&schema) {
             return Ok(schema);
         }
         Ok(self

@@ -99,26 +99,53 @@ async fn normalizing_stores_map_fields() {
 
     // Older nodes stored this very text for the descriptor, whose indexes differ.
     let descriptor = api.descriptor(1).await;
-    assert_eq!(api.post("a", &descriptor).await, Ok(1));
-    assert_eq!(api.register("a", &descriptor).await, Ok(2));
+    assert_eq!(api.post("a", &descriptor).await, Err(40403));
+
+    for (client, normalize, id) in [
+        ("Confluent-Client-Version: python/2.12.0", true, 2),
+        ("User-Agent: python-requests/2.32", true, 2),
+        ("Confluent-Client-Version: java/8.3.1", false, 2),
+        ("Confluent-Client-Version: java/8.3.1", true, 1),
+        ("User-Agent: Java/17", true, 1),
+        ("Confluent-Client-Version: javascript/1.10.0", false, 1),
+    ] {
+        let target = format!("POST /subjects/a/versions?normalize={normalize}");
+        let headers = format!("{client}\r\nContent-Type: application/json\r\n");
+        let added = api.send(&target, &headers, &descriptor.to_string()).await;
+        assert_eq!(added.unwrap()["id"], id, "{client}");
+    }
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_descriptor_gets_a_text_with_its_indexes_if_it_can() {
+async fn a_descriptor_gets_a_text_with_its_indexes_or_none() {
     let cluster = cluster(1).await;
     let api = Api::of(&cluster, 1).await;
     api.register("a", &account(MAP)).await.unwrap();
     let descriptor = api.descriptor(1).await;
 
     api.set_mode("READONLY").await;
-    assert_eq!(api.post("a", &descriptor).await, Ok(1));
-    assert_eq!(api.register("a", &descriptor).await, Ok(1));
+    assert_eq!(api.post("a", &descriptor).await, Err(40403));
+    assert_eq!(api.register("a", &descriptor).await, Err(42205));
 
     api.set_mode("READWRITE").await;
     assert_eq!(api.register("a", &descriptor).await, Ok(2));
     assert_eq!(api.post("a", &descriptor).await, Ok(2));
     assert_eq!(api.post("a", &account(ENTRY)).await, Ok(2));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_descriptor_finds_its_version_during_a_rolling_upgrade() {
+    let cluster = Cluster::start_with(1, |config| {
+        with_parsers(config);
+        config.level_newest = Level::SCHEMAS;
+    })
+    .await;
+    let api = Api::of(&cluster, 1).await;
+
+    api.register("a", &account(MAP)).await.unwrap();
+    assert_eq!(api.post("a", &api.descriptor(1).await).await, Ok(1));
     cluster.stop().await;
 }
 

@@ -5,6 +5,7 @@
 //! - The conversion is quadratic, so the precision and the length of a value are limited.
 
 use apache_avro::types::Value as Datum;
+use prost::encoding::{decode_varint, encode_varint};
 use serde_json::{Map, Value};
 
 use super::Kind;
@@ -12,7 +13,7 @@ use crate::error::Invalid;
 use crate::number::ExactNumber;
 
 /// The largest precision of PostgreSQL. A decimal with a larger one is treated as bytes.
-const PRECISION_MAX: usize = 1000;
+pub(super) const PRECISION_MAX: usize = 1000;
 /// Enough for [`PRECISION_MAX`] digits.
 const BYTES_MAX: usize = 416;
 /// Nine decimal digits.
@@ -86,6 +87,64 @@ impl Decimal {
         let sign = if bytes[0] >= 0x80 { 0xff } else { 0 };
         Ok(Datum::Fixed(size, [vec![sign; padding], bytes].concat()))
     }
+}
+
+/// Formats a `big-decimal`, whose bytes hold the unscaled value as Avro bytes, and then the scale as an Avro int.
+pub(super) fn format_big(bytes: &[u8]) -> Result<String, Invalid> {
+    let malformed = || Invalid::new("the bytes are not a big-decimal");
+    let mut rest = bytes;
+    let length = read_int(&mut rest).and_then(|it| usize::try_from(it).ok());
+    let unscaled = length
+        .and_then(|it| rest.split_off(..it))
+        .ok_or_else(malformed)?;
+    let scale = read_int(&mut rest).ok_or_else(malformed)?;
+    if unscaled.is_empty() || !rest.is_empty() {
+        return Err(malformed());
+    }
+
+    let with_scale = |scale| {
+        Decimal {
+            precision: PRECISION_MAX,
+            scale,
+        }
+        .format(unscaled)
+    };
+    match usize::try_from(scale) {
+        Ok(scale @ ..=PRECISION_MAX) => with_scale(scale),
+        _ => Ok(format!("{}E{:+}", with_scale(0)?, -i64::from(scale))),
+    }
+}
+
+/// Encodes a `big-decimal` with the scale of its text, as Java's `BigDecimal` has it.
+pub(super) fn parse_big(text: &str) -> Option<Vec<u8>> {
+    let number = ExactNumber::parse(text)?;
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let places = mantissa
+        .split_once('.')
+        .map_or(0, |(_, fraction)| fraction.len());
+    let scale = i32::try_from(places)
+        .ok()?
+        .checked_sub(exponent.parse().ok()?)?;
+
+    let digits = ExactNumber::parse(mantissa)?.scaled_digits(places, PRECISION_MAX)?;
+    let unscaled = twos_complement(&digits, number.is_negative());
+
+    let mut bytes = Vec::new();
+    write_int(i32::try_from(unscaled.len()).ok()?, &mut bytes);
+    bytes.extend(unscaled);
+    write_int(scale, &mut bytes);
+    Some(bytes)
+}
+
+/// Avro's int is a zigzag varint, like Protobuf's `sint32`.
+fn read_int(bytes: &mut &[u8]) -> Option<i32> {
+    let zigzag = u32::try_from(decode_varint(bytes).ok()?).ok()?;
+    Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
+}
+
+fn write_int(value: i32, bytes: &mut Vec<u8>) {
+    let zigzag = (value << 1) ^ (value >> 31);
+    encode_varint(zigzag.cast_unsigned().into(), bytes);
 }
 
 /// The shortest encoding of an integer, which has at least one byte.

@@ -3,16 +3,18 @@
 //! Invariants:
 //! - An unknown or invalid logical type is ignored, as the specification requires.
 //! - Conversions are exact. A date or time outside the calendar stays a number, and text with more precision than its
-//!   type is an error. Only a date or a zone for which the type has no place is dropped.
+//!   type is an error. So is a date, a zone or a leap second for which the type has no place.
 
 use apache_avro::Uuid;
 use apache_avro::types::Value as Datum;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use jiff::civil::{self, Date, DateTime, Time};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value};
 
 use super::Kind;
-use super::decimal::Decimal;
+use super::decimal::{Decimal, PRECISION_MAX, format_big, parse_big};
 use crate::document::Document;
 use crate::error::Invalid;
 
@@ -23,6 +25,8 @@ const NANOS_PER_DAY: i128 = 86_400 * NANOS_PER_SECOND;
 #[derive(Clone, Copy)]
 pub(super) enum Logical {
     Decimal(Decimal),
+    /// A decimal whose scale is a part of each value.
+    BigDecimal,
     /// A UUID in 16 fixed bytes. One in a string needs no conversion.
     Uuid,
     Temporal(Temporal),
@@ -41,6 +45,7 @@ impl Logical {
     pub(super) fn of(object: &Map<String, Value>, kind: &Kind) -> Option<Self> {
         let temporal = match (object.get("logicalType")?.as_str()?, kind) {
             ("decimal", _) => return Decimal::of(object, kind).map(Self::Decimal),
+            ("big-decimal", Kind::Bytes) => return Some(Self::BigDecimal),
             ("uuid", Kind::Fixed(16)) => return Some(Self::Uuid),
             ("date", Kind::Int) => Temporal::Date,
             ("time-millis", Kind::Int) => Temporal::Time(3),
@@ -62,6 +67,7 @@ impl Logical {
             (Self::Decimal(decimal), Datum::Bytes(bytes) | Datum::Fixed(_, bytes)) => {
                 Some(decimal.format(bytes)?)
             }
+            (Self::BigDecimal, Datum::Bytes(bytes)) => Some(format_big(bytes)?),
             (Self::Uuid, Datum::Fixed(_, bytes)) => {
                 Uuid::from_slice(bytes).ok().map(|uuid| uuid.to_string())
             }
@@ -71,23 +77,10 @@ impl Logical {
         })
     }
 
-    /// Whether valid text has a date or a zone that this type does not store.
-    pub(super) fn drops_part_of(self, text: &str) -> bool {
-        match self {
-            Self::Temporal(Temporal::Time(_)) => {
-                text.contains(['+', '-', '[']) || text.parse::<DateTime>().is_ok()
-            }
-            Self::Temporal(Temporal::Date | Temporal::LocalTimestamp(_)) => {
-                text.contains('[') || text.parse::<Timestamp>().is_ok()
-            }
-            Self::Temporal(Temporal::Timestamp(_)) | Self::Decimal(_) | Self::Uuid => false,
-        }
-    }
-
     /// Whether valid text looks more like a code than like a value of this type, as `"007"` and `"20260101"` do.
     pub(super) fn is_unusual(self, text: &str) -> bool {
         match self {
-            Self::Decimal(_) => {
+            Self::Decimal(_) | Self::BigDecimal => {
                 text.contains(['e', 'E']) || matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..])
             }
             Self::Temporal(_) | Self::Uuid => !text.contains(['-', ':']),
@@ -99,6 +92,9 @@ impl Logical {
         Ok(Some(match (self, json) {
             (Self::Decimal(decimal), Document::String(text) | Document::Number { text, .. }) => {
                 decimal.parse(text, kind)?
+            }
+            (Self::BigDecimal, Document::String(text) | Document::Number { text, .. }) => {
+                Datum::Bytes(big_decimal(text)?)
             }
             (Self::Uuid, Document::String(text)) => {
                 let uuid = Uuid::try_parse(text).map_err(|_| Invalid::new("expected a UUID"))?;
@@ -117,7 +113,40 @@ impl Logical {
     }
 }
 
+/// Also accepts a well-formed value in base64, which earlier releases printed.
+fn big_decimal(text: &str) -> Result<Vec<u8>, Invalid> {
+    let encoded = || {
+        BASE64_STANDARD
+            .decode(text)
+            .ok()
+            .filter(|it| format_big(it).is_ok())
+    };
+    parse_big(text).or_else(encoded).ok_or_else(|| {
+        Invalid::new(format_args!(
+            "expected a decimal like \"-12.50\", with at most {PRECISION_MAX} digits"
+        ))
+    })
+}
+
 impl Temporal {
+    /// The part of a valid text that the library has ignored.
+    fn ignored_part(self, text: &str) -> Option<&'static str> {
+        let (date, time) = match (text.split_once(['T', 't', ' ']), self) {
+            (Some(parts), _) => parts,
+            (None, Self::Time(_)) => ("", text),
+            (None, _) => (text, ""),
+        };
+        let has_zone = time.contains(['+', '-']) || text.contains('[');
+
+        match self {
+            Self::Timestamp(_) if has_zone && text.ends_with('Z') => Some("a second zone"),
+            Self::Date | Self::Time(_) | Self::LocalTimestamp(_) if has_zone => Some("a zone"),
+            Self::Time(_) if !date.is_empty() => Some("a date"),
+            _ if time.replace(':', "").get(4..6) == Some("60") => Some("a leap second"),
+            _ => None,
+        }
+    }
+
     fn unit_nanos(self) -> i128 {
         match self {
             Self::Date => NANOS_PER_DAY,
@@ -162,6 +191,12 @@ impl Temporal {
         let nanos = nanos.map_err(|_| {
             Invalid::new(format_args!("expected a number or text like \"{example}\""))
         })?;
+
+        if let Some(part) = self.ignored_part(text) {
+            return Err(Invalid::new(format_args!(
+                "\"{text}\" has {part}, which its type cannot store; expected text like \"{example}\""
+            )));
+        }
         if nanos % self.unit_nanos() != 0 {
             let reason = format!("\"{text}\" is more precise than its type");
             return Err(Invalid::new(reason));

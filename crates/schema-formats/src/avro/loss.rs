@@ -14,12 +14,14 @@ use crate::number::{ExactNumber, is_spelled_as_integer};
 /// Counts the scalars in a value by what happens to them. Losses are compared field by field, so the worst is first.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Loss {
-    /// Numbers that are read back with other digits, and times that lose their date or zone.
+    /// Numbers that are read back with other digits.
     altered: usize,
     /// Numbers in a `float` to which a `double` would be closer.
     narrowed: usize,
     /// Numbers that binary floating point only approximates.
     rounded: usize,
+    /// Numbers that are read back as a date or a time.
+    retyped: usize,
     /// Exact values whose spelling suggests another type: `2.0` as an integer, or the string `"1e5"` as a decimal.
     respelled: usize,
 }
@@ -27,30 +29,20 @@ pub(super) struct Loss {
 impl Loss {
     /// The loss of a scalar that was converted to `stored`.
     pub(super) fn of(declared: &Type, given: &Document, stored: &Datum) -> Self {
-        let is_respelled = match (given, stored) {
-            (Document::Number { text, .. }, Datum::Float(float)) => {
-                return Self::of_float(text, *float);
-            }
-            (Document::Number { text, .. }, Datum::Double(float)) => {
-                return Self::of_float(text, *float);
-            }
-            (Document::Number { text, .. }, Datum::Int(_) | Datum::Long(_)) => {
-                !is_spelled_as_integer(text)
-            }
-            (Document::String(text), _) => {
-                let logical = declared.logical;
-                return Self {
-                    altered: logical.is_some_and(|it| it.drops_part_of(text)).into(),
-                    respelled: logical.is_some_and(|it| it.is_unusual(text)).into(),
-                    ..Self::default()
-                };
-            }
-            _ => false,
-        };
-
-        Self {
-            respelled: is_respelled.into(),
-            ..Self::default()
+        let logical = declared.logical;
+        match (given, stored) {
+            (Document::Number { text, .. }, Datum::Float(float)) => Self::of_float(text, *float),
+            (Document::Number { text, .. }, Datum::Double(float)) => Self::of_float(text, *float),
+            (Document::Number { text, .. }, Datum::Int(_) | Datum::Long(_)) => Self {
+                retyped: logical.is_some().into(),
+                respelled: usize::from(!is_spelled_as_integer(text)),
+                ..Self::default()
+            },
+            (Document::String(text), _) => Self {
+                respelled: logical.is_some_and(|it| it.is_unusual(text)).into(),
+                ..Self::default()
+            },
+            _ => Self::default(),
         }
     }
 
@@ -66,7 +58,7 @@ impl Loss {
             altered: usize::from(!keeps_digits),
             narrowed: usize::from(text.parse::<f64>() != Ok(wide)),
             rounded: 1,
-            respelled: 0,
+            ..Self::default()
         }
     }
 }
@@ -76,6 +68,7 @@ impl AddAssign for Loss {
         self.altered += other.altered;
         self.narrowed += other.narrowed;
         self.rounded += other.rounded;
+        self.retyped += other.retyped;
         self.respelled += other.respelled;
     }
 }

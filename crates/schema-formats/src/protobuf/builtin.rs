@@ -2,6 +2,11 @@
 //!
 //! Invariant: the definitions have the names and numbers of the originals, and leave out their file options.
 
+/// The file with Confluent's options, which Kafka Connect uses without importing it.
+pub(super) const META_FILE: &str = "confluent/meta.proto";
+/// The field number of all those options.
+pub(super) const META_NUMBER: u32 = 1088;
+
 /// The text of a file outside `google/protobuf/`, which `protox` provides.
 pub(super) fn source(name: &str) -> Option<String> {
     let (directory, file) = name.strip_suffix(".proto")?.rsplit_once('/')?;

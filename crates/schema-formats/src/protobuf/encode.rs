@@ -2,19 +2,17 @@
 //!
 //! `prost-reflect` reads scalars and well-known types. Objects are read here, because the library names no path in its
 //! errors, and refuses an `Any` that is empty or has an unknown type.
-//!
-//! Invariant: equal documents give equal bytes, which matters for keys. `prost-reflect` writes maps in the order of a
-//! hash table, so their entries are sorted afterwards.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use prost::Message;
-use prost::encoding::{WireType, decode_key, decode_varint};
-use prost_reflect::{DynamicMessage, Kind, MapKey, MessageDescriptor, ReflectMessage, Value};
+use prost_reflect::{
+    DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
+};
 use serde_json::{Map, Value as Json};
 
 use super::decode::{self, BYTES_KEY, Shape, TYPE_KEY, packed_type, shape};
 use super::names::field_named;
+use super::wire::to_bytes;
 use super::{Schema, numbers};
 use crate::error::Invalid;
 use crate::json_text::{self, kind_of};
@@ -26,7 +24,7 @@ pub(crate) fn encode(
 ) -> Result<Vec<u8>, Invalid> {
     let json = json_text::parse(&numbers::exact(descriptor, document)?)?;
     let message = read_message(descriptor, json).map_err(Invalid::in_document)?;
-    let body = to_bytes(&message)?;
+    let body = to_bytes(&message);
 
     // The library checks neither required fields nor the nesting that decoders accept.
     let decoded = DynamicMessage::decode(descriptor.clone(), body.as_slice());
@@ -35,15 +33,16 @@ pub(crate) fn encode(
     Ok([schema.encoded_indexes(descriptor), body].concat())
 }
 
-fn to_bytes(message: &DynamicMessage) -> Result<Vec<u8>, Invalid> {
-    let sorted = with_sorted_maps(
-        &message.descriptor(),
-        &mut message.encode_to_vec().as_slice(),
-    );
-    sorted.ok_or_else(|| Invalid::new("the encoded record is malformed"))
-}
-
 fn read_message(descriptor: &MessageDescriptor, json: Json) -> Result<DynamicMessage, Invalid> {
+    if matches!(shape(descriptor), Shape::Content)
+        && let Some(field) = descriptor.get_field_by_name("value")
+        && let Some(zero) = negative_zero(&field, &json)
+    {
+        let mut wrapper = DynamicMessage::new(descriptor.clone());
+        wrapper.set_field(&field, zero);
+        return Ok(wrapper);
+    }
+
     match (shape(descriptor), json) {
         (Shape::Any, Json::Object(members)) => read_any(descriptor, members),
         (Shape::Object, Json::Object(members)) => {
@@ -69,7 +68,10 @@ fn read_member(message: &mut DynamicMessage, key: &str, json: Json) -> Result<()
             Kind::Message(inner) if !json.is_null() && has_messages(&inner) => {
                 Some(read_messages(&inner, field.is_list(), json)?)
             }
-            _ => read_alone(field.json_name(), json)?.take_field(&field),
+            _ => match negative_zero(&field, &json) {
+                None => read_alone(field.json_name(), json)?.take_field(&field),
+                zero => zero,
+            },
         };
         let Some(value) = value else {
             return Ok(());
@@ -198,7 +200,7 @@ fn read_any(
                 "the schema does not define the type '{url}'; pass only its bytes, in base64 as '{BYTES_KEY}'"
             ))
         })?;
-        to_bytes(&read_packed(&packed, members)?)?
+        to_bytes(&read_packed(&packed, members)?)
     };
 
     any.try_set_field_by_number(1, Value::String(url))
@@ -228,40 +230,20 @@ fn read_packed(
     }
 }
 
-/// Copies a message or group. Sorting changes no length, so the length prefixes remain valid.
-fn with_sorted_maps(descriptor: &MessageDescriptor, input: &mut &[u8]) -> Option<Vec<u8>> {
-    // Each field with its number, and whether it is a map entry.
-    let mut fields: Vec<(u32, bool, Vec<u8>)> = Vec::new();
-    while !input.is_empty() {
-        let start = *input;
-        let (number, wire_type) = decode_key(input).ok()?;
-        let length = match wire_type {
-            WireType::Varint => decode_varint(input).map(|_| 0).ok()?,
-            WireType::SixtyFourBit => 8,
-            WireType::ThirtyTwoBit => 4,
-            WireType::LengthDelimited => usize::try_from(decode_varint(input).ok()?).ok()?,
-            WireType::StartGroup | WireType::EndGroup => 0,
-        };
-        let mut bytes = start[..start.len() - input.len()].to_vec();
-        if wire_type == WireType::EndGroup {
-            fields.push((u32::MAX, false, bytes));
-            break;
-        }
-        let mut content = input.split_off(..length)?;
-        let kind = descriptor.get_field(number).map(|field| field.kind());
-        let kind = kind.or_else(|| Some(descriptor.get_extension(number)?.kind()))?;
-        let inner = kind.as_message();
-        match inner {
-            Some(group) if wire_type == WireType::StartGroup => {
-                bytes.extend(with_sorted_maps(group, input)?);
-            }
-            Some(inner) => bytes.extend(with_sorted_maps(inner, &mut content)?),
-            None => bytes.extend(content),
-        }
-        fields.push((number, inner.is_some_and(|it| it.is_map_entry()), bytes));
+/// The value of a `float` or `double` that is -0.0, which the library takes for the default and drops.
+fn negative_zero(field: &FieldDescriptor, json: &Json) -> Option<Value> {
+    let number = match (field.kind(), json) {
+        (Kind::Float, Json::String(text)) => f64::from(text.parse::<f32>().ok()?),
+        (Kind::Double, Json::String(text)) => text.parse().ok()?,
+        _ => json.as_f64()?,
+    };
+    if number != 0.0 || number.is_sign_positive() || field.is_list() {
+        return None;
     }
-    for entries in fields.chunk_by_mut(|left, right| left.1 && left.0 == right.0) {
-        entries.sort();
+
+    match field.kind() {
+        Kind::Float => Some(Value::F32(-0.0)),
+        Kind::Double => Some(Value::F64(-0.0)),
+        _ => None,
     }
-    Some(fields.into_iter().flat_map(|(.., bytes)| bytes).collect())
 }

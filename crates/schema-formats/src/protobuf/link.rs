@@ -18,9 +18,11 @@ use prost_reflect::{
 };
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
+use super::builtin::{META_FILE, META_NUMBER};
 use super::names::Renames;
 use super::print::{Maps, print};
-use super::uninterpreted::Uninterpreted;
+use super::uninterpreted::{Interpreted, Uninterpreted};
+use super::walk::each_part;
 use super::{Schema, builtin, guards, indexes, packages};
 use crate::error::Invalid;
 use crate::limits::deeper;
@@ -36,21 +38,26 @@ pub(super) fn link(source: &ResolvedSchema) -> Result<(Schema, bool), Invalid> {
         return Err(Invalid::at("line 1, column 1", "the schema is empty"));
     }
 
-    let attempt = |interprets_custom_options| {
-        let mut linker = Linker {
-            imports: &source.imports,
-            pool: DescriptorPool::new(),
-            open: vec![ROOT_NAME.to_owned()],
-            interprets_custom_options,
-        };
-        linker.add(ROOT_NAME, &source.text)
-    };
-
     // The library's errors have no kinds. If the undefined name is not that of an option, the error recurs.
-    match attempt(true) {
-        Err(error) if error.reason().ends_with("is not defined") => attempt(false),
+    match link_with(source, Interpreted::All) {
+        Err(error) if error.reason().ends_with("is not defined") => {
+            link_with(source, Interpreted::None)
+        }
         linked => linked,
     }
+}
+
+pub(super) fn link_with(
+    source: &ResolvedSchema,
+    interpreted: Interpreted,
+) -> Result<(Schema, bool), Invalid> {
+    let mut linker = Linker {
+        imports: &source.imports,
+        pool: DescriptorPool::new(),
+        open: vec![ROOT_NAME.to_owned()],
+        interpreted,
+    };
+    linker.add(ROOT_NAME, &source.text)
 }
 
 struct Linker<'a> {
@@ -58,7 +65,7 @@ struct Linker<'a> {
     pool: DescriptorPool,
     /// The files whose imports are being compiled.
     open: Vec<String>,
-    interprets_custom_options: bool,
+    interpreted: Interpreted,
 }
 
 impl Linker<'_> {
@@ -80,6 +87,22 @@ impl Linker<'_> {
         added.map_err(|error| Invalid::at("descriptor", error))?;
         let linked = file_in(&scratch, name)?;
         guards::check_linked(&linked)?;
+
+        // Without their definitions, the options could not be printed. They hold the scale of a decimal, for example.
+        if !imports_meta(&descriptor)
+            && scratch
+                .all_extensions()
+                .all(|it| it.number() != META_NUMBER)
+            && has_meta_options(&bytes)?
+        {
+            let import = FileDescriptorProto {
+                dependency: vec![META_FILE.to_owned()],
+                ..FileDescriptorProto::default()
+            };
+            // Concatenating two messages merges them.
+            let merged = [bytes, import.encode_to_vec()].concat();
+            return self.add(name, &BASE64_STANDARD.encode(merged));
+        }
 
         let added = self.add_text(
             name,
@@ -104,6 +127,12 @@ impl Linker<'_> {
         };
         // The pool would search these for every option and every error, which is quadratic.
         let places = descriptor.source_code_info.take().unwrap_or_default();
+        if self.interpreted == Interpreted::Confluent
+            && name != META_FILE
+            && !imports_meta(&descriptor)
+        {
+            descriptor.dependency.push(META_FILE.to_owned());
+        }
         self.add_imports(&descriptor)?;
         guards::check_file(&descriptor, &self.pool)?;
 
@@ -132,14 +161,14 @@ impl Linker<'_> {
     fn adapt(&self, descriptor: &mut FileDescriptorProto) -> Result<Uninterpreted, Invalid> {
         let renames = Renames::of(descriptor);
         let mut uninterpreted = Uninterpreted::default();
-        if renames.is_empty() && self.interprets_custom_options {
+        if renames.is_empty() && self.interpreted == Interpreted::All {
             return Ok(uninterpreted);
         }
 
         let mut file = descriptor.transcode_to_dynamic();
         renames.apply(&mut file);
-        if !self.interprets_custom_options {
-            uninterpreted = Uninterpreted::take_from(&mut file);
+        if self.interpreted != Interpreted::All {
+            uninterpreted = Uninterpreted::take_from(&mut file, self.interpreted);
         }
 
         *descriptor = file.transcode_to().map_err(Invalid::new)?;
@@ -187,10 +216,27 @@ fn file_in(pool: &DescriptorPool, name: &str) -> Result<FileDescriptor, Invalid>
     file.ok_or_else(|| Invalid::new(format_args!("the file '{name}' was not compiled")))
 }
 
-/// Renames a descriptor. A `FileDescriptorProto` would lose the custom options, so this uses a dynamic message.
-fn prepared(bytes: &[u8], name: &str, renames: Renames) -> Result<Vec<u8>, Invalid> {
+/// Decodes a descriptor. A `FileDescriptorProto` would lose the custom options.
+fn dynamic_file(bytes: &[u8]) -> Result<DynamicMessage, Invalid> {
     let file = DynamicMessage::decode(FileDescriptorProto::default().descriptor(), bytes);
-    let mut file = file.map_err(|error| Invalid::at("descriptor", error))?;
+    file.map_err(|error| Invalid::at("descriptor", error))
+}
+
+fn imports_meta(descriptor: &FileDescriptorProto) -> bool {
+    descriptor.dependency.iter().any(|it| it == META_FILE)
+}
+
+fn has_meta_options(descriptor: &[u8]) -> Result<bool, Invalid> {
+    let mut is_found = false;
+    each_part(&mut dynamic_file(descriptor)?, |_, part| {
+        is_found |= part.unknown_fields().any(|it| it.number() == META_NUMBER);
+    });
+    Ok(is_found)
+}
+
+/// Renames a descriptor.
+fn prepared(bytes: &[u8], name: &str, renames: Renames) -> Result<Vec<u8>, Invalid> {
+    let mut file = dynamic_file(bytes)?;
     file.set_field_by_name("name", Value::String(name.to_owned()));
     file.clear_field_by_name("source_code_info");
     if has_uninterpreted_options(&file) {

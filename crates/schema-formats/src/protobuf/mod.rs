@@ -20,6 +20,7 @@ mod print;
 mod spelling;
 mod uninterpreted;
 mod walk;
+mod wire;
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,7 @@ pub(crate) use self::compare::compare;
 pub(crate) use self::decode::decode;
 pub(crate) use self::encode::encode;
 use self::print::Maps;
-use self::uninterpreted::Uninterpreted;
+use self::uninterpreted::{Interpreted, Uninterpreted};
 use crate::error::Invalid;
 
 pub(crate) struct Schema {
@@ -64,9 +65,16 @@ impl Schema {
         print::print(&self.file, &self.uninterpreted, Maps::Fields)
     }
 
-    /// The file descriptor in base64, with the interpreted options and without source information.
-    pub(crate) fn serialize(&self) -> Result<String, Invalid> {
-        Ok(BASE64_STANDARD.encode(names::declared_descriptor(&self.file)?))
+    /// The file descriptor in base64, without source information and without the options that have no known number.
+    pub(crate) fn serialize(&self, source: &ResolvedSchema) -> Result<String, Invalid> {
+        let mut file = self.file.clone();
+        if self.uninterpreted.has_confluent_options()
+            && let Ok((completed, _)) = link::link_with(source, Interpreted::Confluent)
+        {
+            file = completed.file;
+        }
+
+        Ok(BASE64_STANDARD.encode(names::declared_descriptor(&file)?))
     }
 
     #[cfg(test)]

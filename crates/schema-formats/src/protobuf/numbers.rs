@@ -5,13 +5,14 @@
 //!
 //! Invariants:
 //! - Only a `float`, a `double` and a fraction in a `Value` are rounded, and never to an infinity.
+//! - No time is cut, and no member replaces one that is spelled differently.
 //! - Whatever else does not match the message is left for the library to report.
 
 use std::collections::BTreeMap;
 
 use prost_reflect::{Kind, MessageDescriptor};
 
-use super::decode::{ANY, packed_type};
+use super::decode::{ANY, Shape, packed_type, shape};
 use super::names::field_named;
 use crate::document::{Document, Members};
 use crate::error::Invalid;
@@ -57,6 +58,7 @@ impl Edits {
                 self.any(descriptor, members)
             }
             Document::Object(members) => self.members(descriptor, members),
+            Document::String(text) if is_time(descriptor) => check_time(text),
             // Only a wrapper such as `Int64Value` is written like its field.
             _ => match descriptor.get_field_by_name("value") {
                 Some(field) => self.scalar(&field.kind(), json),
@@ -72,7 +74,7 @@ impl Edits {
         };
 
         match members.get("value") {
-            Some(value) if is_untyped(&packed) || packed.full_name() == ANY => self
+            Some(value) if !matches!(shape(&packed), Shape::Object) => self
                 .message(&packed, value)
                 .map_err(|it| it.in_field("value")),
             _ => self.members(&packed, members),
@@ -84,7 +86,15 @@ impl Edits {
         descriptor: &MessageDescriptor,
         members: &Members,
     ) -> Result<(), Invalid> {
+        let mut names = BTreeMap::new();
         for (name, json) in members {
+            if let Some(number) = member_number(descriptor, name)
+                && let Some(other) = names.insert(number, name)
+            {
+                let reason = format!("'{other}' and '{name}' are the same key");
+                return Err(Invalid::new(reason));
+            }
+
             if let Some(kind) = member_kind(descriptor, name) {
                 self.value(&kind, json).map_err(|it| it.in_field(name))?;
             }
@@ -149,6 +159,40 @@ fn member_kind(descriptor: &MessageDescriptor, name: &str) -> Option<Kind> {
         Some(field) => Some(field.kind()),
         None => Some(descriptor.get_extension_by_json_name(name)?.kind()),
     }
+}
+
+/// The number of a field, or the value of an integer key. Both have several spellings.
+fn member_number(descriptor: &MessageDescriptor, name: &str) -> Option<i128> {
+    if !descriptor.is_map_entry() {
+        return Some(field_named(descriptor, name)?.number().into());
+    }
+
+    match descriptor.map_entry_key_field().kind() {
+        Kind::String => None,
+        _ => name.parse().ok(),
+    }
+}
+
+fn is_time(descriptor: &MessageDescriptor) -> bool {
+    let name = descriptor.full_name().strip_prefix("google.protobuf.");
+    matches!(name, Some("Timestamp" | "Duration"))
+}
+
+fn check_time(text: &str) -> Result<(), Invalid> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    if whole.contains(":60") {
+        return Err(Invalid::new(format_args!(
+            "\"{text}\" is out of range; a timestamp has no leap seconds"
+        )));
+    }
+
+    let digits = fraction.bytes().take_while(u8::is_ascii_digit);
+    if digits.skip(9).any(|it| it != b'0') {
+        return Err(Invalid::new(format_args!(
+            "\"{text}\" is more precise than a nanosecond"
+        )));
+    }
+    Ok(())
 }
 
 /// Spells an integer without a point or an exponent.

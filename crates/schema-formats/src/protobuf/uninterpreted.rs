@@ -13,23 +13,36 @@ use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage, Value};
 use super::options::quoted;
 use super::walk::each_part;
 
+/// The custom options that are linked with their definitions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Interpreted {
+    All,
+    /// Those of `confluent/meta.proto`, which is imported if necessary.
+    Confluent,
+    None,
+}
+
 /// Each `NAME = VALUE` under the path of the declaration that has it.
 #[derive(Default, PartialEq)]
 pub(super) struct Uninterpreted(BTreeMap<Vec<i32>, Vec<String>>);
 
 impl Uninterpreted {
-    /// Removes the options that Protobuf itself does not define from a parsed file.
-    pub(super) fn take_from(file: &mut DynamicMessage) -> Self {
+    /// Removes the custom options that are not `interpreted` from a parsed file.
+    pub(super) fn take_from(file: &mut DynamicMessage, interpreted: Interpreted) -> Self {
         let mut taken = Self::default();
         each_part(file, |path, part| {
             let standard = part.descriptor();
+            let as_taken = |option: &Value| {
+                as_custom(option, &standard)
+                    .filter(|it| interpreted == Interpreted::None || !is_of_confluent(&name(it)))
+            };
+
             if let Some((_, declaration)) = path.split_last()
                 && let Some(Value::List(options)) =
                     part.get_field_by_name_mut("uninterpreted_option")
             {
-                let mut custom =
-                    Vec::from_iter(options.iter().filter_map(|it| as_custom(it, &standard)));
-                options.retain(|it| as_custom(it, &standard).is_none());
+                let mut custom = Vec::from_iter(options.iter().filter_map(as_taken));
+                options.retain(|it| as_taken(it).is_none());
 
                 custom.sort_by_cached_key(name);
                 taken.0.insert(
@@ -41,9 +54,17 @@ impl Uninterpreted {
         taken
     }
 
+    pub(super) fn has_confluent_options(&self) -> bool {
+        self.0.values().flatten().any(|it| is_of_confluent(it))
+    }
+
     pub(super) fn at(&self, path: &[i32]) -> &[String] {
         self.0.get(path).map_or(&[], Vec::as_slice)
     }
+}
+
+fn is_of_confluent(option: &str) -> bool {
+    option.starts_with("(confluent.") || option.starts_with("(.confluent.")
 }
 
 fn as_custom(option: &Value, standard: &MessageDescriptor) -> Option<UninterpretedOption> {

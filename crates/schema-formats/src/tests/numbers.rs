@@ -84,6 +84,9 @@ fn a_union_keeps_dates_zones_and_codes() {
         ),
         (time, "'string'", "'12:00'", "'12'"),
         (date, "'string'", "'2026-01-01'", "'20260101'"),
+        (date, "'long'", "'2026-01-01'", "5"),
+        (date, "'long'", "{'int':5}", "5.0"),
+        (instant, "'double'", "9007199254740993", "5"),
         (DECIMAL, "'string'", "'0.5'", "'007'"),
     ] {
         let schema = union(&format!("{first},{second}"));
@@ -94,6 +97,70 @@ fn a_union_keeps_dates_zones_and_codes() {
             "{for_second}"
         );
     }
+}
+
+#[test]
+fn a_time_type_refuses_what_it_cannot_store() {
+    for (base, logical, text, part) in [
+        ("int", "date", "2026-01-01T00:00:00+09:00", "a zone"),
+        ("int", "time-millis", "01:00:00-02:00", "a zone"),
+        ("long", "time-micros", "2026-01-01T10:00", "a date"),
+        (
+            "long",
+            "local-timestamp-millis",
+            "9999-12-31 23:00-02:00",
+            "a zone",
+        ),
+        (
+            "long",
+            "local-timestamp-millis",
+            "2026-01-01T10:00[Asia/Tokyo]",
+            "a zone",
+        ),
+        (
+            "long",
+            "timestamp-millis",
+            "2026-01-01T10:00+02:00Z",
+            "a second zone",
+        ),
+        (
+            "long",
+            "timestamp-millis",
+            "2016-12-31T23:59:60Z",
+            "a leap second",
+        ),
+    ] {
+        let schema = avro(&format!("{{'type':'{base}','logicalType':'{logical}'}}"));
+        assert_has(&stored(&schema, &format!("'{text}'")).unwrap_err(), part);
+    }
+}
+
+#[test]
+fn a_big_decimal_keeps_its_digits_and_its_scale() {
+    let schema = union("{'type':'bytes','logicalType':'big-decimal'}");
+    assert_eq!(encode(&schema, "12.34"), Ok(vec![0, 8, 4, 4, 0xd2, 4]));
+
+    for (given, shown) in [
+        ("'1234'", "'1234'"),
+        ("-1.50", "'-1.50'"),
+        ("19.999999999999999999", "'19.999999999999999999'"),
+        ("'0E-3'", "'0.000'"),
+        ("'1.2e4'", "'12E+3'"),
+        ("'1e-2000000000'", "'1E-2000000000'"),
+        ("'BATSBA=='", "'12.34'"),
+    ] {
+        assert_eq!(stored(&schema, given).unwrap(), shown);
+        assert_eq!(encode(&schema, given), encode(&schema, shown));
+    }
+
+    assert_has(
+        &stored(&schema, "'abcd'").unwrap_err(),
+        "expected a decimal",
+    );
+    assert_has(
+        &decode(&schema, &[0, 4, 4, 4]).unwrap_err(),
+        "not a big-decimal",
+    );
 }
 
 #[test]

@@ -229,3 +229,72 @@ fn a_oneof_takes_one_field() {
     assert_eq!(encode(&schema, "{'a':0,'b':null}"), Ok(vec![0, 8, 0]));
     assert_has(&encode(&schema, "{'a':0,'b':{}}").unwrap_err(), "oneof 'o'");
 }
+
+#[test]
+fn descriptors_keep_the_options_that_connect_does_not_import() {
+    use prost::Message as _;
+    use prost_reflect::prost_types::FileDescriptorProto;
+    use prost_reflect::{DynamicMessage, ReflectMessage as _};
+
+    let sent_by_connect = |scale: u32| {
+        let served = serialize(&proto3(&format!(
+            "message M {{ bytes price = 1 [(other) = 1, (confluent.field_meta) = {{
+                params: [{{ key: 'precision', value: '9' }}, {{ key: 'scale', value: '{scale}' }}] }}]; }}"
+        )));
+        let bytes = BASE64_STANDARD.decode(&*served.text).unwrap();
+        let descriptor = FileDescriptorProto::default().descriptor();
+        let mut file = DynamicMessage::decode(descriptor, bytes.as_slice()).unwrap();
+        file.clear_field_by_name("dependency");
+        proto(&BASE64_STANDARD.encode(file.encode_to_vec()))
+    };
+
+    let stored = normalize(&sent_by_connect(2)).1.unwrap();
+    assert_has(&stored, r#"{ key: "scale", value: "2" }"#);
+    assert_eq!(digest(&proto(&stored)), digest(&sent_by_connect(2)));
+    assert_ne!(digest(&proto(&stored)), digest(&sent_by_connect(4)));
+}
+
+#[test]
+fn a_zero_keeps_its_sign() {
+    let schema = proto3(
+        "import 'google/protobuf/wrappers.proto'; import 'google/protobuf/struct.proto'; import 'google/protobuf/any.proto';
+        message M { google.protobuf.DoubleValue a = 1; google.protobuf.FloatValue b = 2; double c = 3; float d = 4;
+            map<string, double> e = 5; repeated float f = 6; google.protobuf.Value g = 7; google.protobuf.Any h = 8; }",
+    );
+    let document = "{'a':Z,'b':Z,'c':Z,'d':Z,'e':{'k':Z},'f':[Z],'g':Z,\
+        'h':{'@type':'x/google.protobuf.FloatValue','value':Z}}";
+
+    for zero in ["0.0", "-0.0"] {
+        assert_round_trip(&schema, &document.replace('Z', zero));
+    }
+}
+
+#[test]
+fn members_are_not_merged_and_times_are_not_cut() {
+    let schema = proto3(
+        "import 'google/protobuf/timestamp.proto'; import 'google/protobuf/duration.proto'; import 'google/protobuf/any.proto';
+        message M { map<int32, int32> by_id = 1; map<uint64, M> inner = 2; map<string, int32> named = 3;
+            google.protobuf.Timestamp at = 4; repeated google.protobuf.Duration spans = 5; google.protobuf.Any any = 6; }",
+    );
+
+    for (document, reason) in [
+        (
+            "{'by_id':{'1':1,'01':2}}",
+            "$.by_id: '01' and '1' are the same key",
+        ),
+        ("{'inner':{'1':{},'+1':{}}}", "the same key"),
+        ("{'by_id':{},'byId':{}}", "the same key"),
+        ("{'at':'2026-01-01T00:00:00.1234567891Z'}", "nanosecond"),
+        ("{'at':'2016-12-31T23:59:60Z'}", "leap second"),
+        ("{'spans':['0.0000000001s']}", "nanosecond"),
+        (
+            "{'any':{'@type':'x/google.protobuf.Duration','value':'0.0000000001s'}}",
+            "nanosecond",
+        ),
+    ] {
+        assert_has(&encode(&schema, document).unwrap_err(), reason);
+    }
+
+    let exact = "{'by_id':{'01':1},'named':{'1':1,'01':2},'spans':['0.1234567890s']}";
+    encode(&schema, exact).unwrap();
+}

@@ -254,15 +254,20 @@ impl Registry {
             LookedUp::New(new) => new,
         };
 
-        let substitute = new.substitute();
+        let substitute = new.substitute;
+        let difference = new.difference();
         let outcome = self
             .add_checked(principal, schemas, subject, new.stored)
             .await;
-        match (outcome, substitute) {
-            (Err(refusal), Some(version)) if is_final(&refusal) => {
+        match (outcome, substitute, difference) {
+            (Err(refusal), Some(version), _) if is_final(&refusal) => {
                 Ok(version_of(schemas, subject, version)?)
             }
-            (outcome, _) => outcome,
+            (Err(RegistryFailure::Refused(refusal)), _, Some(difference)) => Err(refusal
+                .kind
+                .because(format!("{refusal}; {difference}"))
+                .into()),
+            (outcome, ..) => outcome,
         }
     }
 

@@ -41,19 +41,26 @@ pub(super) struct NewSchema {
     /// A soft-deleted version that has the schema.
     pub(super) deleted: Option<Version>,
     /// A live version that differs only in its message indexes.
-    pub(super) renumbered: Option<Version>,
+    renumbered: Option<Version>,
+    /// The version to use if none can be added. Below [`Level::INTEGRITY`], a descriptor gets the one that older nodes
+    /// return, so that its producer survives a rolling upgrade.
+    pub(super) substitute: Option<Version>,
     is_descriptor: bool,
 }
 
 impl NewSchema {
-    /// The version to use if none can be added. Clients that send descriptors also read the indexes by descriptors, in
-    /// which all spellings are equal.
-    pub(super) fn substitute(&self) -> Option<Version> {
-        if self.is_descriptor {
-            self.renumbered
+    /// Why a version that looks equal does not count.
+    pub(super) fn difference(&self) -> Option<String> {
+        let (number, _) = self.renumbered?;
+        let remedy = if self.is_descriptor {
+            "Let this client register its schema once, or set use.latest.version=true if it writes only top-level messages"
         } else {
-            None
-        }
+            "Register this spelling too, or set normalize.schemas=true exactly if that version has map<> fields"
+        };
+
+        Some(format!(
+            "version {number} spells its maps differently, so consumers would confuse its nested messages. {remedy}"
+        ))
     }
 }
 
@@ -297,7 +304,13 @@ impl Registry {
             return Ok(LookedUp::Live(version));
         }
 
+        let has_substitute = identity.is_descriptor && self.may_have_older_nodes();
         Ok(LookedUp::New(NewSchema {
+            substitute: if has_substitute {
+                matches.renumbered
+            } else {
+                None
+            },
             deleted: exact.or(matches.equal),
             renumbered: matches.renumbered,
             is_descriptor: identity.is_descriptor,

@@ -30,12 +30,9 @@ fn unknown_schema(key: SchemaKey) -> RegistryError {
 }
 
 fn not_found(new: &NewSchema) -> RegistryError {
-    Kind::UnknownSchema.because(match new.renumbered {
+    Kind::UnknownSchema.because(match new.difference() {
         None => "Schema not found".to_owned(),
-        Some((number, _)) => format!(
-            "Schema not found; version {number} spells its maps differently, so consumers would confuse its nested messages. \
-             Register this spelling too, or set normalize.schemas=true exactly if that version has map<> fields"
-        ),
+        Some(difference) => format!("Schema not found; {difference}"),
     })
 }
 
@@ -142,7 +139,7 @@ impl Registry {
                         deleted: Some(version),
                         ..
                     }) if deleted => version,
-                    LookedUp::New(new) => new.substitute().ok_or_else(|| not_found(&new))?,
+                    LookedUp::New(new) => new.substitute.ok_or_else(|| not_found(&new))?,
                 };
                 Ok(SchemaReply::Version(version_of(&schemas, &subject, found)?))
             }
