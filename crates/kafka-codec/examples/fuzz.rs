@@ -1,4 +1,4 @@
-//! Millions of damaged inputs through every request decoder and that of record batches, on stable Rust:
+//! Millions of damaged inputs through every request decoder and those of records, on stable Rust:
 //!
 //! `cargo run --release -p floe-kafka-codec --example fuzz -- [INPUTS] [SEED]`
 //!
@@ -10,6 +10,8 @@
 mod batch;
 #[path = "../fuzz/corpus.rs"]
 mod corpus;
+#[path = "../fuzz/legacy.rs"]
+mod legacy;
 #[path = "../fuzz/mutation.rs"]
 mod mutation;
 #[path = "../fuzz/target.rs"]
@@ -31,7 +33,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let last = Arc::new(Mutex::new(Vec::new()));
     print_on_panic(&last);
     let (mut decoded, mut refused, mut headless) = (0u64, 0u64, 0u64);
-    let share = inputs.div_ceil(TARGETS.len() as u64 + 1);
+    let share = inputs.div_ceil(TARGETS.len() as u64 + 2);
     for target in TARGETS {
         let own = corpus::of(target.api, &corpus);
         let mut mutator = Mutator::new(&own, &corpus, seed ^ (target.api.number() as u64) << 32);
@@ -45,16 +47,23 @@ fn main() -> Result<(), Box<dyn Error>> {
             }
         }
     }
-    let batches = corpus::batches();
-    let bodies: Vec<_> = batches.iter().map(|(_, body)| body.clone()).collect();
-    let mut mutator = Mutator::new(&bodies, &batches, seed);
-    for _ in 0..share {
-        let body = mutator.input();
-        last.lock().expect("one thread").clone_from(&body);
-        let is_read = batch::run(&body);
-        decoded += u64::from(is_read);
-        refused += u64::from(!is_read);
+
+    let decoders: [fn(&[u8]) -> bool; 2] = [batch::run, legacy::run];
+    for (run, seeds) in decoders
+        .into_iter()
+        .zip([corpus::batches(), legacy::seeds()])
+    {
+        let bodies: Vec<_> = seeds.iter().map(|(_, body)| body.clone()).collect();
+        let mut mutator = Mutator::new(&bodies, &seeds, seed);
+        for _ in 0..share {
+            let body = mutator.input();
+            last.lock().expect("one thread").clone_from(&body);
+            let is_read = run(&body);
+            decoded += u64::from(is_read);
+            refused += u64::from(!is_read);
+        }
     }
+
     println!("{} frames in the corpus, seed {seed}", corpus.len());
     println!(
         "{} inputs: {decoded} decoded, {refused} refused, {headless} without a header",

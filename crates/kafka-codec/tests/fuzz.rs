@@ -6,6 +6,8 @@
 mod batch;
 #[path = "../fuzz/corpus.rs"]
 mod corpus;
+#[path = "../fuzz/legacy.rs"]
+mod legacy;
 #[path = "../fuzz/mutation.rs"]
 mod mutation;
 #[path = "../fuzz/target.rs"]
@@ -65,4 +67,20 @@ fn damaged_record_batches_give_records_or_errors() {
     let readable = (0..INPUTS).filter(|_| batch::run(&mutator.input())).count();
     assert!(readable > INPUTS / 50, "{readable}");
     assert!(readable < INPUTS * 49 / 50, "{readable}");
+}
+
+#[test]
+fn damaged_messages_of_old_formats_give_readable_batches_or_errors() {
+    let seeds = legacy::seeds();
+    let inputs: Vec<_> = seeds.iter().map(|(_, input)| input.clone()).collect();
+    assert!(inputs.iter().all(|input| legacy::run(input)));
+
+    // Each input is converted four times.
+    let count = INPUTS / 4;
+    let mut mutator = Mutator::new(&inputs, &seeds, 1);
+    let converted = (0..count).filter(|_| legacy::run(&mutator.input())).count();
+    assert!(
+        (count / 50..count * 49 / 50).contains(&converted),
+        "{converted}"
+    );
 }

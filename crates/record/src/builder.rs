@@ -1,14 +1,14 @@
 //! Builds v2 record batches.
 //!
 //! Records are encoded when they are added. Compression and the checksum are deferred to `build`,
-//! so a producer can set the sequence number last. Every non-empty batch that it builds passes
-//! `validate`.
+//! so a producer can set the sequence number last. Every non-empty batch with consecutive offsets
+//! passes `validate`.
 
 use bytes::{BufMut, Bytes};
 use floe_model::{ProducerEpoch, ProducerId, Sequence};
 
 use crate::batch::BATCH_PREFIX_BYTES;
-use crate::header::{BATCH_HEADER_BYTES, CONTROL, TRANSACTIONAL};
+use crate::header::{BATCH_HEADER_BYTES, CONTROL, LOG_APPEND_TIME, TRANSACTIONAL};
 use crate::{Compression, Record, varint};
 
 /// Collects records into one batch. The caller must keep the size below `limits::BATCH_BYTES_MAX`.
@@ -22,6 +22,7 @@ pub struct BatchBuilder {
     base_sequence: Sequence,
     base_timestamp_ms: i64,
     max_timestamp_ms: i64,
+    last_offset_delta: i32,
     record_count: u32,
     records: Vec<u8>,
 }
@@ -38,6 +39,7 @@ impl BatchBuilder {
             base_sequence: Sequence(-1),
             base_timestamp_ms: 0,
             max_timestamp_ms: i64::MIN,
+            last_offset_delta: -1,
             record_count: 0,
             records: Vec::new(),
         }
@@ -68,11 +70,25 @@ impl BatchBuilder {
         self
     }
 
+    /// Declares that a broker has set the timestamps, which must all be the same.
+    pub(crate) fn log_append_time(&mut self) -> &mut Self {
+        self.flags |= LOG_APPEND_TIME;
+        self
+    }
+
     /// Appends a record.
     ///
     /// # Panics
     /// If a key, value or header is larger than `i32::MAX`, which no limit of Floe allows.
     pub fn push(&mut self, record: &Record) {
+        self.push_at(self.last_offset_delta + 1, record);
+    }
+
+    /// Like [`Self::push`], but may leave out offsets, as compaction does.
+    pub(crate) fn push_at(&mut self, offset_delta: i32, record: &Record) {
+        debug_assert!(offset_delta > self.last_offset_delta);
+        self.last_offset_delta = offset_delta;
+
         if self.record_count == 0 {
             self.base_timestamp_ms = record.timestamp_ms;
         }
@@ -80,7 +96,7 @@ impl BatchBuilder {
         // Use wrapping arithmetic, as the decoder does, so that any two timestamps have a valid
         // delta.
         let timestamp_delta_ms = record.timestamp_ms.wrapping_sub(self.base_timestamp_ms);
-        let offset_delta = i64::from(self.record_count);
+        let offset_delta = i64::from(offset_delta);
 
         let headers = record.headers.iter();
         let headers = headers.map(|h| bytes_len(Some(&h.key)) + bytes_len(h.value.as_ref()));
@@ -137,7 +153,7 @@ impl BatchBuilder {
         batch.put_i8(2);
         batch.put_u32(0);
         batch.put_i16(self.compression as i16 | self.flags);
-        batch.put_i32(record_count - 1);
+        batch.put_i32(self.last_offset_delta);
         batch.put_i64(self.base_timestamp_ms);
         batch.put_i64(self.max_timestamp_ms);
         batch.put_i64(self.producer_id.0);

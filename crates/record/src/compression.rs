@@ -13,6 +13,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
+pub(crate) use self::lz4::with_header_checksum as with_lz4_header_checksum;
 use self::output::Output;
 use crate::BatchError;
 

@@ -60,6 +60,21 @@ pub(super) fn is_readable_by_java_client(mut packed: &[u8]) -> bool {
     frame.has(FLAG_INDEPENDENT) && frame.skip(&mut packed).is_ok() && packed.is_empty()
 }
 
+/// Copies the data, with the right checksum in the header of its first frame. Returns `None` if it has no header.
+pub(crate) fn with_header_checksum(packed: &[u8]) -> Option<Vec<u8>> {
+    let descriptor = packed.strip_prefix(&MAGIC)?;
+    let has_size = descriptor.first()? & FLAG_CONTENT_SIZE != 0;
+    let descriptor = descriptor.get(..if has_size { 10 } else { 2 })?;
+
+    let mut corrected = packed.to_vec();
+    *corrected.get_mut(MAGIC.len() + descriptor.len())? = header_checksum(descriptor);
+    Some(corrected)
+}
+
+fn header_checksum(descriptor: &[u8]) -> u8 {
+    XxHash32::oneshot(0, descriptor).to_le_bytes()[1]
+}
+
 /// What the header of a frame declares.
 struct Frame {
     flags: u8,
@@ -91,9 +106,9 @@ impl Frame {
             _ => Some(input.try_get_u64_le().ok()?),
         };
 
-        let hash = XxHash32::oneshot(0, &descriptor[..descriptor.len() - input.len()]);
+        let expected = header_checksum(&descriptor[..descriptor.len() - input.len()]);
         let checksum = input.try_get_u8().ok()?;
-        if checksum != hash.to_le_bytes()[1] || flags & FIXED_FLAGS_MASK != FIXED_FLAGS {
+        if checksum != expected || flags & FIXED_FLAGS_MASK != FIXED_FLAGS {
             return None;
         }
 
