@@ -5,16 +5,16 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use floe_env::{AcceptedConnection, Env, Port, SecuredStream, Stream, Tls, TlsError};
+use floe_env::{AcceptedConnection, Env, Port, SecuredStream, Stream, Tls, TlsError, Vfs};
 use futures::future::BoxFuture;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::BufReader;
 use tokio_rustls::TlsConnector;
 
-use crate::credentials::{Credentials, authorities};
+use crate::credentials::{Credentials, authorities, authorities_in};
 use crate::explain::explain;
-use crate::files::{FileFault, TlsFiles};
+use crate::files::{FileFault, Identity, Pem, TlsFiles};
 use crate::node::TlsNet;
 use crate::session::{self, TlsProviders};
 
@@ -34,17 +34,35 @@ const SYSTEM_CA_FILES: [&str; 4] = [
 /// # Errors
 /// The file cannot be read or has no certificate.
 pub fn client_env(env: &Env, ca: &Path) -> Result<Env, FileFault> {
-    let (authorities, _) = authorities(&*env.vfs, ca)?;
+    pem_env(env, &Pem::read(&*env.vfs, ca)?, None)
+}
+
+/// Like [`client_env`], with CAs that are already in memory. The client presents `identity`, if there is one.
+///
+/// # Errors
+/// A certificate or the key is missing, or they do not match.
+pub fn pem_env(env: &Env, cas: &Pem, identity: Option<&Identity>) -> Result<Env, FileFault> {
+    let (authorities, _) = authorities_in(cas)?;
     let providers = TlsProviders::new(Arc::clone(&env.clock));
-    Ok(around(env, session::client(authorities, None, &providers)))
+    let own = identity.map(|identity| Credentials::of(identity, &providers.provider));
+
+    let config = session::client(authorities, own.transpose()?.as_ref(), &providers);
+    Ok(around(env, config))
+}
+
+/// Returns the system's CAs, or `None` if it has none.
+#[must_use]
+pub fn system_cas(vfs: &dyn Vfs) -> Option<Pem> {
+    SYSTEM_CA_FILES
+        .into_iter()
+        .filter_map(|file| Pem::read(vfs, Path::new(file)).ok())
+        .find(|cas| authorities_in(cas).is_ok())
 }
 
 /// Like [`client_env`], with the system's CAs. Returns `None` if the system has none.
 #[must_use]
 pub fn public_env(env: &Env) -> Option<Env> {
-    SYSTEM_CA_FILES
-        .into_iter()
-        .find_map(|file| client_env(env, Path::new(file)).ok())
+    pem_env(env, &system_cas(&*env.vfs)?, None).ok()
 }
 
 /// Like [`client_env`], for a server outside the cluster. The file may also hold the server's own certificate.
@@ -54,7 +72,21 @@ pub fn public_env(env: &Env) -> Option<Env> {
 pub fn external_env(env: &Env, trusted: &Path) -> Result<Env, FileFault> {
     let (authorities, certificates) = authorities(&*env.vfs, trusted)?;
     let providers = TlsProviders::new(Arc::clone(&env.clock));
-    let config = session::to_external_server(&authorities, certificates, &providers);
+    let config = session::to_external_server(&authorities, certificates, None, &providers);
+    Ok(around(env, config))
+}
+
+/// Like [`external_env`], for a client that presents the certificate in `files`.
+///
+/// # Errors
+/// The files cannot be read, the key does not match the certificate, or no CA is given.
+pub fn external_certified_env(env: &Env, files: &TlsFiles) -> Result<Env, FileFault> {
+    let providers = TlsProviders::new(Arc::clone(&env.clock));
+    let own = Credentials::read(files, &*env.vfs, &providers.provider)?;
+    let trusted = files.ca.clone().unwrap_or_default();
+    let (authorities, certificates) = authorities(&*env.vfs, &trusted)?;
+
+    let config = session::to_external_server(&authorities, certificates, Some(&own), &providers);
     Ok(around(env, config))
 }
 

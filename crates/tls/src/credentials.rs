@@ -15,7 +15,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::explain::defect;
-use crate::files::{self, FileFault, TlsFiles};
+use crate::files::{FileFault, Identity, Pem, TlsFiles};
 
 /// The names and validity period in a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,24 +69,33 @@ impl Credentials {
         vfs: &dyn Vfs,
         provider: &CryptoProvider,
     ) -> Result<Self, FileFault> {
-        let chain = files::certificates(vfs, &files.cert)?;
+        let identity = Identity {
+            chain: Pem::read(vfs, &files.cert)?,
+            key: Pem::read(vfs, &files.key)?,
+        };
+        let mut credentials = Self::of(&identity, provider)?;
+
+        if let Some(path) = &files.ca {
+            let (authorities, certificates) = authorities(vfs, path)?;
+            credentials.authorities = Some(authorities);
+            credentials.authority_certificates = certificates;
+        }
+        Ok(credentials)
+    }
+
+    /// Credentials without CAs.
+    pub(crate) fn of(identity: &Identity, provider: &CryptoProvider) -> Result<Self, FileFault> {
+        let chain = identity.chain.certificates()?;
         let facts = chain.first().and_then(Facts::of);
         let facts = facts.ok_or_else(|| FileFault::NoCertificate {
-            path: files.cert.clone(),
+            path: identity.chain.origin.clone(),
         })?;
-        let certified = certified_key(chain, files, vfs, provider)?;
-        let (authorities, authority_certificates) = match &files.ca {
-            Some(path) => {
-                let (authorities, certificates) = authorities(vfs, path)?;
-                (Some(authorities), certificates)
-            }
-            None => (None, Vec::new()),
-        };
+
         Ok(Self {
-            certified: Arc::new(certified),
+            certified: Arc::new(certified_key(chain, identity, provider)?),
             facts,
-            authorities,
-            authority_certificates,
+            authorities: None,
+            authority_certificates: Vec::new(),
         })
     }
 
@@ -111,19 +120,18 @@ impl Credentials {
 /// Pairs a chain with the key of its first certificate. An error names the file that must be corrected.
 fn certified_key(
     chain: Vec<CertificateDer<'static>>,
-    files: &TlsFiles,
-    vfs: &dyn Vfs,
+    identity: &Identity,
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, FileFault> {
     let unusable = |path: &Path, reason: String| FileFault::Unusable {
         path: path.to_owned(),
         reason,
     };
-    let key = files::private_key(vfs, &files.key)?;
+    let key = identity.key.private_key()?;
     let key = provider.key_provider.load_private_key(key).map_err(|_| {
         let reason = "the key is damaged or of an unsupported type or size; use RSA with 2048 to 8192 bits \
                       (not RSA-PSS), ECDSA with P-256, P-384 or P-521, or Ed25519";
-        unusable(&files.key, reason.to_owned())
+        unusable(&identity.key.origin, reason.to_owned())
     })?;
     let public_key = key.public_key().map(|public| public.to_vec());
     let is_of_key = |certificate: &CertificateDer<'_>| {
@@ -138,12 +146,15 @@ fn certified_key(
     };
     match chain.iter().enumerate().find(|(_, one)| is_of_key(one)) {
         None => Err(FileFault::ForeignKey {
-            key: files.key.clone(),
-            cert: files.cert.clone(),
+            key: identity.key.origin.clone(),
+            cert: identity.chain.origin.clone(),
         }),
         Some((0, own)) => {
             ParsedCertificate::try_from(own).map_err(|error| {
-                unusable(&files.cert, format!("the certificate {}", defect(&error)))
+                unusable(
+                    &identity.chain.origin,
+                    format!("the certificate {}", defect(&error)),
+                )
             })?;
             Ok(CertifiedKey::new(chain, key))
         }
@@ -153,7 +164,7 @@ fn certified_key(
                  followed by its issuers",
                 index + 1
             );
-            Err(unusable(&files.cert, reason))
+            Err(unusable(&identity.chain.origin, reason))
         }
     }
 }
@@ -163,12 +174,18 @@ pub(crate) fn authorities(
     vfs: &dyn Vfs,
     path: &Path,
 ) -> Result<(Arc<RootCertStore>, Vec<CertificateDer<'static>>), FileFault> {
-    let certificates = files::certificates(vfs, path)?;
+    authorities_in(&Pem::read(vfs, path)?)
+}
+
+pub(crate) fn authorities_in(
+    pem: &Pem,
+) -> Result<(Arc<RootCertStore>, Vec<CertificateDer<'static>>), FileFault> {
+    let certificates = pem.certificates()?;
     let mut roots = RootCertStore::empty();
     for certificate in &certificates {
         let added = roots.add(certificate.clone());
         added.map_err(|error| FileFault::Unusable {
-            path: path.to_owned(),
+            path: pem.origin.clone(),
             reason: format!("one of its certificates {}", defect(&error)),
         })?;
     }

@@ -1,4 +1,4 @@
-//! Reads the PEM files that configure TLS.
+//! Reads the PEM files and texts that configure TLS.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -105,25 +105,57 @@ pub(crate) fn without_marks(mut pem: &[u8]) -> Vec<u8> {
     kept
 }
 
-/// All certificates in a file; at least one.
-pub(crate) fn certificates(
-    vfs: &dyn Vfs,
-    path: &Path,
-) -> Result<Vec<CertificateDer<'static>>, FileFault> {
-    let bytes = read(vfs, path)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-    found
-        .ok()
-        .filter(|found| !found.is_empty())
-        .ok_or_else(|| FileFault::NoCertificate {
-            path: path.to_owned(),
-        })
+/// The contents of a PEM file, or PEM text that a program has supplied.
+pub struct Pem {
+    /// The file, or what errors call the text.
+    pub(crate) origin: PathBuf,
+    bytes: Vec<u8>,
 }
 
-/// The first private key in a file.
-pub(crate) fn private_key(vfs: &dyn Vfs, path: &Path) -> Result<PrivateKeyDer<'static>, FileFault> {
-    let bytes = read(vfs, path)?;
-    PrivateKeyDer::from_pem_slice(&bytes).map_err(|_| FileFault::NoKey {
-        path: path.to_owned(),
-    })
+/// A certificate chain, starting with this side's own certificate, and its private key.
+pub struct Identity {
+    /// The certificates.
+    pub chain: Pem,
+    /// The key.
+    pub key: Pem,
+}
+
+impl Pem {
+    /// Reads a file.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn read(vfs: &dyn Vfs, path: &Path) -> Result<Self, FileFault> {
+        Ok(Self {
+            origin: path.to_owned(),
+            bytes: read(vfs, path)?,
+        })
+    }
+
+    /// Takes text, to which errors refer by `description`.
+    #[must_use]
+    pub fn text(description: &str, text: &[u8]) -> Self {
+        Self {
+            origin: description.into(),
+            bytes: without_marks(text),
+        }
+    }
+
+    /// All certificates; at least one.
+    pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, FileFault> {
+        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.bytes).collect();
+        match found {
+            Ok(found) if !found.is_empty() => Ok(found),
+            _ => Err(FileFault::NoCertificate {
+                path: self.origin.clone(),
+            }),
+        }
+    }
+
+    /// The first private key.
+    pub(crate) fn private_key(&self) -> Result<PrivateKeyDer<'static>, FileFault> {
+        PrivateKeyDer::from_pem_slice(&self.bytes).map_err(|_| FileFault::NoKey {
+            path: self.origin.clone(),
+        })
+    }
 }

@@ -18,6 +18,7 @@ mod files;
 mod first_byte;
 mod node;
 mod objection;
+mod pinning;
 mod plaintext;
 mod port;
 mod principal;
@@ -25,7 +26,10 @@ mod revocation;
 mod session;
 
 pub use authority::{Authority, IssueError, IssuedCertificate, PrivateKeyPem, Validity};
-pub use client::{certified_env, client_env, external_env, pinned_env, public_env};
-pub use files::{FileFault, TlsFiles};
+pub use client::{
+    certified_env, client_env, external_certified_env, external_env, pem_env, pinned_env,
+    public_env, system_cas,
+};
+pub use files::{FileFault, Identity, Pem, TlsFiles};
 pub use node::{ClientPorts, Mode, NodeTls, NodeTlsSettings, PeerPort};
 pub use principal::{Case, InvalidPrincipalRules, PrincipalRule, PrincipalRules};

@@ -137,7 +137,7 @@ impl NodeTls {
     ) {
         self.certificates.push(Arc::clone(certificates));
         self.ports.extend(ports.iter().map(|&(port, mode)| {
-            let tls = PortTls::new(mode, Arc::clone(certificates), principals.cloned());
+            let tls = PortTls::new(port, mode, Arc::clone(certificates), principals.cloned());
             (port, Arc::new(tls))
         }));
     }

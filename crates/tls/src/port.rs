@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use floe_env::{AcceptedConnection, CertificateFault, SecuredStream, Stream, Tls, TlsError};
+use floe_env::{AcceptedConnection, CertificateFault, Port, SecuredStream, Stream, Tls, TlsError};
 use futures::future::BoxFuture;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -27,6 +27,8 @@ use crate::principal::PrincipalRules;
 
 /// The time limit for the TLS handshake, counted from the first byte.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
+/// The same for HTTP, whose clients include phones on bad networks. The console applies a shorter limit itself.
+const HTTP_HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// How long to keep a rejected connection open, so that the peer can read the TLS alert.
 const DRAIN_LIMIT: Duration = Duration::from_secs(1);
 const DRAIN_BYTES_MAX: usize = 64 << 10;
@@ -34,6 +36,7 @@ const DRAIN_BYTES_MAX: usize = 64 << 10;
 /// TLS of one port.
 pub(crate) struct PortTls {
     mode: Mode,
+    handshake_limit: Duration,
     is_closed: AtomicBool,
     /// Whether this port offered TLS after the last reload of the certificate files.
     was_offered: AtomicBool,
@@ -45,12 +48,18 @@ pub(crate) struct PortTls {
 
 impl PortTls {
     pub(crate) fn new(
+        kind: Port,
         mode: Mode,
         certificates: Arc<Certificates>,
         principals: Option<Arc<PrincipalRules>>,
     ) -> Self {
         let port = Self {
             mode,
+            handshake_limit: if kind == Port::Http {
+                HTTP_HANDSHAKE_LIMIT
+            } else {
+                HANDSHAKE_LIMIT
+            },
             is_closed: AtomicBool::new(false),
             was_offered: AtomicBool::new(false),
             principals,
@@ -103,7 +112,7 @@ impl PortTls {
         }
         let acceptor = TlsAcceptor::from(self.certificates.server_config());
         let accepting = acceptor.accept(stream).into_fallible();
-        match timeout(HANDSHAKE_LIMIT, accepting).await {
+        match timeout(self.handshake_limit, accepting).await {
             Err(_) => Err(TlsError::Timeout),
             Ok(Ok(stream)) => {
                 let chain = stream.get_ref().1.peer_certificates();

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use self::lists::{CertificateId, RevocationLists};
 use crate::endable::until_cancelled;
 use crate::explain::{day_of, fault_of};
-use crate::files::{self, FileFault};
+use crate::files::{self, FileFault, Pem};
 
 const REVOKED: &str = "the connection was closed because its certificate has been revoked";
 
@@ -107,7 +107,8 @@ impl Revocations {
     fn read(&self) -> Result<Files, FileFault> {
         let issuers = self.issuer_files.iter();
         // A certificate file that cannot be read is reported when the certificates are loaded.
-        let issuers = issuers.filter_map(|file| files::certificates(&*self.vfs, file).ok());
+        let issuers =
+            issuers.filter_map(|file| Pem::read(&*self.vfs, file).ok()?.certificates().ok());
         Ok(Files {
             content: files::read(&*self.vfs, &self.path)?,
             issuers: issuers.flatten().collect(),

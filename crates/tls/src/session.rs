@@ -22,7 +22,8 @@ use rustls::{
     Error, RootCertStore, ServerConfig, SignatureScheme, WantsVerifier, WantsVersions,
 };
 
-use crate::credentials::{Credentials, Facts};
+use crate::credentials::Credentials;
+use crate::pinning;
 use crate::revocation::Revocations;
 use crate::revocation::verifier::UnlessRevoked;
 
@@ -135,11 +136,12 @@ pub(crate) fn client(
 pub(crate) fn to_external_server(
     authorities: &RootCertStore,
     certificates: Vec<CertificateDer<'static>>,
+    shown: Option<&Credentials>,
     providers: &TlsProviders,
 ) -> ClientConfig {
     let pinned = certificates.into_iter().map(Trust::CurrentCertificate);
     let trust = pinned.chain([Trust::IssuersForHost(authorities.clone())]);
-    showing(trusting(trust.collect(), providers), None)
+    showing(trusting(trust.collect(), providers), shown)
 }
 
 /// Completes a client configuration, with or without a client certificate.
@@ -234,31 +236,19 @@ enum Trust {
     CurrentCertificate(CertificateDer<'static>),
 }
 
-/// Checks the validity period and the host names of a certificate that is trusted without a chain.
-fn check_current(
-    certificate: &CertificateDer<'_>,
-    name: &ServerName<'_>,
-    time: UnixTime,
-) -> Result<(), Error> {
-    let facts = Facts::of(certificate).ok_or(CertificateError::BadEncoding)?;
-    let [not_before, not_after] = [facts.begins_at_s, facts.ends_at_s]
-        .map(|at_s| UnixTime::since_unix_epoch(Duration::from_secs(at_s.max(0).unsigned_abs())));
-    match () {
-        () if time < not_before => {
-            Err(CertificateError::NotValidYetContext { time, not_before }.into())
-        }
-        () if time > not_after => Err(CertificateError::ExpiredContext { time, not_after }.into()),
-        () if facts.names.is_empty() => Ok(()),
-        () => verify_server_name(&ParsedCertificate::try_from(certificate)?, name),
-    }
-}
-
 /// Accepts a server certificate that meets any condition in `any_of`. If the certificate meets none, the verifier
 /// returns the error of the first condition.
 #[derive(Debug)]
 struct NodeVerifier {
     any_of: Vec<Trust>,
     provider: Arc<CryptoProvider>,
+}
+
+impl NodeVerifier {
+    fn is_pinned(&self, presented: &CertificateDer<'_>) -> bool {
+        let mut all = self.any_of.iter();
+        all.any(|it| matches!(it, Trust::CurrentCertificate(pinned) if pinned == presented))
+    }
 }
 
 impl ServerCertVerifier for NodeVerifier {
@@ -291,7 +281,7 @@ impl ServerCertVerifier for NodeVerifier {
                 }
                 Trust::Certificate(certificate) if certificate == end_entity => Ok(()),
                 Trust::CurrentCertificate(certificate) if certificate == end_entity => {
-                    check_current(certificate, name, now)
+                    pinning::check_current(certificate, name, now)
                 }
                 Trust::Certificate(_) | Trust::CurrentCertificate(_) => continue,
             };
@@ -310,6 +300,9 @@ impl ServerCertVerifier for NodeVerifier {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let known = &self.provider.signature_verification_algorithms;
+        if self.is_pinned(certificate) {
+            return pinning::verify_tls12_signature(message, certificate, signature, known);
+        }
         verify_tls12_signature(message, certificate, signature, known)
     }
 
@@ -320,6 +313,9 @@ impl ServerCertVerifier for NodeVerifier {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let known = &self.provider.signature_verification_algorithms;
+        if self.is_pinned(certificate) {
+            return pinning::verify_tls13_signature(message, certificate, signature, known);
+        }
         verify_tls13_signature(message, certificate, signature, known)
     }
 

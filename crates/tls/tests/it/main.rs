@@ -2,5 +2,6 @@
 #![allow(clippy::unwrap_used)]
 
 mod chains;
+mod pinning;
 mod ports;
 mod revocation;
