@@ -283,17 +283,28 @@ async fn a_certificate_is_a_user_with_its_acls_at_every_port() {
         "{listed}"
     );
 
-    let client = Client::builder().certificate_files(ca(dir), files.cert, files.key);
-    let admin = client
-        .unwrap()
-        .connect(closed.node.client_addr())
-        .await
-        .unwrap()
-        .admin();
-    admin.describe_topic("ledger").await.unwrap();
-    let error = admin.describe_topic("hidden").await.unwrap_err();
-    assert_eq!(error.access(), Some(AccessFault::Denied), "{error}");
-    assert_eq!(error.kind(), ErrorKind::InvalidInput);
+    check_certified_clients(&files, closed.node.client_addr()).await;
+}
+
+/// The Rust client presents the certificate of `billing` from files and from memory.
+async fn check_certified_clients(files: &TlsFiles, addr: &str) {
+    let ca = files.ca.as_ref().unwrap();
+    let [ca_text, cert_text, key_text] =
+        [ca, &files.cert, &files.key].map(|path| std::fs::read(path).unwrap());
+
+    let mismatch = Client::builder().certificate_pem(&ca_text, &ca_text, &key_text);
+    assert_eq!(mismatch.unwrap_err().kind(), ErrorKind::InvalidInput);
+
+    for builder in [
+        Client::builder().certificate_files(ca, &files.cert, &files.key),
+        Client::builder().certificate_pem(ca_text, cert_text, key_text),
+    ] {
+        let admin = builder.unwrap().connect(addr).await.unwrap().admin();
+        admin.describe_topic("ledger").await.unwrap();
+        let error = admin.describe_topic("hidden").await.unwrap_err();
+        assert_eq!(error.access(), Some(AccessFault::Denied), "{error}");
+        assert_eq!(error.kind(), ErrorKind::InvalidInput);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -44,6 +44,8 @@ mod no_loss;
 mod nodes;
 mod process;
 mod queues;
+mod rust_client;
+mod rust_fixture;
 mod second_cluster;
 mod signal;
 mod slow_disks;

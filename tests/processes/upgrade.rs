@@ -108,8 +108,6 @@ async fn transactions_need_the_upgrade_and_the_released_client_reads_only_commit
     cluster.stop(1);
     cluster.start_builds_from(&binary());
     cluster.start(1);
-    // The first client remembers for a while that the node ran an older release.
-    let client = connect(&cluster.servers()).await;
     let early = client.transactional_producer("one").build().await;
     assert_eq!(early.unwrap_err().kind(), ErrorKind::InvalidInput);
     let advice = ["require feature level 8", "cluster upgrade"];
@@ -183,4 +181,46 @@ async fn members_keep_their_partitions_whichever_release_coordinates_their_group
         }
     }
     until_assigned(&mut first, &mut second, 3, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_sends_a_released_node_only_its_methods_and_notices_its_upgrade() {
+    let Some(released) = released_binary() else {
+        return;
+    };
+
+    let mut cluster = Cluster::up_of(&released, 1);
+    let client = connect(&cluster.servers()).await;
+    let admin = client.admin();
+    admin.create_topic(TOPIC).send().await.unwrap();
+
+    // Which of these a node has depends on its release.
+    let connects = client.stats().connects;
+    let outcomes = [
+        admin.set_replication(TOPIC, 1).await.map(drop),
+        admin.remote_status().await.map(drop),
+        admin.queues().await.map(drop),
+        admin.mirrors().await.map(drop),
+    ];
+    let newest = admin.backups(1).await.unwrap_err();
+    for error in outcomes.into_iter().filter_map(Result::err).chain([newest]) {
+        assert_eq!(error.kind(), ErrorKind::Incompatible, "{error}");
+    }
+    assert_eq!(client.stats().connects, connects);
+
+    cluster.stop(1);
+    cluster.start_builds_from(&binary());
+    cluster.start(1);
+    let without_bucket = admin.backups(1).await.unwrap_err();
+    assert_eq!(
+        without_bucket.kind(),
+        ErrorKind::InvalidInput,
+        "{without_bucket}"
+    );
+
+    let listed = Command::new(&released)
+        .args(["topic", "list"])
+        .env("FLOE_SERVER", cluster.servers())
+        .output();
+    assert!(stdout(&listed.unwrap()).contains(TOPIC));
 }

@@ -229,7 +229,7 @@ fn replaceable_libraries_have_one_home() {
         ("openraft", &["raft"]),
         ("openraft-rt-tokio", &["raft"]),
         ("hyper", &["web", "s3"]),
-        ("apache-avro", &["schema-formats"]),
+        ("apache-avro", &["client", "schema-formats"]),
         ("jsonschema", &["schema-formats"]),
         ("prost-reflect", &["schema-formats"]),
         ("protox", &["schema-formats"]),

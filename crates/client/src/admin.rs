@@ -39,9 +39,35 @@ pub use topic_restore::RestoreTopicRequest;
 pub use topics::{AlterTopicPreview, AlterTopicRequest, CreateTopicRequest};
 pub use transactions::TransactionList;
 
+pub use floe_access::{
+    AccessEdit, Acl, AclEdit, AclHost, AddressRange, Grant, InvalidHost, Mechanism, NamePattern,
+    Operation, Permission, Phase, QuotaEntity, QuotaKey, QuotaName, QuotaRate, ResourceKind, Rule,
+    ScramRecord, UserName,
+};
+pub use floe_model::{InvalidMirrorName, MirrorName};
+pub use floe_rpc::{
+    AccessQuestion, AccessReport, BackupMethod, BackupState, BackupSummary, ChaosFault, ChaosHits,
+    ChaosRequest, ChaosState, ClientReport, ClusterInfo, ClusterLevel, CommittedOffset, CopyOf,
+    ElectLeaders, FindingReport, GroupDescription, GroupListing, GroupMember, GroupPhase,
+    GroupPositions, InitOutcome, LetThroughInfo, MirrorAction, MirrorOutcome, MirrorPhase,
+    MirrorProgress, MirrorStatus, MirrorTopic, MirrorVerification, MoveOrder, MovePlan,
+    NodeFindings, NodeInfo, NodeLevel, NodeOrder, NodeSetting, NodeState, NodeStats, ObservedGroup,
+    ObservedPosition, ObservedProducer, ObservedRebalances, OpenTransaction, PROTOCOL_VERSION,
+    PartitionInfo, PartitionKey, PartitionRestore, PlannedMove, PositionsPage, PositionsRequest,
+    QueueDescription, QueueProgress, QueueSetting, QueueTopic, QuotaInfo, RemoteStatus, Severity,
+    SourceProblem, SourceReport, StopVerdict, StoreHealth, StricterCleanup, StuckCopy, TopicBackup,
+    TopicDefault, TopicDefaultEdits, TopicInfo, TopicRestore, TopicSetting, TrafficSample,
+    TransactionInfo, TransactionPhase, UnreadQuery, UnreadRecord, UpgradeCluster, UserInfo,
+};
+
 use std::time::Duration;
 
 use crate::Client;
+
+/// The partition that a replica belongs to. Another name for [`CopyOf`].
+pub type ReplicaOf = CopyOf;
+/// A replica that cannot be moved off its node. Another name for [`StuckCopy`].
+pub type StuckReplica = StuckCopy;
 
 /// The administrative client, returned by [`Client::admin`]. Cloning it is cheap.
 ///

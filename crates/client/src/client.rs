@@ -11,14 +11,12 @@ use floe_env::Env;
 use parking_lot::Mutex;
 
 use crate::admin::Admin;
-use crate::builder::login::Login;
 use crate::connection::{Connections, Dialler};
 use crate::consumer::{ConsumerBuilder, ReaderBuilder};
 use crate::error::Cause;
 use crate::layout::Layouts;
 use crate::piece::PieceReader;
 use crate::producer::ProducerBuilder;
-use crate::routing::NewerRequests;
 use crate::table::TableConnections;
 use crate::transaction::TransactionalProducerBuilder;
 use crate::{Error, seeds};
@@ -65,9 +63,8 @@ pub(crate) struct Core {
     pub(crate) second_opinion: Mutex<Option<String>>,
     /// Connections for administration and group coordination, which have only small responses.
     pub(crate) control: Connections,
-    /// Separate connections and state for requests that older releases do not support. A node of an older release
-    /// closes the connection when it receives such a request.
-    pub(crate) newer: NewerRequests,
+    /// The connections for requests that are not retried. A slow report or a short timeout there affects no heartbeat.
+    pub(crate) side: Connections,
     /// The connections of all tables and their watches.
     pub(crate) tables: TableConnections,
 }
@@ -101,26 +98,21 @@ impl Client {
     /// # Errors
     /// The same as [`Client::connect`].
     pub async fn connect_in(env: Env, seeds: &str) -> Result<Self, Error> {
-        Self::connect_as(env, seeds, None).await
+        Self::builder().from_env(env).connect(seeds).await
     }
 
-    pub(crate) async fn connect_as(
-        env: Env,
-        seeds: &str,
-        login: Option<Login>,
-    ) -> Result<Self, Error> {
-        let client = Self::unconnected(env, seeds, login)?;
-        seeds::resolve_any(&client.core.env, &client.core.seeds).await?;
-        client.find_cluster(CONNECT_TIMEOUT).await?;
-        Ok(client)
+    pub(crate) async fn connected(self) -> Result<Self, Error> {
+        seeds::resolve_any(&self.core.env, &self.core.seeds).await?;
+        self.find_cluster(CONNECT_TIMEOUT).await?;
+        Ok(self)
     }
 
-    pub(crate) fn unconnected(env: Env, seeds: &str, login: Option<Login>) -> Result<Self, Error> {
+    pub(crate) fn unconnected(env: Env, seeds: &str, dialler: Dialler) -> Result<Self, Error> {
         let seeds = seeds::parse(seeds)?;
-        let dialler = Arc::new(Dialler::new(env.clone(), login));
+        let dialler = Arc::new(dialler);
         let core = Core {
             control: Connections::new(Arc::clone(&dialler)),
-            newer: NewerRequests::new(Arc::clone(&dialler)),
+            side: Connections::new(Arc::clone(&dialler)),
             tables: TableConnections::default(),
             seeds,
             layouts: Layouts::default(),
@@ -133,6 +125,15 @@ impl Client {
         Ok(Self {
             core: Arc::new(core),
         })
+    }
+
+    /// Returns a unique id for a member of a group or queue. As in Kafka, it begins with the client id.
+    pub(crate) fn new_member_id(&self) -> String {
+        let unique = floe_model::to_hex(&self.core.env.rng.bytes16());
+        match &self.core.dialler.client_id {
+            Some(client_id) => format!("{client_id}-{unique}"),
+            None => unique,
+        }
     }
 
     /// Returns a builder for a producer that writes to `topic`.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use floe_env::Env;
 use floe_model::ClusterId;
-use floe_rpc::{ClientConnection, ConnectError, connect_client};
+use floe_rpc::{ClientConnection, ClientHello, ConnectError, MethodProbes, connect_client};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
@@ -31,9 +31,11 @@ pub(crate) struct Dialler {
     env: Env,
     /// The credentials with which every connection authenticates, if any.
     login: Option<Login>,
+    pub(crate) client_id: Option<Arc<str>>,
     /// The id of the first cluster that was reached. Nodes of any other cluster are rejected.
     cluster_id: OnceLock<ClusterId>,
     connects: AtomicU64,
+    probes: Arc<MethodProbes>,
 }
 
 impl Dialler {
@@ -41,8 +43,10 @@ impl Dialler {
         Self {
             env,
             login,
+            client_id: None,
             cluster_id: OnceLock::new(),
             connects: AtomicU64::new(0),
+            probes: Arc::default(),
         }
     }
 
@@ -64,11 +68,16 @@ impl Dialler {
         let resolved = self.env.net.resolve(addr).await;
         resolved_at.get_or_init(|| self.env.clock.now());
         resolved.map_err(ConnectError::Io)?;
-        let cluster_id = self.cluster_id.get().copied();
-        let connection = match &self.login {
-            Some(login) => login.connect(&self.env, addr, cluster_id).await?,
-            None => connect_client(&self.env, addr, cluster_id).await?,
+        let hello = ClientHello {
+            cluster_id: self.cluster_id.get().copied(),
+            client_id: self.client_id.clone(),
         };
+        let mut connection = match &self.login {
+            Some(login) => login.connect(&self.env, addr, hello).await?,
+            None => connect_client(&self.env, addr, hello).await?,
+        };
+        connection.share_probes(&self.probes);
+
         if let Some(found) = connection.server().cluster_id {
             // Keep the cluster id from the first successful connection. Connections that are opened concurrently at
             // startup use the same seed addresses, so they report the same id.

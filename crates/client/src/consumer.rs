@@ -12,13 +12,20 @@ mod current_batch;
 mod events;
 mod fetcher;
 mod membership;
+mod offset_store;
 mod partition;
+mod pattern;
+mod processing;
+mod revocation;
 mod shared;
 mod transactional;
+mod unfinished;
 
 pub use builder::{ConsumerBuilder, OutOfRange, ReaderBuilder, Start};
 pub(crate) use current_batch::records_of;
 pub use events::{RebalanceEvent, RebalanceEvents};
+pub use offset_store::OffsetStore;
+pub use revocation::Revocation;
 pub(crate) use transactional::TransactionalOffsets;
 
 use std::collections::BTreeMap;
@@ -38,6 +45,7 @@ use self::current_batch::CurrentBatch;
 use self::fetcher::Fetcher;
 use self::membership::Membership;
 use self::partition::StartPosition;
+use self::pattern::TopicPatterns;
 use self::shared::{ConsumerCore, MembershipSettings};
 use crate::error::Cause;
 use crate::routing::{Coordinator, group_name, topic_name};
@@ -56,6 +64,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 ///
 /// An error in the stream does not end it. The affected partition keeps its position, and the other
 /// partitions continue.
+///
+/// Polling the stream marks the previous message as processed, so combinators such as `for_each_concurrent` would
+/// commit unfinished work. Use [`process`](Self::process) or an [`offset_store`](Self::offset_store) for that.
 ///
 /// ```
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -89,14 +100,16 @@ impl Consumer {
     pub(crate) fn join(builder: ConsumerBuilder) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let client = builder.client;
-            let group = group_name(builder.group)?;
-            if builder.topics.is_empty() {
+            let coordinator = Coordinator::new(group_name(builder.group)?);
+            let patterns = TopicPatterns::new(&builder.patterns, builder.pattern_refresh)?;
+            if builder.topics.is_empty() && patterns.is_none() {
                 return Err(Cause::Option {
                     option: "topics",
                     range: "a list of at least one topic",
                 }
                 .into());
             }
+
             let mut topics = Vec::with_capacity(builder.topics.len());
             let mut partition_counts = BTreeMap::new();
             for topic in builder.topics {
@@ -105,11 +118,22 @@ impl Consumer {
                 partition_counts.insert(layout.topic_id, layout.partition_count());
                 topics.push(topic);
             }
-            topics.sort();
-            topics.dedup();
+            if let Some(patterns) = &patterns {
+                for topic in patterns
+                    .list(&client, &coordinator, BUILD_TIMEOUT)
+                    .await?
+                    .topics
+                {
+                    let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+                    partition_counts.insert(topic.topic_id, count);
+                }
+            }
+
             let group = MembershipSettings {
-                coordinator: Coordinator::new(group),
+                coordinator,
                 topics,
+                patterns,
+                before_revoke: builder.before_revoke,
                 instance_id: builder.instance_id,
                 start: builder.start,
                 partition_counts,
@@ -148,8 +172,8 @@ impl Consumer {
         }
     }
 
-    /// Waits for the next message, and marks the previous message as processed. This method is
-    /// cancel safe.
+    /// Waits for the next message, and marks the previous message as processed unless the consumer has an
+    /// [`offset_store`](Self::offset_store). This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Message, Error>> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
@@ -165,6 +189,22 @@ impl Consumer {
         let mut names: Vec<_> = readable.map(|partition| partition.name()).collect();
         names.sort();
         names
+    }
+
+    /// Like [`assignment`](Self::assignment), but a group member waits until it has a partition. If the group has more
+    /// members than partitions, that can take forever. This method is cancel safe.
+    pub async fn wait_for_assignment(&mut self) -> Vec<TopicPartition> {
+        std::future::poll_fn(|cx| {
+            // Every heartbeat response wakes the task, and one follows each new assignment at once.
+            self.shared.holding.lock().wait(cx.waker());
+
+            let partitions = self.assignment();
+            if partitions.is_empty() && self.shared.group.is_some() {
+                return Poll::Pending;
+            }
+            Poll::Ready(partitions)
+        })
+        .await
     }
 
     /// Returns the offset of the next message of a partition, or `None` if the partition is not
@@ -229,6 +269,63 @@ impl Consumer {
         Ok(())
     }
 
+    /// Continues reading these partitions at a time, at their start or at their end, as in
+    /// `seek_to(&partitions, Start::Timestamp(noon_ms))`. A partition without a record at or after that
+    /// time continues at its end. A new group member must first [wait for its partitions](Self::wait_for_assignment).
+    ///
+    /// # Errors
+    /// `InvalidInput` if the list is empty or a partition is not assigned, `Unavailable`. No partition has moved then.
+    pub async fn seek_to(
+        &mut self,
+        partitions: &[TopicPartition],
+        start: Start,
+    ) -> Result<(), Error> {
+        if partitions.is_empty() {
+            return Err(Error::from(Cause::Option {
+                option: "partitions",
+                range: "a list of at least one partition; see wait_for_assignment",
+            }));
+        }
+
+        let not_assigned = |name: &TopicPartition| {
+            Error::from(Cause::NotAssigned).in_partition(&name.topic, name.partition)
+        };
+
+        let mut starts: BTreeMap<&TopicName, Vec<(PartitionKey, Start)>> = BTreeMap::new();
+        for name in partitions {
+            let key = self.shared.holding.lock().key_of(name);
+            let key = key.ok_or_else(|| not_assigned(name))?;
+            starts.entry(&name.topic).or_default().push((key, start));
+        }
+
+        let mut offsets = BTreeMap::new();
+        for (topic, starts) in starts {
+            offsets.extend(
+                self.shared
+                    .client
+                    .begin_offsets(topic, &starts, CALL_TIMEOUT)
+                    .await?,
+            );
+        }
+
+        // The assignment may have changed during the lookups.
+        let mut holding = self.shared.holding.lock();
+        for name in partitions {
+            if holding
+                .key_of(name)
+                .is_none_or(|key| !offsets.contains_key(&key))
+            {
+                return Err(not_assigned(name));
+            }
+        }
+
+        for (key, offset) in offsets {
+            holding.seek(key, offset);
+        }
+        self.shared.fetch_wake.notify_one();
+        Ok(())
+    }
+
     /// Stops returning messages from these partitions until [`resume`](Self::resume) is called.
     /// Partitions that are not assigned are ignored. A partition that is revoked and assigned again
     /// is no longer paused.
@@ -259,7 +356,8 @@ impl Consumer {
         self.shared.fetch_wake.notify_one();
     }
 
-    /// Commits the position of every partition. All messages returned so far count as processed.
+    /// Commits the position of every partition. All messages returned so far count as processed, unless the consumer
+    /// has an [`offset_store`](Self::offset_store).
     ///
     /// # Errors
     /// `Fenced` if a partition was reassigned before its returned messages were committed; the
@@ -346,7 +444,8 @@ impl Consumer {
         }
     }
 
-    /// Commits the returned messages if auto-commit is enabled, and leaves the group.
+    /// Runs the [revocation hook](ConsumerBuilder::before_revoke), commits the returned messages if auto-commit is
+    /// enabled, and leaves the group. With an [`offset_store`](Self::offset_store), it commits those stored so far.
     ///
     /// # Errors
     /// The errors of the final commit.
@@ -359,6 +458,8 @@ impl Consumer {
     pub async fn close(mut self) -> Result<(), Error> {
         self.current = None;
         self.shared.holding.lock().finish();
+        self.shared.run_hook_before_close().await;
+
         self.shared.stop.cancel();
         if let Some(fetcher) = self.fetcher.take() {
             // The task was told to stop, so a join error changes nothing.
@@ -409,10 +510,12 @@ impl Consumer {
                 holding.wait(waker);
                 return None;
             };
+            let has_room = holding.partitions[&ready.key].check_unfinished();
             drop(holding);
             shared.fetch_wake.notify_one();
+
             let (key, version) = (ready.key, ready.version);
-            match CurrentBatch::decode(ready) {
+            match has_room.and_then(|()| CurrentBatch::decode(ready)) {
                 Ok(current) => self.current = Some(current),
                 Err(error) => {
                     let mut holding = shared.holding.lock();

@@ -1,18 +1,13 @@
-//! The native Rust client for Floe: producers, consumers, queues, transactions, tables and cluster administration.
+//! The asynchronous Rust client for Floe, on Tokio. Connect one [`Client`], and get the other types from it:
 //!
-//! A [`Client`] starts from one or more seed addresses, discovers the rest of the cluster, and
-//! routes each request to the node that can serve it. It retries after leader changes, lost
-//! connections and node restarts until the operation's timeout expires. A failure that remains is
-//! returned as an [`Error`], which [`Error::kind`] classifies.
-//!
-//! Guarantees:
-//! - With the default [`Acks::Quorum`], an acknowledged record is committed exactly once, and the
-//!   records of a partition are committed in the order in which they were enqueued.
-//! - Consumers never receive records of a transaction that is open or was aborted.
-//! - Memory use is bounded by the limits set on the builders.
-//! - No `Drop` implementation blocks.
-//!
-//! The client runs on Tokio. The `tls` feature provides TLS connections.
+//! | Type | Purpose | Start with |
+//! |---|---|---|
+//! | [`Producer`] | Writes [`Record`]s to a topic | [`Client::producer`], or [`Client::multi_topic_producer`] |
+//! | [`Consumer`] | Reads [`Message`]s, one by one or [concurrently](Consumer::process) | [`Client::consumer`], or [`Client::reader`] without a group |
+//! | [`QueueConsumer`] | Receives [`Job`]s, each with its own acknowledgement | [`Client::queue`] |
+//! | [`Table`] | Puts, gets and watches the values of keys | [`Client::table`] |
+//! | [`TransactionalProducer`] | Writes records and commits offsets atomically | [`Client::transactional_producer`] |
+//! | [`Admin`] | Manages topics, groups, users and nodes | [`Client::admin`] |
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -41,8 +36,26 @@
 //! # })
 //! # }
 //! ```
+//!
+//! The crate's folder `examples` has complete programs.
+//!
+//! # Guarantees
+//!
+//! - With the default [`Acks::Quorum`], an acknowledged record is committed exactly once, and the
+//!   records of a partition are committed in the order in which they were enqueued.
+//! - Consumers never receive records of a transaction that is open or was aborted.
+//! - The client retries after leader changes, lost connections and node restarts until the operation's timeout
+//!   expires. A failure that remains is an [`Error`], which [`Error::kind`] classifies.
+//! - Memory use is bounded by the limits set on the builders.
+//! - No `Drop` implementation blocks.
+//!
+//! # Cargo features
+//!
+//! - `tls`: TLS connections, through [`Client::builder`].
+//! - `json`: the module `typed`, which converts between records and your types with serde.
+//! - `avro`: the same with Avro and the schema registry.
 
-mod admin;
+pub mod admin;
 mod backoff;
 mod builder;
 mod client;
@@ -60,31 +73,26 @@ mod routing;
 mod seeds;
 mod table;
 mod transaction;
+#[cfg(feature = "json")]
+pub mod typed;
 
-pub use admin::{
-    Admin, AffectedTopic, AlterQueueRequest, AlterTopicPreview, AlterTopicRequest,
-    CreateTopicRequest, GroupList, RestoreTopicRequest, TopicDefaultsPreview, TopicSizes,
-    TransactionList,
-};
-pub use admin::{
-    DeadLetter, DeadLetterError, DeadLetters, DeadLettersRequest, Redrive, RedriveCounts,
-    RedriveRequest, RedriveStep,
-};
+// Programs name these types without their module, but the front page of the documentation should not list them.
+#[doc(no_inline)]
+pub use admin::*;
 pub use builder::ClientBuilder;
 pub use client::{Client, ClientStats};
 pub use consumer::{
-    Consumer, ConsumerBuilder, OutOfRange, ReaderBuilder, RebalanceEvent, RebalanceEvents, Start,
+    Consumer, ConsumerBuilder, OffsetStore, OutOfRange, ReaderBuilder, RebalanceEvent,
+    RebalanceEvents, Revocation, Start,
 };
 pub use error::{AccessFault, Error, ErrorKind};
-pub use floe_model::{InvalidMirrorName, MirrorName};
-pub use floe_rpc::{
-    MirrorAction, MirrorOutcome, MirrorPhase, MirrorProgress, MirrorStatus, MirrorTopic,
-    MirrorVerification, SourceProblem, SourceReport,
-};
 pub use message::Message;
 pub use partitioner::{murmur2, partition_for_key};
 pub use piece::{Piece, PieceReader};
-pub use producer::{Ack, Delivery, Producer, ProducerBuilder, Undelivered, UndeliveredRecord};
+pub use producer::{
+    Ack, Delivery, MultiTopicProducer, MultiTopicProducerBuilder, Producer, ProducerBuilder,
+    Undelivered, UndeliveredRecord,
+};
 #[doc(hidden)]
 pub use producer::{PooledWriter, ProducerPool};
 pub use queue::{Job, QueueBuilder, QueueConsumer};
@@ -95,36 +103,13 @@ pub use table::{
 };
 pub use transaction::{Transaction, TransactionalProducer, TransactionalProducerBuilder};
 
-pub use floe_access::{
-    AccessEdit, Acl, AclEdit, AclHost, AddressRange, Grant, InvalidHost, Mechanism, NamePattern,
-    Operation, Permission, Phase, QuotaEntity, QuotaKey, QuotaName, QuotaRate, ResourceKind, Rule,
-    ScramRecord, UserName,
-};
 pub use floe_env::{CertificateFault, TlsError};
 pub use floe_model::{
     Acks, ErrorCode, Generation, GroupName, InvalidName, LeaderEpoch, Level, NodeId, Offset,
     PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName, TopicPartition,
 };
 pub use floe_record::{Compression, Header};
-pub use floe_rpc::{
-    AccessQuestion, AccessReport, Assignor, BackupMethod, BackupState, BackupSummary, ChaosFault,
-    ChaosHits, ChaosRequest, ChaosState, ClientReport, ClusterInfo, ClusterLevel, CommittedOffset,
-    CopyOf, ElectLeaders, FailureDetail, FindingReport, GroupDescription, GroupListing,
-    GroupMember, GroupPhase, GroupPositions, InitOutcome, LetThroughInfo, MoveOrder, MovePlan,
-    NodeFindings, NodeInfo, NodeLevel, NodeOrder, NodeSetting, NodeState, NodeStats, ObservedGroup,
-    ObservedPosition, ObservedProducer, ObservedRebalances, OpenTransaction, PROTOCOL_VERSION,
-    PartitionInfo, PartitionKey, PlannedMove, PositionsPage, PositionsRequest, QueueDescription,
-    QueueProgress, QueueSetting, QueueTopic, QuotaInfo, RemoteStatus, Severity, StopVerdict,
-    StoreHealth, StricterCleanup, StuckCopy, TopicBackup, TopicDefault, TopicDefaultEdits,
-    TopicInfo, TopicSetting, TrafficSample, TransactionInfo, TransactionPhase, UnreadQuery,
-    UnreadRecord, UpgradeCluster, UserInfo,
-};
-pub use floe_rpc::{PartitionRestore, TopicRestore};
-
-/// The partition that a replica belongs to. Another name for [`CopyOf`].
-pub type ReplicaOf = CopyOf;
-/// A replica that cannot be moved off its node. Another name for [`StuckCopy`].
-pub type StuckReplica = StuckCopy;
+pub use floe_rpc::{Assignor, FailureDetail};
 
 /// Compiles the examples in the guide.
 #[cfg(all(doctest, feature = "tls"))]

@@ -10,6 +10,7 @@ mod buffers;
 mod builder;
 mod delivery;
 mod flushing;
+mod multi_topic;
 mod partition_queue;
 mod pool;
 mod sender;
@@ -18,6 +19,7 @@ mod undelivered;
 
 pub use builder::ProducerBuilder;
 pub use delivery::{Ack, Delivery};
+pub use multi_topic::{MultiTopicProducer, MultiTopicProducerBuilder};
 pub use pool::{PooledWriter, ProducerPool};
 pub use undelivered::{Undelivered, UndeliveredRecord};
 
@@ -37,6 +39,7 @@ use self::flushing::FlushGuard;
 use self::partition_queue::SealedBatch;
 use self::sender::Sender;
 use self::transactional::TransactionState;
+use crate::connection::Connections;
 use crate::error::Cause;
 use crate::routing::topic_name;
 use crate::{Client, Error, Record};
@@ -99,8 +102,7 @@ struct ProducerCore {
     transaction: Option<TransactionState>,
     /// Locked only to add a record or to take batches.
     buffers: Mutex<Buffers>,
-    /// The remaining buffer memory, with one permit per byte.
-    budget: Semaphore,
+    resources: Resources,
     /// Wakes the sender task when the buffers change.
     wake: Notify,
     /// Notified whenever a batch is acknowledged or fails.
@@ -108,8 +110,39 @@ struct ProducerCore {
     stop: CancellationToken,
 }
 
+/// What the topics of a [`MultiTopicProducer`] share.
+#[derive(Clone)]
+struct Resources {
+    /// The remaining buffer memory, with one permit per byte.
+    budget: Arc<Semaphore>,
+    connections: Connections,
+    is_shared: bool,
+}
+
+impl Resources {
+    fn new(builder: &ProducerBuilder) -> Self {
+        Self {
+            budget: Arc::new(Semaphore::new(
+                builder.buffer_bytes.min(Semaphore::MAX_PERMITS),
+            )),
+            connections: Connections::new(Arc::clone(&builder.client.core.dialler)),
+            is_shared: false,
+        }
+    }
+
+    /// Fails the calls that wait for memory, unless they may be for other topics.
+    fn close(&self) {
+        if !self.is_shared {
+            self.budget.close();
+        }
+    }
+}
+
 impl Producer {
-    pub(crate) fn start(builder: ProducerBuilder) -> BoxFuture<'static, Result<Self, Error>> {
+    fn start(
+        builder: ProducerBuilder,
+        resources: Resources,
+    ) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let client = builder.client;
             let topic = topic_name(builder.topic)?;
@@ -155,7 +188,7 @@ impl Producer {
                 stops_on_failure: builder.stops_on_failure,
                 transaction: builder.transaction.map(TransactionState::new),
                 buffers: Mutex::new(buffers),
-                budget: Semaphore::new(builder.buffer_bytes.min(Semaphore::MAX_PERMITS)),
+                resources,
                 wake: Notify::new(),
                 settled: Notify::new(),
                 stop: CancellationToken::new(),
@@ -191,6 +224,14 @@ impl Producer {
         self.handle.shared.buffers.lock().pending_records
     }
 
+    /// Frees the failed records that [`close`](Self::close) would return, for a server that awaits every delivery.
+    #[doc(hidden)]
+    pub fn forget_failures(&self) {
+        drop(std::mem::take(
+            &mut self.handle.shared.buffers.lock().failed,
+        ));
+    }
+
     /// Sends a record and waits until it is acknowledged. Once the record is enqueued, it is sent
     /// even if this future is dropped.
     ///
@@ -211,6 +252,11 @@ impl Producer {
     /// `TooLarge` if the record exceeds both 8 MiB and the topic's `max.message.bytes`, `NotFound` if its partition
     /// does not exist, `Closed`.
     pub async fn enqueue(&self, record: Record) -> Result<Delivery, Error> {
+        let called_at = self.handle.shared.client.core.env.clock.now();
+        self.enqueue_since(record, called_at).await
+    }
+
+    async fn enqueue_since(&self, record: Record, called_at: Duration) -> Result<Delivery, Error> {
         let shared = &self.handle.shared;
         let size_bytes = record.size_bytes();
         let mut limit_bytes = limits::LEGACY_BATCH_BYTES_MAX;
@@ -228,12 +274,11 @@ impl Producer {
             return Err(error.in_topic(&shared.topic));
         }
         let clock = &shared.client.core.env.clock;
-        let called_at = clock.now();
         let charged_bytes = size_bytes.min(shared.buffer_bytes);
         let permits = u32::try_from(charged_bytes).unwrap_or(u32::MAX);
         // Without `unconstrained`, a task that has used up its Tokio budget would yield here
         // although permits are available, and later calls would overtake it.
-        let budget = tokio::task::unconstrained(shared.budget.acquire_many(permits));
+        let budget = tokio::task::unconstrained(shared.resources.budget.acquire_many(permits));
         let Ok(budget) = budget.await else {
             return Err(shared.refusal());
         };
@@ -254,10 +299,14 @@ impl Producer {
     /// # Errors
     /// The first failure since the last flush.
     pub async fn flush(&self) -> Result<(), Error> {
-        let shared = &self.handle.shared;
-        let flushing = FlushGuard::start(shared);
-        flushing.finish().await;
-        shared.buffers.lock().failure.take().map_or(Ok(()), Err)
+        self.await_pending().await;
+
+        let failure = self.handle.shared.buffers.lock().failure.take();
+        failure.map_or(Ok(()), Err)
+    }
+
+    async fn await_pending(&self) {
+        FlushGuard::start(&self.handle.shared).finish().await;
     }
 
     /// Flushes and closes the producer. Later calls on its clones fail with `Closed`.
@@ -266,22 +315,29 @@ impl Producer {
     /// Returns the failed records whose error was not already reported through their [`Delivery`]. If these records
     /// exceed the buffer size, only the newest are returned and the rest are counted.
     pub async fn close(self) -> Result<(), Undelivered> {
+        self.shut_down().await;
+
+        let failed = std::mem::take(&mut self.handle.shared.buffers.lock().failed);
+        failed.into_result()
+    }
+
+    /// Refuses further records, waits for the pending ones, and stops the sender task.
+    async fn shut_down(&self) {
         let shared = &self.handle.shared;
         shared
             .buffers
             .lock()
             .refusal
             .get_or_insert_with(|| Error::from(Cause::Closed).in_topic(&shared.topic));
-        shared.budget.close();
-        FlushGuard::start(shared).finish().await;
+        shared.resources.close();
+        self.await_pending().await;
+
         shared.stop.cancel();
         let sender = self.handle.sender.lock().take();
         if let Some(sender) = sender {
             // The task was told to stop, so a join error changes nothing.
             drop(sender.await);
         }
-        let failed = std::mem::take(&mut shared.buffers.lock().failed);
-        failed.into_result()
     }
 }
 
@@ -305,7 +361,7 @@ impl ProducerCore {
         }
         drop(buffers);
 
-        self.budget.add_permits(charged_bytes);
+        self.resources.budget.add_permits(charged_bytes);
         waiters.for_each(std::task::Waker::wake);
         self.settled.notify_waiters();
     }

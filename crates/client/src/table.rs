@@ -14,6 +14,7 @@ mod resolver;
 mod tracker;
 mod unchecked;
 mod watch;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,7 +41,7 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// How many partitions one `get` asks at the same time.
 const CONCURRENT_PARTITIONS: usize = 64;
 
-/// Reads the newest record of each key of a topic that has `key.index.enable=true`. Returned by [`Client::table`].
+/// Reads and writes the newest record of each key of a topic that has `key.index.enable=true`. Returned by [`Client::table`].
 ///
 /// If a key has records in several partitions, the last record of each partition is a candidate, and the one with the
 /// latest timestamp wins. Among equal timestamps, the highest partition wins.

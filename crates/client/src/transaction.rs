@@ -201,7 +201,8 @@ impl Transaction<'_> {
     ///
     /// # Errors
     /// The errors of [`Transaction::commit`]. `Fenced` also if the group has reassigned a partition from which the
-    /// consumer has uncommitted messages. `InvalidInput` if the consumer has no group or uses auto-commit.
+    /// consumer has uncommitted messages. `InvalidInput` if the consumer has no group, or uses auto-commit or an
+    /// offset store.
     pub fn commit_with(self, consumer: &mut Consumer) -> impl Future<Output = Result<(), Error>> {
         // Take the offsets at once, so that the consumer also rewinds if the future is dropped before it is polled.
         let offsets = consumer.offsets_for_transaction();

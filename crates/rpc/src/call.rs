@@ -14,6 +14,7 @@ use tarpc::client::{self, RpcError};
 use tarpc::{RequestName, ServerError, context};
 use tokio_util::sync::CancellationToken;
 
+use crate::UnsupportedMethod;
 use crate::limits::TTL_MAX;
 
 /// Why a call received no response.
@@ -28,6 +29,9 @@ pub enum CallError {
     /// The request is larger than a frame; it was not sent.
     #[error("request too large")]
     TooLarge,
+    /// The node lacks the method; the request was not sent.
+    #[error("the node does not have this method")]
+    Unsupported,
     /// The handler on the server failed, or its response exceeds the frame size limit.
     #[error("server failed: {0}")]
     Server(ServerError),
@@ -38,6 +42,7 @@ impl From<RpcError> for CallError {
         match error {
             RpcError::DeadlineExceeded => Self::Timeout,
             RpcError::Shutdown | RpcError::Channel(_) => Self::Closed,
+            RpcError::Send(_) if UnsupportedMethod::is_cause_of(&error) => Self::Unsupported,
             RpcError::Send(_) => Self::TooLarge,
             RpcError::Server(error) => Self::Server(error),
         }

@@ -16,9 +16,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::transport::dial::{ConnectError, Dialled, dial, dial_with_login, dial_with_token, open};
 use crate::transport::handshake::Hello;
+use crate::transport::methods::OlderNode;
 use crate::{
     CallError, CallStub, ClientApiClient, ClientApiRequest, ClientApiResponse, ClientLogin,
-    Context, PeerIdentity, Refusal,
+    ClientStub, Context, MethodProbes, PeerIdentity, Refusal,
 };
 
 /// A connection is renewed during the last fifth of its session, but at most this long before the session ends.
@@ -27,13 +28,41 @@ const RENEWAL_LEAD_MAX: Duration = Duration::from_secs(30);
 const RENEWED_SESSION_MIN: Duration = Duration::from_secs(1);
 
 /// The `ClientApi` methods of one connection, with a fixed timeout.
-pub type ClientCalls = ClientApiClient<CallStub<ClientApiRequest, ClientApiResponse>>;
+pub type ClientCalls = ClientApiClient<ClientStub>;
+
+/// What a client tells a node about itself.
+#[derive(Clone, Debug)]
+pub struct ClientHello {
+    /// The cluster to which the node must belong.
+    pub cluster_id: Option<ClusterId>,
+    /// The name of the application. Older nodes ignore it.
+    pub client_id: Option<Arc<str>>,
+}
+
+impl ClientHello {
+    fn message(&self) -> Hello {
+        Hello::Client {
+            cluster_id: self.cluster_id,
+            client_id: self.client_id.clone(),
+        }
+    }
+}
+
+impl From<Option<ClusterId>> for ClientHello {
+    fn from(cluster_id: Option<ClusterId>) -> Self {
+        Self {
+            cluster_id,
+            client_id: None,
+        }
+    }
+}
 
 /// A connection to a node. It closes when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct ClientConnection {
     stub: CallStub<ClientApiRequest, ClientApiResponse>,
     server: PeerIdentity,
+    older: Option<Arc<OlderNode>>,
     renew_at: Option<Duration>,
     /// The task that drives the connection. The handle is held only so that dropping the last clone aborts the
     /// task.
@@ -47,6 +76,13 @@ impl ClientConnection {
         &self.server
     }
 
+    /// Shares what this connection and others find out about the methods of nodes that do not announce them.
+    pub fn share_probes(&mut self, probes: &Arc<MethodProbes>) {
+        if let Some(older) = &mut self.older {
+            Arc::make_mut(older).probes = Arc::clone(probes);
+        }
+    }
+
     /// Whether new calls should use a new connection, because the session of this one is about to end. Calls that
     /// are in progress can still finish.
     #[must_use]
@@ -57,7 +93,7 @@ impl ClientConnection {
     /// Makes one call, such as `|api, context| async move { api.fetch(context, fetch).await }`.
     ///
     /// # Errors
-    /// The call timed out or the connection was lost.
+    /// The call timed out, the connection was lost, or the node lacks the method.
     pub async fn call<T, F>(
         &self,
         timeout: Duration,
@@ -66,8 +102,11 @@ impl ClientConnection {
     where
         F: Future<Output = Result<T, RpcError>>,
     {
-        let stub = self.stub.with_timeout(timeout);
-        let context = crate::call::context(stub.timeout());
+        let stub = ClientStub {
+            calls: self.stub.with_timeout(timeout),
+            older: self.older.clone(),
+        };
+        let context = crate::call::context(stub.calls.timeout());
         Ok(method(ClientCalls::from(stub), context).await?)
     }
 
@@ -83,16 +122,16 @@ impl ClientConnection {
     }
 }
 
-/// Connects to the native listener at `addr`. If `cluster` is given, the node must belong to it.
+/// Connects to the native listener at `addr`.
 ///
 /// # Errors
 /// The node cannot be reached within a few seconds, or it refuses the connection.
 pub async fn connect_client(
     env: &Env,
     addr: &str,
-    cluster: Option<ClusterId>,
+    hello: impl Into<ClientHello>,
 ) -> Result<ClientConnection, ConnectError> {
-    connect_client_at(env, Port::Client, addr, cluster).await
+    connect_client_at(env, Port::Client, addr, hello).await
 }
 
 /// Like [`connect_client`], but `port` selects the kind of port to connect to. This is useful even on a port that
@@ -104,13 +143,11 @@ pub async fn connect_client_at(
     env: &Env,
     port: Port,
     addr: &str,
-    cluster: Option<ClusterId>,
+    hello: impl Into<ClientHello>,
 ) -> Result<ClientConnection, ConnectError> {
-    let hello = Hello::Client {
-        cluster_id: cluster,
-    };
-    let dialled = dial(env, port, addr, &hello).await?;
-    connected(env, dialled, cluster)
+    let hello: ClientHello = hello.into();
+    let dialled = dial(env, port, addr, &hello.message()).await?;
+    connected(env, dialled, hello.cluster_id)
 }
 
 /// Connects as [`connect_client`] does, and authenticates.
@@ -121,14 +158,12 @@ pub async fn connect_client_at(
 pub async fn connect_client_as(
     env: &Env,
     addr: &str,
-    cluster: Option<ClusterId>,
+    hello: impl Into<ClientHello>,
     login: &ClientLogin,
 ) -> Result<ClientConnection, ConnectError> {
-    let hello = Hello::Client {
-        cluster_id: cluster,
-    };
-    let dialled = dial_with_login(env, addr, &hello, login).await?;
-    connected(env, dialled, cluster)
+    let hello: ClientHello = hello.into();
+    let dialled = dial_with_login(env, addr, &hello.message(), login).await?;
+    connected(env, dialled, hello.cluster_id)
 }
 
 /// Connects as [`connect_client`] does, and authenticates with a bearer token.
@@ -138,14 +173,12 @@ pub async fn connect_client_as(
 pub async fn connect_client_with_token(
     env: &Env,
     addr: &str,
-    cluster: Option<ClusterId>,
+    hello: impl Into<ClientHello>,
     token: &Secret,
 ) -> Result<ClientConnection, ConnectError> {
-    let hello = Hello::Client {
-        cluster_id: cluster,
-    };
-    let (dialled, lifetime) = dial_with_token(env, addr, &hello, token).await?;
-    let mut connection = connected(env, dialled, cluster)?;
+    let hello: ClientHello = hello.into();
+    let (dialled, lifetime) = dial_with_token(env, addr, &hello.message(), token).await?;
+    let mut connection = connected(env, dialled, hello.cluster_id)?;
     let delay = lifetime.and_then(renewal_delay);
     connection.renew_at = delay.map(|delay| env.clock.now().saturating_add(delay));
     Ok(connection)
@@ -159,14 +192,10 @@ fn renewal_delay(lifetime: Duration) -> Option<Duration> {
 
 fn connected(
     env: &Env,
-    Dialled {
-        stream,
-        server,
-        framing,
-    }: Dialled,
+    Dialled { stream, welcome }: Dialled,
     cluster: Option<ClusterId>,
 ) -> Result<ClientConnection, ConnectError> {
-    match (cluster, server.cluster_id) {
+    match (cluster, welcome.server.cluster_id) {
         (Some(ours), Some(theirs)) if ours != theirs => {
             return Err(ConnectError::Refused(Refusal::WrongCluster {
                 ours,
@@ -175,10 +204,16 @@ fn connected(
         }
         _ => {}
     }
-    let (stub, driver) = open(stream, framing, FRAME_BYTES_MAX);
+    let (stub, driver) = open(stream, welcome.framing, FRAME_BYTES_MAX);
     Ok(ClientConnection {
         stub,
-        server,
+        older: OlderNode::new(
+            Arc::clone(&env.clock),
+            &welcome.server,
+            welcome.method_count,
+        )
+        .map(Arc::new),
+        server: welcome.server,
         renew_at: None,
         _driver: Arc::new(AbortOnDropHandle::new(env.spawn.task(driver))),
     })

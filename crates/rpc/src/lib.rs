@@ -29,8 +29,8 @@ pub mod wire;
 pub use call::{CallError, CallStub, TimedRequest};
 pub use client_api::*;
 pub use client_connection::{
-    ClientCalls, ClientConnection, connect_client, connect_client_as, connect_client_at,
-    connect_client_with_token,
+    ClientCalls, ClientConnection, ClientHello, connect_client, connect_client_as,
+    connect_client_at, connect_client_with_token,
 };
 pub use cluster_api::{
     CleanerState, ClusterReply, ClusterRequest, Founder, FoundingRecord, LogPosition,
@@ -53,6 +53,9 @@ pub use tarpc::context::Context;
 pub use tarpc::server::Serve;
 pub use transport::dial::ConnectError;
 pub use transport::frame::FrameError;
-pub use transport::handshake::{Channel, HandshakeError, Levels, PROTOCOL_VERSION, PeerIdentity};
+pub use transport::handshake::{
+    Channel, HandshakeError, Levels, PROTOCOL_VERSION, PeerIdentity, is_valid_client_id,
+};
 pub use transport::login::{Caller, ClientGate, ClientLogin, LoginClaim, LoginFault, LoginKind};
+pub use transport::methods::{ClientStub, MethodProbes, PROBE_CLOSURES, UnsupportedMethod};
 pub use transport::refusal::Refusal;

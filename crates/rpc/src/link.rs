@@ -376,7 +376,7 @@ impl From<CallError> for LinkError {
             CallError::Timeout => Self::Timeout,
             CallError::Closed => Self::Closed,
             CallError::TooLarge => Self::TooLarge,
-            CallError::Server(_) => Self::Failed,
+            CallError::Server(_) | CallError::Unsupported => Self::Failed,
         }
     }
 }

@@ -98,7 +98,7 @@ where
         (_, None) => {}
     }
     let check_hello = |hello| match hello {
-        Hello::Client { cluster_id } => match (me.cluster_id, cluster_id) {
+        Hello::Client { cluster_id, .. } => match (me.cluster_id, cluster_id) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 Err(Refusal::WrongCluster { ours, theirs })
             }
@@ -172,7 +172,7 @@ where
             verify(&identity, channel)?;
             Ok((identity, channel))
         }
-        Hello::Client { cluster_id } => Err(match (me.cluster_id, cluster_id) {
+        Hello::Client { cluster_id, .. } => Err(match (me.cluster_id, cluster_id) {
             (Some(ours), Some(theirs)) if ours != theirs => Refusal::WrongCluster { ours, theirs },
             _ => Refusal::WrongListener,
         }),

@@ -6,6 +6,7 @@ pub(crate) mod dial;
 pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod login;
+pub(crate) mod methods;
 pub(crate) mod refusal;
 pub(crate) mod tls;
 pub(crate) mod token;

@@ -39,8 +39,9 @@ use crate::workload::transactions::{
 };
 use crate::workload::{
     GROUP, GroupProtocol, KAFKA_GROUP, TOPIC, Topic, Workload, churn, client_host,
-    compare_replicas, connect, contend, hoard, look_up, make_topics, mirror, probe, run_zombies,
-    storm, trim, use_queues, use_registry, use_table, witness, write_backlog,
+    compare_replicas, connect, contend, hoard, look_up, make_topics, mirror, probe,
+    process_concurrently, run_zombies, storm, trim, use_queues, use_registry, use_table, witness,
+    write_backlog,
 };
 
 const CLIENTS: u32 = 3;
@@ -291,6 +292,7 @@ fn start_other_clients(
         let (rivals, writer, newcomer, table_user) = (env(), env(), env(), env());
         let (committed_reader, rack_reader, hoarder, queue_user) = (env(), env(), env(), env());
         let (importer, registrar) = (env(), env());
+        let processor = env();
         tokio::join!(
             direct(&workload, &director, &servers),
             workload.restarting(|| probe(&workload, &prober)),
@@ -298,6 +300,7 @@ fn start_other_clients(
             use_table(&workload, &table_user),
             workload.after_recovery(Box::pin(use_queues(&workload, &queue_user))),
             workload.after_recovery(Box::pin(mirror(&workload, &importer))),
+            workload.after_recovery(Box::pin(process_concurrently(&workload, &processor))),
             Box::pin(use_registry(&workload, &registrar)),
             workload.restarting(|| run_zombies(&workload, &zombie)),
             workload.restarting(|| look_up(&workload, &asker)),

@@ -38,6 +38,7 @@ pub(crate) struct ConnectionGate {
     is_plaintext: AtomicBool,
     /// Whether the client presented the certificate of a seed node.
     is_seed: AtomicBool,
+    pub(super) client_id: OnceLock<String>,
 }
 
 impl ConnectionGate {
@@ -45,6 +46,7 @@ impl ConnectionGate {
         Self {
             broker,
             address,
+            client_id: OnceLock::new(),
             credential: OnceLock::new(),
             is_plaintext: AtomicBool::new(false),
             is_seed: AtomicBool::new(false),
@@ -159,6 +161,10 @@ impl ClientGate for ConnectionGate {
 
     fn accepts_certificate_of(&self, user: &UserName) -> bool {
         !self.broker.is_reserved_for_group(user)
+    }
+
+    fn note_client_id(&self, id: &str) {
+        self.client_id.get_or_init(|| id.to_owned());
     }
 
     fn note_plaintext(&self) {

@@ -41,6 +41,8 @@ use crate::partition::ProducerAccount;
 pub(crate) struct ClientService {
     broker: Broker,
     principal: Principal,
+    /// The name that the application has given itself in the handshake.
+    pub(super) client_id: Option<Arc<str>>,
     /// Whether the user must still exist in the metadata. A user identified by a certificate need not.
     must_exist: bool,
     /// Whether the client presented the certificate of a seed node.
@@ -76,6 +78,7 @@ impl ClientService {
         Self {
             broker,
             principal,
+            client_id: None,
             must_exist,
             is_seed: false,
             ends_at,
@@ -87,6 +90,11 @@ impl ClientService {
             session: None,
             unused_tls: None,
         }
+    }
+
+    pub(crate) fn with_client_id(mut self, client_id: Option<&str>) -> Self {
+        self.client_id = client_id.map(Arc::from);
+        self
     }
 
     pub(crate) fn with_read_gate(self, read_gate: ReadGate) -> Self {

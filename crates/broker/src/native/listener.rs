@@ -97,6 +97,7 @@ async fn serve(
         drop(slot);
         let service = gate.admit(caller, tls.as_ref(), session_ended.clone());
         let service = service.with_read_gate(read_gate.clone());
+        let service = service.with_client_id(gate.client_id.get().map(String::as_str));
         let (core, hang_up) = (Arc::clone(core), stop.clone());
         move |context, request| answer(&core, &service, &hang_up, context, request)
     };

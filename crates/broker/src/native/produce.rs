@@ -52,7 +52,8 @@ impl ClientService {
                 transaction,
                 ..request.into()
             };
-            broker.observe_producer("native", self.for_edits().1.address, &request);
+            let client_id = self.client_id.as_deref().unwrap_or("native");
+            broker.observe_producer(client_id, self.for_edits().1.address, &request);
 
             async move {
                 let started = broker.start_produce(request, admission).await;

@@ -78,6 +78,7 @@ impl ClientService {
                 LEAVE_EPOCH
             },
             client: floe_group::Client {
+                client_id: self.client_id.as_deref().unwrap_or_default().to_owned(),
                 client_host: self.host(),
                 ..floe_group::Client::default()
             },

@@ -19,8 +19,6 @@ use crate::error::Error;
 use crate::native::authorization::ClientService;
 use crate::native::requests::produced_bytes;
 
-/// The client id used to look up quotas for clients of Floe's own (native) protocol, which do not send a client id.
-const CLIENT_ID: &str = "";
 /// The longest time for which a response is delayed to enforce a quota. This is half of a client's timeout for an
 /// ordinary request.
 const HOLD_MAX: Duration = Duration::from_secs(1);
@@ -36,7 +34,8 @@ pub(crate) async fn answer(
     mut request: ClientApiRequest,
 ) -> Result<ClientApiResponse, ServerError> {
     let (broker, user) = (service.for_all(), service.user_name());
-    let charge = |key, amount| broker.charge(key, user, CLIENT_ID, amount);
+    let client_id = service.client_id.as_deref().unwrap_or_default();
+    let charge = |key, amount| broker.charge(key, user, client_id, amount);
     let clock = &broker.core().env.clock;
     let mut answer_at = clock.now();
     let is_transactional = matches!(request, ClientApiRequest::ProduceInTransaction { .. });
@@ -81,7 +80,7 @@ pub(crate) async fn answer(
                     false => ClientApiResponse::Fetch(Err(failure)),
                 });
             }
-            request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
+            request.bytes_max = broker.fetch_bytes_max(user, client_id, request.bytes_max);
         }
         ClientApiRequest::QueueFetch { request } => {
             let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
@@ -89,13 +88,13 @@ pub(crate) async fn answer(
             if wait > HOLD_MAX {
                 return Ok(ClientApiResponse::QueueFetch(Err(Error::AboveQuota.into())));
             }
-            request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
+            request.bytes_max = broker.fetch_bytes_max(user, client_id, request.bytes_max);
         }
         ClientApiRequest::Latest { request: asked }
         | ClientApiRequest::LatestInHistory { request: asked, .. } => {
             let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
             hold(wait).await;
-            asked.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, asked.bytes_max);
+            asked.bytes_max = broker.fetch_bytes_max(user, client_id, asked.bytes_max);
             if wait > HOLD_MAX {
                 if asked.from.is_some() && asked.wait_ms_max > 0 {
                     return Ok(latest_above_quota(&request));

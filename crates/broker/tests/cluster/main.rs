@@ -38,6 +38,7 @@ mod released;
 mod restarts;
 mod restored;
 mod retention;
+mod rust_client;
 mod scale;
 mod schema_ids;
 mod sessions;

@@ -21,7 +21,10 @@ impl Admin {
         for addr in self.client.addrs_to_ask(None) {
             match self.access_at(&addr, question).await {
                 Err(error) if error.is_retriable() => last = Some(error),
-                answered => return answered,
+                answered => {
+                    *self.client.core.preferred.lock() = Some(addr);
+                    return answered;
+                }
             }
         }
         Err(last.unwrap_or_else(|| Cause::NoSeeds.into()))
@@ -39,13 +42,11 @@ impl Admin {
         };
         let mut last = None;
         for addr in self.client.addrs_to_ask(None) {
-            let asked = self
-                .client
-                .ask_newer(&addr, "describe_user", self.timeout, ask);
+            let asked = self.client.ask_once(&addr, self.timeout, ask);
             let answered = match asked.await {
                 // A node of an older release cannot describe a single user, so list all users and filter the list
                 // here.
-                Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {
+                Err(error) if error.is_unsupported() => {
                     let all = self.access_at(&addr, AccessQuestion::default()).await;
                     all.map(|mut report| {
                         report.users.retain(|user| user.name == *name);
@@ -74,9 +75,7 @@ impl Admin {
     ) -> Result<AccessReport, Error> {
         let ask =
             |call: Call| async move { call.api.describe_access(call.context, question).await };
-        self.client
-            .ask_newer(addr, "describe_access", self.timeout, ask)
-            .await
+        self.client.ask_once(addr, self.timeout, ask).await
     }
 
     /// Changes users, ACLs and quotas atomically. An edit that is already in effect is ignored.
@@ -135,9 +134,9 @@ impl Admin {
 
     async fn acl_listing(&self) -> Result<AclListing, Error> {
         let ask = |call: Call| async move { call.api.list_acls(call.context).await };
-        match self.ask_first_node("list_acls", ask).await {
+        match self.ask_first_node(ask).await {
             // A cluster that still has an older node cannot have ACLs for address ranges.
-            Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {
+            Err(error) if error.is_unsupported() => {
                 let report = self.access(AccessQuestion { wants_rules: true }).await?;
                 Ok(AclListing {
                     acls: report.rules.into_iter().map(Acl::from).collect(),
@@ -163,14 +162,12 @@ impl Admin {
             let edits = edits.clone();
             async move { call.api.alter_acls(call.context, edits).await }
         };
-        self.ask_first_node("alter_acls", ask).await
+        self.ask_first_node(ask).await
     }
 
-    /// Sends a request to one node after another, until a node returns a result or a non-retriable error. Used for
-    /// requests that nodes of older releases do not support.
+    /// Sends a request to one node after another, until a node returns a result or a non-retriable error.
     pub(super) async fn ask_first_node<T, F>(
         &self,
-        request: &'static str,
         mut ask: impl FnMut(Call) -> F + Send,
     ) -> Result<T, Error>
     where
@@ -179,11 +176,7 @@ impl Admin {
     {
         let mut last = None;
         for addr in self.client.addrs_to_ask(None) {
-            match self
-                .client
-                .ask_newer(&addr, request, self.timeout, &mut ask)
-                .await
-            {
+            match self.client.ask_once(&addr, self.timeout, &mut ask).await {
                 Err(error) if error.is_retriable() => last = Some(error),
                 answered => return answered,
             }

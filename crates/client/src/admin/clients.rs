@@ -19,9 +19,7 @@ impl Admin {
     ) -> Result<ClientReport, Error> {
         let ask =
             |call: Call| async move { call.api.client_report(call.context, group.cloned()).await };
-        self.client
-            .ask_newer(addr, "client_report", self.timeout, ask)
-            .await
+        self.client.ask_once(addr, self.timeout, ask).await
     }
 
     /// Returns the first unread record for each query. An entry is `None` if there is no such record, or if the node
@@ -39,9 +37,7 @@ impl Admin {
             let ask = |call: Call| async move {
                 call.api.unread_records(call.context, chunk.to_vec()).await
             };
-            let asked = self
-                .client
-                .ask_newer(addr, "unread_records", self.timeout, ask);
+            let asked = self.client.ask_once(addr, self.timeout, ask);
             records.extend(asked.await?);
         }
         Ok(records)

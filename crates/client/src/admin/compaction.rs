@@ -31,11 +31,7 @@ impl Admin {
             let ask =
                 |call: Call| async move { call.api.compaction_bounds(call.context, key).await };
             let outcome = match client.core.layouts.leader(key) {
-                Some((_, _, addr)) => {
-                    client
-                        .ask_newer(&addr, "compaction_bounds", ATTEMPT_TIMEOUT, ask)
-                        .await
-                }
+                Some((_, _, addr)) => client.ask_once(&addr, ATTEMPT_TIMEOUT, ask).await,
                 None => Err(client.core.layouts.missing_leader(key)),
             };
             match outcome.map_err(|error| error.in_partition(topic, target.partition)) {

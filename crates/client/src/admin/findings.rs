@@ -14,8 +14,6 @@ impl Admin {
     /// `TimedOut`.
     pub async fn findings(&self, addr: &str) -> Result<NodeFindings, Error> {
         let ask = |call: Call| async move { call.api.findings(call.context).await };
-        self.client
-            .ask_newer(addr, "findings", self.timeout, ask)
-            .await
+        self.client.ask_once(addr, self.timeout, ask).await
     }
 }

@@ -116,9 +116,7 @@ impl Admin {
             let group = group.clone();
             async move { call.api.member_hosts(call.context, group).await }
         };
-        let hosts = self
-            .client
-            .ask_newer(addr, "member_hosts", self.timeout, ask);
+        let hosts = self.client.ask_once(addr, self.timeout, ask);
         Ok(hosts.await?.into_iter().collect_map())
     }
 

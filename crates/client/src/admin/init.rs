@@ -16,8 +16,6 @@ impl Admin {
     /// `Incompatible` if the node's release does not support this request; `Unavailable`, `TimedOut`.
     pub async fn init_cluster(&self, addr: &str) -> Result<InitOutcome, Error> {
         let ask = |call: Call| async move { call.api.init_cluster(call.context).await };
-        self.client
-            .ask_newer(addr, "init_cluster", self.timeout, ask)
-            .await
+        self.client.ask_once(addr, self.timeout, ask).await
     }
 }

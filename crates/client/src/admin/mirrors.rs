@@ -5,7 +5,7 @@ use floe_rpc::{MirrorAction, MirrorOutcome, MirrorStatus, SourceReport};
 
 use super::Admin;
 use crate::Error;
-use crate::routing::{Call, SupportedBy};
+use crate::routing::Call;
 
 /// The node waits for its peers and for the source.
 const ATTEMPT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
@@ -18,12 +18,7 @@ impl Admin {
     pub async fn mirrors(&self) -> Result<Vec<MirrorStatus>, Error> {
         let ask = |call: Call| async move { call.api.mirrors(call.context).await };
         self.client
-            .ask_any_newer(
-                SupportedBy::ReleasesWithMirrors,
-                self.timeout,
-                ATTEMPT_TIMEOUT / 10,
-                ask,
-            )
+            .ask_any_within(self.timeout, ATTEMPT_TIMEOUT / 10, ask)
             .await
     }
 
@@ -47,12 +42,7 @@ impl Admin {
             }
         };
         self.client
-            .ask_any_newer(
-                SupportedBy::ReleasesWithMirrors,
-                self.timeout,
-                ATTEMPT_TIMEOUT,
-                ask,
-            )
+            .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
             .await
     }
 
@@ -70,12 +60,7 @@ impl Admin {
             async move { call.api.change_mirror(call.context, name, action).await }
         };
         self.client
-            .ask_any_newer(
-                SupportedBy::ReleasesWithMirrors,
-                self.timeout,
-                ATTEMPT_TIMEOUT,
-                ask,
-            )
+            .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
             .await
     }
 }

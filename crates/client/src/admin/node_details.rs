@@ -13,9 +13,7 @@ impl Admin {
     /// `Incompatible` if the node's release does not support this request; `Unavailable`, `TimedOut`.
     pub async fn node_settings(&self, addr: &str) -> Result<Vec<NodeSetting>, Error> {
         let ask = |call: Call| async move { call.api.node_settings(call.context).await };
-        self.client
-            .ask_newer(addr, "node_settings", self.timeout, ask)
-            .await
+        self.client.ask_once(addr, self.timeout, ask).await
     }
 
     /// Returns the traffic counters of the node at `addr` over the last hour, oldest first. The samples are about ten
@@ -25,8 +23,6 @@ impl Admin {
     /// As for [`Self::node_settings`].
     pub async fn node_traffic(&self, addr: &str) -> Result<Vec<TrafficSample>, Error> {
         let ask = |call: Call| async move { call.api.node_traffic(call.context).await };
-        self.client
-            .ask_newer(addr, "node_traffic", self.timeout, ask)
-            .await
+        self.client.ask_once(addr, self.timeout, ask).await
     }
 }

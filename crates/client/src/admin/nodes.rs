@@ -5,7 +5,7 @@ use floe_rpc::{MoveOrder, MovePlan, NodeState, OrderMoves};
 
 use super::Admin;
 use crate::Error;
-use crate::routing::{ATTEMPT_TIMEOUT, Call, LONG_ATTEMPT_TIMEOUT, SupportedBy};
+use crate::routing::{ATTEMPT_TIMEOUT, Call, LONG_ATTEMPT_TIMEOUT};
 
 impl Admin {
     /// Returns the operational state of every node.
@@ -16,12 +16,7 @@ impl Admin {
     pub async fn node_states(&self) -> Result<Vec<NodeState>, Error> {
         let ask = |call: Call| async move { call.api.node_states(call.context).await };
         self.client
-            .ask_any_newer(
-                SupportedBy::NewerReleases,
-                self.timeout,
-                ATTEMPT_TIMEOUT,
-                ask,
-            )
+            .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
             .await
     }
 
@@ -54,12 +49,7 @@ impl Admin {
             async move { call.api.order_moves(call.context, request).await }
         };
         self.client
-            .ask_any_newer(
-                SupportedBy::NewerReleases,
-                self.timeout,
-                LONG_ATTEMPT_TIMEOUT,
-                ask,
-            )
+            .ask_any_within(self.timeout, LONG_ATTEMPT_TIMEOUT, ask)
             .await
     }
 }

@@ -29,9 +29,7 @@ impl Admin {
             let request = request.clone();
             async move { call.api.group_positions(call.context, request).await }
         };
-        self.client
-            .ask_newer(addr, "group_positions", self.timeout, ask)
-            .await
+        self.client.ask_once(addr, self.timeout, ask).await
     }
 
     /// Returns, for each offset in `places`, the timestamp of the first record at or after it, in
@@ -68,9 +66,7 @@ impl Admin {
                     .await
             }
         };
-        let asked = self
-            .client
-            .ask_newer(addr, "record_times", self.timeout, ask);
+        let asked = self.client.ask_once(addr, self.timeout, ask);
         let found = asked.await?;
         if found.len() != places.len() {
             return Err(Cause::Answer.into());

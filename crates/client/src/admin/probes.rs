@@ -13,9 +13,7 @@ impl Admin {
     /// `Incompatible` if the node's release does not support this request; `Unavailable`, `TimedOut`.
     pub async fn readiness(&self, addr: &str) -> Result<Vec<String>, Error> {
         let ask = |call: Call| async move { call.api.readiness(call.context).await };
-        self.client
-            .ask_newer(addr, "readiness", self.timeout, ask)
-            .await
+        self.client.ask_once(addr, self.timeout, ask).await
     }
 
     /// Asks whether the node at `addr` can stop now without making a partition unavailable.
@@ -38,8 +36,6 @@ impl Admin {
 
     async fn stop_turn(&self, addr: &str, takes_turn: bool) -> Result<StopVerdict, Error> {
         let ask = |call: Call| async move { call.api.stop_turn(call.context, takes_turn).await };
-        self.client
-            .ask_newer(addr, "stop_turn", self.timeout, ask)
-            .await
+        self.client.ask_once(addr, self.timeout, ask).await
     }
 }

@@ -1,13 +1,11 @@
 //! Moves a queue within its topics: a purge finishes its backlog, and a reset starts it again.
 
-use floe_model::{GroupName, Offset, TopicPartition};
+use floe_model::{Offset, TopicPartition};
 use floe_rpc::{QueuePurge, ResetQueue};
-use futures::future::join_all;
 
 use super::Admin;
 use crate::Error;
-use crate::error::Cause;
-use crate::routing::{ATTEMPT_TIMEOUT, Call, group_name};
+use crate::routing::{Call, group_name};
 
 impl Admin {
     /// Finishes a queue's records below the offset `before` in one partition, without delivering them. Consumers may be
@@ -29,9 +27,6 @@ impl Admin {
             .fresh_layout_of(&target.topic, false, self.timeout)
             .await?;
         let key = layout.key(target.partition)?;
-        if let Some((_, _, addr)) = self.client.core.layouts.leader(key) {
-            self.check_newer_queue_requests_at(addr, &group).await?;
-        }
 
         let ask = |call: Call| {
             let request = QueuePurge {
@@ -59,7 +54,6 @@ impl Admin {
             group: group_name(group)?,
             offsets: Vec::new(),
         };
-        self.check_newer_queue_requests(&request.group).await?;
 
         let by_topic: Vec<_> = offsets
             .chunk_by(|one, next| one.0.topic == next.0.topic)
@@ -84,36 +78,5 @@ impl Admin {
         self.client
             .ask_any_with_long_timeout(self.timeout, ask)
             .await
-    }
-
-    /// Fails if a reachable node would close the connection at a purge, a reset or a redrive of letters.
-    pub(super) async fn check_newer_queue_requests(&self, group: &GroupName) -> Result<(), Error> {
-        let addrs = self.client.core.layouts.addrs().into_iter();
-        let checks = addrs.map(|addr| self.check_newer_queue_requests_at(addr, group));
-        join_all(checks).await.into_iter().collect()
-    }
-
-    async fn check_newer_queue_requests_at(
-        &self,
-        addr: String,
-        group: &GroupName,
-    ) -> Result<(), Error> {
-        let probe = |call: Call| {
-            let request = ResetQueue {
-                group: group.clone(),
-                offsets: Vec::new(),
-            };
-            async move { call.api.reset_queue(call.context, request).await }
-        };
-
-        let timeout = self.timeout.min(ATTEMPT_TIMEOUT);
-        match self
-            .client
-            .ask_newer(&addr, "reset_queue", timeout, probe)
-            .await
-        {
-            Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => Err(error),
-            Ok(()) | Err(_) => Ok(()),
-        }
     }
 }

@@ -1,15 +1,13 @@
 //! Administration of queues, which Kafka calls share groups. [`Admin::delete_group`] deletes one.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use floe_model::{GroupName, Offset, PartitionIndex, TopicId};
 use floe_rpc::{AlterQueue, PartitionKey, QueueDescription, QueueReopen};
 
 use super::Admin;
-use crate::error::Cause;
-use crate::routing::{ATTEMPT_TIMEOUT, Call, Coordinator, group_name, topic_name};
-use crate::{Client, Error};
+use crate::Error;
+use crate::routing::{Call, Coordinator, group_name, topic_name};
 
 /// A change of a queue, which is applied as a whole. Returned by [`Admin::alter_queue`].
 #[derive(Debug)]
@@ -80,7 +78,6 @@ impl AlterQueueRequest {
             topics,
             is_dry_run,
         };
-        client.check_queue_support(timeout).await?;
         let ask = |call: Call| {
             let request = request.clone();
             async move { call.api.alter_queue(call.context, request).await }
@@ -109,7 +106,6 @@ impl Admin {
     /// # Errors
     /// `Incompatible`, `Unavailable`, `TimedOut`.
     pub async fn queues(&self) -> Result<Vec<GroupName>, Error> {
-        self.client.check_queue_support(self.timeout).await?;
         self.client
             .ask_any(self.timeout, |call: Call| async move {
                 call.api.list_queues(call.context).await
@@ -126,7 +122,6 @@ impl Admin {
         group: impl Into<String>,
     ) -> Result<QueueDescription, Error> {
         let coordinator = Coordinator::new(group_name(group)?);
-        self.client.check_queue_support(self.timeout).await?;
         let ask = |call: Call| {
             let group = coordinator.group.clone();
             async move { call.api.describe_queue(call.context, group).await }
@@ -149,7 +144,6 @@ impl Admin {
         offsets: &[Offset],
     ) -> Result<Vec<Offset>, Error> {
         let (group, topic) = (group_name(group)?, topic_name(topic)?);
-        self.client.check_queue_support(self.timeout).await?;
         let key: PartitionKey = self
             .client
             .fresh_layout_of(&topic, false, self.timeout)
@@ -167,25 +161,5 @@ impl Admin {
             async move { call.api.queue_reopen(call.context, request).await }
         };
         self.client.ask_leader(&topic, key, self.timeout, ask).await
-    }
-}
-
-impl Client {
-    /// Fails at once if the first node that responds runs a release without queues, which would close the connection.
-    pub(crate) async fn check_queue_support(&self, timeout: Duration) -> Result<(), Error> {
-        let probe = |call: Call| async move { call.api.list_queues(call.context).await };
-        for addr in self.addrs_to_ask(None) {
-            match self
-                .ask_newer(&addr, "list_queues", timeout.min(ATTEMPT_TIMEOUT), probe)
-                .await
-            {
-                Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {
-                    return Err(error);
-                }
-                Err(error) if error.code().is_none() => {}
-                Ok(_) | Err(_) => break,
-            }
-        }
-        Ok(())
     }
 }

@@ -7,7 +7,7 @@ use floe_rpc::{BackupSummary, RemoteStatus};
 
 use super::Admin;
 use crate::Error;
-use crate::routing::{Call, SupportedBy};
+use crate::routing::Call;
 
 /// The node waits for its peers and for the bucket.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -22,12 +22,7 @@ impl Admin {
     pub async fn remote_status(&self) -> Result<RemoteStatus, Error> {
         let ask = |call: Call| async move { call.api.remote_status(call.context).await };
         self.client
-            .ask_any_newer(
-                SupportedBy::NewerReleases,
-                self.timeout,
-                ATTEMPT_TIMEOUT,
-                ask,
-            )
+            .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
             .await
     }
 
@@ -40,12 +35,11 @@ impl Admin {
     pub async fn write_backup(&self) -> Result<BackupSummary, Error> {
         let id = RequestId(self.client.core.env.rng.bytes16());
         let ask = move |call: Call| async move { call.api.write_backup(call.context, id).await };
-        let releases = SupportedBy::ReleasesWithBackupLists;
 
         loop {
             match self
                 .client
-                .ask_any_newer(releases, self.timeout, ATTEMPT_TIMEOUT, ask)
+                .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
                 .await?
             {
                 Some(summary) => return Ok(summary),
@@ -59,7 +53,6 @@ impl Admin {
     /// # Errors
     /// `InvalidInput` without a working bucket; `Incompatible`, `Unavailable`, `TimedOut`.
     pub async fn backups(&self, limit: usize) -> Result<Vec<BackupSummary>, Error> {
-        let releases = SupportedBy::ReleasesWithBackupLists;
         let mut backups = Vec::<BackupSummary>::new();
 
         while backups.len() < limit {
@@ -70,7 +63,7 @@ impl Admin {
 
             match self
                 .client
-                .ask_any_newer(releases, self.timeout, ATTEMPT_TIMEOUT, ask)
+                .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
                 .await?
             {
                 Some(backup) => backups.push(backup),
@@ -89,12 +82,7 @@ impl Admin {
     pub async fn take_over_bucket(&self) -> Result<(), Error> {
         let ask = |call: Call| async move { call.api.take_over_bucket(call.context).await };
         self.client
-            .ask_any_newer(
-                SupportedBy::NewerReleases,
-                self.timeout,
-                ATTEMPT_TIMEOUT,
-                ask,
-            )
+            .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
             .await
     }
 }

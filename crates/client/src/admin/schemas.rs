@@ -5,7 +5,7 @@ use floe_rpc::{SchemaQuery, SchemaReply, SchemaRequest};
 
 use super::Admin;
 use crate::Error;
-use crate::routing::{ATTEMPT_TIMEOUT, Call, LONG_ATTEMPT_TIMEOUT, SupportedBy};
+use crate::routing::{ATTEMPT_TIMEOUT, Call, LONG_ATTEMPT_TIMEOUT};
 
 impl Admin {
     /// Reads or changes the schema registry. This works even if no node has a listener for its REST API.
@@ -30,9 +30,8 @@ impl Admin {
             let request = request.clone();
             async move { call.api.schema_registry(call.context, request).await }
         };
-        let releases = SupportedBy::ReleasesWithSchemas;
         self.client
-            .ask_any_newer(releases, self.timeout, attempt_timeout, ask)
+            .ask_any_within(self.timeout, attempt_timeout, ask)
             .await
     }
 }

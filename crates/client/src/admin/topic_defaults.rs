@@ -42,7 +42,7 @@ impl Admin {
     /// `Incompatible` if the node runs an older release; `Unavailable`, `TimedOut`.
     pub async fn topic_defaults(&self) -> Result<Vec<TopicDefault>, Error> {
         let ask = |call: Call| async move { call.api.topic_defaults(call.context).await };
-        self.ask_first_node("topic_defaults", ask).await
+        self.ask_first_node(ask).await
     }
 
     /// Changes defaults atomically, and returns all defaults. The change also applies to existing topics, so it can
@@ -58,7 +58,7 @@ impl Admin {
             let edits = edits.clone();
             async move { call.api.alter_topic_defaults(call.context, edits).await }
         };
-        self.ask_first_node("alter_topic_defaults", ask).await
+        self.ask_first_node(ask).await
     }
 
     /// Validates a change of the defaults, and returns the topics that would lose records. Nothing is changed.
@@ -73,7 +73,7 @@ impl Admin {
             let edits = edits.clone();
             async move { call.api.preview_topic_defaults(call.context, edits).await }
         };
-        let found = self.ask_first_node("preview_topic_defaults", ask).await?;
+        let found = self.ask_first_node(ask).await?;
         let clock = &self.client.core.env.clock;
         let deadline = clock.now() + self.timeout.min(EXAMINATION_TIMEOUT);
         let examine = |cleanup| self.examine(cleanup, deadline.saturating_sub(clock.now()));

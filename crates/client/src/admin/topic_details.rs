@@ -106,7 +106,7 @@ impl Admin {
         let ask =
             move |call: Call| async move { call.api.replica_sizes(call.context, topic).await };
         self.client
-            .ask_newer(&node.client_addr, "replica_sizes", self.timeout, ask)
+            .ask_once(&node.client_addr, self.timeout, ask)
             .await
     }
 
@@ -127,7 +127,7 @@ impl Admin {
             let request = request.clone();
             async move { call.api.topic_settings(call.context, request).await }
         };
-        let settings = self.ask_first_node("topic_settings", ask).await;
+        let settings = self.ask_first_node(ask).await;
         settings.map_err(|error| error.in_topic(&topic.name))
     }
 }

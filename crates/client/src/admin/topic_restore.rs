@@ -8,10 +8,8 @@ use floe_rpc::{RestoreTopic, TopicRestore};
 use super::Admin;
 use crate::Error;
 use crate::error::Cause;
-use crate::routing::{Call, SupportedBy};
+use crate::routing::Call;
 
-/// Both features came with feature level 17.
-const RELEASES: SupportedBy = SupportedBy::ReleasesWithBackupLists;
 /// A node responds within a few seconds, even if the restore is still running.
 const WAIT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -96,9 +94,7 @@ impl RestoreTopicRequest {
             let request = request.clone();
             async move { call.api.restore_topic(call.context, request).await }
         };
-        let begun = client
-            .ask_any_newer(RELEASES, timeout, timeout, begin)
-            .await;
+        let begun = client.ask_any_within(timeout, timeout, begin).await;
         let report = begun.map_err(|error| error.in_topic(&request.name))?;
         if self.is_dry_run {
             return Ok(report);
@@ -108,7 +104,7 @@ impl RestoreTopicRequest {
         let wait =
             |call: Call| async move { call.api.await_topic_restore(call.context, topic_id).await };
         while !client
-            .ask_any_newer(RELEASES, timeout, WAIT_ATTEMPT_TIMEOUT, wait)
+            .ask_any_within(timeout, WAIT_ATTEMPT_TIMEOUT, wait)
             .await?
         {}
         Ok(report)

@@ -12,7 +12,7 @@ use floe_rpc::{
 
 use super::{Admin, AffectedTopic};
 use crate::error::Cause;
-use crate::routing::{ATTEMPT_TIMEOUT, Call, SupportedBy, topic_name};
+use crate::routing::{ATTEMPT_TIMEOUT, Call, topic_name};
 use crate::{Error, ErrorCode, Start};
 
 impl Admin {
@@ -171,12 +171,7 @@ impl Admin {
             async move { call.api.upgrade_cluster(call.context, request).await }
         };
         self.client
-            .ask_any_newer(
-                SupportedBy::NewerReleases,
-                self.timeout,
-                ATTEMPT_TIMEOUT,
-                ask,
-            )
+            .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
             .await
     }
 
@@ -187,7 +182,7 @@ impl Admin {
     /// `Incompatible` if the node runs an older release; `Unavailable`, `TimedOut`.
     pub async fn replication_throttle(&self) -> Result<Option<u64>, Error> {
         let ask = |call: Call| async move { call.api.replication_throttle(call.context).await };
-        self.ask_first_node("replication_throttle", ask).await
+        self.ask_first_node(ask).await
     }
 
     /// Looks up the offset of the position `at` (such as the start, the end or a timestamp) in each partition of a
@@ -340,17 +335,8 @@ impl CreateTopicRequest {
     /// # Errors
     /// `AlreadyExists`, `InvalidInput`, `Unavailable`, `TimedOut`.
     pub async fn send(self) -> Result<TopicInfo, Error> {
-        let name = topic_name(self.topic)?;
-        let topic = name.clone();
-        let request = CreateTopic {
-            name,
-            partitions: self.partitions,
-            replication: self.replication,
-            configs: self.configs,
-            if_not_exists: self.if_not_exists,
-            timeout_ms: millis(self.admin.timeout),
-            topic_id: Some(TopicId(self.admin.client.core.env.rng.bytes16())),
-        };
+        let request = self.message()?;
+        let topic = request.name.clone();
         let ask = |call: Call| {
             let mut request = request.clone();
             request.timeout_ms = request.timeout_ms.min(millis(call.timeout));
@@ -363,6 +349,18 @@ impl CreateTopicRequest {
             .await;
         made.inspect(|info| admin.client.core.layouts.merge_topic(info))
             .map_err(|error| error.in_topic(&topic))
+    }
+
+    fn message(&self) -> Result<CreateTopic, Error> {
+        Ok(CreateTopic {
+            name: topic_name(self.topic.clone())?,
+            partitions: self.partitions,
+            replication: self.replication,
+            configs: self.configs.clone(),
+            if_not_exists: self.if_not_exists,
+            timeout_ms: millis(self.admin.timeout),
+            topic_id: Some(TopicId(self.admin.client.core.env.rng.bytes16())),
+        })
     }
 }
 
@@ -436,7 +434,7 @@ impl AlterTopicRequest {
             let request = request.clone();
             async move { call.api.preview_alter_topic(call.context, request).await }
         };
-        let removals = self.admin.ask_first_node("preview_alter_topic", ask).await;
+        let removals = self.admin.ask_first_node(ask).await;
         let removals = removals.map_err(|error| error.in_topic(&request.name))?;
 
         let affected = match removals.cleanup {

@@ -232,10 +232,7 @@ impl Admin {
         let timeout = self.timeout.min(NODE_TIMEOUT);
         let ask = |call: Call| async move { call.api.open_transactions(call.context).await };
         let nodes = cluster.nodes.iter().filter(|node| node.alive);
-        let asked = nodes.map(|node| {
-            self.client
-                .ask_newer(&node.client_addr, "open_transactions", timeout, ask)
-        });
+        let asked = nodes.map(|node| self.client.ask_once(&node.client_addr, timeout, ask));
         let mut open = Vec::new();
         for list in join_all(asked).await {
             open.extend(unless_unavailable(list)?.unwrap_or_default());
@@ -264,9 +261,7 @@ impl Admin {
                 async move { call.api.list_transactions(call.context, request).await }
             };
             let addr = &node.client_addr;
-            let asked = self
-                .client
-                .ask_newer(addr, "list_transactions", timeout, ask);
+            let asked = self.client.ask_once(addr, timeout, ask);
             let page = asked.await?;
             let is_last = !page.has_more || page.transactions.is_empty();
             transactions.extend(page.transactions);

@@ -12,9 +12,8 @@ use std::{fmt, io};
 
 use floe_access::{Secret, TOKEN_BYTES_MAX, credential_in};
 use floe_env::{Env, OpenMode, Vfs};
-use floe_model::ClusterId;
 use floe_rpc::{
-    ClientConnection, ClientLogin, ConnectError, Refusal, connect_client_as,
+    ClientConnection, ClientHello, ClientLogin, ConnectError, Refusal, connect_client_as,
     connect_client_with_token,
 };
 use futures::future::BoxFuture;
@@ -47,14 +46,14 @@ impl EitherPassword {
         &self,
         env: &Env,
         addr: &str,
-        cluster_id: Option<ClusterId>,
+        hello: ClientHello,
     ) -> Result<ClientConnection, ConnectError> {
         if let Some(login) = self.accepted.get() {
-            return connect_client_as(env, addr, cluster_id, login).await;
+            return connect_client_as(env, addr, hello, login).await;
         }
         let mut failure = ConnectError::Refused(Refusal::LoginFailed);
         for login in &self.candidates {
-            match connect_client_as(env, addr, cluster_id, login).await {
+            match connect_client_as(env, addr, hello.clone(), login).await {
                 Ok(connection) => {
                     self.accepted.get_or_init(|| login.clone());
                     return Ok(connection);
@@ -74,12 +73,12 @@ impl Login {
         &self,
         env: &Env,
         addr: &str,
-        cluster_id: Option<ClusterId>,
+        hello: ClientHello,
     ) -> Result<ClientConnection, ConnectError> {
         let token = match self {
-            Self::Password(login) => return connect_client_as(env, addr, cluster_id, login).await,
+            Self::Password(login) => return connect_client_as(env, addr, hello, login).await,
             Self::EitherPassword(either) => {
-                return Box::pin(either.connect(env, addr, cluster_id)).await;
+                return Box::pin(either.connect(env, addr, hello)).await;
             }
             Self::Token(token) => token.clone(),
             Self::TokenFile(path) => {
@@ -95,7 +94,7 @@ impl Login {
             }
         };
         let token = Secret::new(credential_in(token.expose()).expose().trim_ascii());
-        connect_client_with_token(env, addr, cluster_id, &token).await
+        connect_client_with_token(env, addr, hello, &token).await
     }
 }
 

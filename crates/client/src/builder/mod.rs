@@ -1,6 +1,8 @@
-//! The builder for clients that use TLS or authentication.
+//! The builder for clients that use TLS, authentication or a client id.
 
 pub(crate) mod login;
+#[cfg(feature = "tls")]
+mod pem;
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -14,10 +16,11 @@ use floe_rpc::{ClientLogin, LoginClaim};
 use futures::{FutureExt as _, TryFutureExt as _};
 
 use self::login::{Login, ProviderError};
+use crate::connection::Dialler;
 use crate::error::Cause;
 use crate::{Client, Error};
 
-/// Configures TLS and authentication for a [`Client`]. Returned by [`Client::builder`].
+/// Configures TLS, authentication and the client id of a [`Client`]. Returned by [`Client::builder`].
 ///
 /// ```
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -36,10 +39,11 @@ use crate::{Client, Error};
 pub struct ClientBuilder {
     env: Option<Env>,
     login: Option<Login>,
+    client_id: Option<Arc<str>>,
 }
 
 impl Client {
-    /// Returns a builder for a client that uses TLS or authentication.
+    /// Returns a builder for a client that uses TLS, authentication or a client id.
     #[must_use]
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
@@ -47,6 +51,14 @@ impl Client {
 }
 
 impl ClientBuilder {
+    /// Names the application, like Kafka's `client.id`, with 1 to 128 printable ASCII characters. The id selects
+    /// quotas, begins the member ids in groups and queues, and appears in the advice of `floe doctor`.
+    #[must_use]
+    pub fn client_id(mut self, client_id: impl AsRef<str>) -> Self {
+        self.client_id = Some(client_id.as_ref().into());
+        self
+    }
+
     /// Enables TLS and trusts the certificate authorities (CAs) in this PEM file. A node's
     /// certificate must be issued by one of them and be valid for the address at which the client
     /// reaches the node. The file is read immediately.
@@ -108,7 +120,8 @@ impl ClientBuilder {
         Ok(Self { env, ..self })
     }
 
-    /// Uses the network, clock and randomness of `env`, for example those of the simulator.
+    /// Uses the network, clock and randomness of `env`, for example those of the simulator. This has nothing to do
+    /// with environment variables.
     #[must_use]
     pub fn from_env(self, env: Env) -> Self {
         let env = Some(env);
@@ -192,16 +205,30 @@ impl ClientBuilder {
     /// The same as [`Client::connect`]. In addition, `Incompatible` if TLS or authentication fails
     /// on every node; [`Error::tls`] or [`Error::access`] then returns the reason.
     pub async fn connect(self, seeds: &str) -> Result<Client, Error> {
-        Client::connect_as(self.machine()?, seeds, self.login).await
+        self.connect_lazily(seeds)?.connected().await
     }
 
     /// Creates a client that connects on its first request. Such a client can request the
     /// [findings](crate::Admin::findings) of a node that has not joined a cluster yet.
     ///
     /// # Errors
-    /// `InvalidInput` for a malformed list of addresses.
+    /// `InvalidInput` for a malformed list of addresses or client id.
     pub fn connect_lazily(self, seeds: &str) -> Result<Client, Error> {
-        Client::unconnected(self.machine()?, seeds, self.login)
+        if self
+            .client_id
+            .as_deref()
+            .is_some_and(|id| !floe_rpc::is_valid_client_id(id))
+        {
+            return Err(Error::from(Cause::Option {
+                option: "client_id",
+                range: "1 to 128 printable ASCII characters",
+            }));
+        }
+
+        let env = self.machine()?;
+        let mut dialler = Dialler::new(env.clone(), self.login);
+        dialler.client_id = self.client_id;
+        Client::unconnected(env, seeds, dialler)
     }
 
     fn claiming(self, claim: LoginClaim, password: impl Into<Vec<u8>>) -> Self {

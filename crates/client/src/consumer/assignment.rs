@@ -18,6 +18,7 @@ use floe_record::StampedBatch;
 use floe_rpc::PartitionKey;
 
 use super::partition::{Partition, StartPosition};
+use super::unfinished::FinishedBy;
 use crate::Error;
 
 /// The maximum number of errors buffered until the application requests the next message.
@@ -59,6 +60,7 @@ pub(super) struct HeldPartitions {
     /// The partition of the message that the application is processing, and that partition's version (a number that
     /// changes on each seek or pause).
     in_progress: Option<(PartitionKey, u64)>,
+    pub(super) finished_by: FinishedBy,
     waker: Option<Waker>,
     /// The time after which the group may have expelled this member. Each heartbeat response moves this time
     /// forward.
@@ -84,6 +86,7 @@ impl HeldPartitions {
             ahead_bytes: 0,
             errors: VecDeque::new(),
             in_progress: None,
+            finished_by: FinishedBy::NextPoll,
             waker: None,
             lease_until,
             member_id,
@@ -212,8 +215,19 @@ impl HeldPartitions {
     }
 
     /// Records that the application is now processing a message of this partition.
-    pub(super) fn mark_in_progress(&mut self, key: PartitionKey, version: u64) {
-        self.in_progress = Some((key, version));
+    pub(super) fn mark_in_progress(&mut self, key: PartitionKey, offset: Offset) {
+        let Some(partition) = self.partitions.get_mut(&key) else {
+            return;
+        };
+        self.in_progress = Some((key, partition.version));
+
+        if self.finished_by != FinishedBy::NextPoll {
+            partition.unfinished.offsets.insert(offset);
+            partition.processed = partition.position;
+        }
+        if self.finished_by == FinishedBy::Handler {
+            partition.unfinished.handlers += 1;
+        }
     }
 
     /// Marks the message that was last returned to the application as processed, and returns the message's
@@ -229,8 +243,48 @@ impl HeldPartitions {
 
     /// Whether the application is processing a message of this partition.
     pub(super) fn is_in_progress(&self, key: PartitionKey) -> bool {
-        self.in_progress
-            .is_some_and(|(in_progress, _)| in_progress == key)
+        let Some(partition) = self.partitions.get(&key) else {
+            return false;
+        };
+        let was_returned_last = self.in_progress.is_some_and(|(last, _)| last == key);
+
+        match self.finished_by {
+            FinishedBy::NextPoll => was_returned_last,
+            // Earlier messages do not count, because they may be in a buffer that only the revocation hook flushes.
+            FinishedBy::Store => was_returned_last && !partition.unfinished.offsets.is_empty(),
+            FinishedBy::Handler => partition.unfinished.handlers > 0,
+        }
+    }
+
+    /// Whether a revoked partition no longer waits for the application.
+    pub(super) fn is_drained(&self, key: PartitionKey, has_auto_commit: bool) -> bool {
+        let Some(partition) = self.partitions.get(&key) else {
+            return true;
+        };
+
+        let awaits_hook = partition
+            .hook
+            .as_ref()
+            .is_some_and(|hook| hook.is_running());
+        let awaits_store =
+            self.finished_by == FinishedBy::Store && !partition.unfinished.offsets.is_empty();
+        let awaits_commit = !has_auto_commit && partition.has_uncommitted();
+        !(self.is_in_progress(key) || awaits_hook || awaits_store || awaits_commit)
+    }
+
+    /// Continues to read a revoked partition that the group has assigned again. Returns `false` if the partition must
+    /// be released first, because the hook has announced that, or because a drain may have skipped messages.
+    pub(super) fn withdraw_revocation(&mut self, key: PartitionKey) -> bool {
+        let Some(partition) = self.partitions.get_mut(&key) else {
+            return true;
+        };
+        if partition.hook.is_some() || self.finished_by == FinishedBy::Handler {
+            return false;
+        }
+
+        partition.is_revoked = false;
+        partition.unfinished.cancel_drain();
+        true
     }
 
     /// Builds a commit of these offsets, with a higher number than all earlier commits.

@@ -1,11 +1,16 @@
 //! Builders for consumers, with and without a consumer group.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_rpc::Assignor;
+use futures::FutureExt as _;
 
 use super::Consumer;
+use super::revocation::{Hook, Revocation};
 use crate::{Client, Error, Offset};
+
+pub(super) const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// A position in a partition: where to start reading if there is no committed offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,6 +64,9 @@ pub struct ConsumerBuilder {
     pub(super) client: Client,
     pub(super) group: String,
     pub(super) topics: Vec<String>,
+    pub(super) patterns: Vec<String>,
+    pub(super) pattern_refresh: Duration,
+    pub(super) before_revoke: Option<Hook>,
     pub(super) start: Start,
     pub(super) auto_commit: Option<Duration>,
     pub(super) session_timeout: Duration,
@@ -74,19 +82,53 @@ impl ConsumerBuilder {
             client,
             group,
             topics: Vec::new(),
+            patterns: Vec::new(),
+            pattern_refresh: Duration::from_secs(10),
+            before_revoke: None,
             start: Start::Start,
             auto_commit: Some(Duration::from_secs(1)),
             session_timeout: Duration::from_secs(10),
-            rebalance_timeout: Duration::from_secs(10),
+            rebalance_timeout: REBALANCE_TIMEOUT_DEFAULT,
             assignor: Assignor::default(),
             instance_id: None,
             fetch: FetchSettings::default(),
         }
     }
 
-    /// Subscribes to these topics. At least one topic is required.
+    /// Subscribes to these topics. At least one topic or pattern is required.
     pub fn topics<T: Into<String>>(mut self, topics: impl IntoIterator<Item = T>) -> Self {
         self.topics.extend(topics.into_iter().map(Into::into));
+        self
+    }
+
+    /// Also subscribes to every topic whose whole name matches this regular expression, such as `orders-.*`, and that
+    /// the client may describe. A topic that appears while this consumer runs is read from its beginning.
+    pub fn topic_pattern(mut self, pattern: impl Into<String>) -> Self {
+        self.patterns.push(pattern.into());
+        self
+    }
+
+    /// Sets how often a consumer with a pattern lists the cluster's topics. The default is 10 seconds.
+    pub fn pattern_refresh(mut self, interval: Duration) -> Self {
+        self.pattern_refresh = interval;
+        self
+    }
+
+    /// Runs `hook` before the consumer gives up partitions, in a rebalance or in [`Consumer::close`]. Use it to flush
+    /// buffered work, and to store or commit its offsets.
+    ///
+    /// The hook runs in its own task. It starts when the application has asked for another message after the last one
+    /// of these partitions, or when their handlers in [`Consumer::process`] have ended. That wait and the hook together
+    /// may take half of the [rebalance timeout](Self::rebalance_timeout); then the hook is cancelled or omitted.
+    /// It does not run for [lost](crate::RebalanceEvent::Lost) partitions, or when the consumer is dropped.
+    pub fn before_revoke<F>(
+        mut self,
+        hook: impl Fn(Revocation) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.before_revoke = Some(Hook(Arc::new(move |revocation| hook(revocation).boxed())));
         self
     }
 
@@ -99,7 +141,8 @@ impl ConsumerBuilder {
     }
 
     /// Commits processed messages at this interval. Auto-commit is enabled by default, with an
-    /// interval of one second. A message counts as processed when the next one is requested.
+    /// interval of one second. A message counts as processed when the next one is requested, except with
+    /// [`Consumer::process`] or [`Consumer::offset_store`].
     pub fn auto_commit(mut self, interval: Duration) -> Self {
         self.auto_commit = Some(interval);
         self

@@ -72,7 +72,7 @@ impl CurrentBatch {
         partition.position = Some(offset + 1);
         partition.returned = partition.returned.max(partition.position);
         partition.position_epoch = self.leader_epoch;
-        holding.mark_in_progress(self.key, self.version);
+        holding.mark_in_progress(self.key, offset);
         Some(Message {
             topic: Arc::clone(&self.topic),
             partition: self.key.partition,

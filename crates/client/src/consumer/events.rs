@@ -13,7 +13,8 @@ pub enum RebalanceEvent {
     /// These partitions were assigned to the consumer.
     Assigned(Vec<TopicPartition>),
     /// These partitions were released in an orderly rebalance. With auto-commit, their processed
-    /// messages were committed first.
+    /// messages were committed first. To act before the release, use
+    /// [`before_revoke`](crate::ConsumerBuilder::before_revoke).
     Revoked(Vec<TopicPartition>),
     /// These partitions were reassigned without an orderly release, for example after a session
     /// timeout. Other members may already be reading them from the last committed offsets.

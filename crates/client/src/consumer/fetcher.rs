@@ -16,6 +16,7 @@ use std::time::Duration;
 use floe_model::{NodeId, Offset, TopicName};
 use floe_rpc::{
     Failure, Fetch, FetchPart, Ownership, PartitionKey, SessionFetch, SessionRecords, Topics,
+    UnsupportedMethod,
 };
 use futures::FutureExt as _;
 use futures::StreamExt as _;
@@ -211,9 +212,7 @@ impl Fetcher {
 
         let kind = match idle {
             Some(_) => FetchKind::ContinuesSession,
-            None if keys.len() > 1 && self.sessions.are_supported(node, now) => {
-                FetchKind::BeginsSession
-            }
+            None if keys.len() > 1 => FetchKind::BeginsSession,
             None => FetchKind::Full,
         };
         let mut session = idle.unwrap_or_else(|| Session {
@@ -375,7 +374,18 @@ async fn send(
     request: SessionFetch,
 ) -> Result<Result<SessionRecords, Failure>, RpcError> {
     if kind != FetchKind::Full {
-        return call.api.fetch_in_session(call.context, request).await;
+        match call
+            .api
+            .fetch_in_session(call.context, request.clone())
+            .await
+        {
+            // An older node is treated like one that keeps no session.
+            Err(error) if UnsupportedMethod::is_cause_of(&error) => {}
+            reply => return reply,
+        }
+    }
+    if kind == FetchKind::ContinuesSession {
+        return Ok(Ok(SessionRecords::default()));
     }
 
     let reply = call.fetch(request.changes).await?;

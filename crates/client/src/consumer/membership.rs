@@ -3,13 +3,14 @@
 //!
 //! Each heartbeat lists the partitions that the member holds, and the response lists those that it
 //! should hold. A newly assigned partition starts at its committed offset. A revoked partition is
-//! released in three steps:
+//! released in these steps:
 //! - The consumer immediately stops returning its messages.
-//! - When the application has finished the message in progress, or a deadline passes, auto-commit
-//!   commits the processed offset.
+//! - When the application has finished the messages in progress, its revocation hook runs.
+//! - When the hook has ended and all messages are stored, or a deadline passes, auto-commit commits the processed offset.
 //! - The next heartbeat omits the partition, which allows the group to reassign it.
 
 mod lease;
+mod subscription;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,12 +18,11 @@ use std::time::Duration;
 
 use floe_model::ordering::CollectMap as _;
 use floe_model::{ErrorCode, FencingToken};
-use floe_rpc::{
-    AssignedPartition, GroupHeartbeat, GroupHeartbeatReply, JoinGroup, LeaveGroup, PartitionKey,
-};
+use floe_rpc::{AssignedPartition, GroupHeartbeat, GroupHeartbeatReply, LeaveGroup, PartitionKey};
 use futures::future::join_all;
 
 use self::lease::Lease;
+use self::subscription::MatchedTopics;
 use super::partition::StartPosition;
 use super::{ConsumerCore, MembershipSettings, RebalanceEvent};
 use crate::routing::Call;
@@ -47,6 +47,7 @@ pub(super) struct Membership {
     has_asked: bool,
     /// This consumer's previous member id, if the group may still count it as a member.
     former_id: Option<String>,
+    matched: MatchedTopics,
     /// Revoked partitions, each with the deadline for releasing it.
     leaving: BTreeMap<PartitionKey, Duration>,
 }
@@ -64,6 +65,7 @@ impl Membership {
             lease: Lease::new(now, Duration::ZERO, Duration::ZERO),
             has_asked: false,
             former_id: None,
+            matched: MatchedTopics::default(),
             leaving: BTreeMap::new(),
         };
         membership.enter(timeout).await?;
@@ -128,24 +130,10 @@ impl Membership {
     async fn enter(&mut self, timeout: Duration) -> Result<(), Error> {
         self.leave_under_former_id(timeout).await?;
         self.has_asked = true;
-        let group = self.group();
-        let ask = |call: Call| {
-            let request = JoinGroup {
-                group: group.coordinator.group.clone(),
-                member_id: self.shared.holding.lock().member_id.clone(),
-                instance_id: group.instance_id.clone(),
-                topics: group.topics.clone(),
-                session_timeout_ms: millis(group.session_timeout),
-                rebalance_timeout_ms: millis(group.rebalance_timeout),
-                assignor: group.assignor,
-            };
-            async move { call.api.join_group(call.context, request).await }
-        };
-        let client = &self.shared.client;
         let asked_at = self.now();
-        let reply = client
-            .ask_coordinator(&group.coordinator, timeout, ask)
-            .await?;
+        let reply = self.subscribe(timeout).await?;
+
+        let group = self.group();
         self.lease = Lease::new(asked_at, group.session_timeout, group.rebalance_timeout);
         let mut holding = self.shared.holding.lock();
         holding.generation = reply.generation;
@@ -199,6 +187,10 @@ impl Membership {
                 } else {
                     sent_at + pause
                 };
+
+                if !is_changed {
+                    Box::pin(self.refresh_subscription()).await;
+                }
             }
             Err(error) => self.missed(&error),
         }
@@ -217,7 +209,7 @@ impl Membership {
         self.leaving.clear();
         self.shared.lose_all();
         if error.code() == Some(ErrorCode::UnknownMember) || is_over {
-            let member_id = self.shared.new_member_id();
+            let member_id = self.shared.client.new_member_id();
             let former_id = std::mem::replace(&mut self.shared.holding.lock().member_id, member_id);
             // The group may reserve partitions for the old member id until that id's session ends. Remember the old
             // id, so that a leave request can be sent for it later.
@@ -231,28 +223,27 @@ impl Membership {
         let now = self.now();
         let assigned = reply.assigned.into_iter().map(|a| (a.key, a));
         let assigned: BTreeMap<PartitionKey, AssignedPartition> = assigned.collect();
-        self.leaving.retain(|key, _| !assigned.contains_key(key));
         let mut wanted = Vec::new();
         let lost = {
             let mut holding = self.shared.holding.lock();
             holding.generation = reply.generation;
             let lost = holding.lose_interrupted(&assigned);
+            self.leaving.retain(|key, _| {
+                !(assigned.contains_key(key) && holding.withdraw_revocation(*key))
+            });
+
             let held: Vec<PartitionKey> = holding.partitions.keys().copied().collect();
-            for key in &held {
-                match assigned.get(key) {
-                    Some(_) => {
-                        if let Some(partition) = holding.partitions.get_mut(key) {
-                            partition.is_revoked = false;
-                        }
-                    }
-                    None if !self.leaving.contains_key(key) => {
-                        holding.suspend(*key, |partition| partition.is_revoked = true);
-                        let patience = self.group().rebalance_timeout / 2;
-                        self.leaving.insert(*key, now + patience);
-                    }
-                    None => {}
+            for key in held {
+                if !assigned.contains_key(&key) && !self.leaving.contains_key(&key) {
+                    holding.suspend(key, |partition| {
+                        partition.is_revoked = true;
+                        partition.unfinished.drain(now + self.shared.gap_timeout());
+                    });
+                    self.leaving
+                        .insert(key, now + self.shared.release_timeout());
                 }
             }
+
             for (key, assigned) in assigned {
                 if !holding.partitions.contains_key(&key) {
                     wanted.push((assigned.topic, key, assigned.token));
@@ -269,27 +260,34 @@ impl Membership {
         is_smaller || is_larger
     }
 
-    /// Commits and releases the revoked partitions whose last message has been processed.
+    /// Starts the hook for the revoked partitions that are ready for it, and returns those that can be released.
+    fn advance_revocations(&self, now: Duration) -> Vec<PartitionKey> {
+        let mut holding = self.shared.holding.lock();
+        let mut idle: Vec<_> = self.leaving.keys().copied().collect();
+        idle.retain(|key| !holding.is_in_progress(*key));
+        self.shared.start_hook(&mut holding, idle);
+
+        let mut finished = Vec::new();
+        for (key, due) in &self.leaving {
+            if holding.is_drained(*key, self.group().auto_commit.is_some()) {
+                finished.push(*key);
+            } else if now >= *due {
+                let partition = holding.partitions[key].name();
+                tracing::warn!(%partition, "releasing a partition with unfinished work; consider a longer rebalance_timeout");
+                finished.push(*key);
+            }
+        }
+        finished
+    }
+
+    /// Commits and releases the revoked partitions that are drained or overdue.
     async fn release_revoked(&mut self, now: Duration) -> bool {
-        let commits = self.group().auto_commit.is_some();
-        let finished: Vec<PartitionKey> = {
-            let holding = self.shared.holding.lock();
-            let is_finished = |key: PartitionKey, due: Duration| match holding.partitions.get(&key)
-            {
-                None => true,
-                Some(_) if now >= due => true,
-                Some(_) if holding.is_in_progress(key) => false,
-                // Without auto-commit, give the application time to commit.
-                Some(partition) => commits || !partition.has_uncommitted(),
-            };
-            let leaving = self.leaving.iter();
-            let finished = leaving.filter(|(key, due)| is_finished(**key, **due));
-            finished.map(|(key, _)| *key).collect()
-        };
+        let finished = self.advance_revocations(now);
         if finished.is_empty() {
             return false;
         }
-        if commits {
+
+        if self.group().auto_commit.is_some() {
             let commit = self
                 .shared
                 .holding
@@ -444,10 +442,6 @@ impl Membership {
 /// Whether the error means that the member is not in the group, or that the group does not exist.
 fn is_out(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Fenced | ErrorKind::NotFound)
-}
-
-fn millis(duration: Duration) -> u32 {
-    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]

@@ -2,9 +2,9 @@
 //!
 //! Invariant: `committed <= processed <= position <= fetch_from`.
 //!
-//! The application has finished all messages below `processed`. `position` is the offset of the
-//! next message to return. The prefetched batches lie between `position` and `fetch_from`. A seek
-//! changes `version`, which invalidates all requests in flight for the partition.
+//! The application has finished all messages below `processed`, except those in `unfinished`.
+//! `position` is the offset of the next message to return. The prefetched batches lie between `position` and
+//! `fetch_from`. A seek changes `version`, which invalidates all requests in flight for the partition.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +14,11 @@ use floe_model::{FencingToken, LeaderEpoch, Offset, PartitionIndex, TopicName, T
 use floe_record::StampedBatch;
 
 use super::Start;
+use super::revocation::HookCall;
+use super::unfinished::{UNFINISHED_MAX, Unfinished};
+use crate::Error;
 use crate::backoff::Backoff;
+use crate::error::Cause;
 
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 const PAUSE_LONGEST: Duration = Duration::from_millis(500);
@@ -52,6 +56,7 @@ pub(super) struct Partition {
     pub(super) look_up: Option<Start>,
     pub(super) position: Option<Offset>,
     pub(super) processed: Option<Offset>,
+    pub(super) unfinished: Unfinished,
     pub(super) committed: Option<Offset>,
     /// The sequence number of the commit request that set `committed`. Responses to older commits are ignored.
     pub(super) committed_by: u64,
@@ -72,6 +77,8 @@ pub(super) struct Partition {
     pub(super) is_paused: bool,
     /// The partition was revoked, so no more messages are returned.
     pub(super) is_revoked: bool,
+    /// The call of the revocation hook, once it has begun.
+    pub(super) hook: Option<Arc<HookCall>>,
     /// Reading cannot go on without a seek.
     pub(super) is_stuck: bool,
     /// The last fetch failed with an error that a leader change could explain.
@@ -95,6 +102,7 @@ impl Partition {
             look_up: None,
             position: None,
             processed: None,
+            unfinished: Unfinished::default(),
             committed: None,
             // Ignore responses to commits from an earlier assignment of this partition.
             committed_by: version,
@@ -110,6 +118,7 @@ impl Partition {
             backoff: Backoff::new(PAUSE_FIRST, PAUSE_LONGEST),
             is_paused: false,
             is_revoked: false,
+            hook: None,
             is_stuck: false,
             doubts_leader: false,
             high_watermark: None,
@@ -142,6 +151,10 @@ impl Partition {
         self.processed = Some(offset);
         self.rewind();
         self.is_stuck = false;
+
+        // Messages that were returned earlier no longer count. `MessageId` recognizes them by the old allocation.
+        self.unfinished = Unfinished::default();
+        self.topic = Arc::new(TopicName::clone(&self.topic));
     }
 
     /// Seeks to `offset`. Also clears `committed`, because an offset that was committed before the seek does not
@@ -207,6 +220,22 @@ impl Partition {
     /// Returns the offset up to which the application has processed messages, if that is beyond the committed
     /// offset.
     pub(super) fn to_commit(&self) -> Option<Offset> {
-        self.processed.filter(|_| self.processed > self.committed)
+        let mut offset = self.processed?;
+        if let Some(unfinished) = self.unfinished.offsets.first() {
+            offset = offset.min(*unfinished);
+        }
+
+        (Some(offset) > self.committed).then_some(offset)
+    }
+
+    /// Fails if the partition cannot track more unfinished messages.
+    pub(super) fn check_unfinished(&self) -> Result<(), Error> {
+        let offsets = &self.unfinished.offsets;
+        match offsets.first() {
+            Some(&first) if offsets.len() >= UNFINISHED_MAX => {
+                Err(Error::from(Cause::NeverStored { first }).in_partition(&self.topic, self.index))
+            }
+            _ => Ok(()),
+        }
     }
 }

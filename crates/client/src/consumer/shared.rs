@@ -11,7 +11,9 @@ use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
 
 use super::assignment::{Commit, HeldPartitions};
-use super::builder::FetchSettings;
+use super::builder::{FetchSettings, REBALANCE_TIMEOUT_DEFAULT};
+use super::pattern::TopicPatterns;
+use super::revocation::Hook;
 use super::{RebalanceEvent, Start};
 use crate::error::Cause;
 use crate::routing::{Call, Coordinator};
@@ -39,6 +41,8 @@ pub(super) struct ConsumerCore {
 pub(super) struct MembershipSettings {
     pub(super) coordinator: Coordinator,
     pub(super) topics: Vec<TopicName>,
+    pub(super) patterns: Option<TopicPatterns>,
+    pub(super) before_revoke: Option<Hook>,
     pub(super) instance_id: Option<String>,
     pub(super) start: Start,
     /// The partition count of each topic when this consumer was built.
@@ -73,7 +77,7 @@ impl ConsumerCore {
             Some(_) => Duration::ZERO,
             None => Duration::MAX,
         };
-        let member_id = member_id(&client);
+        let member_id = client.new_member_id();
         Self {
             client,
             fetch,
@@ -87,8 +91,15 @@ impl ConsumerCore {
         }
     }
 
-    pub(super) fn new_member_id(&self) -> String {
-        member_id(&self.client)
+    /// How long a revoked partition waits for the application. The rest of the rebalance timeout is for the commit.
+    pub(super) fn release_timeout(&self) -> Duration {
+        let group = self.group.as_ref();
+        group.map_or(REBALANCE_TIMEOUT_DEFAULT, |group| group.rebalance_timeout) / 2
+    }
+
+    /// How long a drain starts handlers that close gaps. The last ones have as long again to finish.
+    pub(super) fn gap_timeout(&self) -> Duration {
+        self.release_timeout() / 2
     }
 
     /// Makes the membership task send a heartbeat immediately.
@@ -199,8 +210,4 @@ impl ConsumerCore {
             offsets: offsets.collect(),
         }
     }
-}
-
-fn member_id(client: &Client) -> String {
-    floe_model::to_hex(&client.core.env.rng.bytes16())
 }

@@ -13,7 +13,6 @@ use super::*;
 use crate::client::Core;
 use crate::connection::{Connections, Dialler};
 use crate::layout::Layouts;
-use crate::routing::NewerRequests;
 use crate::{Client, ErrorKind};
 
 pub(super) const ORDERS: PartitionKey = PartitionKey {
@@ -27,7 +26,7 @@ pub(super) fn member(auto_commit: Option<Duration>) -> Arc<ConsumerCore> {
     let dialler = Arc::new(Dialler::new(env.clone(), None));
     let core = Core {
         control: Connections::new(Arc::clone(&dialler)),
-        newer: NewerRequests::new(Arc::clone(&dialler)),
+        side: Connections::new(Arc::clone(&dialler)),
         tables: Default::default(),
         seeds: Vec::new(),
         layouts: Layouts::default(),
@@ -43,6 +42,8 @@ pub(super) fn member(auto_commit: Option<Duration>) -> Arc<ConsumerCore> {
     let group = MembershipSettings {
         coordinator: Coordinator::new(group_name("billing").unwrap()),
         topics: vec![topic_name("orders").unwrap()],
+        patterns: None,
+        before_revoke: None,
         instance_id: None,
         start: Start::Start,
         partition_counts: BTreeMap::new(),
@@ -67,7 +68,7 @@ pub(super) fn assign(shared: &ConsumerCore, token: u64, committed: i64) -> Topic
     holding.add(ORDERS, topic, Some(FencingToken(token)), begin)
 }
 
-fn consumer(shared: &Arc<ConsumerCore>) -> Consumer {
+pub(super) fn consumer(shared: &Arc<ConsumerCore>) -> Consumer {
     Consumer {
         shared: Arc::clone(shared),
         current: None,

@@ -12,6 +12,7 @@ use floe_rpc::{ProducerIdentity, StageOffsets};
 use super::Consumer;
 use super::assignment::Commit;
 use super::shared::ConsumerCore;
+use super::unfinished::FinishedBy;
 use crate::Error;
 use crate::error::Cause;
 use crate::routing::Call;
@@ -46,6 +47,13 @@ impl Consumer {
             return Err(Cause::Option { option, range }.into());
         }
         let mut holding = self.shared.holding.lock();
+        if holding.finished_by != FinishedBy::NextPoll {
+            // The output of a message behind an unfinished one would be committed without its offset.
+            let option = "the consumer";
+            let range = "used without an offset store to commit in a transaction";
+            return Err(Cause::Option { option, range }.into());
+        }
+
         holding.finish();
         let commit = holding.commit_positions();
         drop(holding);

@@ -72,6 +72,12 @@ pub(crate) enum Cause {
         option: &'static str,
         range: &'static str,
     },
+    #[error("invalid topic pattern: {0}")]
+    Pattern(regex::Error),
+    #[error(
+        "too many messages were never passed to OffsetStore::store, starting at offset {first}"
+    )]
+    NeverStored { first: Offset },
     #[error("the topic has only {partition_count} partitions")]
     NoSuchPartition { partition_count: u32 },
     #[error("no such node: {node}")]
@@ -117,6 +123,9 @@ pub(crate) enum Cause {
     #[cfg(feature = "tls")]
     #[error("{0}")]
     Authorities(floe_tls::FileFault),
+    #[cfg(feature = "tls")]
+    #[error("the system has no bundle of CAs; install ca-certificates, or set SSL_CERT_FILE")]
+    NoSystemCas,
 }
 
 /// The remark that the outcome is unknown, unless the text of the last error already contains it.

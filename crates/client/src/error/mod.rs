@@ -83,6 +83,8 @@ impl Error {
             | Cause::EmptyTransactionalId
             | Cause::UserName(_)
             | Cause::Option { .. }
+            | Cause::Pattern(_)
+            | Cause::NeverStored { .. }
             | Cause::NotAssigned
             | Cause::NoGroup => ErrorKind::InvalidInput,
             // Report `Incompatible` only if every address failed for that reason. An address that failed for
@@ -116,7 +118,7 @@ impl Error {
             Cause::Corrupt { .. } => ErrorKind::Corrupt,
             Cause::Closed => ErrorKind::Closed,
             #[cfg(feature = "tls")]
-            Cause::Authorities(_) => ErrorKind::InvalidInput,
+            Cause::Authorities(_) | Cause::NoSystemCas => ErrorKind::InvalidInput,
             Cause::Answer | Cause::Randomness(_) => ErrorKind::Internal,
         }
     }
@@ -259,6 +261,11 @@ impl Error {
         self.is_outcome_unknown()
             || matches!(&*self.cause, Cause::Answer)
             || self.code() == Some(ErrorCode::Internal)
+    }
+
+    /// Whether the request was not sent, because the node lacks its method.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        matches!(&*self.cause, Cause::OlderBuild { .. })
     }
 
     pub(crate) fn cause(&self) -> &Cause {

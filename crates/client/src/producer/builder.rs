@@ -6,7 +6,7 @@ use floe_model::{Acks, limits};
 use floe_record::Compression;
 use floe_rpc::ProducerIdentity;
 
-use super::Producer;
+use super::{Producer, Resources};
 use crate::error::Cause;
 use crate::{Client, Error};
 
@@ -111,6 +111,13 @@ impl ProducerBuilder {
     /// `InvalidInput` if a setting is out of range, `NotFound` if the topic does not exist and is
     /// not created automatically, `Unavailable` or `TimedOut` if no node responds in time.
     pub async fn build(self) -> Result<Producer, Error> {
+        self.check()?;
+
+        let resources = Resources::new(&self);
+        Producer::start(self, resources).await
+    }
+
+    pub(super) fn check(&self) -> Result<(), Error> {
         let check = |is_valid: bool, option, range| match is_valid {
             true => Ok(()),
             false => Err(Error::from(Cause::Option { option, range })),
@@ -126,7 +133,6 @@ impl ProducerBuilder {
             !self.delivery_timeout.is_zero(),
             "delivery_timeout",
             "positive",
-        )?;
-        Producer::start(self).await
+        )
     }
 }

@@ -68,10 +68,14 @@ impl ProducerPool {
     /// Returns a writer with the credentials of `client`. All writers of a pool must belong to one cluster.
     #[must_use]
     pub fn writer(&self, client: &Client) -> PooledWriter {
+        self.writer_on(client, Connections::new(Arc::clone(&client.core.dialler)))
+    }
+
+    pub(crate) fn writer_on(&self, client: &Client, connections: Connections) -> PooledWriter {
         PooledWriter {
             pool: self.clone(),
             client: client.clone(),
-            connections: Connections::new(Arc::clone(&client.core.dialler)),
+            connections,
         }
     }
 
@@ -154,6 +158,42 @@ impl PooledWriter {
                 }
             }
         })
+    }
+
+    /// Like [`send`](Self::send), but fails if the topic to which `key` belongs was deleted.
+    pub(crate) async fn send_to_partition(
+        &self,
+        topic: &TopicName,
+        key: PartitionKey,
+        record: &floe_record::Record,
+        retry: &mut RetryState<'_>,
+    ) -> Result<Offset, Error> {
+        loop {
+            if let Some(offset) = self.write(topic, key, record, retry).await? {
+                return Ok(offset);
+            }
+
+            let layout = self.client.core.layouts.topic(topic);
+            if layout.is_some_and(|layout| layout.topic_id != key.topic_id) {
+                return Err(Error::code_error(ErrorCode::UnknownTopicOrPartition));
+            }
+        }
+    }
+
+    /// Checks that the user may write to a topic. It sends an empty batch, which a leader authorizes and then rejects.
+    ///
+    /// # Errors
+    /// The write is denied, or the topic is missing or unavailable.
+    pub async fn check_access(&self, topic: &str, timeout: Duration) -> Result<(), Error> {
+        let topic = topic_name(topic)?;
+        let layout = self.client.fresh_layout_of(&topic, false, timeout).await?;
+        let key = layout.key(PartitionIndex(0))?;
+        let retry = RetryState::new(&self.client, timeout);
+
+        match Box::pin(self.attempt(&topic, key, &Payload::default(), &retry)).await {
+            Err(error) if error.access().is_some() || error.code().is_none() => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// Uses fresh metadata, because a cached partition count could separate a key from its other records.

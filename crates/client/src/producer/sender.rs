@@ -87,7 +87,7 @@ impl Sender {
     ) -> Self {
         let core = &shared.client.core;
         Self {
-            connections: Connections::new(Arc::clone(&core.dialler)),
+            connections: shared.resources.connections.clone(),
             refreshed_at: core.env.clock.now(),
             leaders: layout.leaders(),
             layout,

@@ -73,6 +73,14 @@ impl FailedBatches {
         }
     }
 
+    /// Takes over the failed batches of another producer.
+    pub(super) fn append(&mut self, other: Self, bytes_max: usize) {
+        self.forgotten += other.forgotten;
+        for FailedBatch { sealed, error } in other.batches {
+            self.keep(sealed, error, bytes_max);
+        }
+    }
+
     /// Whether no batch has ever failed.
     pub(super) fn is_empty(&self) -> bool {
         self.batches.is_empty()

@@ -140,10 +140,7 @@ impl Leaders {
             async move { call.api.queue_claim(call.context, request).await }
         };
 
-        let claimed = self
-            .client
-            .ask_newer(addr, "queue_claim", timeout, ask)
-            .await?;
+        let claimed = self.client.ask_once(addr, timeout, ask).await?;
         Ok(claimed.deliveries_max)
     }
 
@@ -155,9 +152,7 @@ impl Leaders {
         let answers = match probed {
             Ok(_) => self.send_claim(addr, errands).await,
             // A renewal shows whether the lock has survived.
-            Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {
-                self.acknowledge(addr, errands).await
-            }
+            Err(error) if error.is_unsupported() => self.acknowledge(addr, errands).await,
             Err(error) => Answers(Err(error)),
         };
         Claimed {

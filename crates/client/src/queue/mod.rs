@@ -9,9 +9,12 @@ mod listing;
 mod locks;
 mod routes;
 
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use floe_rpc::QueueMember;
+use futures::Stream;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -110,7 +113,6 @@ impl QueueBuilder {
             .into_iter()
             .map(topic_name)
             .collect::<Result<Vec<_>, _>>()?;
-        client.check_queue_support(BUILD_TIMEOUT).await?;
         let topics_due_at = topics.is_empty().then(|| client.core.env.clock.now());
         if topics.is_empty() {
             topics = driver::topics_of(&client, group.clone()).await?;
@@ -125,10 +127,9 @@ impl QueueBuilder {
         for topic in &topics {
             client.fresh_layout_of(topic, false, BUILD_TIMEOUT).await?;
         }
-        let rng = &client.core.env.rng;
         let member = QueueMember {
             group,
-            member_id: format!("{:016x}{:016x}", rng.below(u64::MAX), rng.below(u64::MAX)),
+            member_id: client.new_member_id(),
         };
         let spawn = client.core.env.spawn.clone();
         // Each job sends one command, and the consumer a request for a job and one to close.
@@ -154,6 +155,9 @@ impl QueueBuilder {
 
 /// One of the consumers of a queue. Delivery is at least once and in no particular order.
 ///
+/// It is a [`Stream`] of jobs, which an error does not end. Each job has its own acknowledgement, so combinators such as
+/// `for_each_concurrent` are safe.
+///
 /// Call [`close`](Self::close) when done. Dropping the consumer counts as a failed delivery of the records that it holds.
 #[derive(Debug)]
 pub struct QueueConsumer {
@@ -170,14 +174,12 @@ impl QueueConsumer {
     /// # Errors
     /// `NotFound` if a topic was deleted, `InvalidInput` if access is denied, `Corrupt`. The consumer remains usable.
     pub async fn try_next(&mut self) -> Result<Option<Job>, Error> {
-        let requested = self.requested.get_or_insert_with(|| {
-            let (reply, requested) = oneshot::channel();
-            drop(self.commands.try_send(Command::Next(reply)));
-            requested
-        });
-        let job = requested.await.ok();
-        self.requested = None;
-        job.map(|job| job.map(Job::seen)).transpose()
+        self.next().await.transpose()
+    }
+
+    /// Like [`try_next`](Self::try_next), in the form of a stream's item.
+    pub async fn next(&mut self) -> Option<Result<Job, Error>> {
+        std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
     /// Returns the records that the application has not seen, waits for the acknowledgements in progress, and leaves
@@ -186,5 +188,22 @@ impl QueueConsumer {
         self.requested = None;
         drop(self.commands.try_send(Command::Close));
         drop(self.task.await);
+    }
+}
+
+impl Stream for QueueConsumer {
+    type Item = Result<Job, Error>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let consumer = self.get_mut();
+        let requested = consumer.requested.get_or_insert_with(|| {
+            let (reply, requested) = oneshot::channel();
+            drop(consumer.commands.try_send(Command::Next(reply)));
+            requested
+        });
+
+        let job = ready!(Pin::new(requested).poll(cx)).ok();
+        consumer.requested = None;
+        Poll::Ready(job.map(|job| job.map(Job::seen)))
     }
 }

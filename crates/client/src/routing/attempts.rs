@@ -1,5 +1,6 @@
 //! The retry state of one request: its deadline, its backoff and whether it may have taken effect.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -34,6 +35,8 @@ pub(crate) struct RetryState<'a> {
     late: Option<(String, usize)>,
     /// Whether an attempt may have taken effect.
     pub(crate) is_unsure: bool,
+    /// The nodes that have received those attempts.
+    unsure_at: BTreeSet<String>,
 }
 
 impl<'a> RetryState<'a> {
@@ -46,6 +49,7 @@ impl<'a> RetryState<'a> {
             before: None,
             late: None,
             is_unsure: false,
+            unsure_at: BTreeSet::new(),
         }
     }
 
@@ -72,6 +76,22 @@ impl<'a> RetryState<'a> {
     fn unanswered_by(&self, addr: &str) -> usize {
         let late = self.late.as_ref().filter(|(late, _)| late == addr);
         late.map_or(0, |(_, count)| *count)
+    }
+
+    /// Records a failed attempt. A node that lacks the method has applied no attempt, but another node may have.
+    pub(super) fn note_failure(&mut self, addr: &str, error: Error) -> Error {
+        if error.is_outcome_unknown() {
+            self.is_unsure = true;
+            self.unsure_at.insert(addr.to_owned());
+        }
+
+        if error.is_unsupported() {
+            self.unsure_at.remove(addr);
+            if !self.unsure_at.is_empty() {
+                return Cause::RefusedAfterUnknownOutcome { refusal: error }.into();
+            }
+        }
+        error
     }
 
     /// Waits for the backoff before the next attempt. Fails if the deadline would pass first.
@@ -110,5 +130,30 @@ pub(crate) fn is_final(error: &Error) -> bool {
         // themselves.
         Some(code) => !code.is_retriable() || code == ErrorCode::RebalanceInProgress,
         None => !error.is_retriable(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_env::Env;
+
+    use super::*;
+    use crate::connection::Dialler;
+
+    #[tokio::test]
+    async fn an_older_node_settles_only_its_own_attempts() {
+        let env = Env::real().unwrap();
+        let dialler = Dialler::new(env.clone(), None);
+        let client = Client::unconnected(env, "a:1", dialler).unwrap();
+        let mut retry = RetryState::new(&client, ATTEMPT_TIMEOUT);
+        let older = || {
+            Error::from(Cause::OlderBuild {
+                addr: String::new(),
+            })
+        };
+
+        retry.note_failure("a:1", Error::code_error(ErrorCode::Timeout));
+        assert!(retry.note_failure("b:1", older()).is_outcome_unknown());
+        assert!(retry.note_failure("a:1", older()).is_unsupported());
     }
 }

@@ -17,9 +17,6 @@ use crate::consumer::Start;
 use crate::error::Cause;
 use crate::{Client, Error};
 
-/// The name under which the client remembers that a node cannot look up high watermarks.
-const HIGH_WATERMARKS: &str = "high_watermarks";
-
 impl Client {
     /// Resolves a `Start` to an offset for each given partition of one topic. The offset is `None`
     /// if the partition has no record at or after the requested timestamp.
@@ -166,14 +163,9 @@ impl Client {
         limits: AttemptLimits,
     ) -> BoxFuture<'a, Result<Vec<ListedOffset>, Error>> {
         let keys: Vec<_> = parts.iter().map(|part| part.key).collect();
-        let is_newer = parts.iter().any(|part| part.at == OffsetAt::HighWatermark);
-        let connections = match is_newer && !self.is_known_to_lack(addr, HIGH_WATERMARKS) {
-            true => &self.core.newer.connections,
-            false => &self.core.control,
-        };
         Box::pin(async move {
             let target = Target {
-                connections,
+                connections: &self.core.control,
                 addr,
                 role: Role::Leader(topic, &keys),
             };
@@ -197,8 +189,8 @@ impl Client {
                     };
                     async move { call.api.list_offsets(call.context, request).await }
                 };
-                match Box::pin(self.ask_newer(addr, HIGH_WATERMARKS, timeout, ask)).await {
-                    Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {}
+                match Box::pin(self.core.control.ask(addr, timeout, false, ask)).await {
+                    Err(error) if error.is_unsupported() => {}
                     outcome => return outcome,
                 }
                 // An older release has no transactions, so its end offset is the high watermark.

@@ -16,8 +16,7 @@ use futures::future::BoxFuture;
 use tarpc::client::RpcError;
 
 use super::{
-    ATTEMPT_TIMEOUT, Call, Coordinator, CoordinatorOf, LONG_ATTEMPT_TIMEOUT, SupportedBy,
-    TransactionCoordinator,
+    ATTEMPT_TIMEOUT, Call, Coordinator, CoordinatorOf, LONG_ATTEMPT_TIMEOUT, TransactionCoordinator,
 };
 use crate::connection::Connections;
 use crate::{Client, Error};
@@ -35,15 +34,11 @@ pub(super) struct Answer(Box<dyn Any + Send>);
 #[derive(Clone, Copy)]
 enum Route<'a> {
     /// Any node, with this timeout for each attempt.
-    Any(Duration, SupportedBy),
+    Any(Duration),
     Addr(&'a str),
     Leader(&'a TopicName, PartitionKey),
     Coordinator(CoordinatorOf<'a>),
-    /// A node whose release may lack the method.
-    Newer {
-        addr: &'a str,
-        method: &'static str,
-    },
+    Once(&'a str),
 }
 
 impl<'a> Request<'a> {
@@ -87,7 +82,7 @@ impl Client {
         T: Send + 'static,
         F: Future<Output = Reply<T>> + Send,
     {
-        let route = Route::Any(ATTEMPT_TIMEOUT, SupportedBy::AllReleases);
+        let route = Route::Any(ATTEMPT_TIMEOUT);
         let sending = self.route(route, timeout, Request::new(ask));
         sending.await.map(Answer::into_inner)
     }
@@ -102,16 +97,14 @@ impl Client {
         T: Send + 'static,
         F: Future<Output = Reply<T>> + Send,
     {
-        let route = Route::Any(LONG_ATTEMPT_TIMEOUT, SupportedBy::AllReleases);
+        let route = Route::Any(LONG_ATTEMPT_TIMEOUT);
         let sending = self.route(route, timeout, Request::new(ask));
         sending.await.map(Answer::into_inner)
     }
 
-    /// Like `ask_any`, but for a request that older releases do not support. If every reachable node runs
-    /// such a release, fails with `Incompatible` without waiting for the timeout.
-    pub(crate) async fn ask_any_newer<T, F>(
+    /// Like `ask_any`, with the given timeout for each attempt.
+    pub(crate) async fn ask_any_within<T, F>(
         &self,
-        supported_by: SupportedBy,
         timeout: Duration,
         attempt_timeout: Duration,
         ask: impl FnMut(Call) -> F + Send,
@@ -120,7 +113,7 @@ impl Client {
         T: Send + 'static,
         F: Future<Output = Reply<T>> + Send,
     {
-        let route = Route::Any(attempt_timeout, supported_by);
+        let route = Route::Any(attempt_timeout);
         let sending = self.route(route, timeout, Request::new(ask));
         sending.await.map(Answer::into_inner)
     }
@@ -141,12 +134,10 @@ impl Client {
         sending.await.map(Answer::into_inner)
     }
 
-    /// Sends the request named `method` to the node at `addr`, without the usual retries. Fails
-    /// with `Incompatible` if the node's release does not support it.
-    pub(crate) async fn ask_newer<T, F>(
+    /// Asks the node at `addr`, without waiting for it to recover from a failure.
+    pub(crate) async fn ask_once<T, F>(
         &self,
         addr: &str,
-        method: &'static str,
         timeout: Duration,
         ask: impl FnMut(Call) -> F + Send,
     ) -> Result<T, Error>
@@ -154,7 +145,7 @@ impl Client {
         T: Send + 'static,
         F: Future<Output = Reply<T>> + Send,
     {
-        let route = Route::Newer { addr, method };
+        let route = Route::Once(addr);
         let sending = self.route(route, timeout, Request::new(ask));
         sending.await.map(Answer::into_inner)
     }
@@ -217,16 +208,11 @@ impl Client {
         Box::pin(async move {
             let request = &mut request;
             match route {
-                Route::Any(attempt_timeout, supported_by) => {
-                    self.rounds(timeout, attempt_timeout, supported_by, request)
-                        .await
-                }
+                Route::Any(attempt_timeout) => self.rounds(timeout, attempt_timeout, request).await,
                 Route::Addr(addr) => self.retry_at(addr, timeout, request).await,
                 Route::Leader(topic, key) => self.follow_leader(topic, key, timeout, request).await,
                 Route::Coordinator(of) => self.follow_coordinator(of, timeout, request).await,
-                Route::Newer { addr, method } => {
-                    self.send_newer(addr, method, timeout, request).await
-                }
+                Route::Once(addr) => self.send_once(addr, timeout, request).await,
             }
         })
     }

@@ -121,8 +121,7 @@ impl Client {
         let mut last = Error::code_error(ErrorCode::NotCoordinator);
         for addr in addrs {
             let timeout = retry.left().min(ATTEMPT_TIMEOUT);
-            let method = "find_transaction_coordinator";
-            match self.ask_newer(&addr, method, timeout, ask).await {
+            match self.ask_once(&addr, timeout, ask).await {
                 Ok(node) => {
                     *coordinator.addr.lock() = Some(node.client_addr.clone());
                     return Ok(node.client_addr);

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use floe_model::{ErrorCode, TopicId};
@@ -16,6 +15,7 @@ use parking_lot::Mutex;
 
 use super::Table;
 use super::oversized::oversized_at;
+use super::writes::TableWrites;
 use crate::Error;
 use crate::connection::{Connections, Dialler};
 use crate::error::Cause;
@@ -29,10 +29,9 @@ const REQUESTS_MAX: usize = 200;
 pub(crate) struct TableConnections {
     /// Each request holds a clone of its set, so the reference count tells how many requests use the set.
     sets: Mutex<Vec<Arc<Connections>>>,
-    /// Whether a node has ever responded, which proves that the cluster's release supports tables.
-    is_supported: AtomicBool,
     /// The partitions that a get has found unavailable, and until when that is remembered.
     pub(super) outages: Mutex<BTreeMap<(TopicId, u32), Duration>>,
+    pub(super) writes: TableWrites,
 }
 
 impl TableConnections {
@@ -133,39 +132,24 @@ impl Table {
         history: Option<u32>,
         limits: AttemptLimits,
     ) -> Result<(LatestPage, u32), Error> {
-        const METHOD: &str = "latest_in_history";
-        let (client, core, timeout) = (&self.client, &self.client.core, limits.usual);
-        if let Some(history) = history.filter(|_| !client.is_known_to_lack(addr, METHOD)) {
-            let ask = |wait_ms_max| {
-                move |call: Call| {
-                    let request = Latest {
-                        wait_ms_max,
-                        ..request.clone()
-                    };
-                    async move {
-                        call.api
-                            .latest_in_history(call.context, request, history)
-                            .await
-                    }
+        if let Some(history) = history {
+            let ask = |call: Call| {
+                let request = request.clone();
+                async move {
+                    call.api
+                        .latest_in_history(call.context, request, history)
+                        .await
                 }
             };
+
+            let core = &self.client.core;
             let connections = core.tables.lease(&core.dialler);
-            let mut outcome = connections
-                .ask(addr, timeout, false, ask(request.wait_ms_max))
-                .await;
-            if outcome
-                .as_ref()
-                .is_err_and(|error| matches!(error.cause(), Cause::ConnectionLost { .. }))
-            {
-                outcome = Box::pin(client.ask_newer(addr, METHOD, timeout, ask(0))).await;
-            }
-            if !outcome
-                .as_ref()
-                .is_err_and(|error| matches!(error.cause(), Cause::OlderBuild { .. }))
-            {
-                return outcome;
+            match connections.ask(addr, limits.usual, false, ask).await {
+                Err(error) if error.is_unsupported() => {}
+                outcome => return outcome,
             }
         }
+
         // An older release does not know histories.
         Ok((
             self.attempt(addr, request, limits).await?,
@@ -185,22 +169,12 @@ impl Table {
             async move { call.api.latest(call.context, request).await }
         };
         let connections = core.tables.lease(&core.dialler);
-        let is_supported = &core.tables.is_supported;
         let target = Target {
             connections: &connections,
             addr,
             role: Role::Leader(&self.topic, std::slice::from_ref(&request.key)),
         };
         let attempt = |timeout| connections.ask(addr, timeout, false, ask);
-        match Box::pin(self.client.attempt_with_probes(target, limits, attempt)).await {
-            // A node of an older release closes the connection when it receives this request.
-            Err(error)
-                if matches!(error.cause(), Cause::ConnectionLost { .. })
-                    && !is_supported.load(Ordering::Relaxed) =>
-            {
-                Box::pin(self.client.ask_newer(addr, "latest", limits.usual, ask)).await
-            }
-            outcome => outcome.inspect(|_| is_supported.store(true, Ordering::Relaxed)),
-        }
+        Box::pin(self.client.attempt_with_probes(target, limits, attempt)).await
     }
 }

@@ -120,10 +120,7 @@ impl Table {
             async move { call.api.locate_keys(call.context, request).await }
         };
         let timeout = self.timeout.min(ATTEMPT_TIMEOUT);
-        let located = self
-            .client
-            .ask_newer(addr, "locate_keys", timeout, ask)
-            .await;
+        let located = self.client.ask_once(addr, timeout, ask).await;
         let pairs = request.partitions.iter().zip(located.unwrap_or_default());
         pairs
             .filter_map(|(partition, positions)| Some((partition.0, positions?)))

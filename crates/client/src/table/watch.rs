@@ -56,6 +56,7 @@ pub struct WatchBuilder {
     selection: KeySelection,
     resumed: Option<WatchCursor>,
     interval: Duration,
+    pages_bytes_max: u32,
 }
 
 impl WatchBuilder {
@@ -65,6 +66,7 @@ impl WatchBuilder {
             selection: KeySelection::Prefix(Payload::default()),
             resumed: None,
             interval: Duration::ZERO,
+            pages_bytes_max: PAGES_BYTES_MAX,
         }
     }
 
@@ -90,6 +92,13 @@ impl WatchBuilder {
     /// Waits this long after each response that had changes, so that a key is reported at most once per interval.
     pub fn interval(mut self, interval: Duration) -> Self {
         self.interval = interval;
+        self
+    }
+
+    /// Sets the memory for the pages of all partitions, for a server that runs many watches.
+    #[doc(hidden)]
+    pub fn pages_bytes_max(mut self, bytes_max: u32) -> Self {
+        self.pages_bytes_max = bytes_max;
         self
     }
 
@@ -124,6 +133,7 @@ impl WatchBuilder {
             resolved: VecDeque::new(),
             requests: FuturesUnordered::new(),
             interval: self.interval,
+            pages_bytes_max: self.pages_bytes_max,
             is_ended: failure.is_some(),
             failure,
             table,
@@ -172,6 +182,7 @@ pub struct Watch {
     /// The history of each partition to which the tracker's offsets belong, unless it is 0.
     histories: BTreeMap<u32, u32>,
     interval: Duration,
+    pages_bytes_max: u32,
     /// The partitions that have no request in progress, each with the delay before its next request.
     due: Vec<(u32, Duration)>,
     requests: FuturesUnordered<AbortOnDropHandle<Response>>,
@@ -385,7 +396,7 @@ impl Watch {
             // The current state is read linearizably. Changes are committed records in any case.
             is_linearizable: question.from.is_none(),
             wait_ms_max: question.from.map_or(0, |_| WAIT_MS),
-            bytes_max: (PAGES_BYTES_MAX / table.partition_count).max(PAGE_BYTES_MIN),
+            bytes_max: (self.pages_bytes_max / table.partition_count).max(PAGE_BYTES_MIN),
             ..table.request(partition, question.selection)
         };
         let is_resumed = request.from.is_some() && self.unconfirmed.contains(&partition);

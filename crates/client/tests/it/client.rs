@@ -91,8 +91,8 @@ async fn a_port_that_is_not_for_clients_is_named() {
     for (answer, kind, port) in answers {
         let serving = async {
             let (mut stream, _) = listener.accept().await.unwrap();
-            // All of the hello, or the end of the connection would be a reset.
-            stream.read_exact(&mut [0; 10]).await.unwrap();
+            // All of the first message, or the end of the connection would be a reset.
+            stream.read_exact(&mut [0; 8]).await.unwrap();
             stream.write_all(answer).await.unwrap();
         };
         let (connected, ()) = tokio::join!(Client::connect(&addr), serving);
@@ -166,7 +166,6 @@ async fn a_node_counts_as_older_only_until_its_process_ends() {
         async || admin.findings(&addr).await.unwrap_err().kind() == ErrorKind::Incompatible;
     assert!(is_older().await);
     cluster.kill(2);
-    // The assumption would also expire after twice this time.
     let limit = Duration::from_secs(15);
     floe_testkit::eventually_within(limit, "a new attempt", async || !is_older().await).await;
 }
@@ -176,7 +175,9 @@ async fn node_commands_report_a_cluster_of_an_older_build_instead_of_timing_out(
     let cluster = Cluster::start(3).await;
     let older = [1, 2, 3].map(NodeId);
     cluster.shared.state.lock().older.extend(older);
-    let admin = cluster.client().await.admin();
+    let client = cluster.client().await;
+    let admin = client.admin();
+    admin.create_topic("t").send().await.unwrap();
     let balance = floe_client::MoveOrder::Balance { is_on: true };
     let upgrade = floe_client::UpgradeCluster {
         without: Vec::new(),
@@ -186,12 +187,22 @@ async fn node_commands_report_a_cluster_of_an_older_build_instead_of_timing_out(
         admin.node_states().await.unwrap_err(),
         admin.order_moves(balance).await.unwrap_err(),
         admin.upgrade_cluster(upgrade).await.unwrap_err(),
+        admin.set_replication("t", 1).await.unwrap_err(),
+        admin.remote_status().await.unwrap_err(),
+        admin.queues().await.unwrap_err(),
     ] {
         assert_eq!(error.kind(), ErrorKind::Incompatible, "{error}");
         assert!(!error.is_outcome_unknown(), "{error}");
     }
+    assert_eq!(
+        client.stats().connects,
+        3,
+        "no request has closed a connection"
+    );
+
     // One updated node is enough; the fake one refuses the request as invalid.
     cluster.shared.state.lock().older.remove(&NodeId(3));
+    let admin = cluster.client().await.admin();
     let error = admin.node_states().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
 }
@@ -330,7 +341,7 @@ async fn a_seed_that_is_no_node_for_clients_does_not_hide_the_others() {
     let seeds = format!("{},{}", listener.local_addr().unwrap(), cluster.seeds());
     let serving = async {
         let (mut stream, _) = listener.accept().await.unwrap();
-        stream.read_exact(&mut [0; 10]).await.unwrap();
+        stream.read_exact(&mut [0; 8]).await.unwrap();
         stream
             .write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
             .await

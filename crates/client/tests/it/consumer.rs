@@ -441,5 +441,5 @@ async fn a_node_of_an_older_release_gets_full_fetches() {
         .older
         .insert(floe_client::NodeId(1));
     read_live(&cluster).await;
-    assert_eq!(cluster.shared.state.lock().session_fetches.len(), 1);
+    assert!(cluster.shared.state.lock().session_fetches.is_empty());
 }

@@ -90,7 +90,7 @@ pub(crate) struct State {
     /// What nodes that are cut off from the others say of the topics, and whom they take for the
     /// coordinator.
     pub(crate) old_news: BTreeMap<NodeId, (Topics, NodeId)>,
-    /// Nodes of a build that does not know what findings are: it ends the connection.
+    /// Nodes of the first release, which end the connection on a newer request.
     pub(crate) older: BTreeSet<NodeId>,
     /// The requests that belong to fetch sessions, in order of arrival.
     pub(crate) session_fetches: Vec<floe_rpc::SessionFetch>,
@@ -353,7 +353,7 @@ async fn serve(
     connection: Connection,
     paused: watch::Receiver<bool>,
 ) {
-    let me = PeerIdentity {
+    let mut me = PeerIdentity {
         cluster_id: Some(CLUSTER),
         cluster_name: "fake".to_owned(),
         node_id: id,
@@ -362,6 +362,10 @@ async fn serve(
         levels: floe_rpc::Levels::default(),
         peer_addr: String::new(),
     };
+    if !shared.state.lock().older.contains(&id) {
+        me.levels.newest = floe_client::Level::NEWEST;
+    }
+
     let cut = shared.state.lock().cuts[&id].clone();
     let service = Service {
         shared,

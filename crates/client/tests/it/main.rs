@@ -3,9 +3,12 @@
 
 mod client;
 mod consumer;
+mod examples;
 mod fake;
 mod group;
+mod multi_topic;
 mod pool;
+mod processing;
 mod producer;
 mod slow_nodes;
 mod transaction;

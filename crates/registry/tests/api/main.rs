@@ -6,6 +6,7 @@ mod decoding;
 mod failures;
 mod routes;
 mod spellings;
+mod typed;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -19,7 +19,7 @@ pub struct ClientReport {
 /// A client that produces to a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedProducer {
-    /// The client id, or `native` for a client of Floe's own protocol.
+    /// The client id, or `native` for a client of Floe's own protocol that has none.
     pub client_id: String,
     /// The address from which the latest request came.
     pub host: String,

@@ -221,7 +221,7 @@ impl LinkConnection {
             Some((addr, disk)) => (self.dial_elsewhere(env, addr, &hello).await, Some(*disk)),
         };
         let dialled = match dialled {
-            Ok(dialled) => match check(&me, target.node_id, disk, &dialled.server) {
+            Ok(dialled) => match check(&me, target.node_id, disk, &dialled.welcome.server) {
                 Ok(()) => dialled,
                 Err(refusal) => return Err(self.handshake_refused(target.node_id, refusal)),
             },
@@ -253,10 +253,10 @@ impl LinkConnection {
             }
         };
 
-        let identity = dialled.server;
+        let identity = dialled.welcome.server;
         let (stub, driver) = open(
             dialled.stream,
-            dialled.framing,
+            dialled.welcome.framing,
             self.channel.frame_bytes_max(),
         );
         self.status.send_replace(Status::Up(stub));

@@ -20,7 +20,7 @@ use crate::call::{CallStub, Pulse};
 use crate::transport::client_stream::ClientStream;
 use crate::transport::codec::{ClientCodec, Message};
 use crate::transport::frame::Framing;
-use crate::transport::handshake::{self, HandshakeError, Hello};
+use crate::transport::handshake::{self, Fields, HandshakeError, Hello, Welcome};
 use crate::transport::{login, tls, token};
 use crate::{ClientLogin, LoginFault, PROTOCOL_VERSION, PeerIdentity, Refusal};
 
@@ -75,14 +75,16 @@ impl From<io::Error> for ConnectError {
 /// A connection whose handshake is complete.
 pub(crate) struct Dialled {
     pub(crate) stream: Stream,
-    pub(crate) server: PeerIdentity,
-    pub(crate) framing: Framing,
+    pub(crate) welcome: Welcome,
 }
 
 /// The additional data sent with a hello.
 #[derive(Clone, Copy)]
 enum HelloExtra<'a> {
+    /// The hello has the format of the first release.
     Nothing,
+    /// An empty list of fields, so that the reply has fields too.
+    NoLogin,
     /// The identity of the dialling node.
     Node(&'a PeerIdentity),
     Login(&'a ClientLogin),
@@ -90,25 +92,33 @@ enum HelloExtra<'a> {
 
 /// Connects and sends `hello`.
 ///
-/// When a node connects to a peer, the hello also has extension fields, such as the node's feature levels. If the
-/// peer's release does not support extension fields, the node reconnects without them, provided that the node's own
-/// data directory is still at the first feature level.
+/// The first release refuses a hello with extension fields. A client then reconnects without them, and so does a node
+/// whose own data directory is still at the first feature level.
 pub(crate) async fn dial(
     env: &Env,
     port: Port,
     addr: &str,
     hello: &Hello,
 ) -> Result<Dialled, ConnectError> {
-    if let Hello::Peer { identity, .. } = hello
-        && identity.levels.newest > Level::FIRST
-    {
-        match greet(env, port, addr, hello, HelloExtra::Node(identity)).await {
-            Err(ConnectError::Refused(Refusal::UnsupportedVersion {
-                theirs: PROTOCOL_VERSION,
-                ..
-            })) if identity.levels.sealed == Level::FIRST => {}
-            answered => return answered,
+    let extra = match hello {
+        Hello::Peer { identity, .. } if identity.levels.newest > Level::FIRST => {
+            HelloExtra::Node(identity)
         }
+        Hello::Client { .. } if !matches!(port, Port::Peer) => HelloExtra::NoLogin,
+        Hello::Peer { .. } | Hello::Client { .. } => HelloExtra::Nothing,
+    };
+    let may_fall_back = match extra {
+        HelloExtra::Node(identity) => identity.levels.sealed == Level::FIRST,
+        HelloExtra::NoLogin => true,
+        HelloExtra::Nothing | HelloExtra::Login(_) => false,
+    };
+
+    match greet(env, port, addr, hello, extra).await {
+        Err(ConnectError::Refused(Refusal::UnsupportedVersion {
+            theirs: PROTOCOL_VERSION,
+            ..
+        })) if may_fall_back => {}
+        answered => return answered,
     }
     greet(env, port, addr, hello, HelloExtra::Nothing).await
 }
@@ -132,13 +142,8 @@ pub(crate) async fn dial_with_token(
 ) -> Result<(Dialled, Option<Duration>), ConnectError> {
     let mut stream = tls::connect(env, Port::Client, addr).await?.stream;
     let answered = token::dial(&mut stream, hello, token).await;
-    let (server, lifetime) = answered.map_err(|error| explain(env, Port::Client, error))?;
-    let dialled = Dialled {
-        stream,
-        server,
-        framing: Framing::Plain,
-    };
-    Ok((dialled, lifetime))
+    let (welcome, lifetime) = answered.map_err(|error| explain(env, Port::Client, error))?;
+    Ok((Dialled { stream, welcome }, lifetime))
 }
 
 /// Makes one connection.
@@ -154,27 +159,26 @@ fn greet<'a>(
             mut stream, uris, ..
         } = tls::connect(env, port, addr).await?;
 
-        let plain = |server| (server, Framing::Plain);
+        let plain = |server| Welcome::new(server, &Fields::new());
         let answered = match beside {
             HelloExtra::Nothing => handshake::dial(&mut stream, hello).await.map(plain),
+            HelloExtra::NoLogin => handshake::dial_without_login(&mut stream, hello).await,
             HelloExtra::Node(me) => {
                 let offer = handshake::offered_framing(me, uris.is_some());
-                handshake::dial_with_fields(&mut stream, hello, me, offer).await
+                let answered = handshake::dial_with_fields(&mut stream, hello, me, offer).await;
+                answered.map(|(server, framing)| Welcome {
+                    framing,
+                    ..plain(server)
+                })
             }
-            HelloExtra::Login(login) => {
-                login::dial(env, &mut stream, hello, login).await.map(plain)
-            }
+            HelloExtra::Login(login) => login::dial(env, &mut stream, hello, login).await,
         };
-        let (server, framing) = answered.map_err(|error| explain(env, port, error))?;
+        let welcome = answered.map_err(|error| explain(env, port, error))?;
 
         if let Hello::Peer { .. } = hello {
-            tls::check_node(uris.as_deref(), &server).map_err(ConnectError::Refused)?;
+            tls::check_node(uris.as_deref(), &welcome.server).map_err(ConnectError::Refused)?;
         }
-        Ok(Dialled {
-            stream,
-            server,
-            framing,
-        })
+        Ok(Dialled { stream, welcome })
     })
 }
 

@@ -14,6 +14,7 @@ mod checksum;
 
 use std::future::Future;
 use std::io;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use floe_env::{Stream, TlsError};
@@ -27,6 +28,7 @@ use crate::limits::HANDSHAKE_TIMEOUT;
 use crate::payload::PinPolicy;
 use crate::transport::frame::Framing;
 use crate::transport::login::{self, Caller, ClientGate, LoginFault};
+use crate::transport::methods;
 use crate::{Refusal, wire};
 
 /// The version of the native protocol, which every release supports.
@@ -108,13 +110,36 @@ pub enum HandshakeError {
 pub(crate) enum Hello {
     /// The connecting side is a client of Floe's own protocol. `cluster_id` is the cluster that it expects to
     /// reach.
-    Client { cluster_id: Option<ClusterId> },
+    Client {
+        cluster_id: Option<ClusterId>,
+        /// It travels in an extension field.
+        #[serde(skip)]
+        client_id: Option<Arc<str>>,
+    },
     /// A node.
     Peer {
         channel: Channel,
         identity: PeerIdentity,
         to: NodeId,
     },
+}
+
+/// What the connecting side learns from the server's final reply.
+pub(crate) struct Welcome {
+    pub(crate) server: PeerIdentity,
+    pub(crate) framing: Framing,
+    /// The number of the server's client methods, if it has announced them.
+    pub(crate) method_count: Option<usize>,
+}
+
+impl Welcome {
+    pub(crate) fn new(server: PeerIdentity, extensions: &Fields) -> Self {
+        Self {
+            server,
+            framing: Framing::Plain,
+            method_count: field(extensions, METHODS).and_then(|text| text.parse().ok()),
+        }
+    }
 }
 
 /// Runs the connecting side of the handshake in the format of Floe's first release, which has no extension fields.
@@ -153,6 +178,15 @@ pub(crate) async fn dial_with_fields(
     .await
 }
 
+/// Like `dial`, for a client that sends no login but needs the extension fields of the reply.
+pub(crate) async fn dial_without_login(
+    stream: &mut Stream,
+    hello: &Hello,
+) -> Result<Welcome, HandshakeError> {
+    let (extensions, server) = within_limit(send_hello(stream, &Fields::new(), hello)).await?;
+    Ok(Welcome::new(server, &extensions))
+}
+
 /// Sends the first handshake message (`hello`) with extension fields, and reads the reply. A server whose release
 /// has no extension fields refuses the protocol version of this message.
 pub(crate) async fn send_hello(
@@ -168,6 +202,15 @@ pub(crate) async fn send_hello(
     if version != FIELDS_VERSION {
         let (ours, theirs) = (FIELDS_VERSION, version);
         return Err(Refusal::UnsupportedVersion { ours, theirs }.into());
+    }
+
+    let mut extensions = extensions.clone();
+    if let Hello::Client {
+        client_id: Some(id),
+        ..
+    } = hello
+    {
+        extensions.push((CLIENT_ID, id.to_string()));
     }
     write(stream, FIELDS_VERSION, &(extensions, hello)).await?;
     read_answer(stream).await
@@ -253,7 +296,14 @@ pub(crate) async fn accept_client(
         let Greeting { version, decoded } = Greeting::read(stream, me).await?;
         let checked =
             decoded.and_then(|(extensions, hello)| check_hello(hello).map(|()| extensions));
-        let (verdict, final_fields) = match (checked, gate) {
+        if let (Ok(extensions), Some(gate)) = (&checked, gate)
+            && let Some(id) = field(extensions, CLIENT_ID)
+            && is_valid_client_id(id)
+        {
+            gate.note_client_id(id);
+        }
+
+        let (verdict, mut final_fields) = match (checked, gate) {
             (Err(refusal), _) => (Err(refusal), Fields::new()),
             (Ok(_), None) => (Ok(Caller::Anonymous), Fields::new()),
             (Ok(extensions), Some(gate)) if login::is_wanted(&extensions) => {
@@ -264,6 +314,8 @@ pub(crate) async fn accept_client(
             }
             (Ok(_), Some(gate)) => (login::without_login(gate, user).await, Fields::new()),
         };
+
+        final_fields.push((METHODS, methods::names().len().to_string()));
         answer(stream, version, me, Framing::Plain, final_fields, verdict).await
     })
     .await
@@ -375,6 +427,16 @@ pub(crate) type Fields = Vec<(u16, String)>;
 const SEALED: u16 = 1;
 const NEWEST: u16 = 2;
 const PEER_ADDR: u16 = 3;
+/// The number of the methods of `ClientApi` that the node has.
+const METHODS: u16 = 10;
+const CLIENT_ID: u16 = 11;
+const CLIENT_ID_BYTES_MAX: usize = 128;
+
+/// Whether a node accepts this client id: 1 to 128 characters of printable ASCII. It ignores any other.
+#[must_use]
+pub fn is_valid_client_id(id: &str) -> bool {
+    (1..=CLIENT_ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(|it| matches!(it, b' '..=b'~'))
+}
 
 fn fields(identity: &PeerIdentity) -> Fields {
     let levels = identity.levels;

@@ -18,8 +18,8 @@ use floe_model::{NodeId, to_hex};
 use futures::future::BoxFuture;
 
 use crate::transport::handshake::{
-    Fields, HandshakeError, Hello, field, read_answer, read_fields, send_hello, within_limit,
-    write_answer, write_fields,
+    Fields, HandshakeError, Hello, Welcome, field, read_answer, read_fields, send_hello,
+    within_limit, write_answer, write_fields,
 };
 use crate::transport::token;
 use crate::{PeerIdentity, Refusal};
@@ -131,6 +131,9 @@ pub trait ClientGate: Send + Sync {
 
     /// Receives the URIs in the client's verified TLS certificate, if the client connected with TLS.
     fn note_certificate_uris(&self, _uris: &[String]) {}
+
+    /// Receives the id that the client has given itself, if any.
+    fn note_client_id(&self, _id: &str) {}
 
     /// Returns a new nonce: at least 128 random bits, as printable characters without a comma.
     fn nonce(&self) -> String;
@@ -270,13 +273,13 @@ pub(crate) async fn serve(
     }
 }
 
-/// Sends the hello and runs the client side of SCRAM. Returns the node's identity.
+/// Sends the hello and runs the client side of SCRAM.
 pub(crate) async fn dial(
     env: &Env,
     stream: &mut Stream,
     hello: &Hello,
     login: &ClientLogin,
-) -> Result<PeerIdentity, HandshakeError> {
+) -> Result<Welcome, HandshakeError> {
     within_limit(async {
         let (claim, name) = match &login.claim {
             LoginClaim::User(name) => (USER.to_owned(), name.as_str()),
@@ -308,7 +311,7 @@ pub(crate) async fn dial(
         confirmation
             .finish(last.as_bytes())
             .map_err(LoginFault::from)?;
-        Ok(server)
+        Ok(Welcome::new(server, &extensions))
     })
     .await
 }

@@ -15,7 +15,8 @@ use floe_env::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::transport::handshake::{
-    Fields, HandshakeError, Hello, field, read_answer, send_hello, within_limit, write_answer,
+    Fields, HandshakeError, Hello, Welcome, field, read_answer, send_hello, within_limit,
+    write_answer,
 };
 use crate::transport::login::{CLAIM, SESSION_MS, TOKEN};
 use crate::{Caller, ClientGate, LoginFault, PeerIdentity, Refusal};
@@ -49,12 +50,12 @@ pub(crate) async fn serve(
     )))
 }
 
-/// Sends the hello and the token. Returns the node's identity, and how long the session lasts.
+/// Sends the hello and the token. Also returns how long the session lasts.
 pub(crate) async fn dial(
     stream: &mut Stream,
     hello: &Hello,
     token: &Secret,
-) -> Result<(PeerIdentity, Option<Duration>), HandshakeError> {
+) -> Result<(Welcome, Option<Duration>), HandshakeError> {
     if token.len() > TOKEN_BYTES_MAX {
         return Err(refusal(&TokenError::TooLarge).into());
     }
@@ -77,7 +78,10 @@ pub(crate) async fn dial(
         stream.flush().await?;
         let (reply, server) = read_answer(stream).await?;
         let lifetime_ms = field(&reply, SESSION_MS).and_then(|text| text.parse::<u64>().ok());
-        Ok((server, lifetime_ms.map(Duration::from_millis)))
+        Ok((
+            Welcome::new(server, &reply),
+            lifetime_ms.map(Duration::from_millis),
+        ))
     })
     .await
 }

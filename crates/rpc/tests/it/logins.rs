@@ -13,7 +13,7 @@ use floe_rpc::{
 };
 use futures::future::BoxFuture;
 
-use crate::support::{Node, PATIENCE, client_node, env, guarded_node, identity};
+use crate::support::{Node, PATIENCE, env, guarded_node, identity};
 
 const LOCAL: &str = "that of the machine";
 
@@ -204,7 +204,7 @@ async fn the_owner_of_the_machine_comes_in_and_no_user_passes_for_him() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_knows_no_users_is_not_taken_for_one_that_let_the_client_in() {
     let refuse = |_, _| async { Err(ServerError::new(std::io::ErrorKind::Other, "asked".into())) };
-    let first = client_node(floe_rpc::ServerLimits::default(), refuse).await;
+    let first = crate::support::node_of(identity(1), refuse).await;
     let addr = first.addr.to_string();
     let outcome = connect_client_as(&env(), &addr, None, &login("alice", "x")).await;
     let older = |outcome| matches!(outcome, Err(ConnectError::Login(LoginFault::OlderBuild)));

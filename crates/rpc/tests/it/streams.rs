@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::certificates::{Authority, Mode};
-use crate::support::{PATIENCE, env, identity};
+use crate::support::{PATIENCE, current_node, env};
 
 /// Connects once, to the other end of a pipe; over TLS if a client's machine is given.
 struct Pipe(Mutex<Option<DuplexStream>>, Option<Env>);
@@ -130,7 +130,7 @@ async fn calls_cross_pipes(machines: Option<(Env, Env)>) {
         serving.spawn(async move {
             let limits = ServerLimits::default();
             let port = ClientPort {
-                me: &identity(1),
+                me: &current_node(),
                 tls: tls.as_ref(),
                 gate: None,
                 read_gate: None,

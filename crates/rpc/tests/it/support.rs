@@ -35,6 +35,13 @@ pub(crate) fn identity(node: u32) -> PeerIdentity {
     }
 }
 
+/// A node of this release. One of the first release makes a client connect twice.
+pub(crate) fn current_node() -> PeerIdentity {
+    let mut node = identity(1);
+    node.levels.newest = floe_model::Level::NEWEST;
+    node
+}
+
 /// A listener that is served until this is dropped or stopped.
 pub(crate) struct Node {
     pub(crate) addr: SocketAddr,
@@ -130,7 +137,7 @@ where
     H: Fn(Context, ClientApiRequest) -> F + Clone + Send + 'static,
     F: Future<Output = Result<ClientApiResponse, ServerError>> + Send + 'static,
 {
-    ungated_node(identity(1), limits, crowded, handler).await
+    ungated_node(current_node(), limits, crowded, handler).await
 }
 
 /// A node that knows no users.

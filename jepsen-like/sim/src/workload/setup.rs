@@ -3,7 +3,9 @@
 use floe_client::{Client, ErrorKind, TopicDefaultEdits};
 use floe_env::{Env, Rng};
 
-use super::{BACKLOG_TOPIC, RETRY, TOPIC, Workload, connect, queue, table, transactions};
+use super::{
+    BACKLOG_TOPIC, RETRY, TOPIC, Workload, connect, processing, queue, table, transactions,
+};
 use crate::signals::Recovery;
 
 /// Creates the topics, however long it takes, and signals that they are ready.
@@ -21,6 +23,9 @@ pub async fn make_topics(workload: &Workload, env: &Env, replication: u32) {
     // A recovery can lose the queues, so they are created after it.
     if workload.signals.recovery() == Recovery::Over {
         queue::create(&client, replication, &env.rng).await;
+        if !workload.has_small_budgets {
+            processing::create(&client, replication).await;
+        }
     }
     workload.signals.topic_is_ready();
 }

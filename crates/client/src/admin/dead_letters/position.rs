@@ -11,9 +11,12 @@ use crate::routing::{Call, Coordinator, group_name};
 use crate::{Admin, Error};
 
 impl Span {
-    /// Joins the current pass, or begins one.
+    /// Joins the current pass, or begins one. An older coordinator knows no passes.
     pub(super) async fn join_pass(&mut self, admin: &Admin, queue: &str) -> Result<(), Error> {
-        let mark = self.mark(admin, queue, None).await?;
+        let mark = match self.mark(admin, queue, None).await {
+            Err(error) if error.is_unsupported() => return Ok(()),
+            mark => mark?,
+        };
 
         self.pass = Some(mark.pass);
         self.offsets.start = mark.offset.max(self.log_start);

@@ -171,8 +171,7 @@ impl RedriveRequest {
             sources.insert(topic.name.to_string(), source);
         }
 
-        let checked = admin.check_newer_queue_requests(&letters.queue.group).await;
-        if checked.is_ok() && !self.is_dry_run {
+        if !self.is_dry_run {
             letters.unread.retain(|it| !it.offsets.is_empty());
             for span in &mut letters.unread {
                 span.join_pass(admin, &self.queue).await?;
@@ -321,7 +320,10 @@ impl Redrive {
                 && let Some(pass) = work.span.pass
             {
                 match reopening.send(admin, queue, pass).await {
-                    Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => {
+                    Err(error)
+                        if error.is_unsupported()
+                            || error.code() == Some(ErrorCode::UnsupportedVersion) =>
+                    {
                         self.leaders_remember = false;
                         continue;
                     }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: if a partition is lost with uncommitted progress, the application receives an error.
 //! This holds even if the partition is assigned again, because another member may have owned it in
-//! between.
+//! between. `Consumer::process` is exempt, because every drain may leave messages to the next owner.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use floe_rpc::{AssignedPartition, PartitionKey};
 use super::{HeldPartitions, Progress};
 use crate::Error;
 use crate::consumer::partition::Partition;
+use crate::consumer::unfinished::FinishedBy;
 use crate::error::Cause;
 
 impl HeldPartitions {
@@ -24,7 +25,7 @@ impl HeldPartitions {
                 continue;
             };
             let name = partition.name();
-            if partition.has_uncommitted() {
+            if partition.has_uncommitted() && self.finished_by != FinishedBy::Handler {
                 self.lost.insert(name.clone());
             }
             names.push(name);

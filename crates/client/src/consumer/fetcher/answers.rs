@@ -90,11 +90,6 @@ impl Fetcher {
     fn fail_unanswered(&mut self, id: u64, fetch: InFlight, error: &Error, now: Duration) {
         self.report_rejected_login(error);
 
-        let is_closed = matches!(error.cause(), Cause::ConnectionLost { .. });
-        if is_closed && fetch.kind == FetchKind::BeginsSession {
-            self.sessions.note_unsupported(fetch.node, now);
-        }
-
         for key in fetch.keys {
             if self.answered(id, key, false).is_some() {
                 self.failed(key, error, now);

@@ -6,15 +6,11 @@
 //! - A session ends with its first failed request, so both sides always agree on its content.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use floe_model::NodeId;
 use floe_rpc::{FetchPart, PartitionKey};
 
 use crate::consumer::assignment::HeldPartitions;
-
-/// How long a node that seems to run an older release gets only full fetches.
-const UNSUPPORTED_FOR: Duration = Duration::from_secs(300);
 
 /// The partitions that a node keeps for the consumer.
 pub(super) struct Session {
@@ -64,7 +60,6 @@ impl Session {
 #[derive(Default)]
 pub(super) struct Sessions {
     idle: BTreeMap<NodeId, Session>,
-    unsupported_until: BTreeMap<NodeId, Duration>,
 }
 
 impl Sessions {
@@ -90,17 +85,5 @@ impl Sessions {
             other.end(holding);
         }
         self.idle.insert(node, session);
-    }
-
-    pub(super) fn are_supported(&self, node: NodeId, now: Duration) -> bool {
-        self.unsupported_until
-            .get(&node)
-            .is_none_or(|&until| now >= until)
-    }
-
-    /// Records that a node has closed the connection on a session's first request, as older releases do. If it has
-    /// merely crashed, the full fetches are still correct.
-    pub(super) fn note_unsupported(&mut self, node: NodeId, now: Duration) {
-        self.unsupported_until.insert(node, now + UNSUPPORTED_FOR);
     }
 }

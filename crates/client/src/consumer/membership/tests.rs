@@ -22,6 +22,7 @@ fn reader(auto_commit: Option<Duration>) -> Membership {
         lease: Lease::new(Duration::ZERO, Duration::ZERO, Duration::ZERO),
         has_asked: false,
         former_id: None,
+        matched: MatchedTopics::default(),
         leaving: BTreeMap::new(),
     }
 }

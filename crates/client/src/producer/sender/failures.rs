@@ -67,7 +67,7 @@ impl Sender {
     /// Fails all pending batches, and makes later `enqueue` calls fail with the same error.
     pub(super) fn give_up(&mut self, error: &Error) {
         self.shared.buffers.lock().refusal = Some(error.clone());
-        self.shared.budget.close();
+        self.shared.resources.close();
         self.fail_sealed(|queue| queue.end(error));
         let gathered = self.shared.buffers.lock().take_called_by(Duration::MAX);
         self.fail_gathered(gathered, |_| error.clone());

@@ -2,7 +2,7 @@ use floe_env::{Clock, Connection, Env, Listener, Net, Rng};
 use floe_model::{LeaderEpoch, TopicId, TopicName};
 use floe_rpc::{NodeInfo, PartitionInfo, TopicInfo, Topics};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -10,8 +10,7 @@ use crate::client::Core;
 use crate::connection::Dialler;
 use crate::layout::Layouts;
 use crate::producer::buffers::Buffers;
-use crate::producer::{Delivery, Handle, Producer};
-use crate::routing::NewerRequests;
+use crate::producer::{Delivery, Handle, Producer, Resources};
 use crate::{Client, Record};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -92,7 +91,7 @@ fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
     let dialler = Arc::new(Dialler::new(env.clone(), None));
     let core = Core {
         control: Connections::new(Arc::clone(&dialler)),
-        newer: NewerRequests::new(Arc::clone(&dialler)),
+        side: Connections::new(Arc::clone(&dialler)),
         tables: Default::default(),
         seeds: Vec::new(),
         layouts: Layouts::default(),
@@ -108,12 +107,14 @@ fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
     let compression = floe_record::Compression::None;
     let rng = Rng::from_seed(1);
     let buffer_bytes = 100 * leaders.len();
+    let client = Client {
+        core: Arc::new(core),
+    };
+    let resources = Resources::new(&client.producer("orders").buffer_bytes(buffer_bytes));
     let shared = Arc::new(ProducerCore {
         stops_on_failure: false,
         transaction: None,
-        client: Client {
-            core: Arc::new(core),
-        },
+        client,
         topic: orders(),
         linger: Duration::ZERO,
         compression,
@@ -127,7 +128,7 @@ fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
             compression,
             rng,
         )),
-        budget: Semaphore::new(buffer_bytes),
+        resources,
         wake: Notify::new(),
         settled: Notify::new(),
         stop: CancellationToken::new(),

@@ -25,6 +25,8 @@ pub(crate) struct Groups {
     joined: Vec<String>,
     /// The last to join gets everything.
     pub(crate) favours_newest: bool,
+    /// Whether a member that still holds partitions has confirmed a generation that takes them all away.
+    pub(crate) has_seen_revocation: bool,
     /// How long the coordinator takes to return offsets.
     pub(crate) read_delay: Option<std::time::Duration>,
 }
@@ -90,6 +92,10 @@ impl Groups {
                 token,
             });
         }
+
+        self.has_seen_revocation |= assigned.is_empty()
+            && !request.held.is_empty()
+            && request.generation.0 == self.generation;
         Ok(GroupHeartbeatReply {
             generation: Generation(self.generation),
             assigned,

@@ -4,10 +4,10 @@
 //! Invariants:
 //! - A request is retried only after a retriable failure.
 //! - Each attempt knows whether an earlier one may have taken effect (`Call::is_unsure`).
+//! - A request for any node fails as unsupported only if no reachable node has its method.
 
 mod attempts;
 mod large_frames;
-mod newer_requests;
 mod offsets;
 mod refresh;
 mod request;
@@ -19,15 +19,14 @@ use std::time::Duration;
 
 use floe_model::{ErrorCode, GroupName, InvalidName, NodeAddress, TopicName};
 use floe_rpc::{
-    CallError, ClientCalls, ClientConnection, ClusterInfo, Context, Failure, PartitionKey,
-    ProducerIdentity,
+    CallError, ClientCalls, ClientConnection, ClusterInfo, Context, Failure, PROBE_CLOSURES,
+    PartitionKey, ProducerIdentity,
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 
 pub(crate) use self::attempts::{RetryState, is_final};
-pub(crate) use self::newer_requests::NewerRequests;
 use self::request::{Answer, Request};
 pub(crate) use self::slow_nodes::{AttemptLimits, Role, Target};
 pub(crate) use self::transactions::TransactionCoordinator;
@@ -41,21 +40,6 @@ pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The attempt timeout for slow operations, such as creating a topic.
 pub(crate) const LONG_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// The releases whose nodes support a request.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SupportedBy {
-    AllReleases,
-    /// Only releases after Floe's first release support the request. A node of the first release closes the
-    /// connection when it receives the request.
-    NewerReleases,
-    /// Like `NewerReleases`, for the releases with mirrors.
-    ReleasesWithMirrors,
-    /// Like `NewerReleases`, for the releases with a schema registry.
-    ReleasesWithSchemas,
-    /// Like `NewerReleases`, for the releases that describe single backups.
-    ReleasesWithBackupLists,
-}
 
 /// One attempt at a request.
 pub(crate) struct Call {
@@ -184,6 +168,7 @@ fn call_error(addr: &str, after: Duration, error: &CallError) -> Error {
         CallError::Timeout => Cause::NoAnswer { addr, after },
         CallError::Closed => Cause::ConnectionLost { addr },
         CallError::TooLarge => Cause::RequestTooLarge,
+        CallError::Unsupported => Cause::OlderBuild { addr },
         CallError::Server(_) => Cause::Answer,
     }
     .into()
@@ -233,6 +218,26 @@ impl Client {
             match outcome {
                 Err(error) if !is_final(&error) => retry.pause(error).await?,
                 outcome => return outcome,
+            }
+        }
+    }
+
+    /// Sends a request to the node at `addr`, and repeats it only if the connection closes. That may be the response of
+    /// an older node, which the last attempt then reports.
+    async fn send_once(
+        &self,
+        addr: &str,
+        timeout: Duration,
+        request: &mut Request<'_>,
+    ) -> Result<Answer, Error> {
+        let mut closures = 0;
+        loop {
+            let outcome = request
+                .send(&self.core.side, addr, timeout, closures > 0)
+                .await;
+            match outcome.as_ref().map_err(Error::cause) {
+                Err(Cause::ConnectionLost { .. }) if closures < PROBE_CLOSURES => closures += 1,
+                _ => return outcome,
             }
         }
     }
@@ -343,7 +348,6 @@ impl Client {
         &self,
         timeout: Duration,
         attempt_timeout: Duration,
-        supported_by: SupportedBy,
         request: &mut Request<'_>,
     ) -> Result<Answer, Error> {
         let mut retry = RetryState::new(self, timeout);
@@ -352,13 +356,6 @@ impl Client {
                 Err(error) if !is_final(&error) => error,
                 outcome => return outcome,
             };
-            if supported_by != SupportedBy::AllReleases
-                && matches!(error.cause(), Cause::ConnectionLost { .. })
-                && let Some(older) =
-                    Box::pin(self.only_older_builds(supported_by, retry.left())).await
-            {
-                return Err(older);
-            }
             retry.pause(error).await?;
         }
     }
@@ -373,13 +370,16 @@ impl Client {
     ) -> Result<Answer, Error> {
         let mut attempts = Vec::new();
         let mut other = None;
+        let mut unsupported = None;
         for (tried, addr) in self.addrs_to_ask(None).into_iter().enumerate() {
             // Otherwise, one slow node would use up the time of every request.
             if tried > 0 && retry.left().is_zero() {
                 *self.core.preferred.lock() = Some(addr);
+                unsupported = None;
                 break;
             }
             match self.attempt(retry, &addr, attempt_timeout, request).await {
+                Err(error) if error.is_unsupported() => unsupported = Some(error),
                 Err(error) if !is_final(&error) || is_unreachable(&error) => match error.cause() {
                     Cause::Unreachable { attempts: one } => attempts.extend(one.iter().cloned()),
                     _ => other = Some(error),
@@ -390,7 +390,10 @@ impl Client {
                 }
             }
         }
-        Err(other.unwrap_or_else(|| Cause::Unreachable { attempts }.into()))
+
+        Err(other
+            .or(unsupported)
+            .unwrap_or_else(|| Cause::Unreachable { attempts }.into()))
     }
 
     async fn attempt(
@@ -403,10 +406,7 @@ impl Client {
         let timeout = attempt_timeout.min(retry.left());
         let control = &self.core.control;
         let outcome = request.send(control, addr, timeout, retry.is_unsure).await;
-        if let Err(error) = &outcome {
-            retry.is_unsure |= error.is_outcome_unknown();
-        }
-        outcome
+        outcome.map_err(|error| retry.note_failure(addr, error))
     }
 
     async fn attempt_in_role(
@@ -427,8 +427,7 @@ impl Client {
             request.send(connections, addr, timeout, is_unsure)
         });
         let outcome = Box::pin(sent).await;
-        retry.is_unsure |= outcome.as_ref().is_err_and(Error::is_outcome_unknown);
-        outcome
+        outcome.map_err(|error| retry.note_failure(addr, error))
     }
 
     /// Returns every known address once, in this order: `first`, the node that responded last, the

@@ -1,0 +1,64 @@
+//! The error of a codec.
+//!
+//! Invariant: an unavailable registry or a denial never counts as a bad record, because applications skip those.
+
+use std::fmt::Display;
+
+use floe_model::schema::{RegistryError, RegistryErrorKind};
+
+use crate::{Error, Message};
+
+/// Why a [`Codec`](super::Codec) has failed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CodecError {
+    /// This one key or value cannot be converted. The text has the reason, and the position of a consumed record.
+    #[error("{0}")]
+    BadRecord(String),
+    /// The record names a schema that the registry does not have. This counts as a bad record, but a mirrored one
+    /// decodes once its schema has been imported.
+    #[error("{0}")]
+    UnknownSchema(String),
+    /// The subject or the schema is invalid, or the registry has refused it.
+    #[error(transparent)]
+    Schema(#[from] RegistryError),
+    /// The request to the registry has failed.
+    #[error(transparent)]
+    Client(#[from] Error),
+}
+
+impl CodecError {
+    /// Returns whether the failure concerns only this record. After any other failure, the record may well be valid, so
+    /// do not skip or commit it.
+    #[must_use]
+    pub fn is_bad_record(&self) -> bool {
+        matches!(self, Self::BadRecord(_) | Self::UnknownSchema(_))
+    }
+
+    /// Returns whether the same call may succeed later without any intervention.
+    #[must_use]
+    pub fn is_retriable(&self) -> bool {
+        match self {
+            Self::BadRecord(_) | Self::UnknownSchema(_) => false,
+            Self::Schema(error) => matches!(
+                error.kind,
+                RegistryErrorKind::Outdated | RegistryErrorKind::ParsersUnavailable
+            ),
+            Self::Client(error) => error.is_retriable(),
+        }
+    }
+
+    pub(super) fn bad_record(reason: impl Display) -> Self {
+        Self::BadRecord(reason.to_string())
+    }
+
+    pub(super) fn in_message(mut self, message: &Message, part: &str) -> Self {
+        if let Self::BadRecord(reason) | Self::UnknownSchema(reason) = &mut self {
+            *reason = format!(
+                "topic '{}' partition {} offset {}: cannot decode the {part}: {reason}",
+                message.topic, message.partition, message.offset
+            );
+        }
+        self
+    }
+}

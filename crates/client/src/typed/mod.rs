@@ -1,0 +1,206 @@
+//! Typed records: a [`Codec`] converts between serde types and the keys or values of records.
+//!
+//! JSON needs the Cargo feature `json`, and Avro the feature `avro`. Both are compatible with Confluent's serializers.
+//!
+//! ```no_run
+//! # use floe_client::{Consumer, Producer, typed::Codec};
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct Order {
+//!     item: String,
+//! }
+//!
+//! # async fn run(producer: Producer, mut consumer: Consumer) -> Result<(), Box<dyn std::error::Error>> {
+//! let orders = Codec::<Order>::json();
+//! let order = Order { item: "espresso".into() };
+//! producer.send(orders.record(&order).await?.key("table 7")).await?;
+//!
+//! while let Some(message) = consumer.next().await {
+//!     match orders.decode(&message?).await {
+//!         Ok(order) => println!("{}", order.item),
+//!         Err(error) if error.is_bad_record() => eprintln!("skipping: {error}"),
+//!         Err(error) => return Err(error.into()),
+//!     }
+//! }
+//! # Ok(())
+//! # }
+//! ```
+
+#[cfg(feature = "avro")]
+mod avro;
+mod error;
+mod registry;
+#[cfg(feature = "avro")]
+mod resolution;
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use floe_model::schema::{SchemaType, frame, unframe};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use self::error::CodecError;
+use self::registry::Registration;
+use crate::{Client, Message, Record};
+
+/// Encodes and decodes values of the type `T`, for producers, consumers, queues and tables alike.
+///
+/// It caches what it gets from the schema registry, and its clones share that cache.
+pub struct Codec<T> {
+    format: Format,
+    registration: Option<Arc<Registration>>,
+    registers: bool,
+    value: PhantomData<fn(T) -> T>,
+}
+
+#[derive(Clone)]
+enum Format {
+    Json,
+    #[cfg(feature = "avro")]
+    Avro(Arc<avro::Avro>),
+}
+
+#[derive(Clone, Copy)]
+enum Part {
+    Key,
+    Value,
+}
+
+impl<T> Codec<T> {
+    /// Writes plain JSON, and reads JSON with or without a schema id. It never contacts the registry.
+    #[must_use]
+    pub fn json() -> Self {
+        Self::new(Format::Json, None)
+    }
+
+    /// Like [`Codec::json`], but writes the id of a JSON schema, as Confluent's deserializers require. The subject is
+    /// usually `TOPIC-value`. Values are not validated against the schema.
+    ///
+    /// # Errors
+    /// The subject is invalid.
+    pub fn json_schema(client: &Client, subject: &str, schema: &str) -> Result<Self, CodecError> {
+        let registration = Registration::new(client, subject, SchemaType::Json, schema)?;
+        Ok(Self::new(Format::Json, Some(registration)))
+    }
+
+    /// Writes Avro with this schema, and reads records of every schema that resolves to it. The subject is usually
+    /// `TOPIC-value`.
+    ///
+    /// Types are mapped as in the crate `apache-avro`. In particular, a struct has the name of its record, which
+    /// `#[serde(rename)]` can give it. The enum for a union must list its variants in the order of the branches.
+    ///
+    /// # Errors
+    /// The subject or the schema is invalid.
+    #[cfg(feature = "avro")]
+    pub fn avro(client: &Client, subject: &str, schema: &str) -> Result<Self, CodecError> {
+        let registration = Registration::new(client, subject, SchemaType::Avro, schema)?;
+        let avro = avro::Avro::new(client.admin(), schema)?;
+        Ok(Self::new(Format::Avro(Arc::new(avro)), Some(registration)))
+    }
+
+    fn new(format: Format, registration: Option<Registration>) -> Self {
+        Self {
+            format,
+            registration: registration.map(Arc::new),
+            registers: true,
+            value: PhantomData,
+        }
+    }
+
+    /// Sets whether encoding registers the schema, which is the default. Otherwise the subject must have it already.
+    /// Decoding never registers anything.
+    #[must_use]
+    pub fn auto_register(mut self, registers: bool) -> Self {
+        self.registers = registers;
+        self
+    }
+}
+
+impl<T: Serialize> Codec<T> {
+    /// Returns a record with this value and no key.
+    ///
+    /// # Errors
+    /// The same as [`Codec::encode`].
+    pub async fn record(&self, value: &T) -> Result<Record, CodecError> {
+        self.encode(value).await.map(Record::new)
+    }
+
+    /// Returns the bytes of a key or value.
+    ///
+    /// # Errors
+    /// The value does not match the schema, or the registry refuses the schema or is unavailable.
+    pub async fn encode(&self, value: &T) -> Result<Bytes, CodecError> {
+        let payload = match &self.format {
+            Format::Json => serde_json::to_vec(value).map_err(CodecError::bad_record)?,
+            #[cfg(feature = "avro")]
+            Format::Avro(avro) => avro.encode(value)?,
+        };
+
+        match &self.registration {
+            Some(registration) => {
+                Ok(frame(registration.id(self.registers).await?, &payload).into())
+            }
+            None => Ok(payload.into()),
+        }
+    }
+}
+
+impl<T: DeserializeOwned> Codec<T> {
+    /// Decodes the value of a message. If the topic has tombstones, check for them first.
+    ///
+    /// # Errors
+    /// The value is null or does not decode, or its schema cannot be fetched. [`CodecError::is_bad_record`] tells these
+    /// cases apart. Neither affects the codec or the consumer.
+    pub async fn decode(&self, message: &Message) -> Result<T, CodecError> {
+        let decoded = self.decode_part(message, Part::Value).await;
+        decoded.map_err(|error| error.in_message(message, "value"))
+    }
+
+    /// Decodes the key of a message.
+    ///
+    /// # Errors
+    /// The same as [`Codec::decode`].
+    pub async fn decode_key(&self, message: &Message) -> Result<T, CodecError> {
+        let decoded = self.decode_part(message, Part::Key).await;
+        decoded.map_err(|error| error.in_message(message, "key"))
+    }
+
+    async fn decode_part(&self, message: &Message, part: Part) -> Result<T, CodecError> {
+        let bytes = match part {
+            Part::Key => message.key.as_deref(),
+            Part::Value => message.value.as_deref(),
+        };
+        let bytes = bytes.ok_or_else(|| CodecError::bad_record("it is null"))?;
+
+        match &self.format {
+            Format::Json => {
+                // JSON never starts with a zero byte.
+                let payload = unframe(bytes).map_or(bytes, |(_, payload)| payload);
+                serde_json::from_slice(payload).map_err(CodecError::bad_record)
+            }
+            #[cfg(feature = "avro")]
+            Format::Avro(avro) => avro.decode(bytes, &message.headers, part).await,
+        }
+    }
+}
+
+impl<T> Clone for Codec<T> {
+    fn clone(&self) -> Self {
+        Self {
+            format: self.format.clone(),
+            registration: self.registration.clone(),
+            ..*self
+        }
+    }
+}
+
+impl<T> fmt::Debug for Codec<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let subject = self.registration.as_ref().map(|it| &it.subject);
+        f.debug_struct("Codec")
+            .field("subject", &subject)
+            .finish_non_exhaustive()
+    }
+}

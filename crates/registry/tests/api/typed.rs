@@ -1,0 +1,241 @@
+//! The typed records of the Rust client, with a real registry.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+
+use bytes::Bytes;
+use floe_client::schema::{RegistryErrorKind, SchemaGuid};
+use floe_client::typed::{Codec, CodecError};
+use floe_client::{Client, Header, LeaderEpoch, Message, Offset, PartitionIndex, TopicName};
+use floe_model::schema::{SchemaId, frame};
+use floe_model::to_hex;
+use serde::{Deserialize, Serialize};
+
+use super::*;
+
+const ORDER: &str = r#"{"type": "record", "name": "Order", "namespace": "shop", "fields": [
+    {"name": "id", "type": "long"},
+    {"name": "note", "aliases": ["remark"], "type": ["null", "string"], "default": null},
+    {"name": "sizes", "type": {"type": "map", "values": {"type": "enum", "name": "Size", "symbols": ["S", "L"]}}, "default": {}},
+    {"name": "more", "type": {"type": "array", "items": "Size"}, "default": ["L"]}
+]}"#;
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Order {
+    id: i64,
+    note: Option<String>,
+    sizes: BTreeMap<String, Size>,
+    more: Vec<Size>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+enum Size {
+    S,
+    L,
+}
+
+fn order() -> Order {
+    Order {
+        id: i64::MAX,
+        note: Some("é".to_owned()),
+        sizes: BTreeMap::from([("cup".to_owned(), Size::L)]),
+        more: vec![Size::S],
+    }
+}
+
+fn message(value: impl Into<Bytes>) -> Message {
+    Message {
+        topic: Arc::new(TopicName::new("t").unwrap()),
+        partition: PartitionIndex(0),
+        offset: Offset::ZERO,
+        leader_epoch: LeaderEpoch(0),
+        timestamp_ms: 0,
+        key: None,
+        value: Some(value.into()),
+        headers: Vec::new(),
+    }
+}
+
+async fn client_of(cluster: &Cluster) -> Client {
+    Client::connect(&cluster.client_addr(NodeId(1)))
+        .await
+        .unwrap()
+}
+
+impl Api {
+    /// A message that another client has written with this schema.
+    async fn written(&self, subject: &str, schema: &Value, payload: &[u8]) -> Message {
+        let id = self
+            .register(subject, &json!({ "schema": schema.to_string() }))
+            .await;
+        message(frame(SchemaId(id.unwrap() as u32), payload))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bad_record_fails_alone_and_known_schemas_need_no_registry() {
+    let cluster = cluster(1).await;
+    let api = Api::of(&cluster, 1).await;
+    let client = client_of(&cluster).await;
+    let avro = Codec::<Order>::avro(&client, "t-value", ORDER).unwrap();
+    let json = Codec::json_schema(&client, "j-value", "{}").unwrap();
+
+    let refused = avro.clone().auto_register(false).encode(&order()).await;
+    assert!(
+        matches!(refused, Err(CodecError::Schema(it)) if it.kind == RegistryErrorKind::UnknownSubject)
+    );
+
+    for codec in [&avro, &json, &Codec::json()] {
+        let good = codec.encode(&order()).await.unwrap();
+        let mut bad = Vec::from_iter((0..good.len()).map(|end| good[..end].to_vec()));
+        bad.extend([[&good[..], b"x"].concat(), frame(SchemaId(99), b"x")]);
+
+        for bytes in bad {
+            let error = codec.decode(&message(bytes)).await.unwrap_err();
+            assert!(error.is_bad_record(), "{error}");
+            assert!(
+                error
+                    .to_string()
+                    .starts_with("topic 't' partition 0 offset 0")
+            );
+        }
+        let good = message(good);
+        assert!(codec.decode_key(&good).await.unwrap_err().is_bad_record());
+        assert_eq!(codec.decode(&good).await.unwrap(), order());
+    }
+
+    let of_json = message(json.encode(&order()).await.unwrap());
+    assert!(avro.decode(&of_json).await.unwrap_err().is_bad_record());
+
+    let registered = api.ask("GET /schemas/ids/1").await.unwrap();
+    let guid: SchemaGuid = registered["guid"].as_str().unwrap().parse().unwrap();
+    let mut by_guid = message(avro.encode(&order()).await.unwrap().slice(5..));
+    by_guid.headers.push(Header {
+        key: "__value_schema_id".into(),
+        value: Some([&[1][..], &guid.0].concat().into()),
+    });
+    assert_eq!(avro.decode(&by_guid).await.unwrap(), order());
+
+    cluster.stop().await;
+    let cached = message(avro.encode(&order()).await.unwrap());
+    assert_eq!(avro.decode(&cached).await.unwrap(), order());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_of_other_schemas_keep_their_meaning_or_fail() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    enum Event {
+        Paid { a: i64 },
+        Part { a: i64 },
+    }
+    #[derive(Deserialize)]
+    struct Whole {
+        part: Event,
+    }
+
+    let cluster = cluster(1).await;
+    let api = Api::of(&cluster, 1).await;
+    let client = client_of(&cluster).await;
+
+    let older = json!({ "type": "record", "name": "Order", "fields": [
+        { "name": "remark", "type": "string", "default": null },
+        { "name": "removed", "type": "boolean" },
+        { "name": "id", "type": "int" },
+    ]});
+    let orders = Codec::<Order>::avro(&client, "t-value", ORDER).unwrap();
+    let read = orders
+        .decode(&api.written("older", &older, b"\x02x\x01\x0e").await)
+        .await;
+    assert_eq!(
+        json!(read.unwrap()),
+        json!({ "id": 7, "note": "x", "sizes": {}, "more": ["L"] })
+    );
+    assert_eq!(api.ask("GET /subjects").await, Ok(json!(["older"])));
+
+    // The writer imports its type, which has the same fields as the reader's first branch.
+    let named = |name: &str, field: &str, of: &Value| json!({ "type": "record", "name": name, "fields": [{ "name": field, "type": of }] });
+    api.register("part", &record("Part", &["a"])).await.unwrap();
+    assert_eq!(api.register("whole", &whole("part", 1)).await, Ok(3));
+    let branches = ["Paid", "Part"].map(|name| named(name, "a", &json!("long")));
+    let schema = named("Whole", "part", &json!(branches)).to_string();
+    let events = Codec::<Whole>::avro(&client, "whole", &schema).unwrap();
+    let read = events.decode(&message(frame(SchemaId(3), &[10]))).await;
+    assert_eq!(read.unwrap().part, Event::Part { a: 5 });
+
+    let decimal = |scale: u32| json!({ "type": "bytes", "logicalType": "decimal", "precision": 9, "scale": scale });
+    let time = |unit: &str| json!({ "type": "long", "logicalType": format!("timestamp-{unit}") });
+    for (subject, writer, reader, payload) in [
+        ("scale", decimal(2), decimal(4), &[2u8, 5][..]),
+        ("unit", time("millis"), time("micros"), &[2][..]),
+        ("width", json!("double"), json!("float"), &[1; 8][..]),
+    ] {
+        let written = api
+            .written(subject, &named("R", "v", &writer), payload)
+            .await;
+        let codec = Codec::<Value>::avro(&client, subject, &named("R", "v", &reader).to_string());
+        let error = codec.unwrap().decode(&written).await.unwrap_err();
+        assert!(error.to_string().contains("cannot be read as"), "{error}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_registry_that_cannot_be_asked_makes_no_record_bad() {
+    let cluster = Cluster::start_with(1, |it| it.level_newest = floe_model::Level::FIRST).await;
+    let codec = Codec::<Order>::avro(&client_of(&cluster).await, "t-value", ORDER).unwrap();
+
+    let error = codec
+        .decode(&message(frame(SchemaId(1), &[])))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(error, CodecError::Client(_)) && !error.is_bad_record(),
+        "{error}"
+    );
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn confluents_python_client_reads_typed_records_and_the_reverse() {
+    let Some(python) = std::env::var_os("FLOE_SCHEMAS_PYTHON") else {
+        return floe_testkit::skip(
+            "set FLOE_SCHEMAS_PYTHON to the Python that scripts/test-schemas installs",
+        );
+    };
+
+    let cluster = cluster(1).await;
+    let api = Api::of(&cluster, 1).await;
+    let client = client_of(&cluster).await;
+    let avro = Codec::<Order>::avro(&client, "avro-value", ORDER);
+    let json = Codec::json_schema(
+        &client,
+        "json-value",
+        r#"{"title": "Order", "required": ["id"]}"#,
+    );
+
+    for (format, codec) in [("avro", avro.unwrap()), ("json", json.unwrap())] {
+        let sent = to_hex(&codec.encode(&order()).await.unwrap());
+        let output = Command::new(&python)
+            .arg(concat!(
+                env!("CARGO_MANIFEST_DIR"),
+                "/../../tests/schemas/rewrite.py"
+            ))
+            .args([&format!("http://{}", api.addr), format, &sent])
+            .env("no_proxy", "127.0.0.1")
+            .output()
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+
+        let (seen, rewritten): (Order, [Vec<u8>; 2]) =
+            serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(seen, order());
+        for bytes in rewritten {
+            assert_eq!(codec.decode(&message(bytes)).await.unwrap(), order());
+        }
+    }
+    cluster.stop().await;
+}
