@@ -77,6 +77,20 @@ pub struct Access {
     rules_bytes: usize,
 }
 
+floe_model::replicated_fields! {
+    Access {
+        version: Users | Acls | Quotas,
+        is_closed: Enforcement,
+        allows_without_rules: Enforcement,
+        had_users: Users,
+        seed: Users,
+        users: Users,
+        acls: Acls,
+        quotas: Quotas,
+    }
+    derived { rules_bytes }
+}
+
 impl Access {
     /// A counter that increases with every change.
     #[must_use]

@@ -10,9 +10,10 @@ pub use floe_group::{
 };
 pub use floe_kafka_client::{Endpoint, Login, Sources};
 pub use floe_metadata::{
-    ClientListener, ConfigEdit, Effect, MetadataRefusal, MoveRate, Origin, SETTINGS,
-    SHARE_SETTINGS, Setting, SettingKind, ShareEdit, ShareSetting, ShareSettingKind,
-    StoredCompression, TopicConfig, TopicDefaults, setting, setting_at, settings_table,
+    ClientListener, ConfigEdit, DEAD_LETTER_CONTENT_DENIED, Effect, MetadataRefusal, MoveRate,
+    Origin, SETTINGS, SHARE_SETTINGS, Setting, SettingKind, ShareEdit, ShareSetting,
+    ShareSettingKind, StoredCompression, TopicConfig, TopicDefaults, setting, setting_at,
+    settings_table,
 };
 pub use floe_queue::{Acknowledgement, Acquired, Outcome};
 pub use floe_rpc::{
@@ -29,6 +30,9 @@ pub use crate::broker::hosted::HostedReplica;
 pub use crate::broker::lookup::{KnownNode, LogEnds};
 pub use crate::config::listeners::{
     AuthenticationMethod, AuthenticationMethods, ListenerId, NamedListener,
+};
+pub use crate::config::registries::{
+    RegistryRead, SourceRegistries, SourceRegistry, SourceVersion,
 };
 pub use crate::config::schemas::SchemaParsers;
 pub use crate::error::{BatchFault, Error, OverBudget, RecordFault, ShareError, StateKind};

@@ -1,13 +1,11 @@
-//! Reads the source's topic settings, topic sizes and ACLs.
+//! Reads the source's topic settings and topic sizes.
 
 use std::collections::BTreeMap;
 
-use floe_access::Acl;
 use floe_kafka_codec::messages::{
-    AclCreation, DescribeAclsRequest, DescribeConfigsRequest, DescribeConfigsResource,
-    DescribeLogDirsRequest,
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeLogDirsRequest,
 };
-use floe_kafka_codec::{KafkaError, Request, acl};
+use floe_kafka_codec::{KafkaError, Request};
 use floe_model::TopicName;
 
 use crate::{Error, Layout, Source};
@@ -16,8 +14,6 @@ const TOPIC_RESOURCE: i8 = 2;
 /// The origin of a value that was set for the topic itself.
 const OF_TOPIC: i8 = 1;
 const TOPICS_PER_REQUEST: usize = 200;
-const ANY: i8 = 1;
-const ALLOW: i8 = 3;
 
 /// The effective value of a topic setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,22 +24,8 @@ pub struct SourceSetting {
     pub is_own: bool,
 }
 
-/// An ACL of the source.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SourceAcl {
-    /// Floe can have the same one.
-    Valid(Acl),
-    /// Floe would refuse it.
-    Refused {
-        /// The ACL and the reason.
-        text: String,
-        /// Whether it denies something.
-        is_deny: bool,
-    },
-}
-
 impl Source {
-    async fn ask_any<R: Request>(
+    pub(crate) async fn ask_any<R: Request>(
         &self,
         layout: &Layout,
         versions: std::ops::RangeInclusive<i16>,
@@ -131,56 +113,5 @@ impl Source {
                 .or_insert(size);
         }
         Ok(sizes)
-    }
-
-    /// Returns all ACLs. A source without an authorizer has none.
-    ///
-    /// # Errors
-    /// No broker has responded, or the user may not describe the cluster.
-    pub async fn acls(&self, layout: &Layout) -> Result<Vec<SourceAcl>, Error> {
-        let request = DescribeAclsRequest {
-            resource_type_filter: ANY,
-            resource_name_filter: None,
-            pattern_type_filter: ANY,
-            principal_filter: None,
-            host_filter: None,
-            operation: ANY,
-            permission_type: ANY,
-        };
-        let (response, mut acls) = (self.ask_any(layout, 1..=3, &request).await?, Vec::new());
-        if response.error_code != KafkaError::SECURITY_DISABLED {
-            Error::check(response.error_code, "the list of ACLs", || {
-                "Describe on the cluster".to_owned()
-            })?;
-        }
-        for resource in response.resources {
-            for it in resource.acls {
-                let creation = AclCreation {
-                    resource_type: resource.resource_type,
-                    resource_name: resource.resource_name.clone(),
-                    resource_pattern_type: resource.pattern_type,
-                    principal: it.principal,
-                    host: it.host,
-                    operation: it.operation,
-                    permission_type: it.permission_type,
-                };
-                acls.push(acl::rule(&creation).map_or_else(
-                    |error| {
-                        SourceAcl::Refused {
-                            text: format!(
-                                "the ACL of {:?} for {:?}: {}",
-                                creation.principal,
-                                creation.resource_name,
-                                error.to_string().escape_default()
-                            )
-                            .replace("\\'", "'"),
-                            is_deny: creation.permission_type != ALLOW,
-                        }
-                    },
-                    SourceAcl::Valid,
-                ));
-            }
-        }
-        Ok(acls)
     }
 }

@@ -2,18 +2,23 @@
 //!
 //! Invariants:
 //! - The batches cover consecutive offsets, and have exactly the records that a `read_committed` consumer would see.
-//! - Only a later batch proves that offsets are empty. An empty response never does.
+//! - An empty response alone never proves that offsets are empty.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use floe_model::limits::BATCH_BYTES_MAX;
-use floe_model::{LeaderEpoch, Offset};
-use floe_record::{Limits, StampedBatch, records, retain_records, skip_batches, without_producer};
+use floe_model::{LeaderEpoch, Offset, ProducerId};
+use floe_record::{
+    LegacyConverter, LegacyError, Limits, StampedBatch, records, retain_records, skip_batches,
+    without_producer,
+};
 
 use crate::{BatchFault, Fetched};
 
 const OFFSET_MAX: Offset = Offset(1 << 48);
+const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
 const LIMITS: Limits = Limits {
     batch_bytes_max: BATCH_BYTES_MAX,
     decompressed_bytes_max: 64 << 20,
@@ -50,46 +55,137 @@ impl Copied {
     }
 
     fn add_all(&mut self, fetched: &Fetched, from: Offset) -> Result<(), BatchFault> {
-        let (mut rest, mut pending, mut aborting) = (
-            fetched.records.clone(),
-            fetched.aborted.clone(),
-            BTreeSet::new(),
-        );
-        pending.sort_unstable_by(|one, other| other.cmp(one));
-        while let Some(batch) = next_batch(&mut rest)? {
-            let (header, base, next) = (batch.header(), batch.base_offset(), batch.next_offset());
-            if base >= fetched.stable {
-                break;
-            }
-            while let Some((_, producer)) = pending.pop_if(|it| it.0 < next) {
-                aborting.insert(producer);
-            }
-            if header.is_control() && is_abort_marker(&batch) {
-                aborting.remove(&header.producer_id);
-            }
-            if next <= self.end.max(from) {
+        if fetched.is_gap {
+            return self.add_gap(fetched.stable);
+        }
+
+        let mut rest = fetched.records.clone();
+        let mut aborts = Aborts::new(fetched);
+        while let Some(frame) = Frame::peek(&rest)?
+            && frame.offset < fetched.stable
+        {
+            if frame.is_old_format {
+                self.add_old_format(&mut rest, self.end.max(from)..fetched.stable)?;
                 continue;
             }
-            self.has_holes |=
-                base > self.end.max(from) || i64::from(header.record_count) < next - base;
-            let is_hidden = header.is_control()
-                || header.record_count == 0
-                || (header.is_transactional() && aborting.contains(&header.producer_id));
-            let kept = match is_hidden {
-                true => None,
-                false if base < self.end => return Err(BatchFault::Overlap(base)),
-                // The source's log starts inside this batch.
-                false if base < from => retain_records(&batch, &LIMITS, |it| it.offset >= from)
-                    .map_err(|_| BatchFault::Corrupt(base))?,
-                false => Some(batch),
-            };
-            self.push(
-                header.leader_epoch,
-                if kept.is_some() { base } else { next },
-                kept.as_ref().map(without_producer),
-            );
+
+            let batch = checked(rest.split_to(frame.size_bytes))
+                .ok_or(BatchFault::Corrupt(frame.offset))?;
+            let is_aborted = aborts.advance(&batch);
+            self.add_batch(batch, is_aborted, from)?;
         }
         Ok(())
+    }
+
+    fn add_gap(&mut self, until: Offset) -> Result<(), BatchFault> {
+        if until > OFFSET_MAX {
+            return Err(BatchFault::OffsetTooHigh(until));
+        }
+
+        if until > self.end {
+            self.has_holes = true;
+            self.push(NO_EPOCH, until, None);
+        }
+        Ok(())
+    }
+
+    fn add_batch(
+        &mut self,
+        batch: StampedBatch,
+        is_aborted: bool,
+        from: Offset,
+    ) -> Result<(), BatchFault> {
+        let header = batch.header();
+        let base = batch.base_offset();
+        let next = batch.next_offset();
+        if next <= self.end.max(from) {
+            return Ok(());
+        }
+        self.has_holes |= base > self.end.max(from) || i64::from(header.record_count) < next - base;
+
+        let kept = if is_aborted || header.is_control() || header.record_count == 0 {
+            None
+        } else if base < self.end {
+            return Err(BatchFault::Overlap(base));
+        } else if base < from {
+            // The source's log starts inside this batch.
+            retain_records(&batch, &LIMITS, |it| it.offset >= from)
+                .map_err(|_| BatchFault::Corrupt(base))?
+        } else {
+            Some(batch)
+        };
+
+        let skipped_until = if kept.is_some() { base } else { next };
+        self.push(
+            header.leader_epoch,
+            skipped_until,
+            kept.as_ref().map(without_producer),
+        );
+        Ok(())
+    }
+
+    /// Takes consecutive messages of formats 0 and 1, which have neither transactions nor epochs. A wrapper may overlap
+    /// the copy, because compaction changes its first and last offsets on each replica independently.
+    fn add_old_format(
+        &mut self,
+        rest: &mut Bytes,
+        offsets: Range<Offset>,
+    ) -> Result<(), BatchFault> {
+        let mut converter = LegacyConverter::new(offsets.start, &LIMITS);
+        let mut reached = offsets.start;
+        let mut fault = None;
+
+        while fault.is_none()
+            && let Ok(Some(frame)) = Frame::peek(rest)
+            && frame.is_old_format
+            && frame.offset < offsets.end
+        {
+            match converter.push(rest.split_to(frame.size_bytes)) {
+                Ok(()) => reached = reached.max(frame.offset + 1),
+                Err(LegacyError::Corrupt) => fault = Some(BatchFault::Corrupt(frame.offset)),
+                Err(LegacyError::TooLarge) => fault = Some(BatchFault::TooLarge(frame.offset)),
+            }
+        }
+
+        for batch in converter.finish() {
+            self.add_batch(batch, false, offsets.start)?;
+        }
+        // The next fetch would otherwise return the same wrapper, if its offset is beyond its last record.
+        if reached > offsets.start {
+            self.add_gap(reached)?;
+        }
+        fault.map_or(Ok(()), Err)
+    }
+}
+
+/// The aborted transactions of a response, while its batches are read in order.
+struct Aborts {
+    /// Those that have not begun yet, with the earliest one last.
+    pending: Vec<(Offset, ProducerId)>,
+    open: BTreeSet<ProducerId>,
+}
+
+impl Aborts {
+    fn new(fetched: &Fetched) -> Self {
+        let mut pending = fetched.aborted.clone();
+        pending.sort_unstable_by(|one, other| other.cmp(one));
+        Self {
+            pending,
+            open: BTreeSet::new(),
+        }
+    }
+
+    /// Moves past a batch, and returns whether it was aborted.
+    fn advance(&mut self, batch: &StampedBatch) -> bool {
+        while let Some((_, producer)) = self.pending.pop_if(|it| it.0 < batch.next_offset()) {
+            self.open.insert(producer);
+        }
+
+        let header = batch.header();
+        if header.is_control() && is_abort_marker(batch) {
+            self.open.remove(&header.producer_id);
+        }
+        header.is_transactional() && self.open.contains(&header.producer_id)
     }
 }
 
@@ -107,33 +203,72 @@ pub fn copy_committed(fetched: &Fetched, end: Offset, from: Offset) -> Copied {
     };
     // In a log with records, the start may lie inside a batch, whose earlier offsets must stay free.
     if copied.fault.is_none() && copied.end < from && fetched.end == from {
-        copied.push(LeaderEpoch(-1), from, None);
+        copied.push(NO_EPOCH, from, None);
     }
     copied
 }
 
-/// Takes the next batch, unless the response ends inside it.
-fn next_batch(rest: &mut Bytes) -> Result<Option<StampedBatch>, BatchFault> {
-    let Some((base, [l0, l1, l2, l3, ..])) = rest.split_first_chunk() else {
-        return Ok(None);
-    };
-    let (base, size_bytes) = (
-        Offset(i64::from_be_bytes(*base)),
-        LENGTH_END + u32::from_be_bytes([*l0, *l1, *l2, *l3]) as usize,
-    );
-    match rest.get(MAGIC_AT) {
-        Some(0 | 1) => Err(BatchFault::OldFormat(base)),
-        Some(_) if size_bytes > BATCH_BYTES_MAX => Err(BatchFault::TooLarge(base)),
-        Some(_) if base > OFFSET_MAX => Err(BatchFault::OffsetTooHigh(base)),
-        Some(_) if size_bytes <= rest.len() => {
-            let batch = StampedBatch::split(rest.split_to(size_bytes)).ok();
-            let batch = batch.filter(|it| {
-                base >= Offset::ZERO && it.crc_is_valid() && it.header().compression().is_ok()
-            });
-            batch.map(Some).ok_or(BatchFault::Corrupt(base))
-        }
-        Some(_) | None => Ok(None),
+impl Fetched {
+    /// Whether the response has a whole batch, or enough of one to show that it cannot be copied.
+    #[must_use]
+    pub fn has_batch(&self) -> bool {
+        !matches!(Frame::peek(&self.records), Ok(None))
     }
+
+    /// Whether the response has a message of format 0 or 1, whose conversion may decompress and compress it.
+    #[must_use]
+    pub fn has_old_format(&self) -> bool {
+        let mut rest = &self.records[..];
+        while let Ok(Some(frame)) = Frame::peek(rest) {
+            if frame.is_old_format {
+                return true;
+            }
+            rest = &rest[frame.size_bytes..];
+        }
+        false
+    }
+}
+
+/// The fields with which a batch or a message begins in every format.
+struct Frame {
+    /// The first offset in format 2, and the last one in the older formats.
+    offset: Offset,
+    size_bytes: usize,
+    is_old_format: bool,
+}
+
+impl Frame {
+    /// Describes the next batch, unless the response ends inside it.
+    fn peek(rest: &[u8]) -> Result<Option<Self>, BatchFault> {
+        let Some(&magic) = rest.get(MAGIC_AT) else {
+            return Ok(None);
+        };
+        let mut fields = rest;
+        let offset = Offset(fields.get_i64());
+        let size_bytes = LENGTH_END + fields.get_u32() as usize;
+
+        if size_bytes > BATCH_BYTES_MAX {
+            return Err(BatchFault::TooLarge(offset));
+        }
+        if offset > OFFSET_MAX {
+            return Err(BatchFault::OffsetTooHigh(offset));
+        }
+
+        let frame = Self {
+            offset,
+            size_bytes,
+            is_old_format: magic < 2,
+        };
+        Ok((size_bytes <= rest.len()).then_some(frame))
+    }
+}
+
+fn checked(encoded: Bytes) -> Option<StampedBatch> {
+    let batch = StampedBatch::split(encoded).ok()?;
+    let is_valid = batch.base_offset() >= Offset::ZERO
+        && batch.crc_is_valid()
+        && batch.header().compression().is_ok();
+    is_valid.then_some(batch)
 }
 
 fn is_abort_marker(batch: &StampedBatch) -> bool {
@@ -252,7 +387,7 @@ mod tests {
         let whole = response(&[data(0, 1, 7), data(1, 2, 7)]);
         let second = data(0, 1, 7).size_bytes();
         for (at, byte, fault) in [
-            (MAGIC_AT, 1, BatchFault::OldFormat(Offset(1))),
+            (MAGIC_AT, 1, BatchFault::Corrupt(Offset(1))),
             (8, 1, BatchFault::TooLarge(Offset(1))),
             (30, 9, BatchFault::Corrupt(Offset(1))),
         ] {

@@ -7,31 +7,30 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use bytes::{BufMut as _, Bytes};
-use floe_access::ScramClient;
-use floe_env::{Env, Stream};
-use floe_kafka_codec::messages::{
-    ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
-};
-use floe_kafka_codec::{KafkaError, Request};
+use bytes::BufMut as _;
+use floe_env::{CertificateFault, Env, Stream, TlsError};
+use floe_kafka_codec::Request;
+use floe_kafka_codec::messages::ApiVersionsRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 use crate::{Endpoint, Error, Login};
 
-const CLIENT_ID: &str = "floe-mirror";
+/// The client id of all requests, by which the source can apply a quota.
+pub const CLIENT_ID: &str = "floe-mirror";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest batch, and room for the fields of many partitions.
 const RESPONSE_BYTES_MAX: usize = floe_model::limits::BATCH_BYTES_MAX + (1 << 20);
 
 pub(crate) struct Connection {
-    addr: String,
+    pub(crate) addr: String,
     stream: Stream,
     versions: BTreeMap<i16, RangeInclusive<i16>>,
     last_id: i32,
-    /// When the SASL session is about to expire, by the monotonic clock.
-    pub(crate) usable_until: Duration,
+    mechanism: Option<&'static str>,
+    /// When half of the SASL session is over, by the monotonic clock.
+    pub(crate) renew_at: Duration,
 }
 
 impl Connection {
@@ -49,10 +48,7 @@ impl Connection {
             match &endpoint.tls {
                 None => Ok(stream),
                 Some(tls) => {
-                    let failed = |error: floe_env::TlsError| Error::Tls {
-                        addr: addr.to_owned(),
-                        cause: error.to_string(),
-                    };
+                    let failed = |error| tls_failure(addr, &error);
                     Ok(tls.connect(addr, stream).await.map_err(failed)?.stream)
                 }
             }
@@ -65,7 +61,8 @@ impl Connection {
             stream,
             versions: BTreeMap::new(),
             last_id: 0,
-            usable_until: Duration::MAX,
+            mechanism: endpoint.login.as_ref().map(Login::mechanism_name),
+            renew_at: Duration::MAX,
         };
         let supported = connection
             .exchange(0, &ApiVersionsRequest::default())
@@ -84,84 +81,42 @@ impl Connection {
             .map(|it| (it.api_key, it.min_version..=it.max_version))
             .collect();
         if let Some(login) = &endpoint.login {
-            Box::pin(connection.log_in(env, login)).await?;
+            Box::pin(login.perform(env, &mut connection)).await?;
         }
         Ok(connection)
     }
 
-    async fn log_in(&mut self, env: &Env, login: &Login) -> Result<(), Error> {
-        let (addr, mechanism) = (self.addr.clone(), login.mechanism_name().to_owned());
-        let refused = |cause: String| Error::Login {
-            addr: addr.clone(),
-            cause,
+    /// Authenticates again on this connection (KIP-368), and returns whether it can still be used.
+    pub(crate) async fn renew(&mut self, env: &Env, endpoint: &Endpoint) -> bool {
+        let Some(login) = &endpoint.login else {
+            return false;
         };
-        let offer = self
-            .exchange(1, &SaslHandshakeRequest { mechanism })
-            .await?;
-        match offer.error_code {
-            KafkaError::NONE => {}
-            _ if offer.mechanisms.is_empty() => {
-                return Err(refused("this port does not use SASL".to_owned()));
-            }
-            _ => {
-                return Err(refused(format!(
-                    "it offers only the mechanisms {:?}",
-                    offer.mechanisms
-                )));
-            }
-        }
-        let Some(mechanism) = login.mechanism else {
-            let token = [&[][..], login.user.as_bytes(), login.password.expose()].join(&0);
-            return self.authenticate(env, token).await.map(drop);
-        };
-        let scram = ScramClient::new(&login.user, &floe_model::to_hex(&env.rng.bytes16()));
-        let (challenge, password) = (
-            self.authenticate(env, scram.first()).await?,
-            login.password.clone(),
-        );
-        let answer = env
-            .spawn
-            .blocking(move || scram.answer(mechanism, &challenge, &password))
-            .await;
-        let (proof, confirmation) = answer
-            .map_err(|it| refused(it.to_string()))?
-            .map_err(|it| refused(it.to_string()))?;
-        confirmation
-            .finish(&self.authenticate(env, proof).await?)
-            .map_err(|it| refused(it.to_string()))
-    }
 
-    async fn authenticate(&mut self, env: &Env, token: Vec<u8>) -> Result<Bytes, Error> {
-        let response = self
-            .exchange(
-                1,
-                &SaslAuthenticateRequest {
-                    auth_bytes: token.into(),
-                },
-            )
-            .await?;
-        if response.error_code != KafkaError::NONE {
-            return Err(Error::Login {
-                addr: self.addr.clone(),
-                cause: format!("check the user and the password ({})", response.error_code),
-            });
-        }
-        if let Ok(lifetime_ms @ 1..) = u64::try_from(response.session_lifetime_ms) {
-            self.usable_until = env
-                .clock
-                .now()
-                .saturating_add(Duration::from_millis(lifetime_ms / 2));
-        }
-        Ok(response.auth_bytes.0)
+        // Another mechanism may require encryption that this connection lacks.
+        self.mechanism == Some(login.mechanism_name())
+            && endpoint.allows(&self.addr)
+            && login.perform(env, self).await.is_ok()
     }
 
     /// The newest of the `wanted` versions that the broker supports.
-    pub(crate) fn version<R: Request>(&self, wanted: RangeInclusive<i16>) -> Result<i16, Error> {
-        let supported = self.versions.get(&R::API.number());
-        let common = wanted
-            .rev()
-            .find(|version| supported.is_some_and(|it| it.contains(version)));
-        common.ok_or_else(|| Error::Unsupported(format!("{:?}", R::API)))
+    pub(crate) fn version<R: Request>(&self, wanted: &RangeInclusive<i16>) -> Result<i16, Error> {
+        let api = R::API;
+        let Some(offered) = self.versions.get(&api.number()) else {
+            return Err(Error::Unsupported(format!("{api:?}")));
+        };
+
+        wanted
+            .clone()
+            .rfind(|it| offered.contains(it))
+            .ok_or_else(|| {
+                Error::Unsupported(format!(
+                    "{api:?} in versions {} to {}, but only in {} to {}",
+                    wanted.start(),
+                    wanted.end(),
+                    offered.start(),
+                    offered.end()
+                ))
+            })
     }
 
     pub(crate) async fn exchange<R: Request>(
@@ -169,7 +124,7 @@ impl Connection {
         version: i16,
         request: &R,
     ) -> Result<R::Response, Error> {
-        let size_bytes = self.send(version, request).await?;
+        let size_bytes = self.send(version, request, RESPONSE_TIMEOUT).await?;
         self.receive::<R>(version, size_bytes).await
     }
 
@@ -178,6 +133,7 @@ impl Connection {
         &mut self,
         version: i16,
         request: &R,
+        limit: Duration,
     ) -> Result<usize, Error> {
         self.last_id = self.last_id.wrapping_add(1) & i32::MAX;
         let frame = request
@@ -188,7 +144,7 @@ impl Connection {
             self.stream.flush().await?;
             self.stream.read_u32().await
         };
-        let outcome = timeout(RESPONSE_TIMEOUT, sending)
+        let outcome = timeout(limit, sending)
             .await
             .map_err(|_| timed_out(&self.addr))?;
         match outcome.map_err(|error| lost(&self.addr, &error))? as usize {
@@ -227,6 +183,23 @@ impl Connection {
             addr: self.addr.clone(),
             cause: cause.to_string(),
         }
+    }
+}
+
+fn tls_failure(addr: &str, error: &TlsError) -> Error {
+    let can_be_pinned = match error {
+        TlsError::Certificate(CertificateFault::WrongName { names, .. }) => names.is_empty(),
+        TlsError::Certificate(CertificateFault::Other { .. }) => true,
+        _ => false,
+    };
+
+    let mut cause = error.to_string();
+    if can_be_pinned {
+        cause.push_str("; to pin this certificate, append it to the file that ca names");
+    }
+    Error::Tls {
+        addr: addr.to_owned(),
+        cause,
     }
 }
 

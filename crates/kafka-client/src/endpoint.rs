@@ -3,14 +3,15 @@
 use std::fmt;
 use std::sync::Arc;
 
-use floe_access::{Mechanism, Secret};
 use floe_env::Tls;
 use floe_model::{MirrorName, matches_any};
 use futures::future::BoxFuture;
 
+use crate::Login;
+
 /// The sources that the operator has configured on this node.
 pub trait Sources: fmt::Debug + Send + Sync {
-    /// Reads a source's configuration. It is read for every connection, so a new password needs no restart. The error
+    /// Reads a source's configuration. It is read for every login, so a new password or token needs no restart. The error
     /// says what to correct.
     fn read(&self, name: &MirrorName) -> BoxFuture<'_, Result<Endpoint, String>>;
 }
@@ -26,23 +27,6 @@ pub struct Endpoint {
     pub tls: Option<Arc<dyn Tls>>,
     /// The SASL login.
     pub login: Option<Login>,
-}
-
-/// The credentials for a source.
-#[derive(Clone)]
-pub struct Login {
-    /// `None` stands for PLAIN.
-    pub mechanism: Option<Mechanism>,
-    /// The user.
-    pub user: String,
-    /// The password.
-    pub password: Secret,
-}
-
-impl Login {
-    pub(crate) fn mechanism_name(&self) -> &'static str {
-        self.mechanism.map_or("PLAIN", Mechanism::name)
-    }
 }
 
 fn host_of(addr: &str) -> String {

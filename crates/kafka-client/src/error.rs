@@ -21,12 +21,16 @@ pub enum Error {
     Login { addr: String, cause: String },
     #[error("{addr} does not respond in Kafka's protocol: {cause}")]
     Protocol { addr: String, cause: String },
-    #[error("the source does not support {0} as Kafka 2.5 does")]
+    #[error("the source does not support {0}")]
     Unsupported(String),
     #[error("the source's user needs {0}")]
     Denied(String),
     #[error("the source has refused {what} with {code}")]
     Refused { what: String, code: KafkaError },
+    #[error(
+        "the quota of {0} has refused every fetch for minutes; it must allow the largest batch within its window"
+    )]
+    Throttled(String),
     #[error("the source's response has {0} bytes, which exceeds the limit")]
     TooLarge(usize),
 }
@@ -63,6 +67,8 @@ pub enum PartitionError {
     Unstable,
     #[error("the offset is outside the source's log")]
     OutOfRange,
+    #[error("the source returns no records at offset {0}, although its log ends later")]
+    NoRecords(Offset),
     #[error(transparent)]
     Failed(#[from] Error),
 }
@@ -73,6 +79,8 @@ impl PartitionError {
             KafkaError::OFFSET_OUT_OF_RANGE => Err(Self::OutOfRange),
             KafkaError::NOT_LEADER_OR_FOLLOWER
             | KafkaError::LEADER_NOT_AVAILABLE
+            | KafkaError::REPLICA_NOT_AVAILABLE
+            | KafkaError::INCONSISTENT_TOPIC_ID
             | KafkaError::FENCED_LEADER_EPOCH
             | KafkaError::UNKNOWN_LEADER_EPOCH
             | KafkaError::OFFSET_NOT_AVAILABLE
@@ -91,8 +99,6 @@ impl PartitionError {
 pub enum BatchFault {
     #[error("the batch at offset {0} exceeds 16 MiB")]
     TooLarge(Offset),
-    #[error("the batch at offset {0} has a format from before Kafka 0.11")]
-    OldFormat(Offset),
     #[error("the batch at offset {0} is corrupt")]
     Corrupt(Offset),
     #[error("the batch at offset {0} overlaps records that were already copied")]

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use floe_kafka_codec::KafkaError;
-use floe_kafka_codec::messages::{DescribeGroupsRequest, ListGroupsRequest, OffsetFetchRequest};
+use floe_kafka_codec::messages::{
+    DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest,
+};
 use floe_model::Offset;
 use futures::future::try_join_all;
 
@@ -17,7 +19,15 @@ pub struct SourceGroup {
     /// What it is if it is not a consumer group, such as `share`, `streams` or `connect`.
     pub other_type: Option<String>,
     state: String,
-    coordinator: Arc<str>,
+    pub(crate) coordinator: Arc<str>,
+}
+
+impl SourceGroup {
+    /// Whether it is a share group.
+    #[must_use]
+    pub fn is_queue(&self) -> bool {
+        self.other_type.as_deref() == Some("share")
+    }
 }
 
 /// A group's position in one partition.
@@ -60,6 +70,33 @@ impl Source {
         Ok(groups.collect())
     }
 
+    /// Finds the coordinator of a group that need not exist. Only that broker can tell that the group is gone, because
+    /// a list also lacks the groups that are moving, and those that the user may not describe.
+    ///
+    /// # Errors
+    /// No broker has named the coordinator.
+    pub async fn unlisted_group(&self, layout: &Layout, name: &str) -> Result<SourceGroup, Error> {
+        let request = FindCoordinatorRequest {
+            key: name.to_owned(),
+            ..FindCoordinatorRequest::default()
+        };
+        let found = self.ask_any(layout, 0..=3, &request).await?;
+
+        let addr = if found.host.contains(':') {
+            format!("[{}]:{}", found.host, found.port)
+        } else {
+            format!("{}:{}", found.host, found.port)
+        };
+        let group = SourceGroup {
+            name: name.to_owned(),
+            other_type: None,
+            state: String::new(),
+            coordinator: addr.into(),
+        };
+        check(found.error_code, &group)?;
+        Ok(group)
+    }
+
     /// Whether the group had members when it was listed, or has them now.
     ///
     /// # Errors
@@ -99,6 +136,9 @@ impl Source {
             self.call(&group.coordinator, 7..=7, &request).await?,
             Vec::new(),
         );
+        if response.error_code == KafkaError::GROUP_ID_NOT_FOUND {
+            return Ok(offsets);
+        }
         check(response.error_code, group)?;
         for topic in response.topics {
             for it in topic.partitions {
@@ -120,7 +160,7 @@ impl Source {
     }
 }
 
-fn check(code: KafkaError, group: &SourceGroup) -> Result<(), Error> {
+pub(crate) fn check(code: KafkaError, group: &SourceGroup) -> Result<(), Error> {
     Error::check(code, "the offsets of a group", || {
         format!("Describe on the group {:?}", group.name)
     })

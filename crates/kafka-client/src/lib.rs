@@ -5,21 +5,31 @@
 //! - It connects only to hosts that the source's configuration names or allows.
 //! - Every request has a timeout, and every response a size limit.
 
+mod access;
 mod administration;
 mod committed;
 mod connection;
 mod endpoint;
 mod error;
+mod fetch;
 mod groups;
+mod layout;
+mod login;
 mod partitions;
+mod queues;
 mod source;
 
-pub use administration::{SourceAcl, SourceSetting};
+pub use access::{ClusterPermissions, DefaultAccess, SourceAcl, SourceQuota};
+pub use administration::SourceSetting;
 pub use committed::{Copied, copy_committed};
-pub use endpoint::{Endpoint, Login, Sources};
+pub use connection::CLIENT_ID;
+pub use endpoint::{Endpoint, Sources};
 pub use error::{BatchFault, Error, PartitionError};
+pub use fetch::{FetchOptions, Fetched, FetchedPartitions, Reserve, Wait};
+pub use floe_kafka_codec::acl::Scope as AclScope;
 pub use groups::{SourceGroup, SourceOffset};
-pub use partitions::{
-    Bound, FetchLimits, Fetched, FetchedPartitions, Leader, Reserve, SourcePartition,
-};
-pub use source::{Layout, Source, SourceTopic};
+pub use layout::{Layout, SourceTopic};
+pub use login::Login;
+pub use partitions::{Bound, Leader, SourcePartition};
+pub use queues::QueueStart;
+pub use source::{Purpose, Source};

@@ -1,26 +1,22 @@
-//! The requests that go to the leaders of partitions. Each returns one result for each partition, in their order.
+//! Asks the leaders of partitions for offsets. Each request returns one result for each partition, in their order.
 //!
 //! Invariant: every request names the leader epoch that the caller expects, so a later leader refuses it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
 use floe_kafka_codec::messages::{
-    FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopic, ListOffsetsPartition,
-    ListOffsetsRequest, ListOffsetsTopic, OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
-    OffsetForLeaderTopic,
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, OffsetForLeaderEpochRequest,
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use floe_model::{LeaderEpoch, Offset, ProducerId, TopicId, TopicName};
-use futures::future::BoxFuture;
-use tokio::sync::OwnedSemaphorePermit;
+use floe_model::{LeaderEpoch, Offset, TopicId, TopicName};
 
-use crate::source::NO_ID;
 use crate::{Error, PartitionError, Source};
 
 const CONSUMER: i32 = -1;
-const READ_COMMITTED: i8 = 1;
+
+/// Results by the name of the topic and the index of the partition.
+pub(crate) type ByPartition<T> = BTreeMap<(String, i32), Result<T, PartitionError>>;
 
 /// The leader of a partition at the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,54 +45,28 @@ pub struct SourcePartition {
 pub enum Bound {
     /// The log start offset.
     Start,
+    /// The first offset on the broker's own disk. Kafka has reported it since version 3.5.
+    LocalStart,
+    /// The first record that has a timestamp, or -1 if there is none.
+    FirstRecord,
     /// The high watermark.
     End,
 }
 
-/// The limits of one fetch.
-#[derive(Clone, Copy, Debug)]
-pub struct FetchLimits {
-    /// How long the source may wait for records.
-    pub wait: Duration,
-    /// The size of the response, which only its first batch may exceed.
-    pub bytes: usize,
-    /// The same for one partition.
-    pub partition_bytes: usize,
-}
-
-/// Waits until there is memory for a response of the given size.
-pub type Reserve<'a> = &'a (dyn Fn(usize) -> BoxFuture<'a, OwnedSemaphorePermit> + Sync);
-
-/// What a `read_committed` fetch has returned for one partition.
-#[derive(Clone, Debug, Default)]
-pub struct Fetched {
-    /// The log start offset.
-    pub start: Offset,
-    /// The last stable offset.
-    pub stable: Offset,
-    /// The high watermark.
-    pub end: Offset,
-    /// The aborted transactions, with their first offsets.
-    pub aborted: Vec<(Offset, ProducerId)>,
-    /// Whole batches, possibly followed by a part of one.
-    pub records: Bytes,
-    /// The number of the connection. The broker may have restarted before one with a higher number was opened.
-    pub connection: u64,
-}
-
-/// The response to a fetch.
-#[derive(Debug)]
-pub struct FetchedPartitions {
-    /// The result for each partition.
-    pub partitions: Vec<Result<Fetched, PartitionError>>,
-    /// How long the source's quota requires the client to pause.
-    pub throttle: Duration,
-    /// The memory of the response.
-    pub memory: OwnedSemaphorePermit,
+impl Bound {
+    /// The timestamp that stands for it in a request.
+    fn timestamp(self) -> i64 {
+        match self {
+            Self::Start => -2,
+            Self::LocalStart => -4,
+            Self::FirstRecord => 0,
+            Self::End => -1,
+        }
+    }
 }
 
 /// Groups the items by topic, in the order in which the topics first appear.
-fn by_topic<'a, A, P, T>(
+pub(crate) fn by_topic<'a, A, P, T>(
     wanted: &'a [(SourcePartition, A)],
     partition: impl Fn(&SourcePartition, &A) -> P,
     topic: impl Fn(&SourcePartition, Vec<P>) -> T,
@@ -115,9 +85,9 @@ fn by_topic<'a, A, P, T>(
         .collect()
 }
 
-fn in_order<A, T>(
+pub(crate) fn in_order<A, T>(
     wanted: &[(SourcePartition, A)],
-    mut found: BTreeMap<(String, i32), Result<T, PartitionError>>,
+    mut found: ByPartition<T>,
 ) -> Vec<Result<T, PartitionError>> {
     let results = wanted
         .iter()
@@ -127,86 +97,7 @@ fn in_order<A, T>(
         .collect()
 }
 
-fn clamped(value: impl TryInto<i32>) -> i32 {
-    value.try_into().unwrap_or(i32::MAX)
-}
-
 impl Source {
-    /// Fetches decided records from the given offsets.
-    ///
-    /// # Errors
-    /// The request has failed as a whole.
-    pub async fn fetch(
-        &self,
-        addr: &str,
-        wanted: &[(SourcePartition, Offset)],
-        limits: FetchLimits,
-        reserve: Reserve<'_>,
-    ) -> Result<FetchedPartitions, Error> {
-        let partition = |it: &SourcePartition, offset: &Offset| FetchPartition {
-            partition: it.index,
-            current_leader_epoch: it.leader.epoch.0,
-            fetch_offset: offset.0,
-            partition_max_bytes: clamped(limits.partition_bytes),
-            ..FetchPartition::default()
-        };
-        let request = FetchRequest {
-            max_wait_ms: clamped(limits.wait.as_millis()),
-            min_bytes: 1,
-            max_bytes: clamped(limits.bytes),
-            isolation_level: READ_COMMITTED,
-            topics: by_topic(wanted, partition, |it, partitions| FetchTopic {
-                topic: it.topic.to_string(),
-                topic_id: it.topic_id.unwrap_or(NO_ID),
-                partitions,
-            }),
-            ..FetchRequest::default()
-        };
-        // From version 13 on, a fetch names topics by id, so it cannot read one that was created again.
-        let versions = 11..=if wanted.iter().all(|it| it.0.topic_id.is_some()) {
-            15
-        } else {
-            12
-        };
-        let (response, memory, connection) = self
-            .call_reserving(addr, versions, &request, reserve)
-            .await?;
-        Error::check(response.error_code, "a fetch", || {
-            "Read on the topics".to_owned()
-        })?;
-        let names: BTreeMap<_, _> = request
-            .topics
-            .iter()
-            .map(|it| (it.topic_id, &it.topic))
-            .collect();
-        let mut found = BTreeMap::new();
-        for topic in response.responses {
-            let name = names
-                .get(&topic.topic_id)
-                .copied()
-                .filter(|_| topic.topic.is_empty())
-                .unwrap_or(&topic.topic);
-            found.extend(topic.partitions.into_iter().map(|it| {
-                (
-                    (name.clone(), it.partition_index),
-                    fetched(name, it, connection),
-                )
-            }));
-        }
-        let throttle = Duration::from_millis(
-            response
-                .throttle_time_ms
-                .clamp(0, 30_000)
-                .unsigned_abs()
-                .into(),
-        );
-        Ok(FetchedPartitions {
-            partitions: in_order(wanted, found),
-            throttle,
-            memory,
-        })
-    }
-
     /// Returns one end of each log.
     ///
     /// # Errors
@@ -219,7 +110,7 @@ impl Source {
         let partition = |it: &SourcePartition, bound: &Bound| ListOffsetsPartition {
             partition_index: it.index,
             current_leader_epoch: it.leader.epoch.0,
-            timestamp: if *bound == Bound::Start { -2 } else { -1 },
+            timestamp: bound.timestamp(),
         };
         let topics = by_topic(wanted, partition, |it, partitions| ListOffsetsTopic {
             name: it.topic.to_string(),
@@ -230,19 +121,41 @@ impl Source {
             topics,
             ..ListOffsetsRequest::default()
         };
+        let versions = match wanted.iter().any(|it| it.1 == Bound::LocalStart) {
+            true => 8..=8,
+            false => 4..=7,
+        };
+
         let mut found = BTreeMap::new();
-        for topic in self.call(addr, 4..=7, &request).await?.topics {
+        for topic in self.call(addr, versions, &request).await?.topics {
             for it in topic.partitions {
-                let offset = Some(Offset(it.offset))
-                    .filter(|it| it.0 >= 0)
-                    .ok_or(PartitionError::NoLeader);
-                found.insert(
-                    (topic.name.clone(), it.partition_index),
-                    PartitionError::check(it.error_code, &topic.name).and(offset),
-                );
+                let offset =
+                    PartitionError::check(it.error_code, &topic.name).map(|()| Offset(it.offset));
+                found.insert((topic.name.clone(), it.partition_index), offset);
             }
         }
-        Ok(in_order(wanted, found))
+
+        let mut offsets = in_order(wanted, found);
+        for ((_, bound), offset) in wanted.iter().zip(&mut offsets) {
+            if *bound != Bound::FirstRecord && matches!(offset, Ok(Offset(..0))) {
+                *offset = Err(PartitionError::NoLeader);
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// Like [`Self::bounds`], for one partition.
+    ///
+    /// # Errors
+    /// Its leader has not responded, or has refused.
+    pub async fn bound(
+        &self,
+        partition: &SourcePartition,
+        bound: Bound,
+    ) -> Result<Offset, PartitionError> {
+        let wanted = [(partition.clone(), bound)];
+        let mut bounds = self.bounds(&partition.leader.addr, &wanted).await?;
+        bounds.pop().unwrap_or(Err(PartitionError::NoLeader))
     }
 
     /// Returns for each epoch the newest one that the log has and that is not later, and the offset at which that has
@@ -280,31 +193,4 @@ impl Source {
         }
         Ok(in_order(wanted, found))
     }
-}
-
-fn fetched(
-    topic: &str,
-    response: FetchPartitionResponse,
-    connection: u64,
-) -> Result<Fetched, PartitionError> {
-    PartitionError::check(response.error_code, topic)?;
-    let aborted = response.aborted_transactions.into_iter().flatten();
-    Ok(Fetched {
-        connection,
-        start: Offset(response.log_start_offset.max(0)),
-        stable: Offset(if response.last_stable_offset < 0 {
-            response.high_watermark
-        } else {
-            response.last_stable_offset
-        }),
-        end: Offset(response.high_watermark),
-        aborted: aborted
-            .map(|it| (Offset(it.first_offset), ProducerId(it.producer_id)))
-            .collect(),
-        // A decoded response has its records in one slice.
-        records: response
-            .records
-            .and_then(|it| it.slices().first().cloned())
-            .unwrap_or_default(),
-    })
 }

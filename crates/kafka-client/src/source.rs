@@ -1,6 +1,6 @@
-//! The client of one source: its idle connections, and its brokers and topics.
+//! The client of one source, and its idle connections.
 //!
-//! Invariant: callers that need a newer layout at the same time share one request.
+//! Invariant: a connection serves one purpose, so a fetch that waits or is throttled delays no other request.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -9,46 +9,57 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use floe_env::Env;
-use floe_kafka_codec::messages::{MetadataRequest, MetadataResponse, MetadataResponseTopic};
-use floe_kafka_codec::{ApiKey, KafkaError, Request};
-use floe_model::{LeaderEpoch, MirrorName, TopicId, TopicName};
+use floe_kafka_codec::Request;
+use floe_model::MirrorName;
 use parking_lot::Mutex;
 
-use crate::connection::Connection;
-use crate::{Endpoint, Error, Leader, Sources};
+use crate::connection::{Connection, RESPONSE_TIMEOUT};
+use crate::layout::Discovery;
+use crate::{Endpoint, Error, Sources};
 
-/// Brokers and firewalls close connections that are idle for much longer.
-const IDLE_MAX: Duration = Duration::from_secs(60);
 const IDLE_PER_BROKER_MAX: usize = 4;
-pub(crate) const NO_ID: TopicId = TopicId([0; 16]);
 
-/// The brokers and topics of a source.
-#[derive(Clone, Debug, Default)]
-pub struct Layout {
-    /// The cluster's id.
-    pub cluster_id: String,
-    /// The addresses of its live brokers.
-    pub brokers: Vec<Arc<str>>,
-    /// The topics that the user may describe, except for the internal ones.
-    pub topics: BTreeMap<TopicName, SourceTopic>,
+/// What a connection is used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Purpose {
+    /// The fetches that copy records. A new connection makes all their partitions check the source again.
+    Copying,
+    /// The fetches of checks and verifications.
+    Inspecting,
+    /// All other requests.
+    Describing,
 }
 
-/// A topic of a source.
-#[derive(Clone, Debug)]
-pub struct SourceTopic {
-    /// Its id, which Kafka has had since version 2.8.
-    pub id: Option<TopicId>,
-    /// The leader of each partition.
-    pub leaders: Vec<Option<Leader>>,
+impl Purpose {
+    /// Brokers close a connection after 10 idle minutes, and firewalls may drop it sooner.
+    fn idle_max(self) -> Duration {
+        match self {
+            Self::Copying => Duration::from_secs(9 * 60),
+            Self::Inspecting | Self::Describing => Duration::from_secs(60),
+        }
+    }
 }
 
-/// When it was requested, and the outcome.
-type Known = (Duration, Result<Arc<Layout>, Error>);
+/// Where and how a request is sent.
+pub(crate) struct Route<'a> {
+    pub(crate) addr: &'a str,
+    pub(crate) purpose: Purpose,
+    pub(crate) versions: RangeInclusive<i16>,
+    /// How long the response may take to begin.
+    pub(crate) timeout: Duration,
+}
 
-/// A connection between two requests.
-struct Idle {
-    connection: Connection,
+/// A response, and how it has arrived.
+pub(crate) struct Answer<T, M> {
+    pub(crate) response: T,
+    pub(crate) memory: M,
+    pub(crate) version: i16,
     /// See [`crate::Fetched::connection`].
+    pub(crate) connection: u64,
+}
+
+struct Pooled {
+    connection: Connection,
     number: u64,
     used_at: Duration,
 }
@@ -57,12 +68,10 @@ struct Idle {
 pub struct Source {
     name: MirrorName,
     sources: Arc<dyn Sources>,
-    env: Env,
-    /// The connections by address and by whether they fetch. Fetches have their own, so that they rarely get a new one.
-    idle: Mutex<BTreeMap<(String, bool), Vec<Idle>>>,
+    pub(crate) env: Env,
+    pub(crate) discovery: Discovery,
+    idle: Mutex<BTreeMap<(String, Purpose), Vec<Pooled>>>,
     opened: AtomicU64,
-    /// The bootstrap broker that answered last, and what it said.
-    layout: tokio::sync::Mutex<(usize, Option<Known>)>,
 }
 
 impl Source {
@@ -73,9 +82,9 @@ impl Source {
             name,
             sources,
             env,
+            discovery: Discovery::default(),
             idle: Mutex::default(),
             opened: AtomicU64::new(0),
-            layout: tokio::sync::Mutex::default(),
         }
     }
 
@@ -90,154 +99,106 @@ impl Source {
             .map_err(Error::Configuration)
     }
 
-    /// Returns a layout that was requested at most `age_max` before this call.
-    ///
-    /// # Errors
-    /// No bootstrap broker has responded.
-    pub async fn layout(&self, age_max: Duration) -> Result<Arc<Layout>, Error> {
-        let oldest = self.env.clock.now().saturating_sub(age_max);
-        let (working, known) = &mut *self.layout.lock().await;
-        if let Some((_, outcome)) = known.as_ref().filter(|it| it.0 >= oldest) {
-            return outcome.clone();
-        }
-        let began = self.env.clock.now();
-        let outcome = Box::pin(self.ask_for_layout(working)).await;
-        // A slow failure is shared with all who have waited for it.
-        let at = if outcome.is_ok() {
-            began
-        } else {
-            self.env.clock.now()
-        };
-        *known = Some((at, outcome.clone()));
-        outcome
-    }
-
-    async fn ask_for_layout(&self, working: &mut usize) -> Result<Arc<Layout>, Error> {
-        let (bootstrap, mut failure) = (self.endpoint().await?.bootstrap, None);
-        let request = MetadataRequest {
-            topics: None,
-            allow_auto_topic_creation: false,
-            ..MetadataRequest::default()
-        };
-        for _ in &bootstrap {
-            match self
-                .call(&bootstrap[*working % bootstrap.len()], 7..=12, &request)
-                .await
-            {
-                Ok(response) => return Ok(Arc::new(Layout::of(response))),
-                // A broker that has responded says more about the cause.
-                Err(error) if matches!(failure, None | Some(Error::Unreachable { .. })) => {
-                    failure = Some(error)
-                }
-                Err(_) => {}
-            }
-            *working = working.wrapping_add(1);
-        }
-        Err(failure.unwrap_or_else(|| Error::Configuration("bootstrap is empty".to_owned())))
-    }
-
     pub(crate) async fn call<R: Request>(
         &self,
         addr: &str,
         versions: RangeInclusive<i16>,
         request: &R,
     ) -> Result<R::Response, Error> {
-        Ok(self
-            .call_reserving(addr, versions, request, |_| std::future::ready(()))
-            .await?
-            .0)
+        let route = Route {
+            addr,
+            purpose: Purpose::Describing,
+            versions,
+            timeout: RESPONSE_TIMEOUT,
+        };
+        let answer = self
+            .call_reserving(&route, request, |_| std::future::ready(()))
+            .await?;
+        Ok(answer.response)
     }
 
-    /// Like [`Self::call`], but waits for `reserve` before it reads a response of the given size. It also returns the
-    /// number of the connection.
+    /// Like [`Self::call`], but waits for `reserve` before it reads a response of the given size.
     pub(crate) async fn call_reserving<R: Request, F: Future>(
         &self,
-        addr: &str,
-        versions: RangeInclusive<i16>,
+        route: &Route<'_>,
         request: &R,
         reserve: impl FnOnce(usize) -> F,
-    ) -> Result<(R::Response, F::Output, u64), Error> {
-        let pool = (addr.to_owned(), R::API == ApiKey::Fetch);
-        let mut idle = self.take_idle(&pool);
-        let (mut connection, number, version, size_bytes) = loop {
+    ) -> Result<Answer<R::Response, F::Output>, Error> {
+        let mut idle = self.reuse(route).await;
+        let (mut pooled, version, size_bytes) = loop {
             let is_reused = idle.is_some();
-            let (mut connection, number) = match idle.take() {
-                Some(it) => (it.connection, it.number),
-                None => {
-                    let opening =
-                        async { Connection::open(&self.env, &self.endpoint().await?, addr).await };
-                    (
-                        Box::pin(opening).await?,
-                        self.opened.fetch_add(1, Ordering::Relaxed),
-                    )
-                }
+            let mut pooled = match idle.take() {
+                Some(pooled) => pooled,
+                None => Box::pin(self.open(route.addr)).await?,
             };
-            let version = connection.version::<R>(versions.clone())?;
-            match connection.send(version, request).await {
+
+            let version = pooled.connection.version::<R>(&route.versions)?;
+            match pooled
+                .connection
+                .send(version, request, route.timeout)
+                .await
+            {
                 Err(Error::Closed { .. }) if is_reused => {}
-                sent => break (connection, number, version, sent?),
+                sent => break (pooled, version, sent?),
             }
         };
-        let reserved = reserve(size_bytes).await;
-        let response = connection.receive::<R>(version, size_bytes).await?;
-        let (mut idle, used_at) = (self.idle.lock(), self.env.clock.now());
-        let of_broker = idle.entry(pool).or_default();
-        if of_broker.len() < IDLE_PER_BROKER_MAX {
-            of_broker.push(Idle {
-                connection,
-                number,
-                used_at,
-            });
-        }
-        Ok((response, reserved, number))
+
+        let memory = reserve(size_bytes).await;
+        let response = pooled.connection.receive::<R>(version, size_bytes).await?;
+
+        let connection = pooled.number;
+        self.keep(route, pooled);
+        Ok(Answer {
+            response,
+            memory,
+            version,
+            connection,
+        })
     }
 
-    fn take_idle(&self, pool: &(String, bool)) -> Option<Idle> {
-        let (mut idle, now) = (self.idle.lock(), self.env.clock.now());
-        idle.retain(|_, all| {
-            all.retain(|it| now < it.connection.usable_until.min(it.used_at + IDLE_MAX));
+    async fn open(&self, addr: &str) -> Result<Pooled, Error> {
+        let endpoint = self.endpoint().await?;
+        let connection = Connection::open(&self.env, &endpoint, addr).await?;
+
+        Ok(Pooled {
+            connection,
+            number: self.opened.fetch_add(1, Ordering::Relaxed),
+            used_at: self.env.clock.now(),
+        })
+    }
+
+    /// Returns an idle connection with a valid session. If a renewal fails, a new connection reports the cause.
+    async fn reuse(&self, route: &Route<'_>) -> Option<Pooled> {
+        let mut pooled = self.take_idle(route)?;
+        if self.env.clock.now() < pooled.connection.renew_at {
+            return Some(pooled);
+        }
+
+        let endpoint = self.endpoint().await.ok()?;
+        let is_renewed = Box::pin(pooled.connection.renew(&self.env, &endpoint)).await;
+        is_renewed.then_some(pooled)
+    }
+
+    fn take_idle(&self, route: &Route<'_>) -> Option<Pooled> {
+        let now = self.env.clock.now();
+        let mut idle = self.idle.lock();
+        idle.retain(|(_, purpose), all| {
+            all.retain(|it| now < it.used_at + purpose.idle_max());
             !all.is_empty()
         });
-        idle.get_mut(pool)?.pop()
-    }
-}
 
-impl Layout {
-    fn of(response: MetadataResponse) -> Self {
-        let addr = |host: &str, port| match host.contains(':') {
-            true => format!("[{host}]:{port}"),
-            false => format!("{host}:{port}"),
-        };
-        let brokers: BTreeMap<_, Arc<str>> = response
-            .brokers
-            .iter()
-            .map(|it| (it.node_id, addr(&it.host, it.port).into()))
-            .collect();
-        let topic = |topic: MetadataResponseTopic| {
-            let name = TopicName::new(topic.name?).ok()?;
-            let mut leaders = vec![None; topic.partitions.len()];
-            for partition in topic.partitions {
-                let leader = brokers.get(&partition.leader_id).map(|addr| Leader {
-                    addr: Arc::clone(addr),
-                    epoch: LeaderEpoch(partition.leader_epoch),
-                });
-                *leaders.get_mut(usize::try_from(partition.partition_index).ok()?)? = leader;
-            }
-            let is_listed = topic.error_code == KafkaError::NONE
-                && !topic.is_internal
-                && !name.as_str().starts_with("__");
-            is_listed.then_some((
-                name,
-                SourceTopic {
-                    id: Some(topic.topic_id).filter(|it| *it != NO_ID),
-                    leaders,
-                },
-            ))
-        };
-        Self {
-            cluster_id: response.cluster_id.unwrap_or_default(),
-            topics: response.topics.into_iter().filter_map(topic).collect(),
-            brokers: brokers.into_values().collect(),
+        idle.get_mut(&(route.addr.to_owned(), route.purpose))?.pop()
+    }
+
+    fn keep(&self, route: &Route<'_>, mut pooled: Pooled) {
+        pooled.used_at = self.env.clock.now();
+
+        let mut idle = self.idle.lock();
+        let alike = idle
+            .entry((route.addr.to_owned(), route.purpose))
+            .or_default();
+        if alike.len() < IDLE_PER_BROKER_MAX {
+            alike.push(pooled);
         }
     }
 }

@@ -164,6 +164,70 @@ pub fn rule(wanted: &AclCreation) -> Result<Acl, InvalidAcl> {
     Ok(rule)
 }
 
+/// The widest meaning that another authorizer could give to an ACL that [`rule`] refuses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scope {
+    /// The resource type.
+    pub kind: ResourceKind,
+    /// The resource names.
+    pub name: NamePattern,
+    /// What it may deny to a client of Floe. Each part that Floe cannot interpret matches everything.
+    pub denial: Option<Acl>,
+}
+
+/// Returns the scope of an ACL, unless no resource of Floe can match it.
+#[must_use]
+pub fn scope(acl: &AclCreation) -> Option<Scope> {
+    let mut widened = AclCreation {
+        principal: format!("{USER}{EVERY}"),
+        host: EVERY.to_owned(),
+        operation: ALL_OPERATIONS,
+        permission_type: DENY,
+        ..acl.clone()
+    };
+    let is_known_pattern = [LITERAL, PREFIXED].contains(&acl.resource_pattern_type);
+    if !is_known_pattern {
+        // This name is valid for every type of resource.
+        widened.resource_name = Resource::CLUSTER_NAME.to_owned();
+        widened.resource_pattern_type = LITERAL;
+    }
+
+    let mut everything = rule(&widened).ok()?;
+    if !is_known_pattern {
+        everything.name = NamePattern::Any;
+    }
+
+    Some(Scope {
+        kind: everything.kind,
+        name: everything.name.clone(),
+        denial: denial(acl, everything),
+    })
+}
+
+/// Narrows the denial of everything on a resource to the user and the operation of `acl`.
+fn denial(acl: &AclCreation, everything: Acl) -> Option<Acl> {
+    if acl.permission_type == ALLOW {
+        return None;
+    }
+
+    let user = match acl.principal.strip_prefix(USER) {
+        // No client of a closed cluster is anonymous, or has an invalid name.
+        Some(name) if name != EVERY => Some(UserName::new(name).ok()?),
+        Some(_) | None => None,
+    };
+    let operation = match acl.operation {
+        ..=ALL_OPERATIONS => None,
+        code => operation(code).ok()?,
+    };
+
+    let denial = Acl {
+        user,
+        operation,
+        ..everything
+    };
+    denial.check_effective().is_ok().then_some(denial)
+}
+
 fn operation(code: i8) -> Result<Option<Operation>, InvalidAcl> {
     if code == ALL_OPERATIONS {
         return Ok(None);
@@ -316,6 +380,30 @@ mod tests {
             operation: 3,
             permission_type: ALLOW,
         }
+    }
+
+    #[test]
+    fn a_refused_denial_covers_all_that_it_could_mean() {
+        let deny = |name, pattern, principal, host| AclCreation {
+            permission_type: DENY,
+            ..wanted(name, pattern, principal, host)
+        };
+        let widest = |acl: AclCreation| scope(&acl).unwrap().denial;
+        let valid = |name, principal| rule(&deny(name, LITERAL, principal, "*")).ok();
+
+        assert_eq!(scope(&deny("pay*", LITERAL, "User:a", "*")), None);
+        assert_eq!(widest(deny("pay", LITERAL, "User:ANONYMOUS", "*")), None);
+        assert_eq!(widest(wanted("pay", LITERAL, "Role:a", "*")), None);
+
+        assert_eq!(
+            widest(deny("pay", LITERAL, "Role:a", "*")),
+            valid("pay", "User:*")
+        );
+        assert_eq!(
+            widest(deny("pay", LITERAL, "User:a", "db1")),
+            valid("pay", "User:a")
+        );
+        assert_eq!(widest(deny("p.*", 9, "User:a", "*")), valid("*", "User:a"));
     }
 
     #[test]

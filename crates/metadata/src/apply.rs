@@ -235,6 +235,11 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
         Command::SetMoveRate { node_id, rate } => operations::set_move_rate(state, node_id, rate),
         Command::AlterAccess { edits, seed } => access::alter(state, edits, seed),
         Command::AlterAccessWithRanges { changes, seed } => access::alter(state, changes, seed),
+        Command::CopyAcls {
+            source_cluster,
+            edits,
+            seed,
+        } => access::copy_acls(state, &source_cluster, edits, seed),
         Command::WaiveCompactionOptIn => Ok(operations::waive_compaction_opt_in(state)),
         Command::RegisterListeners {
             node_id,

@@ -391,6 +391,15 @@ pub enum Command {
         /// The offsets of the objects.
         offsets: Range<Offset>,
     },
+    /// Adds the ACLs of a mirror's source, and removes those that were copied from it and from no other.
+    CopyAcls {
+        /// The id of the source cluster.
+        source_cluster: String,
+        /// The changes, one after the other.
+        edits: Vec<floe_access::AclEdit>,
+        /// As in [`AlterAccess`](Self::AlterAccess).
+        seed: [u8; 32],
+    },
 }
 
 impl Command {
@@ -400,12 +409,16 @@ impl Command {
         match self {
             Self::RestoreTopic { .. }
             | Self::ExpireBackups { .. }
+            | Self::CopyAcls { .. }
             | Self::MarkUnreadable { .. }
             | Self::MarkReadable { .. } => Level::INTEGRITY,
             Self::EditSchemas(edit) => edit.level(),
             Self::EditMirror { .. } => Level::MIRRORS,
-            Self::EditShareGroup { .. }
-            | Self::CompleteRebalance(Rebalance {
+            Self::EditShareGroup { edits, .. } => edits
+                .iter()
+                .map(|it| it.level())
+                .fold(Level::QUEUES, Level::max),
+            Self::CompleteRebalance(Rebalance {
                 kind: MembershipKind::Share,
                 ..
             }) => Level::QUEUES,

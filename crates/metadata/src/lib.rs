@@ -28,10 +28,12 @@ pub use floe_model::versioned::DecodeError;
 pub use outcome::{MetadataEffect, Outcome, decode_outcome, encode_outcome};
 pub use refusal::{AssignmentFault, MetadataRefusal};
 pub use share_settings::{
-    DEAD_LETTER_TOPIC, SHARE_SETTINGS, ShareSetting, ShareSettingKind, ShareSettings, ShareStart,
+    DEAD_LETTER_CONTENT, DEAD_LETTER_CONTENT_DENIED, DEAD_LETTER_TOPIC, SHARE_SETTINGS,
+    ShareSetting, ShareSettingKind, ShareSettings, ShareStart,
 };
 pub use state::bucket::BACKUPS_RECORDED_MAX;
 pub use state::cluster::{ClientListener, DeadReplica, Formation, NodeRecord, NodeRegistration};
+pub use state::copied_acls::CopiedAcls;
 pub use state::group_record::GroupRecord;
 pub use state::indexes::NodeLoad;
 pub use state::layout_log::{LayoutChanges, LayoutCursor};
@@ -44,7 +46,7 @@ pub use state::replica_move::ReplicaMove;
 pub use state::replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet};
 pub use state::restores::{Restores, RunningRestore};
 pub use state::schemas::{Schemas, StoredSchema, VersionRecord};
-pub use state::share_groups::{PartitionStart, ShareGroups, Subscription};
+pub use state::share_groups::{PartitionStart, ShareGroups, ShareOrigin, Subscription};
 pub use state::token_keys::{TOKEN_KEYS_BYTES_MAX, TokenKeys};
 pub use state::topic::{OffsetsPartition, Partition, Tombstone, Topic};
 pub use state::{RaftGroupOwner, State, offsets_partition_of, transaction_partition_of};

@@ -35,6 +35,10 @@ pub struct ShareSetting {
 
 /// The name of the setting that names the dead-letter topic.
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The name of the setting that puts keys and values into dead letters.
+pub const DEAD_LETTER_CONTENT: &str = "errors.deadletterqueue.copy.record.enable";
+/// A read-only setting that a group has while ACLs overrule [`DEAD_LETTER_CONTENT`], so that a mirror does the same.
+pub const DEAD_LETTER_CONTENT_DENIED: &str = "errors.deadletterqueue.copy.record.denied";
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 const DELAY: &str = "share.delivery.delay.ms";
 const JITTER: &str = "share.retry.backoff.jitter.percent";
@@ -64,7 +68,7 @@ use ShareSettingKind::{Boolean, Int, Text};
 /// Every setting of a share group, sorted by name.
 #[rustfmt::skip]
 pub const SHARE_SETTINGS: &[ShareSetting] = &[
-    setting!("errors.deadletterqueue.copy.record.enable", Boolean, "false",
+    setting!(DEAD_LETTER_CONTENT, Boolean, "false",
         "Whether a dead letter has the key and the value of its record.",
         |to, _, is_on| to.copies_records = is_on == 1),
     setting!(DEAD_LETTER_TOPIC, Text, "",

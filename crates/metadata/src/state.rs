@@ -13,6 +13,7 @@ mod base_terms;
 pub(crate) mod bucket;
 pub(crate) mod cluster;
 mod compaction;
+pub(crate) mod copied_acls;
 pub(crate) mod group_record;
 pub(crate) mod indexes;
 pub(crate) mod layout_log;
@@ -120,10 +121,50 @@ pub struct State {
     /// The restores of deleted topics. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) restores: restores::Restores,
+    /// The ACLs that came from the sources of mirrors. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) copied_acls: copied_acls::CopiedAcls,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
     pub(crate) layout_log: LayoutLog,
+}
+
+floe_model::replicated_fields! {
+    State {
+        formation: Nodes,
+        nodes: Nodes,
+        listeners: Nodes,
+        retired_disks: Nodes,
+        dead_replicas: Nodes,
+        damaged_replicas: Nodes,
+        metadata_set: Nodes,
+        offsets: Nodes,
+        next_replica: Nodes,
+        next_raft_group: Nodes,
+        version: Nodes,
+        layout_version: Nodes,
+        topics: Topics,
+        tombstones: Topics,
+        topic_defaults: TopicDefaults,
+        groups: GroupMembers,
+        retired_groups: GroupMembers,
+        forgotten_groups: GroupMembers,
+        next_producer: Producers,
+        answered: Outcomes,
+        operations: Operations,
+        access: Users | Acls | Quotas | Enforcement,
+        copied_acls: Mirrors,
+        mirrors: Mirrors,
+        compacted_groups_from: Compaction,
+        token_keys: TokenKeys,
+        base_terms: LeaderEpochs,
+        bucket: Bucket,
+        shares: Queues,
+        schemas: Schemas,
+        restores: TopicRestores | Bucket,
+    }
+    derived { indexes, layout_log }
 }
 
 /// What a Raft group is for.
@@ -191,6 +232,7 @@ impl Default for State {
             mirrors: Arc::default(),
             schemas: Arc::default(),
             restores: restores::Restores::default(),
+            copied_acls: copied_acls::CopiedAcls::default(),
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }

@@ -18,7 +18,9 @@ mod mirror;
 mod name;
 mod offset;
 pub mod ordering;
+pub mod replicated;
 pub mod schema;
+mod selection;
 mod transaction;
 pub mod units;
 pub mod versioned;
@@ -37,6 +39,7 @@ pub use member::{MemberRecord, PartitionOwner};
 pub use mirror::{InvalidMirrorName, MirrorName, matches_any};
 pub use name::{GroupName, InvalidName, MemberId, TopicName, TransactionalId};
 pub use offset::{LeaderEpoch, LogId, LogIndex, Offset, Term};
+pub use selection::{excluded_by, selects, selects_topic};
 pub use transaction::{
     Participant, ProducerIdentity, TransactionError, TransactionMarker, TransactionOutcome,
 };

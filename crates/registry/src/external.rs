@@ -4,6 +4,8 @@
 //! - Only `GET` requests are sent, only to the configured server, and redirects are not followed.
 //! - Every request is bounded in time and size, and no message contains the password.
 
+mod mirrored;
+
 use std::fmt;
 use std::path::Path;
 use std::time::Duration;

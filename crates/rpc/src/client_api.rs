@@ -1,7 +1,7 @@
 //! The native client protocol: the `ClientApi` service and its messages.
 //!
-//! The encoding is positional, so methods and fields may only be appended. An addition that
-//! ordinary operation depends on also needs a new protocol version.
+//! The encoding is positional, so methods may only be appended, and a new field or variant needs a new method.
+//! Clients learn in the handshake which methods a node has (ADR 99).
 //!
 //! Every method returns `Result<_, Failure>`. A failure has a stable error code, optional details
 //! and, if the node knows it, the current leader.
@@ -54,8 +54,9 @@ pub use latest::{
     CompactionBounds, KeySelection, Latest, LatestPage, LatestRecord, LocateKeys, OversizedRecord,
 };
 pub use mirrors::{
-    MirrorAction, MirrorCall, MirrorNotes, MirrorOutcome, MirrorPhase, MirrorProgress, MirrorReply,
-    MirrorStatus, MirrorTopic, MirrorVerification, SourceProblem, SourceReport,
+    AccessComparison, MirrorAction, MirrorCall, MirrorNotes, MirrorOutcome, MirrorPhase,
+    MirrorProgress, MirrorReply, MirrorStatus, MirrorTopic, MirrorVerification, MissingQuota,
+    SourceProblem, SourceReport, StandbyCall,
 };
 pub use node_details::{NodeSetting, TrafficSample};
 pub use nodes::{
@@ -390,4 +391,11 @@ pub trait ClientApi {
     async fn reset_queue(request: ResetQueue) -> Result<(), Failure>;
     /// Reads or advances the position of a queue's redrives.
     async fn mark_redrive(request: MarkRedrive) -> Result<RedriveMark, Failure>;
+    /// Compares ACLs, users and quotas with those of a source. With `copies_acls`, it then copies and revokes ACLs.
+    async fn mirror_access(
+        name: MirrorName,
+        copies_acls: bool,
+    ) -> Result<AccessComparison, Failure>;
+    /// Says what a mirror is not set up to copy.
+    async fn mirror_omissions(name: MirrorName) -> Result<Vec<String>, Failure>;
 }

@@ -459,6 +459,13 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 }),
             },
         },
+        R::MirrorAccess {
+            name: "old".parse().unwrap(),
+            copies_acls: true,
+        },
+        R::MirrorOmissions {
+            name: "old".parse().unwrap(),
+        },
     ]
 }
 

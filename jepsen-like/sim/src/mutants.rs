@@ -85,7 +85,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "follower-ignores-lease" "follower-reads-unstable"
         "gap-miscounted" "empty-response-is-gap" "aborted-copied" "mirror-resumes-early" "source-epoch-unchecked"
         "recreated-topic-followed" "source-producers-tracked" "offsets-before-records" "local-commit-overwritten"
-        "promoted-with-lag" "produce-while-mirroring" "verify-blind"
+        "promoted-with-lag" "produce-while-mirroring" "verify-blind" "trim-before-records" "queue-before-records"
         "id-reused-after-delete" "stale-check-accepted" "miss-not-confirmed" "referenced-version-deleted"
         "import-keeps-next-id"
         "scrub-idle" "repair-not-reconciled" "restore-unnoticed" "slow-disk-leads"

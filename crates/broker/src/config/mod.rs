@@ -6,6 +6,7 @@ pub(crate) mod limits;
 pub(crate) mod listeners;
 pub(crate) mod memory;
 pub(crate) mod mirror;
+pub(crate) mod registries;
 pub(crate) mod remote;
 pub(crate) mod schemas;
 

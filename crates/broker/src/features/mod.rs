@@ -107,8 +107,8 @@ impl Features {
         let transactions = Transactions::new(&core, &groups, &producer_ids);
         let producing = Producing::new(&core, &transactions);
         let queues = Queues::new(&core, &fetching, &offset_lookup, &groups, &producing);
-        let mirroring = Mirroring::new(&core, &topics, &groups, &fetching);
         let registry = Registry::new(&core, &security);
+        let mirroring = Mirroring::new(&core, &topics, &groups, &fetching, &queues, &registry);
         let backups = Backups::new(&core, &remote, &queues, &retention);
         let tables = Tables::new(&core, &transactions);
         let healing = Healing::new(&core, &tables);

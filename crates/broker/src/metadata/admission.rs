@@ -154,6 +154,7 @@ fn can_grow(command: &Command) -> bool {
             | Command::EditTopicConfig { .. }
             | Command::EditShareGroup { .. }
             | Command::AlterAccess { .. }
+            | Command::CopyAcls { .. }
             | Command::AlterAccessWithRanges { .. }
             | Command::ChangeOwnPassword { .. }
     )

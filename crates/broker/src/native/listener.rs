@@ -206,6 +206,8 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::Mirrors(answer) => answer.as_ref().err(),
         R::SchemaRegistry(answer) => answer.as_ref().err(),
         R::CheckSource(answer) => answer.as_ref().err(),
+        R::MirrorAccess(answer) => answer.as_ref().err(),
+        R::MirrorOmissions(answer) => answer.as_ref().err(),
         R::ChangeMirror(answer) => answer.as_ref().err(),
         R::NodeStates(answer) => answer.as_ref().err(),
         R::OrderMoves(answer) => answer.as_ref().err(),

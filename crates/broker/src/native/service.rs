@@ -4,7 +4,7 @@
 //! request that needs more than that is handled in the file for its subject.
 
 use floe_access::{AclEdit, Operation, Resource, UserName};
-use floe_model::{GroupName, NodeAddress, Offset, TopicId, TopicName};
+use floe_model::{GroupName, MirrorName, NodeAddress, Offset, TopicId, TopicName};
 use floe_rpc::{
     AbortInPartition, AccessEdits, AccessQuestion, AccessReport, AclListing, AlterQueue,
     AlterTopic, ChaosRequest, ChaosState, ClientApi, ClientReport, ClusterInfo, ClusterLevel,
@@ -573,7 +573,7 @@ impl ClientApi for ClientService {
     async fn check_source(
         self,
         _: Context,
-        name: floe_model::MirrorName,
+        name: MirrorName,
         topics: Vec<String>,
         groups: Vec<String>,
     ) -> Result<floe_rpc::SourceReport, Failure> {
@@ -587,7 +587,7 @@ impl ClientApi for ClientService {
     async fn change_mirror(
         self,
         _: Context,
-        name: floe_model::MirrorName,
+        name: MirrorName,
         action: floe_rpc::MirrorAction,
     ) -> Result<floe_rpc::MirrorOutcome, Failure> {
         Ok(Box::pin(
@@ -595,6 +595,21 @@ impl ClientApi for ClientService {
                 .change_mirror(name, action),
         )
         .await?)
+    }
+
+    async fn mirror_omissions(self, _: Context, name: MirrorName) -> Result<Vec<String>, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        Ok(Box::pin(broker.mirror_omissions(&name)).await)
+    }
+
+    async fn mirror_access(
+        self,
+        _: Context,
+        name: MirrorName,
+        copies_acls: bool,
+    ) -> Result<floe_rpc::AccessComparison, Failure> {
+        let admin = self.admin(self.as_superuser("mirror_access")?);
+        Ok(Box::pin(admin.mirror_access(&name, copies_acls)).await?)
     }
 
     async fn schema_registry(

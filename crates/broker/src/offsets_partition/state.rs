@@ -51,6 +51,14 @@ pub(crate) struct OffsetsPartitionState {
     pub(crate) silent: Arc<Mutex<SilentMembers>>,
 }
 
+floe_model::replicated_fields! {
+    OffsetsPartitionState {
+        groups: GroupOffsets | GroupMembers,
+        transactions: Transactions,
+        silent: GroupMembers,
+    }
+}
+
 impl OffsetsPartitionState {
     pub(crate) fn snapshot(&self) -> Vec<u8> {
         let groups = self.groups.lock().clone();

@@ -49,6 +49,7 @@ pub(crate) struct FrontendConfig {
     tokens: Option<Arc<Verifier>>,
     bucket: Option<Arc<dyn floe_env::Bucket>>,
     sources: Option<Arc<dyn floe_broker::api::Sources>>,
+    registries: Option<Arc<dyn floe_broker::api::SourceRegistries>>,
     first_user: Vec<AccessEdit>,
     console: ConsoleOptions,
 }
@@ -72,6 +73,7 @@ impl FrontendConfig {
             tokens: oauth::verifier(settings, env)?,
             bucket: super::config::remote::bucket(settings, env)?,
             sources: super::config::mirror::sources(settings, env),
+            registries: super::config::mirror::registries(settings, env),
             first_user: first_user(settings, env)?,
         })
     }
@@ -173,6 +175,7 @@ impl RunningNode {
         config.first_user = frontends.first_user;
         config.remote.bucket = frontends.bucket;
         config.mirror.sources = frontends.sources;
+        config.mirror.registries = frontends.registries;
         if let Some(verifier) = frontends.tokens {
             config.tokens = Some(verifier.clone());
             tasks.push(AbortOnDropHandle::new(env.spawn.task(verifier.follow())));

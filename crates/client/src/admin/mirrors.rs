@@ -1,7 +1,10 @@
 //! Mirrors, which copy topics from another cluster with identical offsets.
 
+use floe_access::AclEdit;
 use floe_model::MirrorName;
-use floe_rpc::{MirrorAction, MirrorOutcome, MirrorStatus, SourceReport};
+use floe_rpc::{
+    AccessComparison, MirrorAction, MirrorOutcome, MirrorStatus, SourceProblem, SourceReport,
+};
 
 use super::Admin;
 use crate::Error;
@@ -20,6 +23,22 @@ impl Admin {
         self.client
             .ask_any_within(self.timeout, ATTEMPT_TIMEOUT / 10, ask)
             .await
+    }
+
+    /// Says in sentences what a mirror is not set up to copy. A cluster of an earlier release names nothing.
+    ///
+    /// # Errors
+    /// `Unavailable`, `TimedOut`.
+    pub async fn mirror_omissions(&self, name: &MirrorName) -> Result<Vec<String>, Error> {
+        let ask = |call: Call| {
+            let name = name.clone();
+            async move { call.api.mirror_omissions(call.context, name).await }
+        };
+
+        match self.client.ask_any(self.timeout, ask).await {
+            Err(error) if error.is_unsupported() => Ok(Vec::new()),
+            outcome => outcome,
+        }
     }
 
     /// Reports what mirroring the topics and groups with these patterns would break, and changes nothing. This requires a
@@ -62,5 +81,88 @@ impl Admin {
         self.client
             .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
             .await
+    }
+
+    /// Compares the ACLs, users and quotas of a source with those of this cluster. This requires a superuser.
+    ///
+    /// A cluster of an earlier release reports only the missing ACLs.
+    ///
+    /// # Errors
+    /// `InvalidInput` if the source is not configured, or its ACLs cannot be read.
+    pub async fn compare_source_access(
+        &self,
+        name: &MirrorName,
+    ) -> Result<AccessComparison, Error> {
+        self.mirror_access(name, false).await
+    }
+
+    /// Like [`Self::compare_source_access`], but then adds the missing ACLs and removes the revoked ones.
+    ///
+    /// # Errors
+    /// The same. After a failure, some of the changes may have been made, and the call can be repeated.
+    pub async fn copy_source_acls(&self, name: &MirrorName) -> Result<AccessComparison, Error> {
+        self.mirror_access(name, true).await
+    }
+
+    async fn mirror_access(
+        &self,
+        name: &MirrorName,
+        copies_acls: bool,
+    ) -> Result<AccessComparison, Error> {
+        let ask = |call: Call| {
+            let name = name.clone();
+            async move {
+                call.api
+                    .mirror_access(call.context, name, copies_acls)
+                    .await
+            }
+        };
+        match self
+            .client
+            .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
+            .await
+        {
+            Err(error) if error.is_unsupported() => {}
+            outcome => return outcome,
+        }
+
+        let mut report = self.check_source(name, &[], &[]).await?;
+        report.problems.retain(|it| it.kind == "acl");
+        for (kind, text) in [
+            ("acl", "the nodes' release does not find revoked ACLs"),
+            (
+                "unchecked",
+                "the nodes' release does not compare users and quotas",
+            ),
+        ] {
+            report.problems.push(SourceProblem {
+                kind: kind.to_owned(),
+                text: text.to_owned(),
+                is_blocking: false,
+            });
+        }
+
+        let mut comparison = AccessComparison {
+            problems: report.problems,
+            ..AccessComparison::default()
+        };
+
+        // Such a node does not say which ACLs an unusable deny ACL restricts.
+        if report.refuses_deny_acl {
+            comparison.withheld_acls = report.missing_acls;
+        } else {
+            comparison.missing_acls = report.missing_acls;
+        }
+
+        if copies_acls && !comparison.missing_acls.is_empty() {
+            let edits = comparison
+                .missing_acls
+                .iter()
+                .cloned()
+                .map(AclEdit::Add)
+                .collect();
+            self.alter_acls(edits).await?;
+        }
+        Ok(comparison)
     }
 }

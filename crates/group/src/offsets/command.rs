@@ -109,6 +109,14 @@ pub enum Command {
         /// What to store. An offset never replaces a stored one.
         offsets: Vec<OffsetCommit>,
     },
+    /// Deletes copied offsets that their source no longer has, unless the group has members or has committed here.
+    /// It requires feature level 17.
+    ForgetCopies {
+        /// The group.
+        group: GroupName,
+        /// The partitions.
+        partitions: BTreeSet<TopicIdPartition>,
+    },
 }
 
 /// The offsets that a transaction commits for one group.

@@ -42,6 +42,15 @@ pub struct OffsetsState {
     changes: Local<ChangeLog>,
 }
 
+floe_model::replicated_fields! {
+    OffsetsState {
+        groups: GroupOffsets | GroupMembers,
+        newest: GroupMembers,
+        staged: Transactions,
+    }
+    derived { totals, changes }
+}
+
 type Groups = BTreeMap<GroupName, Arc<GroupOffsets>>;
 type CommitNumbers = BTreeMap<TopicIdPartition, u64>;
 
@@ -136,6 +145,7 @@ pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome 
             read_at_ms,
             offsets,
         } => state.copy(&group, at_ms, read_at_ms, offsets),
+        Command::ForgetCopies { group, partitions } => state.forget_copies(&group, &partitions),
         Command::ExpireProducers => {
             state.staged.expire(at_ms);
             Ok(OffsetsEffect::Done)

@@ -74,6 +74,7 @@ pub(crate) fn node_settings(cx: &RequestContext) -> Vec<NodeSetting> {
     settings.extend(of_transactions(config));
     settings.extend(replication_throttle::settings(cx, Some(config.node_id)));
     settings.push(authorizer(cx));
+    settings.push(default_access(cx));
     settings.extend(FIXED.iter().map(|&(name, kind, value, doc)| NodeSetting {
         name,
         value: Some(value.to_owned()),
@@ -98,6 +99,20 @@ fn authorizer(cx: &RequestContext) -> NodeSetting {
         kind: ConfigType::String,
         source: ConfigSource::Default,
         doc: "ACLs are available once the cluster has a superuser.",
+    }
+}
+
+/// A mirror of this cluster compares this setting with its own.
+fn default_access(cx: &RequestContext) -> NodeSetting {
+    let is_allowed = cx.broker().metadata_state().access().allows_without_rules();
+    let (value, source) = from_node(&is_allowed, "false");
+
+    NodeSetting {
+        name: "allow.everyone.if.no.acl.found",
+        value: Some(value),
+        kind: ConfigType::Boolean,
+        source,
+        doc: "Whether every user may access a resource without ACLs. Change it with floe access set.",
     }
 }
 

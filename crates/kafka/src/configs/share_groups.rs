@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use floe_broker::api::{
-    ConfigEdit, Error, SHARE_SETTINGS, ShareEdit, ShareSetting, ShareSettingKind,
+    ConfigEdit, DEAD_LETTER_CONTENT_DENIED, Error, SHARE_SETTINGS, ShareEdit, ShareSetting,
+    ShareSettingKind,
 };
 use floe_kafka_codec::KafkaError;
 use floe_model::GroupName;
@@ -45,7 +46,27 @@ pub(crate) async fn entries(cx: &RequestContext, name: &str) -> Vec<ConfigEntry>
             synonyms,
         }
     };
-    SHARE_SETTINGS.iter().map(entry).collect()
+    let mut entries: Vec<_> = SHARE_SETTINGS.iter().map(entry).collect();
+
+    if let Some(group) = &group
+        && state.shares().settings(group).copies_records
+        && state
+            .shares()
+            .topics_of(group)
+            .filter_map(|id| state.topic(&id))
+            .any(|topic| !state.may_copy_to_dead_letters(group, &topic.name))
+    {
+        entries.push(ConfigEntry {
+            name: DEAD_LETTER_CONTENT_DENIED,
+            value: Some("true".to_owned()),
+            kind: ConfigType::Boolean,
+            source: ConfigSource::Default,
+            read_only: true,
+            doc: "The user who has chosen the dead-letter topic may not read all of the group's topics.",
+            synonyms: Vec::new(),
+        });
+    }
+    entries
 }
 
 fn values(

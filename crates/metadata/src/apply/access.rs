@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use floe_access::{
-    AccessChange, AccessEdit, Credential, EditRefusal, Fingerprint, USERS_MAX,
+    Access, AccessChange, AccessEdit, AclEdit, Credential, EditRefusal, Fingerprint, USERS_MAX,
     USERS_MAX_BEFORE_LEVEL_5, UserName,
 };
 use floe_model::Level;
@@ -20,7 +20,49 @@ pub(super) fn alter(
         true => USERS_MAX,
         false => USERS_MAX_BEFORE_LEVEL_5,
     };
-    state.access = Arc::new(state.access.edited_within(edits, seed, users_max)?);
+    let changes: Vec<AccessChange> = edits.into_iter().map(Into::into).collect();
+
+    state.access = Arc::new(
+        state
+            .access
+            .edited_within(changes.clone(), seed, users_max)?,
+    );
+    for change in &changes {
+        state.copied_acls.forget(change);
+    }
+    Ok((MetadataEffect::Done, Reach::Facts))
+}
+
+/// Whether an ACL counts as copied is decided here, so that an administrator's concurrent change is never undone.
+pub(super) fn copy_acls(
+    state: &mut State,
+    source_cluster: &str,
+    edits: Vec<AclEdit>,
+    seed: [u8; 32],
+) -> Change {
+    let mut access = Access::clone(&state.access);
+    let mut copied = state.copied_acls.clone();
+
+    for edit in edits {
+        let edited = access.edited(vec![edit.clone()], seed)?;
+        let is_new = edited.counts() != access.counts();
+
+        match edit {
+            AclEdit::Add(acl) if is_new || copied.contains(&acl) => {
+                copied.insert(acl, source_cluster)
+            }
+            AclEdit::Add(_) => {}
+            AclEdit::Remove(acl) => {
+                if !copied.revoke(&acl, source_cluster) {
+                    continue;
+                }
+            }
+        }
+        access = edited;
+    }
+
+    state.access = Arc::new(access);
+    state.copied_acls = copied;
     Ok((MetadataEffect::Done, Reach::Facts))
 }
 

@@ -102,6 +102,13 @@ pub(super) fn complete_rebalance(state: &mut State, rebalance: Rebalance) -> Cha
         .iter()
         .map(|(&partition, owner)| (partition, owner.token))
         .collect();
+
+    // The members from before a failback only time out, so they do not count.
+    let is_new = |id: &MemberId| recorded.is_none_or(|it| !it.members.contains_key(id));
+    if is_share(rebalance.kind) && rebalance.members.keys().any(is_new) {
+        state.take_over_queue(&rebalance.group);
+    }
+
     let record = GroupRecord {
         generation,
         kind: rebalance.kind,

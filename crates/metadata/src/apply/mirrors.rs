@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use floe_model::{MirrorName, NodeId, Offset, TopicId};
+use floe_model::{Level, MirrorName, NodeId, Offset, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Reach, topics};
@@ -249,6 +249,10 @@ fn begin(
         has_lost_origin: false,
     };
     mirrors.topics.insert_mut(topic_id, topic);
+
+    if state.level() >= Level::INTEGRITY {
+        state.inherit_queues(topic_id);
+    }
 }
 
 fn delete(state: &mut State, name: &MirrorName) -> Result<(), MetadataRefusal> {

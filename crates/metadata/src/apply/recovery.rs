@@ -19,6 +19,7 @@ use floe_model::{
 
 use super::damage;
 use crate::state::group_record::RetiredGroup;
+use crate::state::schemas::RECOVERED_IDS_FROM;
 use crate::{
     GroupRecord, MembershipReport, MetadataRefusal, NodeRegistration, Replica, ReplicaMove, State,
 };
@@ -65,12 +66,23 @@ impl State {
         }
     }
 
-    /// A random id to reserve, if the next schema id would be the first since a recovery. The state machine skips the
-    /// same ids each time that the same data directories are restored.
+    /// A random id to reserve, if the next schema id would be the first since a recovery, or one that mirrored records may
+    /// use. The state machine skips the same ids each time that the same data directories are restored.
     #[must_use]
     pub fn schema_id_to_reserve(&self, random: u64) -> Option<SchemaId> {
-        (self.was_recovered() && !self.schemas.has_used_last_id())
-            .then(|| self.schemas.random_later_id(random))
+        let follows_recovery = self.was_recovered() && !self.schemas.has_used_last_id();
+        let has_foreign_records = !self.mirrors.topics.is_empty();
+        let may_collide = has_foreign_records && self.schemas.last_id < RECOVERED_IDS_FROM;
+
+        (follows_recovery || may_collide).then(|| self.schemas.random_later_id(random))
+    }
+
+    /// The schema id up to which a restore of this state would skip.
+    #[must_use]
+    pub fn last_lost_schema_id(&self, random: u64) -> SchemaId {
+        let mut schemas = crate::Schemas::clone(&self.schemas);
+        schemas.prepare_for_recovery();
+        schemas.random_later_id(random)
     }
 
     /// Replaces the schema registry by that of a newer state, because records from a backup need that backup's schemas.

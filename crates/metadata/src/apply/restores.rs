@@ -260,6 +260,7 @@ fn resume_queue(
         start: ShareStart::Earliest,
         partitions: 0,
         resets: resets.collect(),
+        origin: crate::ShareOrigin::Local,
     };
     shares.set_subscription(group, topic_id, Some(subscription));
 }

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - A group with subscriptions has a record of the kind `Share`, which only its deletion removes.
 //! - Only a group without members is reset.
+//! - A mirror changes a group only until a member joins it or a client resets it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +11,14 @@ use std::sync::Arc;
 use floe_access::StoredPrincipal;
 use floe_model::limits::TOPIC_SHARE_GROUPS_MAX;
 use floe_model::{
-    GroupName, Level, MembershipKind, Offset, SubscriptionId, TopicId, TopicIdPartition,
+    GroupName, Level, MembershipKind, Offset, PartitionIndex, SubscriptionId, TopicId,
+    TopicIdPartition,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Reach, groups};
 use crate::share_settings::INTEGRITY_SETTINGS;
-use crate::{MetadataEffect, MetadataRefusal, ShareStart, State, Subscription};
+use crate::{MetadataEffect, MetadataRefusal, ShareOrigin, ShareStart, State, Subscription};
 
 /// One change of a share group. Variants are stored in the log, so they may only be appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +47,23 @@ pub enum ShareEdit {
     Unsubscribe(TopicId),
     /// Names the client whose ACLs decide which records the dead letters may contain. `None` allows all.
     SetDeadLetterOwner(Option<StoredPrincipal>),
+    /// Copies progress from the source of a mirror. It refuses the command if the group is used in this cluster.
+    Follow {
+        /// The mirrored topic. A new subscription starts at its first record.
+        topic_id: TopicId,
+        /// The first unfinished offsets that have changed.
+        starts: Vec<(PartitionIndex, Offset)>,
+    },
+}
+
+impl ShareEdit {
+    /// The lowest feature level at which this edit may be written to the log.
+    pub(crate) fn level(&self) -> Level {
+        match self {
+            Self::Follow { .. } => Level::INTEGRITY,
+            _ => Level::QUEUES,
+        }
+    }
 }
 
 pub(super) fn edit(
@@ -111,6 +130,7 @@ fn apply(
         }
         ShareEdit::Reset(offsets) => {
             check_empty(state, group)?;
+            state.take_over_queue(group);
             for of_topic in offsets.chunk_by(|one, other| one.0.topic_id == other.0.topic_id) {
                 let topic_id = of_topic[0].0.topic_id;
                 let mut subscription =
@@ -135,10 +155,51 @@ fn apply(
             check_empty(state, group)?;
             Arc::make_mut(&mut state.shares).set_subscription(group, topic_id, None);
         }
+        ShareEdit::Follow { topic_id, starts } => follow(state, group, topic_id, starts, at_ms)?,
         ShareEdit::SetDeadLetterOwner(owner) => {
             Arc::make_mut(&mut state.shares).set_dead_letter_owner(group, owner)
         }
     }
+    Ok(())
+}
+
+fn follow(
+    state: &mut State,
+    group: &GroupName,
+    topic_id: TopicId,
+    starts: Vec<(PartitionIndex, Offset)>,
+    at_ms: i64,
+) -> Result<(), MetadataRefusal> {
+    check_empty(state, group)?;
+    let record = state.mirrors.topic(&topic_id);
+    if state.is_queue_used_here(group) || record.is_none_or(|it| it.has_failed_over()) {
+        return Err(MetadataRefusal::Mirror {
+            reason: "the queue no longer follows the source".to_owned(),
+        });
+    }
+
+    let is_new = state.shares.subscription(group, &topic_id).is_none();
+    let mut subscription = subscription(state, group, topic_id, ShareStart::Earliest, at_ms)?;
+    if is_new || !starts.is_empty() {
+        // The group's own setting may be `latest`, which would skip the source's backlog.
+        subscription.start = ShareStart::Earliest;
+        subscription.origin = ShareOrigin::Copied;
+    }
+
+    for (index, offset) in starts {
+        let partition = TopicIdPartition {
+            topic_id,
+            partition: index,
+        };
+        if state.partition(&partition).is_none() {
+            return Err(MetadataRefusal::UnknownPartition { partition });
+        }
+
+        let number = Arc::make_mut(&mut state.shares).next_number();
+        subscription.resets.insert(index, (number, offset));
+    }
+
+    Arc::make_mut(&mut state.shares).set_subscription(group, topic_id, Some(subscription));
     Ok(())
 }
 
@@ -210,5 +271,6 @@ fn subscription(
         at_ms,
         start,
         resets: BTreeMap::new(),
+        origin: ShareOrigin::Local,
     })
 }

@@ -108,6 +108,18 @@ impl MirroredTopic {
         matches!(self.phase, TopicPhase::Promoted { .. })
     }
 
+    /// Whether it has stopped following without asking its source.
+    #[must_use]
+    pub fn has_failed_over(&self) -> bool {
+        matches!(
+            self.phase,
+            TopicPhase::Promoted {
+                is_forced: true,
+                ..
+            }
+        )
+    }
+
     /// Where the mirror has ended in each partition.
     #[must_use]
     pub fn cutover(&self) -> Option<&[Offset]> {

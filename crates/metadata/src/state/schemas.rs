@@ -263,6 +263,12 @@ impl Schemas {
         self.subjects.get(subject).map_or(0, |it| it.revision)
     }
 
+    /// The highest id that was allocated, imported or skipped.
+    #[must_use]
+    pub fn last_id(&self) -> SchemaId {
+        SchemaId(self.last_id)
+    }
+
     /// The number of versions of all subjects.
     #[must_use]
     pub fn version_count(&self) -> usize {

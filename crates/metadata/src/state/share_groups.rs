@@ -40,7 +40,25 @@ pub struct Subscription {
     /// The number of partitions at that time.
     pub(crate) partitions: u32,
     pub(crate) resets: BTreeMap<PartitionIndex, (u64, Offset)>,
+    /// Whether a mirror may change it. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub origin: ShareOrigin,
 }
+
+/// Where the progress of a subscription comes from (ADR 96). Variants are only appended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ShareOrigin {
+    /// From this cluster's members and resets. No mirror changes it.
+    #[default]
+    Local,
+    /// From before its topic was mirrored, as in a failback. A mirror may replace it, but does not delete it.
+    Inherited,
+    /// From the source of its topic's mirror.
+    Copied,
+}
+
+/// The subscriptions that are not local, as a section of the snapshot.
+pub(crate) type ShareOrigins = Vec<(GroupName, TopicId, ShareOrigin)>;
 
 /// Where a group starts in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -271,6 +289,43 @@ impl ShareGroups {
         });
     }
 
+    fn set_origin(&mut self, name: &GroupName, topic: TopicId, origin: ShareOrigin) {
+        if let Some(known) = self.subscription(name, &topic) {
+            let changed = Subscription {
+                origin,
+                ..known.clone()
+            };
+            self.set_subscription(name, topic, Some(changed));
+        }
+    }
+
+    /// The origin of each of a group's subscriptions.
+    #[must_use]
+    pub fn origins_of(&self, group: &GroupName) -> BTreeMap<TopicId, ShareOrigin> {
+        self.topics_of(group)
+            .filter_map(|topic| Some((topic, self.subscription(group, &topic)?.origin)))
+            .collect()
+    }
+
+    pub(crate) fn origins(&self) -> ShareOrigins {
+        let mut origins = Vec::new();
+        for topic in self.topics() {
+            for (name, subscription) in self.of_topic(&topic) {
+                if subscription.origin != ShareOrigin::Local {
+                    origins.push((name.clone(), topic, subscription.origin));
+                }
+            }
+        }
+        origins
+    }
+
+    pub(crate) fn with_origins(mut self, origins: ShareOrigins) -> Self {
+        for (name, topic, origin) in origins {
+            self.set_origin(&name, topic, origin);
+        }
+        self
+    }
+
     fn change_subscriptions(&mut self, mut change: impl FnMut(TopicId, &mut Subscription)) {
         for (&topic, of_topic) in &self.subscriptions.clone() {
             for (name, subscription) in of_topic {
@@ -301,6 +356,30 @@ impl State {
     pub fn is_share_group(&self, name: &GroupName) -> bool {
         self.group(name)
             .is_some_and(|it| it.kind == MembershipKind::Share)
+    }
+
+    /// Whether a group has members or progress of its own, which no mirror may replace.
+    #[must_use]
+    pub fn is_queue_used_here(&self, group: &GroupName) -> bool {
+        let has_members = self.group(group).is_some_and(|it| !it.members.is_empty());
+        let origins = self.shares.origins_of(group);
+        has_members || origins.values().any(|it| *it == ShareOrigin::Local)
+    }
+
+    /// Makes a group stop following the source of a mirror.
+    pub(crate) fn take_over_queue(&mut self, group: &GroupName) {
+        for (topic, origin) in self.shares.origins_of(group) {
+            if origin != ShareOrigin::Local {
+                Arc::make_mut(&mut self.shares).set_origin(group, topic, ShareOrigin::Local);
+            }
+        }
+    }
+
+    /// Lets a mirror that begins replace the progress that queues have made in its topic.
+    pub(crate) fn inherit_queues(&mut self, topic: TopicId) {
+        for group in Vec::from_iter(self.shares.of_topic(&topic).map(|it| it.0.clone())) {
+            Arc::make_mut(&mut self.shares).set_origin(&group, topic, ShareOrigin::Inherited);
+        }
     }
 
     /// Prepares a copy of the metadata for a backup. A restored partition has no state of share groups, so each starts at
@@ -388,6 +467,7 @@ impl State {
                 start: ShareStart::Earliest,
                 partitions: 0,
                 resets: BTreeMap::new(),
+                origin: ShareOrigin::Local,
             };
             shares.set_subscription(&group, topic_id, Some(subscription));
             shares.set_awaited(&group, name, false);

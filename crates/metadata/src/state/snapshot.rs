@@ -57,6 +57,10 @@ const MIRRORS: u16 = 19;
 const SCHEMAS: u16 = 20;
 /// The restores of deleted topics. It is present after the first restore or sweep at feature level 17.
 const RESTORES: u16 = 21;
+/// Which ACLs were copied. It is present while there are any, which requires feature level 17.
+const COPIED_ACLS: u16 = 22;
+/// The subscriptions of share groups that follow a mirror. It is present while there are any, which requires feature level 17.
+const SHARE_ORIGINS: u16 = 23;
 
 impl State {
     /// The whole state as bytes.
@@ -103,6 +107,10 @@ impl State {
         if *self.shares != ShareGroups::default() {
             sections.push((SHARE_GROUPS, versioned::encode(&*self.shares)));
         }
+        let origins = self.shares.origins();
+        if !origins.is_empty() {
+            sections.push((SHARE_ORIGINS, versioned::encode(&origins)));
+        }
         if *self.mirrors != crate::Mirrors::default() {
             sections.push((MIRRORS, versioned::encode(&*self.mirrors)));
         }
@@ -111,6 +119,9 @@ impl State {
         }
         if self.restores != crate::Restores::default() {
             sections.push((RESTORES, versioned::encode(&self.restores)));
+        }
+        if self.copied_acls != crate::CopiedAcls::default() {
+            sections.push((COPIED_ACLS, versioned::encode(&self.copied_acls)));
         }
         let lengths = sections
             .iter()
@@ -146,6 +157,24 @@ impl State {
     }
 }
 
+/// Takes the number and the body of the next section.
+fn take_section<'a>(bytes: &mut &'a [u8]) -> Result<Option<(u16, &'a [u8])>, DecodeError> {
+    let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() else {
+        return Ok(None);
+    };
+
+    let [n0, n1, l0, l1, l2, l3] = *head;
+    let length = match u32::from_le_bytes([l0, l1, l2, l3]) {
+        // The length field cannot express 4 GiB or more, so the section ends where its value ends.
+        u32::MAX => rest.len() - versioned::decode_start::<State>(rest)?.1.len(),
+        length => length as usize,
+    };
+
+    let (body, next) = rest.split_at_checked(length).ok_or(DecodeError::Empty)?;
+    *bytes = next;
+    Ok(Some((u16::from_le_bytes([n0, n1]), body)))
+}
+
 fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut state, mut answered, mut operations) = (None, None, None);
     let (mut access, mut range_acls, mut compaction) = (None, None, None);
@@ -154,15 +183,9 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut base_terms, mut shares) = (BaseTerms::default(), ShareGroups::default());
     let mut schemas = crate::Schemas::default();
     let mut restores = crate::Restores::default();
-    while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
-        let [n0, n1, l0, l1, l2, l3] = *head;
-        let number = u16::from_le_bytes([n0, n1]);
-        let length = match u32::from_le_bytes([l0, l1, l2, l3]) {
-            // The length field cannot express 4 GiB or more, so the section ends where its value ends.
-            u32::MAX => rest.len() - versioned::decode_start::<State>(rest)?.1.len(),
-            length => length as usize,
-        };
-        let (body, next) = rest.split_at_checked(length).ok_or(DecodeError::Empty)?;
+    let mut copied_acls = crate::CopiedAcls::default();
+    let mut origins = Vec::new();
+    while let Some((number, body)) = take_section(&mut bytes)? {
         match number {
             STATE => state = Some(versioned::decode_any_size::<State>(body)?),
             ANSWERED => answered = Some(versioned::decode_any_size(body)?),
@@ -178,12 +201,13 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             BUCKET => bucket = Some(versioned::decode_any_size(body)?),
             MIRRORS => mirrors = Some(versioned::decode_any_size(body)?),
             SCHEMAS => schemas = versioned::decode_any_size(body)?,
+            COPIED_ACLS => copied_acls = versioned::decode_any_size(body)?,
             RESTORES => restores = versioned::decode_any_size(body)?,
             SHARE_GROUPS => shares = versioned::decode_any_size(body)?,
+            SHARE_ORIGINS => origins = versioned::decode_any_size(body)?,
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
-        bytes = next;
     }
     match (bytes.len(), state, answered, operations) {
         (0, Some(_), Some(_), Some(operations))
@@ -210,10 +234,11 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             forgotten_groups,
             base_terms,
             bucket: Arc::new(bucket.unwrap_or_default()),
-            shares: Arc::new(shares.measured()),
+            shares: Arc::new(shares.measured().with_origins(origins)),
             mirrors: Arc::new(mirrors.unwrap_or_default()),
             schemas: Arc::new(schemas.indexed()),
             restores,
+            copied_acls,
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

@@ -1,10 +1,10 @@
 //! The messages about mirrors, which copy topics from another cluster. None of them contains a secret, and no request an
 //! address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use floe_access::Acl;
+use floe_access::{Acl, QuotaEntity, QuotaKey, QuotaRate, UserName};
 use floe_model::{GroupName, MirrorName, Offset, RaftGroupId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ use super::PartitionKey;
 pub enum MirrorAction {
     /// Creates the mirror, or adds patterns to it. Nothing is created unless all checks pass.
     Add {
-        /// The patterns of the topics, in which `*` stands for any text.
+        /// The patterns of the topics, in which `*` stands for any text, and a leading `!` excludes.
         topics: Vec<String>,
         /// The patterns of the consumer groups. `None` keeps them, and selects all for a new mirror.
         groups: Option<Vec<String>>,
@@ -24,7 +24,7 @@ pub enum MirrorAction {
         /// Local topics to delete and copy again.
         replace: Vec<TopicName>,
     },
-    /// Begins to promote topics. Their status shows the outcome.
+    /// Begins to promote topics, unless one is stopped, unverified or behind. Their status shows the outcome.
     Promote {
         /// The topics.
         topics: Vec<TopicName>,
@@ -56,7 +56,7 @@ pub enum MirrorAction {
 pub enum MirrorOutcome {
     /// The action was carried out or has begun.
     Done,
-    /// What an addition has found.
+    /// What an addition has found. After a refresh, it has only the problems of what is not copied.
     Added(SourceReport),
     /// So many offsets of the group are copied.
     Copied(u32),
@@ -79,7 +79,7 @@ pub struct SourceReport {
     pub problems: Vec<SourceProblem>,
     /// The source's ACLs that this cluster lacks and would accept.
     pub missing_acls: Vec<Acl>,
-    /// Whether this cluster would refuse one of the source's deny ACLs.
+    /// Whether this cluster would refuse a deny ACL that may have an effect at the source.
     pub refuses_deny_acl: bool,
     /// The size of one replica of the topics.
     pub size_bytes: Option<u64>,
@@ -94,12 +94,45 @@ pub struct SourceReport {
 /// Something that a migration would break or change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceProblem {
-    /// `source`, `topic`, `setting`, `batch`, `group`, `acl` or `disk`.
+    /// `source`, `topic`, `setting`, `batch`, `group`, `schema`, `acl`, `user`, `quota` or `disk`, or `unchecked` for
+    /// what was only sampled or could not be read.
     pub kind: String,
     /// What is wrong.
     pub text: String,
     /// Whether the copy or the applications would fail.
     pub is_blocking: bool,
+}
+
+/// How the ACLs, users and quotas of a source differ from those of this cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccessComparison {
+    /// The ACLs that a copy adds.
+    pub missing_acls: Vec<Acl>,
+    /// The ACLs that a copy removes. They were copied from this source, and are now gone there or withheld.
+    pub revoked_acls: Vec<Acl>,
+    /// The source's allow ACLs that are not copied, because a deny ACL that Floe cannot use may restrict them.
+    pub withheld_acls: Vec<Acl>,
+    /// The other ACLs that only this cluster has. A copy keeps them.
+    pub local_acls: Vec<Acl>,
+    /// The source's SCRAM users that this cluster lacks.
+    pub missing_users: Vec<UserName>,
+    /// The other principals of the source's allow ACLs that are no users here. They need one if they use a password.
+    pub unknown_principals: Vec<UserName>,
+    /// The source's quotas that this cluster lacks, or has with another limit.
+    pub missing_quotas: Vec<MissingQuota>,
+    /// What cannot be copied or compared.
+    pub problems: Vec<SourceProblem>,
+}
+
+/// A quota of a source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingQuota {
+    /// Whose it is.
+    pub entity: QuotaEntity,
+    /// What it limits.
+    pub key: QuotaKey,
+    /// The limit.
+    pub rate: QuotaRate,
 }
 
 /// A mirror and the state of its topics.
@@ -217,6 +250,39 @@ pub enum MirrorCall {
         /// The offsets, with their metadata.
         offsets: Vec<(PartitionKey, Offset, String)>,
     },
+    /// The receiver must support feature level 17.
+    Standby(StandbyCall),
+}
+
+/// A request of the controller that keeps the positions of applications equal to those at the source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StandbyCall {
+    /// Asks a leader for the log start offsets of partitions.
+    LogStarts(Vec<RaftGroupId>),
+    /// Makes a leader move the log start offsets of partitions, each in a generation of its mirror.
+    Trim(Vec<(RaftGroupId, u64, Offset)>),
+    /// Makes a coordinator create a queue.
+    CreateQueue(GroupName),
+    /// Makes a coordinator delete a queue, unless that is used in this cluster.
+    DeleteQueue(GroupName),
+    /// Asks for a page of the groups that have only copied offsets.
+    CountCopies {
+        /// The offsets partition.
+        index: u32,
+        /// The topics whose offsets count.
+        topics: BTreeSet<TopicId>,
+        /// The last group of the previous page.
+        after: Option<GroupName>,
+    },
+    /// Makes a coordinator delete the copied offsets that the source no longer has.
+    ForgetCopies {
+        /// The group.
+        group: GroupName,
+        /// The topics that were compared.
+        topics: BTreeSet<TopicId>,
+        /// The partitions in which the source has an offset.
+        kept: BTreeSet<PartitionKey>,
+    },
 }
 
 /// The response to a [`MirrorCall`].
@@ -228,6 +294,12 @@ pub enum MirrorReply {
     Notes(MirrorNotes),
     /// To `CopyOffsets`: whether the group now has all of them, or `None` if it has members.
     Copied(Option<bool>),
+    /// To `CountCopies`: groups in ascending order, with the numbers of their offsets. The last page is empty.
+    Counts(Vec<(GroupName, u64)>),
+    /// To `LogStarts`.
+    LogStarts(Vec<(PartitionKey, Offset)>),
+    /// To any other [`StandbyCall`].
+    Done,
 }
 
 /// What the controller knows of a source.

@@ -1,7 +1,7 @@
 //! Audited changes of mirrors.
 
 use floe_model::{MirrorName, TopicName};
-use floe_rpc::{MirrorAction, MirrorOutcome};
+use floe_rpc::{AccessComparison, MirrorAction, MirrorOutcome};
 
 use super::Admin;
 use crate::error::Error;
@@ -39,5 +39,23 @@ impl Admin<'_> {
             MirrorAction::Delete => begin("delete_mirror"),
         };
         change.record(self.broker.features.mirroring.change(name, action).await)
+    }
+
+    /// Compares access control with a source. With `copies_acls`, it then adds and removes ACLs, each of which is audited.
+    pub async fn mirror_access(
+        self,
+        name: &MirrorName,
+        copies_acls: bool,
+    ) -> Result<AccessComparison, Error> {
+        let features = &self.broker.features;
+        let plan = features.mirroring.compare_access(name).await?;
+
+        if copies_acls {
+            features
+                .security
+                .copy_acls(self.principal, &plan.source_cluster, &plan.edits)
+                .await?;
+        }
+        Ok(plan.comparison)
     }
 }

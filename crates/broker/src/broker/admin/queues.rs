@@ -61,6 +61,7 @@ impl Admin<'_> {
                 }
                 ShareEdit::Create
                 | ShareEdit::RequireMembers
+                | ShareEdit::Follow { .. }
                 | ShareEdit::SetDeadLetterOwner(_) => change,
             };
         }

@@ -15,6 +15,14 @@ impl Broker {
         self.features.mirroring.status().await
     }
 
+    /// Says what a mirror is not set up to copy.
+    pub async fn mirror_omissions(&self, name: &floe_model::MirrorName) -> Vec<String> {
+        match self.core().metadata.state().mirrors().get(name) {
+            Some(_) => self.features.mirroring.omissions(name).await,
+            None => Vec::new(),
+        }
+    }
+
     /// Reports what mirroring the topics and groups with these patterns would break.
     ///
     /// # Errors

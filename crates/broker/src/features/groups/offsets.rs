@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use floe_group::offsets::{self, CommittedOffset, Committer, OffsetCommit, OffsetsState};
 use floe_group::{Answer, Claim, MemberRefusal, MemberRequest};
 use floe_model::{
-    FencingToken, GroupName, LeaderEpoch, Offset, TopicIdPartition, TransactionError,
+    FencingToken, GroupName, LeaderEpoch, Offset, TopicId, TopicIdPartition, TransactionError,
 };
 use floe_rpc::{CommitOffsets, FetchOffsets};
 
@@ -162,6 +162,52 @@ impl Groups {
                 .committed(&group, key)
                 .is_some_and(|it| it.offset == *offset)
         }))
+    }
+
+    /// The groups of an offsets partition that have only copied offsets, each with the number of those in `topics`.
+    ///
+    /// # Errors
+    /// This node does not lead the offsets partition.
+    pub(crate) fn count_copies(
+        &self,
+        index: u32,
+        topics: &BTreeSet<TopicId>,
+    ) -> Result<BTreeMap<GroupName, u64>, Error> {
+        let (coordinator, _) = self.coordinator_at(index)?;
+        let state = coordinator.state.lock();
+
+        let mut counts = BTreeMap::new();
+        for group in state.groups().filter(|it| state.has_only_copies(it)) {
+            let count = state
+                .committed_by(group)
+                .filter(|(key, _)| topics.contains(&key.topic_id))
+                .count();
+            counts.insert(group.clone(), count as u64);
+        }
+        Ok(counts)
+    }
+
+    /// Deletes the copied offsets of a group in `topics`, except for those that are `kept`.
+    ///
+    /// # Errors
+    /// This node is not the group's coordinator, or the request timed out.
+    pub(crate) async fn forget_copies(
+        &self,
+        group: GroupName,
+        topics: &BTreeSet<TopicId>,
+        kept: &BTreeSet<TopicIdPartition>,
+    ) -> Result<(), Error> {
+        let (coordinator, epoch) = self.coordinator_for(&group)?;
+        let partitions = coordinator
+            .state
+            .lock()
+            .committed_by(&group)
+            .map(|(key, _)| *key)
+            .filter(|key| topics.contains(&key.topic_id) && !kept.contains(key))
+            .collect();
+
+        let command = offsets::Command::ForgetCopies { group, partitions };
+        coordinator.command(epoch, &command).await.map(drop)
     }
 
     /// Stores the offsets of a topic that is being restored. The group is created if it does not exist.

@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_metadata::{Command, Mirror, MirrorEdit, State};
-use floe_model::{Level, MirrorName, TopicId, TopicName, matches_any};
-use floe_rpc::SourceReport;
+use floe_model::{Level, MirrorName, TopicId, TopicName, excluded_by, selects_topic};
+use floe_rpc::{SourceProblem, SourceReport};
 
 use super::Mirroring;
-use super::plan::Candidate;
+use super::check::Patterns;
+use super::plan::{Candidate, problem};
 use crate::error::Error;
 use crate::features::topics::creation::TopicPlan;
 
@@ -23,6 +24,53 @@ pub(super) struct Addition {
     pub(super) groups: Option<Vec<String>>,
     pub(super) rate: Option<u64>,
     pub(super) replace: Vec<TopicName>,
+}
+
+impl Addition {
+    /// The mirror after this addition, in which a pattern of topics replaces its opposite.
+    fn applied_to(&self, known: Option<&Mirror>, source_cluster: &str) -> Result<Mirror, Error> {
+        let mut mirror = known.cloned().unwrap_or_else(|| Mirror {
+            source_cluster: source_cluster.to_owned(),
+            groups: ["*".to_owned()].into(),
+            ..Mirror::default()
+        });
+
+        for pattern in &self.topics {
+            let opposite =
+                excluded_by(pattern).map_or_else(|| format!("!{pattern}"), str::to_owned);
+            mirror.topics.remove(&opposite);
+        }
+        mirror.topics.extend(self.topics.iter().cloned());
+
+        let only_excludes = self.topics.iter().all(|it| excluded_by(it).is_some());
+        if known.is_none() && only_excludes && !self.topics.is_empty() {
+            return Err(Error::invalid_request(
+                "exclusions alone select no topic; add the pattern *",
+            ));
+        }
+
+        if let Some(groups) = &self.groups {
+            mirror.groups = BTreeSet::from_iter(groups.iter().cloned());
+        }
+        mirror.rate = self.rate.or(mirror.rate).filter(|it| *it > 0);
+        Ok(mirror)
+    }
+}
+
+/// Warns of the topics that an exclusion comes too late for.
+fn still_mirrored(state: &State, name: &MirrorName, mirror: &Mirror) -> Vec<SourceProblem> {
+    let mut problems = Vec::new();
+
+    for (topic, record) in state.mirrored_topics(name) {
+        if !record.is_promoted() && !selects_topic(&mirror.topics, topic.name.as_str()) {
+            let text = format!(
+                "the excluded topic '{}' follows the source until you delete or promote it",
+                topic.name
+            );
+            problems.push(problem("topic", false, text));
+        }
+    }
+    problems
 }
 
 /// What a local topic of the same name means for a topic of the source.
@@ -58,7 +106,8 @@ impl Mirroring {
         name: &MirrorName,
         addition: Addition,
     ) -> Result<SourceReport, Error> {
-        let (link, state) = (self.link(name)?, self.at_level().await?);
+        let link = self.link(name)?;
+        let state = self.settled_metadata().await?;
         let layout = link.layout(&state, Duration::ZERO).await?;
         if state
             .formation()
@@ -68,30 +117,24 @@ impl Mirroring {
                 "the source '{name}' is this cluster"
             )));
         }
-        let mut mirror = state
-            .mirrors()
-            .get(name)
-            .cloned()
-            .unwrap_or_else(|| Mirror {
-                source_cluster: layout.cluster_id.clone(),
-                groups: ["*".to_owned()].into(),
-                ..Mirror::default()
-            });
-        mirror.topics.extend(addition.topics.iter().cloned());
-        mirror.groups = addition.groups.map_or(mirror.groups, BTreeSet::from_iter);
-        mirror.rate = addition.rate.or(mirror.rate).filter(|it| *it > 0);
-        let candidates = link
-            .candidates(&layout, |it| matches_any(&addition.topics, it.as_str()))
-            .await?;
+
+        let mirror = addition.applied_to(state.mirrors().get(name), &layout.cluster_id)?;
         let groups = Vec::from_iter(mirror.groups.iter().cloned());
-        let report = self
-            .examine(&link, &layout, &candidates, (&addition.topics, &groups))
-            .await?;
-        if let Some(blocker) = report
-            .problems
-            .iter()
-            .find(|it| it.is_blocking && it.kind != "group")
-        {
+        let mut topics = Vec::from_iter(mirror.topics.iter().cloned());
+        topics.retain(|it| excluded_by(it).is_some() || addition.topics.contains(it));
+
+        let patterns = Patterns {
+            topics: &topics,
+            groups: &groups,
+        };
+        let found = Box::pin(self.examine(&link, &state, &layout, patterns)).await?;
+        let candidates = found.candidates;
+        let mut report = found.report;
+
+        // Records can be copied while the problems of groups and schemas are being solved.
+        let blocks =
+            |it: &SourceProblem| it.is_blocking && it.kind != "group" && it.kind != "schema";
+        if let Some(blocker) = report.problems.iter().find(|it| blocks(it)) {
             return Err(Error::invalid_request(blocker.text.clone()));
         }
         if let Some(topic) = addition
@@ -103,6 +146,10 @@ impl Mirroring {
                 "the topic '{topic}' cannot be replaced, because it is not among the selected topics of the source"
             )));
         }
+        report
+            .problems
+            .extend(still_mirrored(&state, name, &mirror));
+
         let mut commands = vec![Vec::new()];
         for part in candidates.chunks(TOPICS_PER_COMMAND) {
             let mut edits = Vec::new();
@@ -151,6 +198,13 @@ impl Mirroring {
             self.edit(name, edits).await?;
         }
         Ok(())
+    }
+
+    /// Confirmed metadata, after a new cluster has had a moment to reach the feature levels that mirrors use.
+    pub(super) async fn settled_metadata(&self) -> Result<std::sync::Arc<State>, Error> {
+        let level = Level::INTEGRITY.min(self.core.config.level_newest);
+        self.core.await_automatic_level(level).await;
+        self.core.confirmed_metadata().await
     }
 
     /// Confirmed metadata of a cluster whose feature level has mirrors.
@@ -204,7 +258,7 @@ impl Mirroring {
             Namesake::Unrelated(_) => {
                 let topic = &candidate.name;
                 return Err(Error::invalid_request(format!(
-                    "this cluster already has a topic '{topic}'; to delete its records and copy it, add --replace {topic}"
+                    "this cluster already has a topic '{topic}'; to delete its records and copy it, add --replace {topic}, or exclude it with '!{topic}'"
                 )));
             }
         })
@@ -216,7 +270,7 @@ impl Mirroring {
             partitions: Some(candidate.partitions),
             replication: None,
             nodes: None,
-            configs: candidate.configs.clone(),
+            configs: candidate.settings.configs.clone(),
         };
         let (topic, nodes) = match self
             .topics

@@ -1,12 +1,13 @@
 //! Mirrors, which copy topics and group offsets from another cluster and keep every offset (ADR 78).
 //!
 //! The leader of each partition copies its records (`leader/`). The controller follows the source's topics, copies group
-//! offsets and completes promotions (`controller/`). Any node serves the operator's requests.
+//! offsets, queues and schemas (ADR 96), and completes promotions (`controller/`). Any node serves the operator's requests.
 //!
 //! Invariants:
 //! - A mirrored partition is a prefix of what a `read_committed` consumer sees at the source, at the same offsets.
 //! - A node without mirrors has no timer for them.
 
+mod access;
 mod addition;
 mod check;
 mod controller;
@@ -14,8 +15,11 @@ mod leader;
 mod link;
 mod peers;
 mod plan;
+mod readiness;
 mod report;
 mod requests;
+mod settings;
+mod standby;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,11 +33,14 @@ use tokio::sync::Semaphore;
 
 use self::leader::Job;
 use self::link::Link;
+use self::standby::StandbyProblems;
 use crate::core::byte_budget::ByteBudget;
 use crate::core::{Core, Feature};
 use crate::error::Error;
 use crate::features::fetch::Fetching;
 use crate::features::groups::Groups;
+use crate::features::queues::Queues;
+use crate::features::schemas::Registry;
 use crate::features::topics::TopicCatalog;
 use crate::metadata::METADATA_TIMEOUT;
 use crate::partition::{PartitionEvent, Schedule};
@@ -49,6 +56,8 @@ pub(crate) struct Mirroring {
     topics: Arc<TopicCatalog>,
     groups: Arc<Groups>,
     fetching: Arc<Fetching>,
+    queues: Arc<Queues>,
+    registry: Arc<Registry>,
     memory: ByteBudget,
     links: Mutex<BTreeMap<MirrorName, Arc<Link>>>,
     /// The mirrored partitions that this node leads.
@@ -57,6 +66,8 @@ pub(crate) struct Mirroring {
     changed: Schedule,
     /// What this node knows of the sources while it is the controller.
     notes: Mutex<BTreeMap<MirrorName, MirrorNotes>>,
+    /// Why queues and schemas do not follow, while this node is the controller.
+    standby_problems: Mutex<BTreeMap<MirrorName, StandbyProblems>>,
     /// Why this node cannot use the configuration of a source.
     misconfigured: Mutex<BTreeMap<MirrorName, String>>,
     verifications: Semaphore,
@@ -69,17 +80,22 @@ impl Mirroring {
         topics: &Arc<TopicCatalog>,
         groups: &Arc<Groups>,
         fetching: &Arc<Fetching>,
+        queues: &Arc<Queues>,
+        registry: &Arc<Registry>,
     ) -> Arc<Self> {
         Arc::new(Self {
             core: Arc::clone(core),
             topics: Arc::clone(topics),
             groups: Arc::clone(groups),
             fetching: Arc::clone(fetching),
+            queues: Arc::clone(queues),
+            registry: Arc::clone(registry),
             memory: ByteBudget::new(core.config.mirror.bytes_max),
             links: Mutex::default(),
             jobs: Mutex::default(),
             changed: Schedule::default(),
             notes: Mutex::default(),
+            standby_problems: Mutex::default(),
             misconfigured: Mutex::default(),
             verifications: Semaphore::new(VERIFICATIONS_MAX),
             copied_bytes: Counter::default(),
@@ -132,6 +148,7 @@ impl Feature for Mirroring {
         core.spawn_until_stop(leader::follow_metadata(Arc::clone(&self)));
         core.spawn_until_stop(leader::run(Arc::clone(&self)));
         core.spawn_until_stop(controller::run(Arc::clone(&self)));
+        core.spawn_until_stop(link::learn_brokers(Arc::clone(&self)));
         core.spawn_until_stop(report::check_configuration(Arc::clone(&self)));
     }
 

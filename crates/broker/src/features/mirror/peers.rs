@@ -1,24 +1,27 @@
 //! The requests between nodes: the progress of leaders, the controller's notes, and offsets for coordinators.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use floe_group::offsets::{CommittedOffset, OffsetCommit};
-use floe_metadata::{State, Topic, offsets_partition_of};
-use floe_model::{ErrorCode, GroupName, MirrorName, NodeId, Offset, RaftGroupId};
+use floe_metadata::{ShareEdit, State, Topic, offsets_partition_of};
+use floe_model::{ErrorCode, GroupName, MirrorName, NodeId, Offset, RaftGroupId, TopicId};
 use floe_rpc::{
     ClusterReply, ClusterRequest, MirrorCall, MirrorNotes, MirrorProgress, MirrorReply,
-    PartitionKey,
+    PartitionKey, StandbyCall,
 };
 use futures::future::join_all;
 
 use super::Mirroring;
 use crate::error::Error;
+use crate::features::topics::plan::Intent;
+use crate::metadata::METADATA_TIMEOUT;
 
 /// With these limits, a request and its response fit into a control message.
 const PARTITIONS_MAX: usize = 1024;
 const OFFSETS_MAX: usize = 128;
+const GROUPS_MAX: usize = 1024;
 const TEXT_CHARS_MAX: usize = 200;
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,8 +65,9 @@ impl Mirroring {
                 MirrorReply::Progress(wanted.into_iter().map(of_one).collect())
             }
             MirrorCall::Notes(name) => {
-                MirrorReply::Notes(self.notes.lock().get(&name).cloned().unwrap_or_default())
+                MirrorReply::Notes(self.all_notes().remove(&name).unwrap_or_default())
             }
+            MirrorCall::Standby(call) => Box::pin(self.serve_standby(call)).await?,
             MirrorCall::Verify(groups, id) => {
                 groups
                     .into_iter()
@@ -107,6 +111,130 @@ impl Mirroring {
                 })
             }
         })
+    }
+
+    async fn serve_standby(&self, call: StandbyCall) -> Result<MirrorReply, Error> {
+        match call {
+            StandbyCall::LogStarts(groups) => {
+                let led = groups.into_iter().filter_map(|it| self.mirrored(it));
+                let starts = led.map(|it| (it.partition.key, it.partition.log_start_offset()));
+                return Ok(MirrorReply::LogStarts(starts.collect()));
+            }
+            StandbyCall::Trim(starts) => self.trim_here(starts).await?,
+            StandbyCall::CreateQueue(group) => {
+                self.edit_queue(group, vec![ShareEdit::Create]).await?
+            }
+            StandbyCall::DeleteQueue(group) => {
+                let state = self.core.confirmed_metadata().await?;
+                if state.is_share_group(&group) && !state.is_queue_used_here(&group) {
+                    self.groups.delete_group(group).await?;
+                }
+            }
+            StandbyCall::CountCopies {
+                index,
+                topics,
+                after,
+            } => {
+                let counts = self.groups.count_copies(index, &topics)?.into_iter();
+                let page = counts.filter(|(group, _)| Some(group) > after.as_ref());
+                return Ok(MirrorReply::Counts(page.take(GROUPS_MAX).collect()));
+            }
+            StandbyCall::ForgetCopies {
+                group,
+                topics,
+                kept,
+            } => {
+                self.groups.forget_copies(group, &topics, &kept).await?;
+            }
+        }
+        Ok(MirrorReply::Done)
+    }
+
+    pub(super) async fn edit_queue(
+        &self,
+        group: GroupName,
+        edits: Vec<ShareEdit>,
+    ) -> Result<(), Error> {
+        let intent = Intent::CarryOut {
+            limit: METADATA_TIMEOUT,
+        };
+        Box::pin(self.queues.edit(group, edits, intent)).await
+    }
+
+    /// Sends a request to the leader of an offsets partition.
+    pub(super) async fn ask_coordinator(
+        &self,
+        index: u32,
+        call: StandbyCall,
+    ) -> Result<MirrorReply, Error> {
+        let leader = self
+            .core
+            .leader_of(&self.core.metadata.state(), RaftGroupId::offsets(index));
+        let (node, _) = leader.ok_or(Error::CoordinatorLoading)?;
+
+        Box::pin(self.call(node, MirrorCall::Standby(call), WRITE_TIMEOUT)).await
+    }
+
+    /// The log start offsets in this cluster, of the partitions whose leaders respond.
+    pub(super) async fn log_starts(
+        &self,
+        state: &State,
+        topics: &BTreeSet<TopicId>,
+    ) -> BTreeMap<PartitionKey, Offset> {
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
+        for (_, group) in topics
+            .iter()
+            .filter_map(|id| state.topic(id))
+            .flat_map(partitions_of)
+        {
+            if let Some((node, _)) = self.core.leader_of(state, group) {
+                by_node.entry(node).or_default().push(group);
+            }
+        }
+
+        let mut starts = BTreeMap::new();
+        for (node, all) in by_node {
+            for part in all.chunks(PARTITIONS_MAX) {
+                let call = MirrorCall::Standby(StandbyCall::LogStarts(part.to_vec()));
+                if let Ok(MirrorReply::LogStarts(found)) = self.call(node, call, READ_TIMEOUT).await
+                {
+                    starts.extend(found);
+                }
+            }
+        }
+        starts
+    }
+
+    /// Sends log start offsets to the leaders. A partition without a leader gets its offset in a later round.
+    pub(super) async fn send_trims(
+        &self,
+        state: &State,
+        starts: &BTreeMap<PartitionKey, Offset>,
+    ) -> Result<(), Error> {
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
+        for (key, start) in starts {
+            if let Some(record) = state.mirrors().topic(&key.topic_id)
+                && let Some(group) = state.partition(key).map(|it| it.replica_set.raft_group)
+                && let Some((node, _)) = self.core.leader_of(state, group)
+            {
+                by_node
+                    .entry(node)
+                    .or_default()
+                    .push((group, record.generation, *start));
+            }
+        }
+
+        let mut sent = Vec::new();
+        for (node, all) in by_node {
+            for part in all.chunks(PARTITIONS_MAX) {
+                let call = MirrorCall::Standby(StandbyCall::Trim(part.to_vec()));
+                sent.push(self.call(node, call, WRITE_TIMEOUT));
+            }
+        }
+        join_all(sent)
+            .await
+            .into_iter()
+            .try_for_each(|it| it.map(drop))
     }
 
     async fn call(
@@ -226,7 +354,7 @@ impl Mirroring {
             match self.call(node, call, WRITE_TIMEOUT).await? {
                 MirrorReply::Copied(Some(has_part)) => has_all &= has_part,
                 MirrorReply::Copied(None) => return Ok(None),
-                MirrorReply::Progress(_) | MirrorReply::Notes(_) => return Err(Error::Internal),
+                _ => return Err(Error::Internal),
             }
         }
         Ok(Some(has_all))

@@ -1,31 +1,33 @@
 //! Decides how a topic of the source would be mirrored, and reads the source's offsets for whole topics.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_kafka_client::{Bound, Layout, PartitionError, SourcePartition, SourceSetting};
-use floe_metadata::{Effect, MIRRORED_SETTINGS, Origin, State, TopicConfig, setting};
-use floe_model::limits::BATCH_BYTES_MAX;
-use floe_model::{Level, Offset, TopicId, TopicName};
+use floe_kafka_client::{Bound, Layout, PartitionError, SourcePartition};
+use floe_metadata::{Origin, State};
+use floe_model::{Level, Offset, TopicId, TopicName, selects, selects_topic};
 use floe_rpc::{PartitionKey, SourceProblem};
 use futures::future::join_all;
 
 use super::link::Link;
 use super::peers::shortened;
+use super::settings::Settings;
 use crate::error::Error;
+
+const LISTED_MAX: usize = 5;
 
 /// A topic of the source, in Floe's terms.
 pub(super) struct Candidate {
     pub(super) name: TopicName,
     pub(super) source_id: Option<TopicId>,
     pub(super) partitions: u32,
-    pub(super) configs: BTreeMap<String, String>,
+    pub(super) settings: Settings,
     /// The topic that the source's topic has once mirrored.
     pub(super) origin: Option<Origin>,
-    /// Whether the source accepts batches that Floe does not.
-    pub(super) allows_large_batches: bool,
-    pub(super) problems: Vec<SourceProblem>,
+    /// Why the topic cannot be created.
+    pub(super) blocker: Option<SourceProblem>,
 }
 
 pub(super) fn problem(kind: &str, is_blocking: bool, text: impl AsRef<str>) -> SourceProblem {
@@ -36,59 +38,38 @@ pub(super) fn problem(kind: &str, is_blocking: bool, text: impl AsRef<str>) -> S
     }
 }
 
-impl Candidate {
-    fn take_settings(&mut self, mut settings: BTreeMap<String, SourceSetting>) {
-        let name = &self.name;
-        self.origin = settings
-            .remove(Origin::SETTING)
-            .and_then(|it| Origin::parse(&it.value));
-        for key in MIRRORED_SETTINGS {
-            let Some(SourceSetting { mut value, is_own }) = settings.remove(key) else {
-                continue;
-            };
-            if key == "max.message.bytes"
-                && value.parse::<usize>().is_ok_and(|it| it > BATCH_BYTES_MAX)
-            {
-                self.problems.push(problem("batch", false, format!("the topic '{name}' allows batches of {value} bytes, and one above 16 MiB would stop its mirror")));
-                (value, self.allows_large_batches) = (BATCH_BYTES_MAX.to_string(), true);
-            }
-            let mut configs = self.configs.clone();
-            configs.insert(key.to_owned(), value);
-            // With another cleanup, the promoted topic could delete what the source would have kept.
-            let is_essential = key.starts_with("cleanup.") || key.starts_with("retention.");
-            match TopicConfig::new(configs.clone(), 1, Level::NEWEST) {
-                Ok(_) => self.configs = configs,
-                Err(_) if !is_own && !is_essential => {}
-                Err(error) => self.problems.push(problem(
-                    "setting",
-                    is_essential,
-                    format!(
-                        "the topic '{name}' cannot keep {key}: {}",
-                        shortened(&error.to_string())
-                    ),
-                )),
-            }
-        }
-        for (key, value) in settings.into_iter().filter(|it| it.1.is_own) {
-            let fate = match setting(&key) {
-                None => "which Floe does not support",
-                Some(known) if known.effect == Effect::Honoured => "which is not copied",
-                Some(_) => "which has no effect in Floe",
-            };
-            self.problems.push(problem(
-                "setting",
-                false,
-                format!(
-                    "the topic '{name}' has {}, {fate}",
-                    shortened(&format!("{key}={}", value.value))
-                ),
-            ));
+/// The first few items, and the number of the others.
+pub(super) fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
+    let mut items = items.into_iter();
+    let first = items.by_ref().take(LISTED_MAX).map(|it| it.to_string());
+    let first = Vec::from_iter(first).join(", ");
+
+    match items.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
+/// The topics that the patterns match, but that are no candidates.
+pub(super) fn omissions(layout: &Layout, patterns: &[String]) -> Vec<SourceProblem> {
+    let mut problems = Vec::new();
+
+    for name in layout.topics.keys().map(TopicName::as_str) {
+        if selects(patterns, name) && !selects_topic(patterns, name) {
+            let text = format!(
+                "the topic '{name}' is not copied, because it starts with __; name it in --topics, or exclude it with '!__*'"
+            );
+            problems.push(problem("topic", false, text));
         }
     }
 
-    pub(super) fn blocker(&self) -> Option<&SourceProblem> {
-        self.problems.iter().find(|it| it.is_blocking)
+    for (name, cause) in &layout.unusable {
+        if selects_topic(patterns, name) {
+            let text = format!("the topic {:?} is not copied: {cause}", shortened(name));
+            problems.push(problem("topic", true, text));
+        }
     }
+    problems
 }
 
 impl Link {
@@ -112,6 +93,7 @@ impl Link {
 
     pub(super) async fn candidates(
         &self,
+        state: &State,
         layout: &Layout,
         is_wanted: impl Fn(&TopicName) -> bool,
     ) -> Result<Vec<Candidate>, Error> {
@@ -122,24 +104,29 @@ impl Link {
             .cloned()
             .collect();
         let mut settings = self.source.settings(layout, &names).await?;
+
         let candidate = |name: TopicName| {
-            let (topic, found) = (layout.topics.get(&name)?, settings.remove(name.as_str())?);
-            let mut candidate = Candidate {
-                name,
+            let topic = layout.topics.get(&name)?;
+            let found = match settings.remove(name.as_str()) {
+                // An older leader would not find the topic at the source.
+                _ if name.as_str().starts_with("__") && state.level() < Level::INTEGRITY => Err(
+                    format!("copying the topic '{name}' requires feature level 17"),
+                ),
+                Some(found) => found.map_err(|error| error.to_string()),
+                None => Err(format!("the source has not described the topic '{name}'")),
+            };
+
+            let blocker = found.as_ref().err().map(|it| problem("source", true, it));
+            let mut found = found.unwrap_or_default();
+            let origin = found.remove(Origin::SETTING);
+            Some(Candidate {
                 source_id: topic.id,
                 partitions: u32::try_from(topic.leaders.len()).unwrap_or(u32::MAX),
-                configs: BTreeMap::new(),
-                origin: None,
-                allows_large_batches: false,
-                problems: Vec::new(),
-            };
-            match found {
-                Ok(settings) => candidate.take_settings(settings),
-                Err(error) => candidate
-                    .problems
-                    .push(problem("source", true, error.to_string())),
-            }
-            Some(candidate)
+                settings: Settings::new(state, &name, found),
+                origin: origin.and_then(|it| Origin::parse(&it.value)),
+                blocker,
+                name,
+            })
         };
         Ok(names.into_iter().filter_map(candidate).collect())
     }

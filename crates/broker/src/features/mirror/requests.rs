@@ -8,7 +8,6 @@ use floe_rpc::{MirrorAction, MirrorNotes, MirrorOutcome, MirrorPhase, MirrorStat
 
 use super::Mirroring;
 use super::addition::Addition;
-use super::controller::topics::follow_once;
 use super::peers::{Progresses, partitions_of};
 use crate::error::Error;
 
@@ -47,7 +46,7 @@ impl Mirroring {
                 return Ok(MirrorOutcome::Added(report));
             }
             MirrorAction::CopyGroup(group) => {
-                return Box::pin(self.copy_group(&state, &name, &group)).await;
+                return Box::pin(self.copy_group(&name, &group)).await;
             }
             MirrorAction::Verify { topics, id } => {
                 self.begin_verification(&state, &named(&topics)?, id).await;
@@ -57,21 +56,23 @@ impl Mirroring {
                 topics,
                 idle_ms,
                 timeout_ms,
-            } => self.promotion(&named(&topics)?, idle_ms, timeout_ms)?,
-            MirrorAction::FailOver(topics) => named(&topics)?
-                .iter()
-                .map(|it| MirrorEdit::Promote(it.topic_id, None))
-                .collect(),
+            } => {
+                let topics = named(&topics)?;
+                Box::pin(self.promotion(&state, &name, &topics, idle_ms, timeout_ms)).await?
+            }
+            MirrorAction::FailOver(topics) => {
+                self.failover(&state, &name, &named(&topics)?).await?
+            }
             MirrorAction::Delete => vec![MirrorEdit::Delete],
-            MirrorAction::Refresh => Box::pin(follow_once(self, &name, false))
-                .await
-                .map(|_| Vec::new())?,
+            MirrorAction::Refresh => return Box::pin(self.refresh(&name)).await,
         };
         self.edit(&name, edits).await.map(|()| MirrorOutcome::Done)
     }
 
-    fn promotion(
+    async fn promotion(
         &self,
+        state: &State,
+        name: &MirrorName,
         topics: &[&Topic],
         idle_ms: u32,
         timeout_ms: u32,
@@ -81,6 +82,9 @@ impl Mirroring {
                 "the timeout of a promotion must exceed its idle time",
             ));
         }
+        self.check_readiness(state, name, topics, timeout_ms)
+            .await?;
+
         let promotion = Promotion {
             id: self.core.env.rng.next_u64(),
             since_ms: self.core.clock.wall_ms(),

@@ -144,6 +144,23 @@ async fn enforce(retention: &Retention, partition: &Partition, moment: Moment) -
     }
 }
 
+/// The log start offset that the topic's retention would set, if it is a later one. A jump of the clock can make it too
+/// high, so the caller needs a bound of its own.
+pub(crate) async fn retained_from(core: &Core, partition: &Partition) -> Option<Offset> {
+    let state = core.metadata.state();
+    let config = &state.topic(&partition.key.topic_id)?.config;
+    let keep = RetentionBounds {
+        moment: Moment::at(core.clock.wall_ms()),
+        age_ms: config
+            .retention_ms()
+            .map(|age_ms| i64::try_from(age_ms).unwrap_or(i64::MAX)),
+        bytes: config.retention_bytes(),
+    };
+
+    let objects = Box::pin(tiered::oldest_objects(core, partition)).await;
+    Contents::of(partition, objects.as_deref().unwrap_or_default()).next_start(&keep)
+}
+
 /// If this replica leads, moves the log start offset to `start`.
 async fn trim(partition: &Partition, start: Option<Offset>) -> Result<(), Error> {
     if partition.serving_epoch().is_err() {

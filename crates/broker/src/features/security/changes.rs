@@ -20,6 +20,9 @@ use crate::features::security::enforcement::refused;
 use crate::features::security::sessions::SESSION_ENDED;
 use crate::metadata::METADATA_TIMEOUT;
 
+/// With this many ACLs, a command fits into a control message.
+const COPIED_ACLS_PER_COMMAND: usize = 1_000;
+
 impl Security {
     /// Changes users, ACLs and quotas atomically, together with any changes that the edits imply.
     ///
@@ -30,7 +33,7 @@ impl Security {
         principal: &Principal,
         edits: Vec<AccessEdit>,
     ) -> Result<(), Error> {
-        self.change_access(principal, edits.into_iter().map(Into::into).collect())
+        self.change_access(principal, edits.into_iter().map(Into::into).collect(), None)
             .await
     }
 
@@ -43,14 +46,40 @@ impl Security {
         principal: &Principal,
         edits: Vec<AclEdit>,
     ) -> Result<(), Error> {
-        self.change_access(principal, edits.into_iter().map(Into::into).collect())
+        self.change_access(principal, edits.into_iter().map(Into::into).collect(), None)
             .await
     }
 
+    /// Adds and removes the ACLs of a mirror's source, in their order. From feature level 17 on, they count as copied.
+    ///
+    /// # Errors
+    /// The same as for `alter_access`. The first edits may then have been applied.
+    pub(crate) async fn copy_acls(
+        &self,
+        principal: &Principal,
+        source_cluster: &str,
+        edits: &[AclEdit],
+    ) -> Result<(), Error> {
+        for part in edits.chunks(COPIED_ACLS_PER_COMMAND) {
+            let changes = part.iter().cloned().map(Into::into).collect();
+            let remembers = self.core.metadata.state().level() >= Level::INTEGRITY;
+            let copy = remembers.then(|| Command::CopyAcls {
+                source_cluster: source_cluster.to_owned(),
+                edits: part.to_vec(),
+                seed: self.seed(),
+            });
+
+            self.change_access(principal, changes, copy).await?;
+        }
+        Ok(())
+    }
+
+    /// `copy` is the command that makes the `edits`, if they come from the source of a mirror.
     async fn change_access(
         &self,
         principal: &Principal,
         mut edits: Vec<AccessChange>,
+        copy: Option<Command>,
     ) -> Result<(), Error> {
         self.core.check_serving_metadata()?;
         self.core.await_level(Level::ACCESS).await;
@@ -80,8 +109,9 @@ impl Security {
             .iter()
             .filter_map(|edit| audited(&access, principal, edit));
         let changes: Vec<_> = changes.collect();
+        let command = copy.unwrap_or_else(|| self.command_for(edits, own_password));
         let result = match checked {
-            Ok(()) => self.propose_edits(edits, own_password).await,
+            Ok(()) => self.propose(&command).await,
             Err(error) => Err(error),
         };
         for change in changes {
@@ -147,16 +177,21 @@ impl Security {
         checked.map_err(|error| refused(error.to_string()))
     }
 
-    async fn propose_edits(
-        &self,
-        edits: Vec<AccessChange>,
-        own_password: Option<(UserName, Credential)>,
-    ) -> Result<(), Error> {
+    fn seed(&self) -> [u8; 32] {
         let rng = &self.core.env.rng;
         let mut seed = [0; 32];
         seed[..16].copy_from_slice(&rng.bytes16());
         seed[16..].copy_from_slice(&rng.bytes16());
-        let command = match (AccessChange::all_plain(&edits), own_password) {
+        seed
+    }
+
+    fn command_for(
+        &self,
+        edits: Vec<AccessChange>,
+        own_password: Option<(UserName, Credential)>,
+    ) -> Command {
+        let seed = self.seed();
+        match (AccessChange::all_plain(&edits), own_password) {
             (Some(edits), Some((user, current))) => Command::ChangeOwnPassword {
                 user,
                 current,
@@ -169,9 +204,12 @@ impl Security {
                 changes: edits,
                 seed,
             },
-        };
+        }
+    }
+
+    async fn propose(&self, command: &Command) -> Result<(), Error> {
         self.core.await_level(command.level()).await;
-        self.core.propose_once(&command, METADATA_TIMEOUT).await?;
+        self.core.propose_once(command, METADATA_TIMEOUT).await?;
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ mod audit_log;
 pub(crate) mod authentication;
 pub(crate) mod authorization;
 mod budgets;
-mod changes;
+pub(crate) mod changes;
 mod enforcement;
 mod findings;
 mod logins;

@@ -112,6 +112,8 @@ fn expected(request: &Request) -> Answer {
         | Request::TakeOverBucket { .. }
         | Request::Mirrors { .. }
         | Request::CheckSource { .. }
+        | Request::MirrorAccess { .. }
+        | Request::MirrorOmissions { .. }
         | Request::ChangeMirror { .. }
         | Request::SchemaRegistry { .. }
         | Request::RestoreTopic { .. }

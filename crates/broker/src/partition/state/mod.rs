@@ -51,6 +51,22 @@ pub(crate) struct PartitionState {
     pub(crate) restored_from: Term,
 }
 
+floe_model::replicated_fields! {
+    PartitionState {
+        producers: Producers,
+        epochs: LeaderEpochs,
+        restored_from: LeaderEpochs,
+        log_start_offset: LogStarts,
+        next_offset: Records,
+        log_time_ms: Records,
+        compaction: Compaction,
+        transactions: Transactions,
+        remote: Bucket,
+        shares: QueueProgress,
+        mirror: Mirrors,
+    }
+}
+
 impl PartitionState {
     #[cfg(test)]
     pub(crate) fn apply(&mut self, entry: &Entry) {

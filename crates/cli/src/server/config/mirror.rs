@@ -2,10 +2,13 @@
 //!
 //! Invariant: no error repeats the content of a file, which could be a password.
 
+use std::collections::BTreeMap;
+mod registry;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use floe_access::{Mechanism, credential_in};
+use floe_access::{Mechanism, Secret, credential_in};
 use floe_broker::api::{Endpoint, Login, Sources};
 use floe_env::{Env, Port};
 use floe_model::MirrorName;
@@ -13,10 +16,11 @@ use floe_tls::TlsFiles;
 use futures::future::BoxFuture;
 use serde::Deserialize;
 
+pub(crate) use self::registry::registries;
 use super::{Settings, keys};
 use crate::ui::failure::CommandError;
 
-const KEYS: &str = "bootstrap and allowed_hosts, which are lists, tls, ca, cert, key, mechanism, user and password_file";
+const KEYS: &str = "bootstrap and allowed_hosts, which are lists, registry, registry_ca, registry_user, registry_password_file, tls, ca, cert, key, mechanism, token_file, token_extensions, user and password_file";
 
 /// The content of `NAME.toml`. Its paths are relative to its directory.
 #[derive(Deserialize)]
@@ -32,6 +36,13 @@ struct SourceFile {
     mechanism: Option<String>,
     user: Option<String>,
     password_file: Option<PathBuf>,
+    registry: Option<String>,
+    registry_ca: Option<PathBuf>,
+    registry_user: Option<String>,
+    registry_password_file: Option<PathBuf>,
+    token_file: Option<PathBuf>,
+    #[serde(default)]
+    token_extensions: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug)]
@@ -91,11 +102,14 @@ impl SourceDirectory {
             self.tls(&file)?.and_then(|it| it.net.tls(Port::Client)),
             self.login(&file)?,
         );
-        if tls.is_none() && login.as_ref().is_some_and(|it| it.mechanism.is_none()) {
-            return Err(
-                "PLAIN sends the password itself, so it requires TLS; set ca, or tls = true"
-                    .to_owned(),
-            );
+        if let Some(login) = &login
+            && login.sends_secret()
+            && tls.is_none()
+        {
+            let name = login.mechanism_name();
+            return Err(format!(
+                "{name} sends the secret itself, so it requires TLS; set ca, or tls = true"
+            ));
         }
         Ok(Endpoint {
             bootstrap: file.bootstrap,
@@ -118,7 +132,7 @@ impl SourceDirectory {
             }
             (_, Some(ca), None, None) => floe_tls::external_env(&self.env, &ca),
             (_, ca @ Some(_), Some(cert), Some(key)) => {
-                floe_tls::certified_env(&self.env, &TlsFiles { cert, key, ca })
+                floe_tls::external_certified_env(&self.env, &TlsFiles { cert, key, ca })
             }
             _ => return Err("a client certificate needs cert, key and ca".to_owned()),
         };
@@ -126,30 +140,86 @@ impl SourceDirectory {
     }
 
     fn login(&self, file: &SourceFile) -> Result<Option<Login>, String> {
-        let (name, user, path) = match (&file.mechanism, &file.user, &file.password_file) {
-            (None, None, None) => return Ok(None),
+        let name = file.mechanism.as_deref().map(str::to_ascii_uppercase);
+        if name.as_deref() == Some("OAUTHBEARER") {
+            return self.token_login(file).map(Some);
+        }
+        if file.token_file.is_some() || !file.token_extensions.is_empty() {
+            return Err("a token needs mechanism = \"OAUTHBEARER\"".to_owned());
+        }
+
+        match (name, &file.user, &file.password_file) {
+            (None, None, None) => Ok(None),
             (Some(name), Some(user), Some(path)) => {
-                (name.to_ascii_uppercase(), user.clone(), self.dir.join(path))
+                self.password_login(&name, user.clone(), path).map(Some)
             }
-            _ => return Err("a login needs mechanism, user and password_file".to_owned()),
-        };
-        let mechanism = [Mechanism::ScramSha256, Mechanism::ScramSha512]
+            _ => Err("a login needs mechanism, user and password_file".to_owned()),
+        }
+    }
+
+    fn password_login(&self, name: &str, user: String, path: &Path) -> Result<Login, String> {
+        let scram = [Mechanism::ScramSha256, Mechanism::ScramSha512]
             .into_iter()
             .find(|it| it.name() == name);
-        if mechanism.is_none() && name != "PLAIN" {
-            return Err("mechanism must be SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN".to_owned());
+        if scram.is_none() && name != "PLAIN" {
+            return Err(
+                "mechanism must be SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER".to_owned(),
+            );
         }
-        let password = credential_in(
-            &std::fs::read(path).map_err(|error| format!("cannot read password_file: {error}"))?,
-        );
-        match password.is_empty() {
-            true => Err("password_file is empty".to_owned()),
-            false => Ok(Some(Login {
+
+        let password = self.secret("password_file", path)?;
+        Ok(match scram {
+            Some(mechanism) => Login::Scram {
                 mechanism,
                 user,
                 password,
-            })),
+            },
+            None => Login::Plain { user, password },
+        })
+    }
+
+    fn token_login(&self, file: &SourceFile) -> Result<Login, String> {
+        let (Some(path), None, None) = (&file.token_file, &file.user, &file.password_file) else {
+            return Err(
+                "OAUTHBEARER needs token_file, and neither user nor password_file".to_owned(),
+            );
+        };
+
+        let content = self.secret("token_file", path)?;
+        let token = content.expose().trim_ascii();
+        let is_allowed = |it: &u8| it.is_ascii_alphanumeric() || b"-._~+/=".contains(it);
+        if token.is_empty() || !token.iter().all(is_allowed) {
+            return Err(
+                "token_file must contain only the token, without \"Bearer\" or JSON around it"
+                    .to_owned(),
+            );
         }
+
+        for (name, value) in &file.token_extensions {
+            let is_name = !name.is_empty()
+                && name != "auth"
+                && name.bytes().all(|it| it.is_ascii_alphabetic());
+            let is_value = !value.is_empty() && value.bytes().all(|it| matches!(it, b' '..=b'~'));
+            if !is_name || !is_value {
+                return Err("token_extensions needs names of letters, other than auth, and printable values".to_owned());
+            }
+        }
+
+        Ok(Login::Token {
+            token: Secret::new(token),
+            extensions: file.token_extensions.clone(),
+        })
+    }
+
+    fn secret(&self, key: &str, path: &Path) -> Result<Secret, String> {
+        let content = std::fs::read(self.dir.join(path))
+            .map_err(|error| format!("cannot read {key}: {error}"))?;
+
+        let secret = credential_in(&content);
+        if secret.is_empty() {
+            return Err(format!("{key} is empty"));
+        }
+        Ok(secret)
     }
 }
 
@@ -185,6 +255,7 @@ pub(crate) fn check(settings: &Settings, env: &Env) -> Result<(), CommandError> 
     files.try_for_each(|path| {
         sources
             .endpoint(&path)
+            .and_then(|_| sources.registry(&path))
             .map(drop)
             .map_err(CommandError::usage)
     })
@@ -193,6 +264,35 @@ pub(crate) fn check(settings: &Settings, env: &Env) -> Result<(), CommandError> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_token_needs_tls_and_cannot_add_fields_to_its_message() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("good"), "hunter2.e30.\n").unwrap();
+        std::fs::write(dir.path().join("bad"), "hunter2\u{1}a=b").unwrap();
+        let sources = SourceDirectory {
+            dir: dir.path().to_owned(),
+            env: Env::real().unwrap(),
+        };
+
+        for (more, expected) in [
+            ("", "needs token_file"),
+            ("token_file = 'good'", "requires TLS"),
+            ("token_file = 'bad'", "only the token"),
+            ("token_file = 'good'\nuser = 'u'", "neither user"),
+            (
+                "token_file = 'good'\ntoken_extensions.auth = 'hunter2'",
+                "other than auth",
+            ),
+        ] {
+            let text = format!("bootstrap = ['a:1']\nmechanism = 'oauthbearer'\n{more}");
+            let error = sources.parse(&text).err().unwrap();
+            assert!(
+                error.contains(expected) && !error.contains("hunter2"),
+                "{error}"
+            );
+        }
+    }
 
     #[tokio::test]
     async fn a_wrong_file_is_explained_without_its_content() {
@@ -208,7 +308,7 @@ mod tests {
             .unwrap()
             .login
             .unwrap();
-        assert_eq!(login.password.expose(), b"hunter2");
+        assert!(matches!(login, Login::Scram { password, .. } if password.expose() == b"hunter2"));
         for (more, expected) in [
             ("password = 'hunter2'", "line 3"),
             ("hunter2", "line 3"),

@@ -2,12 +2,13 @@
 //!
 //! Invariant: a copy replaces neither a later copy, nor an offset that was committed here since its topic is mirrored.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use floe_model::{GroupName, TopicIdPartition};
 
 use super::OffsetsState;
-use crate::offsets::{Committer, OffsetCommit, Outcome};
+use crate::offsets::{Committer, OffsetCommit, OffsetsEffect, Outcome};
 use crate::versioned::{self, DecodeError};
 
 /// A copy from further in the future was made by a wrong clock, and must not block all later ones.
@@ -49,6 +50,31 @@ impl OffsetsState {
         let effect = self.commit(group, Some(&Committer::Standalone), at_ms, offsets)?;
         self.mark_copied(group, copied);
         Ok(effect)
+    }
+
+    /// Whether a group exists here only because of a mirror. One that has moved here still needs the copied offsets of
+    /// its idle partitions.
+    #[must_use]
+    pub fn has_only_copies(&self, group: &GroupName) -> bool {
+        let is_unused = self.fenced(group).is_some_and(|it| it.members.is_empty());
+        let mut stored = self
+            .groups
+            .get(group)
+            .into_iter()
+            .flat_map(|it| it.committed.values());
+
+        is_unused && !self.has_staged(group) && stored.all(|it| it.copied_at_ms.is_some())
+    }
+
+    pub(super) fn forget_copies(
+        &mut self,
+        group: &GroupName,
+        partitions: &BTreeSet<TopicIdPartition>,
+    ) -> Outcome {
+        if !self.has_only_copies(group) {
+            return Ok(OffsetsEffect::Done);
+        }
+        self.forget_unused(group, |id, _| partitions.contains(id))
     }
 
     fn mark_copied(&mut self, group: &GroupName, copied: Vec<(TopicIdPartition, i64)>) {
@@ -142,6 +168,13 @@ mod tests {
             (copy(130, 4), 4),
             (commit(140, 5), 5),
             (copy(150, 6), 5),
+            (
+                Command::ForgetCopies {
+                    group: group.clone(),
+                    partitions: [partition].into(),
+                },
+                5,
+            ),
         ] {
             apply(&mut state, 200, command).unwrap();
             let mut restored = OffsetsState::from_snapshot(&state.snapshot()).unwrap();

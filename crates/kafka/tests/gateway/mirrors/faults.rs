@@ -9,8 +9,8 @@ use super::*;
 async fn a_wrong_configuration_is_explained_and_creates_nothing() {
     let (old, new) = Site::pair(1, &[]).await;
     let right = new.source.0.lock().clone().unwrap();
-    let login = Some(Login {
-        mechanism: Some(Mechanism::ScramSha256),
+    let login = Some(Login::Scram {
+        mechanism: Mechanism::ScramSha256,
         user: "u".to_owned(),
         password: Secret::new("hunter2"),
     });
@@ -157,6 +157,7 @@ async fn retention_at_the_source_is_reported_and_local_retention_waits_for_the_f
     new.restart(1).await;
     new.reports("mirror_skipped", "1 to 2 of orders/0").await;
     new.reaches_offset(4).await;
+    eventually("the trim", async || new.log_start().await == 3).await;
     old.kill(1).await;
     new.kill(1).await;
     new.nodes

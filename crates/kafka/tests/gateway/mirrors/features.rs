@@ -80,6 +80,7 @@ async fn the_manual_lists_the_metrics_that_a_mirror_has() {
             .filter_map(|it| it.strip_prefix("floe_mirror_"));
         let mut served = Vec::from_iter(series.filter_map(|it| it.split(['{', ' ']).next()));
         served.sort_unstable();
+        served.dedup();
         served == listed
     })
     .await;

@@ -3,8 +3,13 @@
 mod cutover;
 mod faults;
 mod features;
+mod fetching;
+mod obstacles;
 mod records;
 mod recovery;
+mod relay;
+mod schemas;
+mod standby;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -81,14 +81,11 @@ async fn an_open_transaction_holds_back_records_and_offsets_and_clients_see_no_e
         it.open_transaction == Some(Offset(1))
     })
     .await;
-    eventually("the waiting round", async || {
-        new.admin().mirrors().await.unwrap()[0]
-            .problems
-            .iter()
-            .any(|it| it.contains("wait for the records"))
+    new.status_says("wait for the records").await;
+    eventually("the first record", async || {
+        new.committed().await == Some(0)
     })
     .await;
-    assert_eq!(new.committed().await, None);
     let complete_at_ms = async || {
         new.status()
             .await

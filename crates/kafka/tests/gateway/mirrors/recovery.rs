@@ -7,16 +7,15 @@ use super::*;
 impl Site {
     async fn refuses_promotion(&self, reason: &str) {
         eventually(reason, async || {
-            self.begin_promotion(10, 500).await;
-            eventually("the end of the promotion", async || {
-                self.status().await.phase != MirrorPhase::Promoting
-            })
-            .await;
-            let status = self.status().await;
-            assert_eq!(status.phase, MirrorPhase::Mirroring);
-            status
-                .failed_promotion
-                .is_some_and(|it| it.contains(reason))
+            let promotion = MirrorAction::Promote {
+                topics: topics(),
+                idle_ms: 10,
+                timeout_ms: 500,
+            };
+            let refusal = self.change(promotion).await.unwrap_err();
+
+            assert_eq!(self.status().await.phase, MirrorPhase::Mirroring);
+            refusal.contains(reason)
         })
         .await;
     }

@@ -25,3 +25,20 @@ fn groups_continue_above_what_either_log_knows() {
     let again = Command::CompleteRebalance(rebalance(generation.0, 0, &owners));
     assert!(tokens(apply(&mut state, again))[0] > before[0] + 1_000_000);
 }
+
+#[test]
+fn the_manual_has_every_kind_of_replicated_state() {
+    let manual = include_str!("../../../../../docs/recovery.md");
+    let rows = manual.lines().filter(|line| line.starts_with("| "));
+
+    let expected: Vec<_> = floe_model::replicated::FATES
+        .iter()
+        .map(|it| {
+            format!(
+                "| {} | {} | {} | {} |",
+                it.what, it.backup, it.survive, it.mirror
+            )
+        })
+        .collect();
+    assert_eq!(Vec::from_iter(rows.skip(1)), expected);
+}

@@ -1,6 +1,6 @@
 //! Two model brokers that serve the source over Kafka's protocol. The leadership of a partition alternates between them.
 //!
-//! Like Kafka, they end responses inside a batch, and return no records although there are some.
+//! Like Kafka, they throttle fetches, end responses inside a batch, and return no records although there are some.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -17,7 +17,7 @@ use futures::stream::FuturesUnordered;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::log::{Log, PRODUCER};
-use super::{GROUPS, MirrorRun, RETRY, TOPIC};
+use super::{GROUPS, MirrorRun, QUEUE, RETRY, TOPIC};
 
 const HOST: &str = "others";
 const PORTS: [i32; 2] = [9092, 9093];
@@ -83,6 +83,10 @@ impl MirrorRun<'_> {
         loop {
             let mut frame = vec![0; stream.read_u32().await? as usize];
             stream.read_exact(&mut frame).await?;
+            if self.is_source_lost.get() {
+                return Err("the source is lost".into());
+            }
+
             let (header, body) = &RequestHeader::decode(&frame.into())?;
             let response = match header.api() {
                 Some(ApiKey::ApiVersions) => respond(header, body, api_versions),
@@ -111,6 +115,11 @@ impl MirrorRun<'_> {
                 Some(ApiKey::OffsetFetch) => respond(header, body, |_: OffsetFetchRequest| {
                     self.committed_offsets()
                 }),
+                Some(ApiKey::DescribeShareGroupOffsets) => {
+                    respond(header, body, |_: DescribeShareGroupOffsetsRequest| {
+                        self.queue_offsets()
+                    })
+                }
                 other => {
                     self.trouble(format!("source-misused: the source has received {other:?}"));
                     Err("an unexpected request".into())
@@ -172,6 +181,13 @@ impl MirrorRun<'_> {
     }
 
     fn fetch(&self, broker: i32, request: &FetchRequest) -> FetchResponse {
+        if self.rng.chance(0.05) {
+            return FetchResponse {
+                throttle_time_ms: 20,
+                ..FetchResponse::default()
+            };
+        }
+
         let topic = |topic: &FetchTopic| {
             let partition = |it: &FetchPartition| {
                 let read = match topic.topic_id == self.source.borrow().topic_id {
@@ -337,8 +353,17 @@ fn groups(broker: i32) -> ListGroupsResponse {
         group_id: GROUPS[broker as usize].to_owned(),
         ..ListedGroup::default()
     };
+    let mut groups = vec![group];
+    if broker == 0 {
+        groups.push(ListedGroup {
+            group_id: QUEUE.to_owned(),
+            group_type: "share".to_owned(),
+            ..ListedGroup::default()
+        });
+    }
+
     ListGroupsResponse {
-        groups: vec![group],
+        groups,
         ..ListGroupsResponse::default()
     }
 }

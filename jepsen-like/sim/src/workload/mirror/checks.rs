@@ -29,7 +29,7 @@ impl MirrorRun<'_> {
         Some(offsets.first()?.offset)
     }
 
-    async fn bound(&self, partition: u32, at: Start) -> Offset {
+    pub(super) async fn bound(&self, partition: u32, at: Start) -> Offset {
         let admin = self.client.admin().timeout(TIMEOUT);
         loop {
             match retrying(|| admin.offsets(TOPIC, at))
@@ -46,6 +46,7 @@ impl MirrorRun<'_> {
     pub(super) async fn watch_groups(&self, env: &Env) {
         let (mut wire, mut has_committed) = (Wire::new(env, self.workload.nodes), false);
         while self.is_output_copied().await {
+            self.copied_input.set(self.bound(0, Start::End).await);
             match self.group_offset(GROUPS[1]).await {
                 Some(offset) if has_committed && offset != LOCAL_COMMIT => {
                     return self.trouble(format!(
@@ -68,7 +69,9 @@ impl MirrorRun<'_> {
         let end = self.bound(1, Start::End).await;
         let needed = self.source.borrow().commits.get(&offset).copied();
         self.workload.signals.count_effect("mirrored-commits", 1);
-        let is_copied = needed.is_some_and(|it| it <= end);
+        // A group whose offset is delayed starts at the first record.
+        let is_copied =
+            needed.is_some_and(|it| it <= end) || offset <= self.bound(0, Start::Start).await;
         if !is_copied {
             self.trouble(format!("offset-before-records: the offset {offset} needs {needed:?} in partition 1, which ends at {end}"));
         }
@@ -112,11 +115,14 @@ impl MirrorRun<'_> {
         }
     }
 
-    async fn check_prefix(&self, partition: u32, until: Offset) {
-        let (from, reader) = (
-            self.bound(partition, Start::Start).await,
-            self.client.pieces(),
-        );
+    /// The value at each offset of the copy.
+    pub(super) async fn read_copy(
+        &self,
+        partition: u32,
+        from: Offset,
+        until: Offset,
+    ) -> BTreeMap<Offset, u64> {
+        let reader = self.client.pieces();
         let target = TopicPartition::new(TOPIC, partition).expect("the name is valid");
         let (mut next, mut copy) = (from, BTreeMap::new());
         while next < until {
@@ -128,6 +134,12 @@ impl MirrorRun<'_> {
             }
             next = piece.next_offset;
         }
+        copy
+    }
+
+    async fn check_prefix(&self, partition: u32, until: Offset) {
+        let from = self.bound(partition, Start::Start).await;
+        let copy = self.read_copy(partition, from, until).await;
         self.workload
             .signals
             .count_effect("mirrored-records", copy.len() as u64);

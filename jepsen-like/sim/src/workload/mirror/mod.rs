@@ -4,11 +4,14 @@
 //! - The copy is a prefix of what was committed at the source, at the same offsets, and local records follow it.
 //! - A promotion loses nothing, and the offsets that the source has beyond the cutover are reported exactly.
 //! - A group's offset arrives only after the records that the source had by then, and never replaces a local commit.
+//! - A failover passes the checks of a restore, so no group, queue or trim is ahead of its output. The loss that the status
+//!   states without the source is a lower bound.
 //! - A verification accepts the copy, and finds an altered record.
 
 mod brokers;
 mod checks;
 mod log;
+mod standby;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -27,6 +30,7 @@ use crate::signals::Phase;
 const TOPIC: &str = "imported";
 /// The first group only follows the source. The second one commits in the cluster too.
 const GROUPS: [&str; 2] = ["importer", "mover"];
+const QUEUE: &str = "importers";
 const TIMEOUT: Duration = Duration::from_secs(4);
 const IDLE: Duration = Duration::from_millis(600);
 const FINISH_LIMIT: Duration = Duration::from_secs(60);
@@ -57,8 +61,10 @@ struct MirrorRun<'a> {
     source: RefCell<Source>,
     /// The logs just before they were truncated or created again.
     abandoned: RefCell<Option<[Log; 2]>>,
-    /// Whether the groups commit. The order of offsets and records is promised only after the initial copy.
-    is_committing: Cell<bool>,
+    /// While this is set, the brokers close every connection.
+    is_source_lost: Cell<bool>,
+    /// The end of partition 0 that the cluster was last seen to have.
+    copied_input: Cell<Offset>,
     /// The lowest offset of a local record in partition 0.
     first_local: Cell<Option<Offset>>,
 }
@@ -102,7 +108,8 @@ pub async fn mirror(workload: &Workload, env: &Env) {
         is_compacted: rng.chance(0.3),
         source: RefCell::new(source),
         abandoned: RefCell::default(),
-        is_committing: Cell::default(),
+        is_source_lost: Cell::default(),
+        copied_input: Cell::default(),
         first_local: Cell::default(),
     };
     let too_late = async {
@@ -167,12 +174,13 @@ impl MirrorRun<'_> {
                 .all(|it| it.as_ref().is_some_and(|it| it.has_caught_up))
         }))
         .await;
-        self.is_committing
-            .set(matches!(self.ending, Ending::Promotion | Ending::Failover));
         pause().await;
         match self.ending {
             Ending::Promotion => return self.promote().await,
-            Ending::Failover => self.source.borrow_mut().logs[1].is_stalled = true,
+            Ending::Failover => {
+                self.writing(Box::pin(self.queue_start())).await;
+                self.source.borrow_mut().logs[1].is_stalled = true;
+            }
             Ending::Truncation | Ending::Recreation => {
                 let earlier = self.source.borrow().logs.clone();
                 self.writing(tokio::time::sleep(IDLE)).await;
@@ -180,11 +188,21 @@ impl MirrorRun<'_> {
             }
         }
         pause().await;
+
+        self.is_source_lost.set(self.ending == Ending::Failover);
+        let dry_run = self.status(|_| true).await;
         self.change(MirrorAction::FailOver(topics())).await;
-        self.status(|it| it.cutover.is_some())
+        let cutover = self
+            .status(|it| it.cutover.is_some())
             .await
             .cutover
-            .unwrap_or_default()
+            .unwrap_or_default();
+
+        if self.ending == Ending::Failover {
+            Box::pin(self.check_failover(&dry_run, &cutover)).await;
+        }
+        self.is_source_lost.set(false);
+        cutover
     }
 
     fn lose_records(&self, earlier: &[Log; 2]) {
@@ -283,9 +301,10 @@ impl MirrorRun<'_> {
             3..6 => log.decide(TransactionOutcome::Abort),
             6 => log.elect(),
             7 if self.is_compacted => log.compact(),
+            _ if self.ending == Ending::Failover => self.process(source),
             // A trim would remove the evidence of a wrong copy.
             7 if self.abandoned.borrow().is_none() => log.trim(Offset(log.end.0 - 80)),
-            _ if self.is_committing.get() => {
+            _ if self.ending == Ending::Promotion => {
                 source
                     .commits
                     .entry(source.logs[0].stable())

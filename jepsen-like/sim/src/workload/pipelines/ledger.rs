@@ -60,6 +60,14 @@ impl Ledger {
             .insert(ack.offset, Acknowledged { id, at_ms });
     }
 
+    /// Sets the records that a partition has had from the beginning.
+    pub(super) fn require(&mut self, place: Place, ids: &BTreeMap<Offset, Id>) {
+        let records = ids
+            .iter()
+            .map(|(&offset, &id)| (offset, Acknowledged { id, at_ms: 0 }));
+        self.records.insert(place, records.collect());
+    }
+
     pub(super) fn trim_requested(&mut self, before: Offset) {
         self.trimmed_before = self.trimmed_before.max(before);
     }
@@ -75,11 +83,7 @@ impl Ledger {
         }
 
         for (place, log) in &found.logs {
-            let records = log
-                .ids
-                .iter()
-                .map(|(&offset, &id)| (offset, Acknowledged { id, at_ms: 0 }));
-            next.records.insert(*place, records.collect());
+            next.require(*place, &log.ids);
         }
         next
     }

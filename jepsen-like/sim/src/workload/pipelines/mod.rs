@@ -4,6 +4,7 @@
 //! restored cluster reuses the lost ones. The topics are not part of the history, and [`ledger`] has their rules.
 
 mod applications;
+pub mod failover;
 mod inventory;
 mod ledger;
 

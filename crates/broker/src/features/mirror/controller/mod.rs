@@ -1,10 +1,18 @@
 //! Runs the controller's tasks for each mirror, for as long as this node is the controller.
 //!
-//! Invariant: the tasks keep nothing that a new controller needs, and none of them waits for another.
+//! Invariant: the tasks keep nothing that a new controller needs.
 
-pub(super) mod offsets;
+mod barrier;
+mod deletions;
+mod handover;
+mod holdback;
+mod offsets;
 mod promotion;
+pub(super) mod queues;
+mod rounds;
+mod schemas;
 pub(super) mod topics;
+mod view;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,6 +37,10 @@ pub(super) async fn run(mirroring: Arc<Mirroring>) {
         running.retain(|name, _| is_wanted(name));
         mirroring
             .notes
+            .lock()
+            .retain(|name, _| running.contains_key(name));
+        mirroring
+            .standby_problems
             .lock()
             .retain(|name, _| running.contains_key(name));
         for name in state.mirrors().names().filter(|it| is_wanted(it)) {
@@ -59,10 +71,16 @@ pub(super) async fn run(mirroring: Arc<Mirroring>) {
 
 async fn control(mirroring: Arc<Mirroring>, name: MirrorName) {
     let (mirroring, name) = (&*mirroring, &name);
+    let schemas = schemas::SchemaCopier::default();
+    let copied = parking_lot::Mutex::default();
+
     tokio::join!(
         Box::pin(topics::follow(mirroring, name)),
-        Box::pin(offsets::run(mirroring, name)),
-        Box::pin(promotion::run(mirroring, name)),
+        Box::pin(rounds::run(mirroring, name, &copied)),
+        Box::pin(holdback::run(mirroring, name, &copied)),
+        Box::pin(queues::run(mirroring, name)),
+        Box::pin(schemas.run(mirroring, name)),
+        Box::pin(promotion::run(mirroring, name, &schemas)),
         Box::pin(promotion::record_cutovers(mirroring, name)),
     );
 }

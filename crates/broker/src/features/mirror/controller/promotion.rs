@@ -10,7 +10,8 @@ use floe_metadata::{MirrorEdit, Promotion, State, TopicPhase};
 use floe_model::{MirrorName, TopicId};
 use futures::future::join_all;
 
-use super::offsets;
+use super::rounds;
+use super::schemas::SchemaCopier;
 use crate::error::Error;
 use crate::features::mirror::Mirroring;
 use crate::features::mirror::peers::{partitions_of, reason, shortened};
@@ -41,7 +42,7 @@ struct Watch {
 }
 
 /// Runs until the future is dropped.
-pub(super) async fn run(mirroring: &Mirroring, name: &MirrorName) {
+pub(super) async fn run(mirroring: &Mirroring, name: &MirrorName, schemas: &SchemaCopier) {
     let (core, mut watches) = (&mirroring.core, BTreeMap::<Promotion, Watch>::new());
     loop {
         let all = promotions(
@@ -61,7 +62,7 @@ pub(super) async fn run(mirroring: &Mirroring, name: &MirrorName) {
                     let edits = match u64::try_from(left_ms).map(Duration::from_millis) {
                         Ok(left) => match tokio::time::timeout(
                             left,
-                            is_ready(mirroring, name, *promotion, topics, watch),
+                            is_ready(mirroring, name, schemas, *promotion, topics, watch),
                         )
                         .await
                         {
@@ -114,6 +115,7 @@ async fn when(mirroring: &Mirroring, condition: impl Fn(&State) -> bool) -> std:
 async fn is_ready(
     mirroring: &Mirroring,
     name: &MirrorName,
+    schemas: &SchemaCopier,
     promotion: Promotion,
     topics: &BTreeSet<TopicId>,
     watch: &mut Watch,
@@ -125,8 +127,18 @@ async fn is_ready(
             .get_or_insert_with(|| "the source has not been idle for long enough".to_owned());
         return Ok(false);
     }
+
+    // Schemas also follow after the promotion, so a slow registry does not fail the producers that wait here.
+    let spare = Duration::from_millis(promotion.timeout_ms.into()).saturating_sub(idle);
+    if tokio::time::timeout(spare / 4, schemas.copy_once(mirroring, name))
+        .await
+        .is_err()
+    {
+        tracing::warn!(%name, "promoting topics without the latest schemas of the source");
+    }
+
     watch.obstacle = Some("the group offsets have not been copied in time".to_owned());
-    offsets::round(mirroring, name, Some(topics), &mut BTreeMap::new()).await?;
+    rounds::final_round(mirroring, name, topics).await?;
     Ok(quiet_for(mirroring, name, topics, watch).await? >= idle)
 }
 

@@ -1,174 +1,379 @@
 //! Follows the source's topics: new ones, added partitions and settings. It also notes the source's offsets and ACLs.
+//!
+//! Invariant: a topic that the patterns select is mirrored, or a problem names it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use floe_metadata::{MirrorEdit, State, Topic};
-use floe_model::{MirrorName, TopicName, matches_any};
+use floe_kafka_client::Layout;
+use floe_metadata::{MirrorEdit, State, Topic, TopicPhase};
+use floe_model::{Level, MirrorName, TopicName, selects_topic};
+use floe_rpc::{MirrorOutcome, SourceProblem, SourceReport};
 
 use crate::error::Error;
 use crate::features::mirror::Mirroring;
+use crate::features::mirror::access::SourceAcls;
 use crate::features::mirror::addition::{Namesake, namesake};
-use crate::features::mirror::check::missing_acls;
-use crate::features::mirror::peers::{reason, shortened};
-use crate::features::mirror::plan::Candidate;
+use crate::features::mirror::link::Link;
+use crate::features::mirror::peers::reason;
+use crate::features::mirror::plan::{Candidate, omissions, problem};
 
+/// These limits keep the notes within a control message.
 const PROBLEMS_MAX: usize = 20;
+const PROBLEM_CHARS_MAX: usize = 1_000;
 /// Settings and ACLs are read in every third pass.
 const FULL_PASS_EVERY: u32 = 3;
 
+/// What a pass could not follow.
+#[derive(Default)]
+struct Unfollowed {
+    /// The topics and partitions that are not copied.
+    topics: Vec<SourceProblem>,
+    /// Only a full pass finds all of these.
+    settings: Vec<String>,
+}
+
+/// The source's ACLs as they were last read. They outlast the source, so that a failover can name the revoked ones.
+#[derive(Default)]
+struct AclWatch {
+    source: Option<SourceAcls>,
+    local_version: u64,
+    problems: Vec<String>,
+}
+
 /// Runs until the future is dropped.
 pub(super) async fn follow(mirroring: &Mirroring, name: &MirrorName) {
-    let mut of_full_pass = Vec::new();
+    let mut known = Unfollowed::default();
+    let mut acls = AclWatch::default();
+
     for pass in (0..FULL_PASS_EVERY).cycle() {
-        let mut problems = follow_once(mirroring, name, pass == 0)
-            .await
-            .unwrap_or_else(|error| vec![reason(&error)]);
-        problems.truncate(PROBLEMS_MAX);
-        if pass == 0 {
-            of_full_pass.clone_from(&problems);
+        let is_full = pass == 0;
+        let mut problems = Vec::new();
+        match follow_once(mirroring, name, is_full).await {
+            Ok(found) if is_full => known = found,
+            Ok(found) => known.topics = found.topics,
+            Err(error) => problems.push(reason(&error)),
         }
-        problems.extend(of_full_pass.iter().cloned());
-        problems.sort();
-        problems.dedup();
-        mirroring.note(name, |it| {
-            it.problems = problems.iter().map(|it| shortened(it)).collect()
-        });
+
+        let has_failed = !problems.is_empty();
+        acls.update(mirroring, name, is_full || has_failed).await;
+
+        problems.extend(limited(known.topics.iter().map(|it| it.text.clone())));
+        problems.extend(acls.problems.iter().cloned());
+        problems.extend(limited(known.settings.iter().cloned()));
+        for text in &mut problems {
+            let printable = text.chars().filter(|it| !it.is_control());
+            *text = printable.take(PROBLEM_CHARS_MAX).collect();
+        }
+        mirroring.note(name, |it| it.problems = problems);
+
         tokio::time::sleep(2 * mirroring.core.config.mirror.interval).await;
     }
 }
 
-/// Returns what could not be followed.
-pub(in crate::features::mirror) async fn follow_once(
-    mirroring: &Mirroring,
-    name: &MirrorName,
-    is_full: bool,
-) -> Result<Vec<String>, Error> {
-    let (link, state) = (mirroring.link(name)?, mirroring.core.metadata.state());
-    let (layout, mirrors) = (
-        link.layout(&state, std::time::Duration::ZERO).await?,
-        state.mirrors(),
-    );
-    let ends = link.ends(&state, &layout, |_| true).await;
-    mirroring.note(name, |notes| {
+fn limited(mut problems: impl Iterator<Item = String>) -> Vec<String> {
+    let mut shown = Vec::from_iter(problems.by_ref().take(PROBLEMS_MAX));
+
+    let more = problems.count();
+    if more > 0 {
+        shown.push(format!("floe mirror check lists {more} more of these"));
+    }
+    shown
+}
+
+impl AclWatch {
+    async fn update(&mut self, mirroring: &Mirroring, name: &MirrorName, is_due: bool) {
+        let state = mirroring.core.metadata.state();
+        if !is_due && state.access().version() == self.local_version {
+            return;
+        }
+        self.local_version = state.access().version();
+
+        let mut is_current = false;
+        if let Ok(link) = mirroring.link(name)
+            && let Ok(layout) = link
+                .layout(&state, mirroring.core.config.mirror.interval)
+                .await
+            && let Ok(source) = link.acls(&layout).await
+        {
+            self.source = Some(source);
+            is_current = true;
+        }
+        let Some(source) = &self.source else {
+            return;
+        };
+
+        let found = mirroring.compare_acls(&state, source);
+        let missing = found.missing.len() + found.withheld.len();
+        mirroring.note(name, |it| it.missing_acls = missing.try_into().ok());
+
+        // After a complete cutover, the source revokes ACLs to keep the moved applications out.
+        let mut phases = state.mirrored_topics(name).map(|it| &it.1.phase).peekable();
+        let has_moved = phases.peek().is_some()
+            && phases.all(|it| {
+                matches!(
+                    it,
+                    TopicPhase::Promoted {
+                        is_forced: false,
+                        ..
+                    }
+                )
+            });
+        if has_moved {
+            return self.problems.clear();
+        }
+
+        self.problems = limited(found.changes(name, is_current));
+        // Local ACLs are no fault, but a failover should name them when `floe mirror acls` no longer can.
+        if !is_current {
+            self.problems.extend(found.local_grants());
+        }
+    }
+}
+
+impl Mirroring {
+    /// Follows the source now, and returns whatever the patterns match but the mirror does not copy.
+    pub(in crate::features::mirror) async fn refresh(
+        &self,
+        name: &MirrorName,
+    ) -> Result<MirrorOutcome, Error> {
+        let found = follow_once(self, name, true).await?;
+        let mut problems = found.topics;
+        problems.extend(
+            found
+                .settings
+                .iter()
+                .map(|it| problem("setting", false, it)),
+        );
+
+        let state = self.core.metadata.state();
+        let layout = self
+            .link(name)?
+            .layout(&state, self.core.config.mirror.interval)
+            .await?;
+        for topic in layout.topics.keys() {
+            if is_selected(&state, name, topic) && state.mirrors().was_deleted(name, topic) {
+                let text = format!(
+                    "the topic '{topic}' is not copied, because it was deleted in this cluster"
+                );
+                problems.push(problem("topic", false, text));
+            }
+        }
+
+        if problems.is_empty() {
+            return Ok(MirrorOutcome::Done);
+        }
+        Ok(MirrorOutcome::Added(SourceReport {
+            problems,
+            ..SourceReport::default()
+        }))
+    }
+}
+
+fn is_selected(state: &State, name: &MirrorName, topic: &TopicName) -> bool {
+    let mirror = state.mirrors().get(name);
+    mirror.is_some_and(|it| selects_topic(&it.topics, topic.as_str()))
+}
+
+fn is_to_be_added(state: &State, name: &MirrorName, topic: &TopicName) -> bool {
+    is_selected(state, name, topic) && !state.mirrors().was_deleted(name, topic)
+}
+
+/// A topic of the source that the next pass will create.
+pub(super) async fn next_new_topic(
+    link: &Link,
+    state: &State,
+    layout: &Layout,
+) -> Result<Option<TopicName>, Error> {
+    let is_new = |topic: &TopicName| {
+        state.topic_named(topic).is_none() && is_to_be_added(state, &link.name, topic)
+    };
+
+    let mut candidates = link.candidates(state, layout, is_new).await?.into_iter();
+    Ok(candidates.find(|it| it.blocker.is_none()).map(|it| it.name))
+}
+
+async fn note_ends(mirroring: &Mirroring, link: &Link, state: &State, layout: &Layout) {
+    let ends = link.ends(state, layout, |_| true).await;
+
+    mirroring.note(&link.name, |notes| {
         notes
             .source_ends
-            .retain(|id, _| mirrors.topic(id).is_some());
+            .retain(|id, _| state.mirrors().topic(id).is_some());
+
         for (id, mut ends) in ends {
             let known = notes.source_ends.remove(&id).unwrap_or_default();
-            ends.iter_mut()
-                .zip(known)
-                .for_each(|(end, known)| *end = end.or(known));
+            for (end, known) in ends.iter_mut().zip(known) {
+                *end = end.or(known);
+            }
             notes.source_ends.insert(id, ends);
         }
     });
-    let is_wanted = |topic: &TopicName| {
-        let local = state.topic_named(topic).and_then(|it| {
-            Some((
-                it,
-                mirrors
-                    .topic(&it.topic_id)
-                    .filter(|it| it.mirror.as_ref() == Some(name))?,
-            ))
-        });
-        match (local, layout.topics.get(topic)) {
-            (Some((local, record)), Some(found)) => {
-                !record.is_promoted()
-                    && record.source_id.is_none_or(|id| found.id == Some(id))
-                    && (is_full || found.leaders.len() > local.partitions.len())
-            }
-            _ => {
-                !mirrors.was_deleted(name, topic)
-                    && mirrors
-                        .get(name)
-                        .is_some_and(|it| matches_any(&it.topics, topic.as_str()))
-            }
-        }
-    };
-    let mut problems = Vec::new();
-    for candidate in link.candidates(&layout, is_wanted).await? {
-        if let Err(error) = follow_topic(mirroring, name, &candidate).await {
-            problems.push(format!("{}: {}", candidate.name, reason(&error)));
-        }
-    }
-    if is_full {
-        let missing = link
-            .source
-            .acls(&layout)
-            .await
-            .ok()
-            .map(|it| missing_acls(&state, &it).len());
-        mirroring.note(name, |it| {
-            it.missing_acls = missing.and_then(|it| it.try_into().ok())
-        });
-    }
-    Ok(problems)
 }
 
+async fn follow_once(
+    mirroring: &Mirroring,
+    name: &MirrorName,
+    is_full: bool,
+) -> Result<Unfollowed, Error> {
+    let link = mirroring.link(name)?;
+    let state = mirroring.core.metadata.state();
+    let layout = link.layout(&state, Duration::ZERO).await?;
+    note_ends(mirroring, &link, &state, &layout).await;
+
+    let is_wanted = |topic: &TopicName| {
+        if let Some(local) = state.topic_named(topic)
+            && let Some(record) = state.mirrors().topic(&local.topic_id)
+            && record.mirror.as_ref() == Some(name)
+            && let Some(found) = layout.topics.get(topic)
+        {
+            return !record.is_promoted()
+                && record.source_id.is_none_or(|id| found.id == Some(id))
+                && (is_full || found.leaders.len() > local.partitions.len());
+        }
+        is_to_be_added(&state, name, topic)
+    };
+
+    let mut unfollowed = Unfollowed::default();
+    for candidate in link.candidates(&state, &layout, is_wanted).await? {
+        if let Err(error) =
+            follow_topic(mirroring, name, &candidate, &mut unfollowed.settings).await
+            && !has_all_partitions(&mirroring.core.metadata.state(), name, &candidate)
+        {
+            let text = format!(
+                "the topic '{}' is not copied: {}",
+                candidate.name,
+                reason(&error)
+            );
+            unfollowed.topics.push(problem("topic", true, text));
+        }
+    }
+
+    // At a lower level, no pattern could select or exclude these topics.
+    if let Some(mirror) = state.mirrors().get(name)
+        && state.level() >= Level::INTEGRITY
+    {
+        let patterns = Vec::from_iter(mirror.topics.iter().cloned());
+        unfollowed.topics.extend(omissions(&layout, &patterns));
+    }
+    Ok(unfollowed)
+}
+
+/// A refresh can run beside the controller's pass, and then one of them fails to make the same change.
+fn has_all_partitions(state: &State, name: &MirrorName, candidate: &Candidate) -> bool {
+    let Namesake::Mirrored(id) = namesake(state, name, candidate) else {
+        return false;
+    };
+    state
+        .topic(&id)
+        .is_some_and(|it| it.partitions.len() >= candidate.partitions as usize)
+}
+
+/// Fails if the topic or some of its partitions cannot be created.
 async fn follow_topic(
     mirroring: &Mirroring,
     name: &MirrorName,
     candidate: &Candidate,
+    unfollowed_settings: &mut Vec<String>,
 ) -> Result<(), Error> {
-    if let Some(blocker) = candidate.blocker() {
-        return Err(Error::invalid_request(blocker.text.clone()));
-    }
     let state = mirroring.core.metadata.state();
-    let edits = match namesake(&state, name, candidate) {
-        Namesake::None if state.mirrors().was_deleted(name, &candidate.name) => Vec::new(),
-        Namesake::None => vec![mirroring.creation(candidate).await?],
-        Namesake::Mirrored(id) => state
-            .topic(&id)
-            .map(|it| changes(&state, it, candidate))
-            .unwrap_or_default(),
-        Namesake::Origin(_) | Namesake::Unrelated(_) => {
+    let topic_name = &candidate.name;
+    unfollowed_settings.extend(candidate.settings.unfollowed.iter().cloned());
+
+    let topic_id = match (namesake(&state, name, candidate), &candidate.blocker) {
+        (Namesake::Mirrored(id), _) => id,
+        (Namesake::None, _) if !is_to_be_added(&state, name, topic_name) => return Ok(()),
+        (Namesake::None, Some(blocker)) => {
+            return Err(Error::invalid_request(blocker.text.clone()));
+        }
+        (Namesake::None, None) => {
+            return try_edit(mirroring, name, mirroring.creation(candidate).await?).await;
+        }
+        (Namesake::Origin(_) | Namesake::Unrelated(_), _) => {
             return Err(Error::invalid_request(
                 "this cluster has another topic of that name",
             ));
         }
     };
-    // Each change succeeds or fails on its own, and a refusal that is repeated must not fill the log.
-    let mut outcome = Ok(());
-    for edit in edits {
-        let tried = floe_metadata::apply(
-            &mut State::clone(&state),
-            mirroring.command(name, vec![edit.clone()]),
-        );
-        outcome = outcome.and(match tried {
-            Ok(_) => mirroring.edit(name, vec![edit]).await,
-            Err(refusal) => Err(refusal.into()),
-        });
+
+    let source_id = state.mirrors().topic(&topic_id).and_then(|it| it.source_id);
+    let Some(topic) = state.topic(&topic_id) else {
+        return Ok(());
+    };
+    if source_id.is_some() && source_id != candidate.source_id {
+        return Ok(());
     }
-    outcome
+
+    unfollowed_settings.extend(candidate.blocker.as_ref().map(|it| it.text.clone()));
+    unfollowed_settings.extend(follow_settings(mirroring, name, topic, candidate).await);
+
+    if candidate.partitions as usize > topic.partitions.len() {
+        let growth = MirrorEdit::Follow {
+            topic_id,
+            configs: BTreeMap::new(),
+            partitions: Some(candidate.partitions),
+        };
+        try_edit(mirroring, name, growth).await?;
+    }
+    Ok(())
 }
 
-fn changes(state: &State, topic: &Topic, candidate: &Candidate) -> Vec<MirrorEdit> {
-    if state
-        .mirrors()
-        .topic(&topic.topic_id)
-        .is_none_or(|it| it.source_id.is_some() && it.source_id != candidate.source_id)
+/// Returns the settings that this cluster refuses.
+async fn follow_settings(
+    mirroring: &Mirroring,
+    name: &MirrorName,
+    topic: &Topic,
+    candidate: &Candidate,
+) -> Vec<String> {
+    let own = topic.config.overrides();
+    let mut changes = BTreeMap::new();
+    for (key, value) in &candidate.settings.configs {
+        changes.insert(key.clone(), Some(value.clone()));
+    }
+    for key in &candidate.settings.resets {
+        changes.insert(key.clone(), None);
+    }
+    changes.retain(|key, value| own.get(key) != value.as_ref());
+
+    let edit = |configs| MirrorEdit::Follow {
+        topic_id: topic.topic_id,
+        configs,
+        partitions: None,
+    };
+    if changes.is_empty()
+        || try_edit(mirroring, name, edit(changes.clone()))
+            .await
+            .is_ok()
     {
         return Vec::new();
     }
-    let configs: BTreeMap<_, _> = candidate
-        .configs
-        .iter()
-        .map(|(key, value)| (key.clone(), Some(value.clone())))
-        .collect();
-    let is_same = topic
-        .config
-        .altered(configs.clone(), 1, state.level())
-        .is_ok_and(|it| it == topic.config)
-        || candidate
-            .configs
-            .iter()
-            .all(|(key, value)| topic.config.overrides().get(key) == Some(value));
-    let follow = |configs, partitions| MirrorEdit::Follow {
-        topic_id: topic.topic_id,
-        configs,
-        partitions,
-    };
-    let settings = (!is_same).then(|| follow(configs, None));
-    let growth = (candidate.partitions as usize > topic.partitions.len())
-        .then(|| follow(BTreeMap::new(), Some(candidate.partitions)));
-    settings.into_iter().chain(growth).collect()
+
+    let mut refused = Vec::new();
+    let mut has_policy = true;
+    for (key, value) in changes {
+        // The retention of a compacted topic would delete records under the old policy, which sorts first.
+        if !has_policy && key.starts_with("retention.") {
+            continue;
+        }
+
+        let alone = edit(BTreeMap::from([(key.clone(), value)]));
+        if let Err(error) = try_edit(mirroring, name, alone).await {
+            has_policy &= key != "cleanup.policy";
+            refused.push(format!(
+                "the topic '{}' cannot follow {key}: {}",
+                topic.name,
+                reason(&error)
+            ));
+        }
+    }
+    refused
+}
+
+/// Tries the edit on a copy of the metadata first, so that a repeated refusal does not fill the log.
+async fn try_edit(mirroring: &Mirroring, name: &MirrorName, edit: MirrorEdit) -> Result<(), Error> {
+    floe_metadata::apply(
+        &mut State::clone(&mirroring.core.metadata.state()),
+        mirroring.command(name, vec![edit.clone()]),
+    )?;
+    mirroring.edit(name, vec![edit]).await
 }

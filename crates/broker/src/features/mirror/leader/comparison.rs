@@ -1,9 +1,10 @@
 //! Compares the records of a partition with those of its source, by offset.
 //!
 //! Both sides compact on their own. In a compacted topic, a record may therefore be on one side only, if it is a tombstone
-//! or if either side has a later record of its key.
+//! or if either side has a later record of its key. The sides may also divide their records into different batches, if those
+//! were converted from an old format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::Range;
 
@@ -34,78 +35,116 @@ pub(super) struct Comparison {
     pub(super) equal: u64,
 }
 
+/// One side's records in the order of their offsets. It decodes one batch at a time.
+struct Cursor {
+    batches: VecDeque<StampedBatch>,
+    decoded: VecDeque<(Offset, Record)>,
+}
+
+impl Cursor {
+    fn new(batches: Vec<StampedBatch>) -> Self {
+        Self {
+            batches: batches.into(),
+            decoded: VecDeque::new(),
+        }
+    }
+
+    /// No record that remains has a lower offset.
+    fn position(&self) -> Option<Offset> {
+        let decoded = self.decoded.front().map(|it| it.0);
+        decoded.or_else(|| self.batches.front().map(StampedBatch::base_offset))
+    }
+
+    /// The next batch, unless the previous one has records left.
+    fn whole_batch(&self) -> Option<&StampedBatch> {
+        if self.decoded.is_empty() {
+            self.batches.front()
+        } else {
+            None
+        }
+    }
+
+    fn take(&mut self, offset: Offset) -> Result<Option<Record>, Difference> {
+        if self.decoded.is_empty()
+            && self.position() == Some(offset)
+            && let Some(batch) = self.batches.pop_front()
+        {
+            self.decoded = records(&batch, &LIMITS)
+                .map_err(|_| (offset, "the batch cannot be decoded"))?
+                .into();
+        }
+
+        if self.decoded.front().is_none_or(|it| it.0 != offset) {
+            return Ok(None);
+        }
+        Ok(self.decoded.pop_front().map(|it| it.1))
+    }
+}
+
 impl Comparison {
-    /// Compares the batches that have records. Of a record beyond `offsets`, only the key counts.
+    /// Compares the records in `offsets`, for which both sides must be complete. From `end` on, only their keys count.
     pub(super) fn add(
         &mut self,
         here: Vec<StampedBatch>,
         there: Vec<StampedBatch>,
         offsets: &Range<Offset>,
+        end: Offset,
     ) -> Result<(), Difference> {
-        let mut pairs = BTreeMap::<_, [Option<StampedBatch>; 2]>::new();
-        for (side, batches) in [here, there].into_iter().enumerate() {
-            for batch in batches {
-                let pair = pairs.entry(batch.base_offset()).or_default();
-                pair[side] = Some(batch);
+        let mut here = Cursor::new(here);
+        let mut there = Cursor::new(there);
+
+        while let Some(offset) = here.position().into_iter().chain(there.position()).min()
+            && offset < offsets.end
+        {
+            if let Some((one, other)) = here.whole_batch().zip(there.whole_batch())
+                && self.pending.is_empty()
+                && offset >= offsets.start
+                && one.next_offset() <= offsets.end.min(end)
+                && is_same(one, other)
+            {
+                self.equal += u64::from(one.header().record_count.unsigned_abs());
+                here.batches.pop_front();
+                there.batches.pop_front();
+                continue;
+            }
+
+            let pair = [here.take(offset)?, there.take(offset)?];
+            if offset >= offsets.start {
+                self.add_record(offset, pair, offset < end)?;
             }
         }
-        pairs.into_values().try_for_each(|pair| match &pair {
-            [Some(here), Some(there)]
-                if self.pending.is_empty()
-                    && here.base_offset() >= offsets.start
-                    && is_same(here, there) =>
-            {
-                self.equal += u64::from(here.header().record_count.unsigned_abs());
-                Ok(())
-            }
-            _ => self.add_records(&pair, offsets),
-        })
+        Ok(())
     }
 
-    fn add_records(
+    fn add_record(
         &mut self,
-        pair: &[Option<StampedBatch>; 2],
-        offsets: &Range<Offset>,
+        offset: Offset,
+        pair: [Option<Record>; 2],
+        is_copied: bool,
     ) -> Result<(), Difference> {
-        let mut pairs = BTreeMap::<_, [Option<Record>; 2]>::new();
-        for (side, batch) in pair
-            .iter()
-            .enumerate()
-            .filter_map(|(side, it)| Some((side, it.as_ref()?)))
-        {
-            for (offset, record) in records(batch, &LIMITS)
-                .map_err(|_| (batch.base_offset(), "the batch cannot be decoded"))?
-            {
-                pairs.entry(offset).or_default()[side] = Some(record);
+        let (record, alone) = match pair {
+            [None, None] => return Ok(()),
+            [Some(record), _] | [None, Some(record)] if !is_copied => (record, None),
+            [Some(here), Some(there)] if here != there => {
+                return Err((offset, "the records differ"));
             }
+            [Some(here), Some(_)] => (here, None),
+            [Some(here), None] => (here, Some((offset, ONLY_HERE))),
+            [None, Some(there)] => (there, Some((offset, ONLY_THERE))),
+        };
+        self.equal += u64::from(is_copied && alone.is_none());
+        if !self.is_compacted {
+            return alone.map_or(Ok(()), Err);
         }
-        for (offset, pair) in pairs.split_off(&offsets.start) {
-            let (record, alone) = match pair {
-                [Some(here), Some(there)] if here != there && offset < offsets.end => {
-                    return Err((offset, "the records differ"));
-                }
-                [Some(here), Some(_)] => (here, None),
-                [Some(here), None] => (here, Some(ONLY_HERE)),
-                [None, there] => (there.unwrap_or_default(), Some(ONLY_THERE)),
+
+        let (remainder, bits) = self.keys;
+        if let Some(hash) = record.key.as_deref().map(hash_of)
+            && hash & ((1 << bits) - 1) == remainder
+        {
+            match alone {
+                Some(difference) if record.value.is_some() => self.pending.insert(hash, difference),
+                Some(_) | None => self.pending.remove(&hash),
             };
-            self.equal += u64::from(alone.is_none() && offset < offsets.end);
-            let alone = alone
-                .filter(|_| offset < offsets.end)
-                .map(|how| (offset, how));
-            if !self.is_compacted {
-                alone.map_or(Ok(()), Err)?;
-            } else if let Some(hash) = record
-                .key
-                .map(|key| hash_of(&key))
-                .filter(|it| it & ((1 << self.keys.1) - 1) == self.keys.0)
-            {
-                self.pending.remove(&hash);
-                self.pending.extend(
-                    alone
-                        .filter(|_| record.value.is_some())
-                        .map(|it| (hash, it)),
-                );
-            }
         }
         Ok(())
     }
@@ -121,6 +160,7 @@ fn hash_of(key: &[u8]) -> u64 {
 fn is_same(one: &StampedBatch, other: &StampedBatch) -> bool {
     let fields = |it: BatchHeader| {
         (
+            it.base_offset,
             it.compression().ok(),
             it.timestamp_type(),
             it.base_timestamp_ms,
@@ -165,7 +205,12 @@ mod tests {
             ..Comparison::default()
         };
         let found = comparison
-            .add(batches(here), batches(there), &(Offset(1)..Offset(8)))
+            .add(
+                batches(here),
+                batches(there),
+                &(Offset(1)..Offset(10)),
+                Offset(8),
+            )
             .err();
         found
             .or(comparison.pending.into_values().min())
@@ -183,6 +228,34 @@ mod tests {
         assert_eq!(first_difference(false, "1ax 8bx", "1ax 8cy"), None);
         assert_eq!(first_difference(false, "1ax 3ax", "1ax 2ax 3ax"), Some(2));
         assert_eq!(first_difference(false, "1ax 2ax 3ax", "1ax 3ax"), Some(2));
+    }
+
+    #[test]
+    fn the_boundaries_of_batches_and_of_steps_do_not_matter() {
+        let batch = |offsets: Range<i64>| {
+            let mut builder = BatchBuilder::new(Compression::None);
+            for timestamp_ms in offsets.clone() {
+                builder.push(&Record {
+                    timestamp_ms,
+                    ..Record::default()
+                });
+            }
+            let mut batch = StampedBatch::split(builder.build()).unwrap();
+            batch.stamp(Offset(offsets.start), LeaderEpoch(0));
+            batch
+        };
+        let here = [0..3, 3..6, 6..9].map(batch);
+        let there = [0..1, 1..6, 6..9].map(batch);
+
+        for middle in (0..9).map(Offset) {
+            let mut comparison = Comparison::default();
+            for step in [Offset(0)..middle, middle..Offset(9)] {
+                comparison
+                    .add(here.to_vec(), there.to_vec(), &step, Offset(9))
+                    .unwrap();
+            }
+            assert_eq!(comparison.equal, 9);
+        }
     }
 
     #[test]

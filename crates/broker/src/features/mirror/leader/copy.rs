@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_kafka_client::{BatchFault, Bound, Copied, Fetched, PartitionError, copy_committed};
+use floe_kafka_client::{BatchFault, Bound, Copied, Fetched, PartitionError};
 use floe_model::Offset;
 use floe_record::StampedBatch;
 use tokio::sync::OwnedSemaphorePermit;
@@ -17,11 +17,9 @@ use super::{Mirrored, tail};
 use crate::error::Error;
 use crate::features::mirror::Mirroring;
 use crate::features::mirror::link::{Link, Seat};
-use crate::partition::{Control, MirrorStep};
+use crate::partition::MirrorStep;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-/// Converting more than this would hold up the other tasks of the thread.
-const INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// One response, ready to be appended.
 struct Chunk {
@@ -31,6 +29,8 @@ struct Chunk {
     /// The source's offsets at that time, without the records.
     source: Fetched,
     at_ms: i64,
+    /// See [`Seat::is_stalled`].
+    is_stalled: bool,
     _memory: Option<Arc<OwnedSemaphorePermit>>,
 }
 
@@ -43,6 +43,8 @@ struct Copier<'a> {
     goal: Option<(Offset, i64)>,
     trimmed_at: Option<Duration>,
     backoff: Duration,
+    /// Whether the reported stop still holds while the source fails. A topic can seem deleted because of stale metadata.
+    is_stop_certain: bool,
 }
 
 /// Runs until the future is dropped.
@@ -64,62 +66,24 @@ pub(super) async fn run(mirroring: &Arc<Mirroring>, mirrored: &Mirrored) {
         goal: None,
         trimmed_at: None,
         backoff: BACKOFF_MIN,
+        is_stop_certain: false,
     };
     loop {
         let Err(fault) = copier.copy().await;
-        let (text, is_stopped) = (fault.to_string(), fault.is_stop());
-        mirrored
-            .failing_since
-            .lock()
-            .get_or_insert(core.env.clock.now());
-        {
-            let (mut live, partition) = (mirrored.live.lock(), &mirrored.partition);
-            if is_stopped && !live.is_stopped {
-                tracing::warn!(topic = %partition.topic, partition = %partition.key.partition, reason = text, "the mirror has stopped copying a partition");
-            }
-            (live.fault, live.is_stopped) = (Some(text), is_stopped);
+        copier.note_fault(&fault);
+        if matches!(fault, Fault::Source(_) | Fault::Deleted) {
+            mirrored.doubt_layout(mirroring);
         }
+
         tokio::time::sleep(copier.backoff).await;
         // Retrying a batch that cannot be copied downloads it again.
         let longest = core
             .config
             .mirror
             .interval
-            .mul_f32(if is_stopped { 4.0 } else { 0.4 });
+            .mul_f32(if fault.is_stop() { 4.0 } else { 0.4 });
         copier.backoff = longest.min(copier.backoff * 2);
     }
-}
-
-/// Checks and converts a response, on the blocking pool if it is large.
-pub(super) async fn convert(
-    mirroring: &Mirroring,
-    fetched: Fetched,
-    end: Offset,
-    from: Offset,
-) -> Result<Copied, Error> {
-    // If the source's log starts inside a batch, that batch is decompressed, to a size that is not known here.
-    if fetched.records.len() <= INLINE_BYTES_MAX && from <= end {
-        return Ok(copy_committed(&fetched, end, from));
-    }
-    let converted = mirroring
-        .core
-        .env
-        .spawn
-        .blocking(move || copy_committed(&fetched, end, from));
-    converted.await.map_err(|_| Error::ShuttingDown)
-}
-
-/// One end of the source's log.
-pub(super) async fn bound(
-    link: &Link,
-    partition: &floe_kafka_client::SourcePartition,
-    bound: Bound,
-) -> Result<Offset, PartitionError> {
-    let mut bounds = link
-        .source
-        .bounds(&partition.leader.addr, &[(partition.clone(), bound)])
-        .await?;
-    bounds.pop().unwrap_or(Err(PartitionError::NoLeader))
 }
 
 impl Copier<'_> {
@@ -190,9 +154,18 @@ impl Copier<'_> {
         let Some(epoch) = self.mirrored.partition.mirror_state().last_epoch(end) else {
             return Ok(());
         };
-        let (found, found_end) = seat.epoch_end(epoch).await?;
+
+        // Like the Java consumer, accept a source without epochs. The comparison of the last records remains.
+        if seat.partition.leader.epoch.0 < 0 {
+            return Ok(());
+        }
+        let (found, found_end) = match seat.epoch_end(epoch).await {
+            Err(PartitionError::Failed(floe_kafka_client::Error::Unsupported(_))) => return Ok(()),
+            outcome => outcome?,
+        };
+
         if (found >= epoch && found_end >= end)
-            || bound(link, &seat.partition, Bound::Start).await? >= end
+            || link.source.bound(&seat.partition, Bound::Start).await? >= end
         {
             return Ok(());
         }
@@ -224,6 +197,7 @@ impl Copier<'_> {
             source,
             at_ms,
             _memory,
+            ..
         } = chunk;
         let (own, start) = (
             partition.mirror_state(),
@@ -260,16 +234,35 @@ impl Copier<'_> {
             partition.append_copies(mirrored.epoch, batches).await?;
             self.mirroring.copied_bytes.inc_by(bytes as u64);
         }
-        self.trim(source.start.min(copied.end), skipped.is_some())
-            .await?;
+        self.trim(source.start.min(copied.end), skipped).await?;
         let is_complete = copied.end.max(from) >= source.stable;
         if is_complete && !own.has_caught_up {
             mirrored.commit(MirrorStep::CaughtUp).await?;
         }
-        if copied.fault.is_none() {
+        if chunk.is_stalled {
+            self.note_fault(&PartitionError::NoRecords(from).into());
+        } else if copied.fault.is_none() {
             self.note_progress(copied.end.max(from), &source, at_ms);
         }
         Ok(())
+    }
+
+    fn note_fault(&mut self, fault: &Fault) {
+        let now = self.mirroring.core.env.clock.now();
+        self.mirrored.failing_since.lock().get_or_insert(now);
+
+        let mut live = self.mirrored.live.lock();
+        if live.is_stopped && self.is_stop_certain && matches!(fault, Fault::Source(_)) {
+            return;
+        }
+
+        self.is_stop_certain = !matches!(fault, Fault::Deleted);
+        if fault.is_stop() && !live.is_stopped {
+            let partition = &self.mirrored.partition;
+            tracing::warn!(topic = %partition.topic, partition = %partition.key.partition, reason = fault.to_string(), "the mirror has stopped copying a partition");
+        }
+        live.fault = Some(fault.to_string());
+        live.is_stopped = fault.is_stop();
     }
 
     fn note_progress(&mut self, end: Offset, source: &Fetched, at_ms: i64) {
@@ -301,18 +294,26 @@ impl Copier<'_> {
         })
     }
 
-    async fn trim(&mut self, start: Offset, is_urgent: bool) -> Result<(), Error> {
-        let (core, partition) = (&self.mirroring.core, &self.mirrored.partition);
-        let now = core.env.clock.now();
-        if start > partition.log_start_offset()
-            && (is_urgent
-                || self
-                    .trimmed_at
-                    .is_none_or(|at| now >= at + 2 * core.config.mirror.interval))
+    async fn trim(
+        &mut self,
+        start: Offset,
+        skipped: Option<std::ops::Range<Offset>>,
+    ) -> Result<(), Error> {
+        let own_start = self.mirrored.partition.log_start_offset();
+        if let Some(skipped) = skipped
+            && skipped.start <= own_start
         {
-            partition
-                .control_in(self.mirrored.epoch, Control::TrimBefore(start))
-                .await?;
+            // The log has no record before the skipped offsets, so this deletes nothing.
+            self.mirrored.trim_before(skipped.end.min(start)).await?;
+        }
+
+        let core = &self.mirroring.core;
+        let now = core.env.clock.now();
+        let is_due = self
+            .trimmed_at
+            .is_none_or(|at| now >= at + 2 * core.config.mirror.interval);
+        if is_due && start > own_start {
+            Box::pin(self.mirrored.trim_expired(self.mirroring, start)).await?;
             self.trimmed_at = Some(now);
         }
         Ok(())
@@ -331,7 +332,7 @@ async fn fetch(
     let (fetched, memory) = loop {
         match seat.fetch(from).await {
             Err(PartitionError::OutOfRange) => {
-                match bound(link, &seat.partition, Bound::Start).await? {
+                match link.source.bound(&seat.partition, Bound::Start).await? {
                     start if start > from => from = start,
                     _ => return Err(beyond_end(mirrored, link, seat, from).await?),
                 }
@@ -355,10 +356,11 @@ async fn fetch(
     };
     let memory = (!fetched.records.is_empty()).then_some(memory);
     Ok(Chunk {
-        copied: convert(mirroring, fetched, end, from).await?,
+        copied: mirroring.convert(fetched, end, from).await?,
         from,
         source,
         at_ms,
+        is_stalled: seat.is_stalled(),
         _memory: memory,
     })
 }
@@ -370,7 +372,7 @@ async fn beyond_end(
     seat: &Seat,
     offset: Offset,
 ) -> Result<Fault, Fault> {
-    let source_end = bound(link, &seat.partition, Bound::End).await?;
+    let source_end = link.source.bound(&seat.partition, Bound::End).await?;
     if source_end >= offset {
         return Ok(PartitionError::OutOfRange.into());
     }

@@ -6,6 +6,7 @@ mod comparison;
 mod copy;
 mod fault;
 mod tail;
+mod trims;
 mod verification;
 
 use std::sync::Arc;
@@ -114,6 +115,9 @@ impl Mirrored {
         if layout.cluster_id != mirror.source_cluster {
             return Err(Fault::OtherCluster);
         }
+        if layout.unusable.contains_key(topic.as_str()) {
+            return Err(floe_kafka_client::PartitionError::NoLeader.into());
+        }
         let found = layout.topics.get(&topic).ok_or(Fault::Deleted)?;
         if record.source_id.is_some() && found.id != record.source_id {
             return Err(Fault::Recreated);
@@ -134,6 +138,16 @@ impl Mirrored {
                 leader,
             },
         ))
+    }
+
+    /// See [`floe_kafka_client::Source::doubt_layout`].
+    fn doubt_layout(&self, mirroring: &Mirroring) {
+        if let Ok(record) = self.record(&mirroring.core.metadata.state())
+            && let Some(name) = &record.mirror
+            && let Ok(link) = mirroring.link(name)
+        {
+            link.source.doubt_layout();
+        }
     }
 
     async fn end(&self) {

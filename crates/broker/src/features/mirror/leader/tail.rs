@@ -6,13 +6,13 @@ use floe_kafka_client::PartitionError;
 use floe_model::Offset;
 use floe_record::StampedBatch;
 
+use super::Mirrored;
 use super::comparison::{Comparison, ONLY_THERE};
 use super::fault::Fault;
 use super::verification::is_compacted;
-use super::{Mirrored, copy};
 use crate::features::fetch::Isolation;
 use crate::features::mirror::Mirroring;
-use crate::features::mirror::link::Seat;
+use crate::features::mirror::link::{Received, Seat};
 
 /// These limit the work if the copy ends with many offsets without records.
 const BATCHES_SEARCHED_MAX: usize = 16;
@@ -29,50 +29,76 @@ pub(super) async fn difference(
     seat: &Seat,
     end: Offset,
 ) -> Result<Option<Offset>, Fault> {
-    let (start, mut last) = last_batch(mirroring, mirrored, end).await;
+    let (mut from, last) = last_batch(mirroring, mirrored, end).await;
+    let records_end = last.as_ref().map_or(from, StampedBatch::next_offset);
     let mut comparison = Comparison {
         is_compacted: is_compacted(mirroring, mirrored),
         ..Comparison::default()
     };
-    let (mut from, records_end) = (
-        start,
-        last.as_ref().map_or(start, StampedBatch::next_offset),
-    );
+
     for _ in 0..FETCHES_MAX {
         if from >= end {
             break;
         }
-        let (fetched, _memory) = match seat.fetch(from).await {
-            // The source has deleted these offsets, or the next fetch finds that its log is too short.
-            Err(PartitionError::OutOfRange) => return Ok(None),
-            Ok((fetched, _)) if fetched.end < end => return Ok(None),
-            Ok((fetched, _)) if fetched.stable < end => return Err(PartitionError::Unstable.into()),
-            outcome => outcome?,
+        let Some(received) = next_records(seat, from, end).await? else {
+            return Ok(None);
         };
-        let copied = copy::convert(mirroring, fetched, Offset::ZERO, from).await?;
-        if copied.end <= from {
-            continue;
-        }
+        let copied = mirroring
+            .convert(received.0.clone(), Offset::ZERO, from)
+            .await?;
+
+        let here = Vec::from_iter(last.clone());
         let there = copied
             .runs
             .into_iter()
             .flat_map(|it| it.1)
-            .filter(has_records);
-        let (there, offsets) = (
-            there.filter(|it| it.base_offset() < end).collect(),
-            from.max(mirrored.partition.log_start_offset())..end,
-        );
-        if let Err((offset, _)) = comparison.add(Vec::from_iter(last.take()), there, &offsets) {
+            .filter(has_records)
+            .collect();
+        let offsets = from.max(mirrored.partition.log_start_offset())..copied.end.min(end);
+        if let Err((offset, _)) = comparison.add(here, there, &offsets, end) {
             return Ok(Some(offset));
         }
-        from = copied.end;
+
+        // The rest of the response is copied, so that it is not downloaded twice.
+        if copied.end > end {
+            seat.put_back(received);
+        }
+        from = from.max(copied.end);
     }
+
     // Compaction here cannot have removed a record that no later one replaces.
     let missing = comparison
         .pending
         .into_values()
         .filter(|it| it.1 == ONLY_THERE && it.0 >= records_end);
     Ok(missing.map(|it| it.0).min().filter(|_| from >= end))
+}
+
+/// Fetches until the source returns records. Returns `None` if it has none to compare.
+async fn next_records(
+    seat: &Seat,
+    from: Offset,
+    end: Offset,
+) -> Result<Option<Received>, PartitionError> {
+    while !seat.is_stalled() {
+        let received = match seat.fetch(from).await {
+            // The source has deleted these offsets, or the next fetch finds that its log is too short.
+            Err(PartitionError::OutOfRange) => return Ok(None),
+            outcome => outcome?,
+        };
+
+        let fetched = &received.0;
+        if fetched.end < end || fetched.is_gap {
+            return Ok(None);
+        }
+        if fetched.stable < end {
+            return Err(PartitionError::Unstable);
+        }
+        if fetched.has_batch() {
+            return Ok(Some(received));
+        }
+    }
+    Err(PartitionError::NoRecords(from))
 }
 
 /// Searches backwards on this node's disk. Returns the offset that it has reached, and the batch there if that has records.

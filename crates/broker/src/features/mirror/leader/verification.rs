@@ -1,6 +1,8 @@
 //! Reads a partition and its source side by side, for `floe mirror verify`.
 //!
-//! Invariant: memory does not depend on the partition's size. If too many keys are pending, they are split over more passes.
+//! Invariants:
+//! - Memory does not depend on the partition's size. If too many keys are pending, they are split over more passes.
+//! - Empty responses can make a verification fail, but never show a difference.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,9 +14,9 @@ use floe_record::StampedBatch;
 use floe_rpc::{MirrorProgress, MirrorVerification};
 use futures::FutureExt as _;
 
+use super::Mirrored;
 use super::comparison::{Comparison, Difference, ONLY_THERE};
 use super::fault::Fault;
-use super::{Mirrored, copy};
 use crate::error::Error;
 use crate::features::fetch::Isolation;
 use crate::features::mirror::Mirroring;
@@ -27,6 +29,8 @@ const PENDING_MAX: usize = 200_000;
 /// How often in a row a read may fail or make no progress.
 const ATTEMPTS: u32 = 25;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// After each series of this many attempts, the source is examined for a gap at its end.
+const ATTEMPTS_PER_EXAMINATION: u32 = 5;
 
 /// The batches with records that were read and not compared yet.
 #[derive(Default)]
@@ -46,13 +50,15 @@ impl Side {
         }
     }
 
-    /// Takes the batches that begin in `offsets`, or earlier. A log can start inside a batch, which the other side has not
-    /// read as long as the range is empty.
-    fn take(&mut self, offsets: Range<Offset>) -> Vec<StampedBatch> {
+    /// Takes the batches that begin before the end of `offsets`. It also keeps one that reaches beyond that end.
+    fn take(&mut self, offsets: &Range<Offset>) -> Vec<StampedBatch> {
         let count = self
             .batches
-            .partition_point(|it| it.base_offset().max(offsets.start) < offsets.end);
-        self.batches.drain(..count).collect()
+            .partition_point(|it| it.base_offset() < offsets.end);
+        let taken = self.batches[..count].to_vec();
+
+        self.batches.retain(|it| it.next_offset() > offsets.end);
+        taken
     }
 }
 
@@ -67,6 +73,10 @@ struct Pass<'a> {
     there: Side,
     /// The source's last stable offset when the pass reached `end`.
     source_end: Option<Offset>,
+    /// Where the gap at the end of the source's log begins, if it has one.
+    gap_start: Option<Offset>,
+    /// How many reads in a row have made no progress.
+    failures: u32,
 }
 
 impl Mirroring {
@@ -139,7 +149,7 @@ async fn compare(
             mirrored.partition.log_start_offset(),
             mirrored.locate(mirroring).await?,
         );
-        let source_start = copy::bound(&link, &source, Bound::Start).await?;
+        let source_start = link.source.bound(&source, Bound::Start).await?;
         if source_start < start {
             return Ok(MirrorVerification::Different(
                 source_start,
@@ -160,6 +170,8 @@ async fn compare(
             here: Side::default(),
             there: Side::default(),
             source_end: None,
+            gap_start: None,
+            failures: 0,
         };
         match pass
             .run(Comparison {
@@ -171,6 +183,9 @@ async fn compare(
         {
             Ok(Some(count)) => equal = count,
             Ok(None) => shares.extend([(remainder, bits + 1), (remainder | 1 << bits, bits + 1)]),
+            Err((offset, _)) if pass.gap_start.is_some_and(|it| it <= offset) => {
+                return Err(PartitionError::NoRecords(offset).into());
+            }
             Err((offset, how)) => return Ok(MirrorVerification::Different(offset, how.to_owned())),
         }
     }
@@ -183,50 +198,30 @@ impl Pass<'_> {
         &mut self,
         mut comparison: Comparison,
     ) -> Result<Result<Option<u64>, Difference>, Fault> {
-        let (mut compared, mut failures) = (self.start, 0);
+        let core = &self.mirroring.core;
+        let mut compared = self.start;
+
         // A later record at the source can still explain a pending one.
         while compared < self.end
             || (!comparison.pending.is_empty() && self.source_end.is_none_or(|it| compared < it))
         {
-            let outcome = self.read(compared).await;
-            let reached = match self.here.next >= self.end {
-                true => self.there.next,
-                false => self.here.next.min(self.there.next),
-            };
-            failures = if reached > compared
-                || self
-                    .source_end
-                    .is_some_and(|it| reached >= it.max(self.end))
-            {
-                0
-            } else {
-                failures + 1
-            };
-            match outcome {
-                Ok(()) if failures == 0 => {}
-                Ok(()) if failures == ATTEMPTS => {
-                    return Ok(Err((
-                        compared,
-                        "the source has no stable records from here on",
-                    )));
+            let reached = match self.advance(compared).await {
+                Err(Fault::Source(PartitionError::OutOfRange)) => {
+                    return Ok(Err((compared, "the source's log ends before this offset")));
                 }
-                Err(fault) if fault.is_stop() || failures == ATTEMPTS => return Err(fault),
-                Ok(()) | Err(_) => {
-                    self.source = None;
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                }
-            }
-            let (here, there, offsets) = (
-                self.here.take(self.start..reached),
-                self.there.take(self.start..reached),
-                self.start..self.end,
-            );
-            let work = self
-                .mirroring
-                .core
-                .env
-                .spawn
-                .blocking(move || comparison.add(here, there, &offsets).map(|()| comparison));
+                outcome => outcome?,
+            };
+
+            let offsets = compared.max(self.start)..reached;
+            let here = self.here.take(&offsets);
+            let there = self.there.take(&offsets);
+            let end = self.end;
+
+            let work = core.env.spawn.blocking(move || {
+                comparison
+                    .add(here, there, &offsets, end)
+                    .map(|()| comparison)
+            });
             comparison = match work.await.map_err(|_| Error::ShuttingDown)? {
                 Ok(comparison) if comparison.pending.len() > PENDING_MAX => return Ok(Ok(None)),
                 Ok(comparison) => comparison,
@@ -240,6 +235,35 @@ impl Pass<'_> {
             .filter(|it| it.0 >= self.start)
             .min();
         Ok(first.map_or(Ok(Some(comparison.equal)), Err))
+    }
+
+    /// Reads until both sides are beyond `compared`, or at their ends. Returns the offset up to which both were read.
+    async fn advance(&mut self, compared: Offset) -> Result<Offset, Fault> {
+        self.failures = 0;
+        loop {
+            let outcome = self.read(compared).await;
+            let reached = match self.here.next >= self.end {
+                true => self.there.next,
+                false => self.here.next.min(self.there.next),
+            };
+            let is_at_end = self
+                .source_end
+                .is_some_and(|it| reached >= it.max(self.end));
+
+            let fault = match outcome {
+                Err(fault) if fault.is_stop() => return Err(fault),
+                _ if reached > compared || is_at_end => return Ok(reached),
+                Err(fault) => fault,
+                Ok(()) => PartitionError::NoRecords(compared).into(),
+            };
+            self.failures += 1;
+            if self.failures == ATTEMPTS {
+                return Err(fault);
+            }
+
+            self.source = None;
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Reads on each side that has nothing beyond `compared`.
@@ -278,28 +302,44 @@ impl Pass<'_> {
                 .insert(self.mirrored.locate(self.mirroring).await?),
         };
         let from = self.there.next;
+        let gap_end = match (self.failures + 1).is_multiple_of(ATTEMPTS_PER_EXAMINATION) {
+            true => Box::pin(link.final_gap(self.mirroring, partition, from)).await,
+            false => None,
+        };
+
+        let wanted = [(partition.clone(), from)];
         let mut response = link
-            .fetch(
-                self.mirroring,
-                &partition.leader.addr,
-                &[(partition.clone(), from)],
-                Duration::ZERO,
-            )
+            .fetch(self.mirroring, &partition.leader.addr, &wanted)
             .await?;
-        let (fetched, _memory) = match response.pop().unwrap_or(Err(PartitionError::NoLeader)) {
+        let (mut fetched, _memory) = match response.pop().unwrap_or(Err(PartitionError::NoLeader)) {
             Err(PartitionError::OutOfRange) => {
-                self.start = self
-                    .start
-                    .max(copy::bound(link, partition, Bound::Start).await?);
-                (self.here.next, self.there.next) =
-                    (self.here.next.max(self.start), from.max(self.start));
+                let start = link.source.bound(partition, Bound::Start).await?;
+                if start <= from {
+                    return Err(PartitionError::OutOfRange.into());
+                }
+
+                self.start = self.start.max(start);
+                self.here.next = self.here.next.max(start);
+                self.there.next = start;
                 return Ok(());
             }
             outcome => outcome?,
         };
+
+        if (fetched.end..self.end).contains(&from) {
+            return Err(PartitionError::OutOfRange.into());
+        }
+        if (fetched.stable..self.end).contains(&from) {
+            return Err(PartitionError::Unstable.into());
+        }
+        if fetched.records.is_empty() && gap_end == Some(fetched.stable) {
+            fetched.is_gap = true;
+            self.gap_start.get_or_insert(from);
+        }
+
         let stable = fetched.stable;
         // A log that ends at 0 has no batch that the first one could overlap.
-        let copied = copy::convert(self.mirroring, fetched, Offset::ZERO, from).await?;
+        let copied = self.mirroring.convert(fetched, Offset::ZERO, from).await?;
         self.there.add(copied.runs.into_iter().flat_map(|it| it.1));
         if self.there.next >= self.end {
             self.source_end.get_or_insert(stable);

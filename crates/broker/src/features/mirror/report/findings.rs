@@ -63,7 +63,7 @@ pub(in crate::features::mirror) fn findings(
             of_partition(&mut found, mirroring, (name, &place), &mirrored, &progress);
         }
     }
-    for (name, notes) in &*mirroring.notes.lock() {
+    for (name, notes) in &mirroring.all_notes() {
         of_source(&mut found, state, name, notes);
         let age_ms = offsets_age_ms(notes, mirroring.core.clock.wall_ms());
         let age = Duration::from_millis(age_ms.and_then(|it| it.try_into().ok()).unwrap_or(0));

@@ -14,6 +14,8 @@ const LAG: &str = "mirror_lag_offsets";
 const BEHIND: &str = "mirror_behind_seconds";
 const PARTITIONS: &str = "mirror_partitions";
 const OFFSETS_AGE: &str = "mirror_offsets_age_seconds";
+const PROBLEMS: &str = "mirror_problems";
+const STATES: [&str; 5] = ["copying", "following", "waiting", "stopped", "promoted"];
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
 struct TopicLabels {
@@ -41,6 +43,15 @@ fn measure(
 ) {
     let state = mirroring.core.metadata.state();
     let (mut topics, mut states) = (BTreeMap::<_, (i64, i64)>::new(), BTreeMap::<_, i64>::new());
+
+    // A series that is missing could not be told from a misspelled one.
+    for name in state.mirrors().names() {
+        for state in STATES {
+            let mirror = name.to_string();
+            states.insert(StateLabels { mirror, state }, 0);
+        }
+    }
+
     for (mirrored, name, _, progress) in led(mirroring, &state) {
         let state = match () {
             () if progress.has_ended => "promoted",
@@ -83,7 +94,7 @@ pub(in crate::features::mirror) fn add_metrics(mirroring: &Mirroring, scrape: &m
                 .map(|(labels, it)| (labels.clone(), of(it))),
         )
     };
-    let notes = mirroring.notes.lock();
+    let notes = mirroring.all_notes();
     let ages = notes.iter().filter_map(|(name, it)| {
         Some((
             MirrorLabels {
@@ -116,6 +127,14 @@ pub(in crate::features::mirror) fn add_metrics(mirroring: &Mirroring, scrape: &m
     registry.register(PARTITIONS, help, family(states));
     let help = "Age of the copied group offsets, on the controller";
     registry.register(OFFSETS_AGE, help, family(ages));
+
+    let problems = notes.iter().map(|(name, it)| {
+        let mirror = name.to_string();
+        (MirrorLabels { mirror }, it.problems.len() as i64)
+    });
+    let help = "Problems that the status of a mirror lists, on the controller";
+    registry.register(PROBLEMS, help, family(problems));
+
     if topics.len() > SERIES_MAX {
         scrape
             .omitted

@@ -107,6 +107,13 @@ pub(super) fn requests(key: PartitionKey) -> Vec<Request> {
             topics: Vec::new(),
             groups: Vec::new(),
         },
+        Request::MirrorAccess {
+            name: "old".parse().unwrap(),
+            copies_acls: true,
+        },
+        Request::MirrorOmissions {
+            name: "old".parse().unwrap(),
+        },
         Request::ChangeMirror {
             name: "old".parse().unwrap(),
             action: floe_rpc::MirrorAction::Delete,

@@ -1,0 +1,241 @@
+//! Compares the source's ACLs with this cluster's, and plans the edits that copy the differences.
+//!
+//! Invariants:
+//! - No copied ACL admits a request that the source may deny, also if only the first edits are applied.
+//! - Only an ACL that was copied from this source is removed.
+
+use std::collections::BTreeSet;
+
+use floe_access::{
+    Acl, AclEdit, AclHost, NamePattern, Operation, Permission, ResourceKind, UserName,
+};
+use floe_kafka_client::SourceAcl;
+use floe_metadata::State;
+
+use crate::features::security::changes::pattern;
+
+/// The principal of a deny ACL whose only purpose is that its resource has an ACL.
+const PLACEHOLDER: &str = "floe-mirror-placeholder";
+
+/// How the ACLs of both clusters differ. See [`floe_rpc::AccessComparison`] for the lists.
+#[derive(Debug, Default)]
+pub(in crate::features::mirror) struct AclDifferences {
+    pub(in crate::features::mirror) missing: Vec<Acl>,
+    pub(super) revoked: Vec<Acl>,
+    pub(in crate::features::mirror) withheld: Vec<Acl>,
+    pub(super) local: Vec<Acl>,
+    /// The missing deny ACLs, once any of the source's ACLs were copied.
+    pub(super) new_denials: Vec<Acl>,
+    /// The ACLs that were copied from another source, and must now outlast a revocation there.
+    shared: Vec<Acl>,
+    pub(super) warnings: Vec<String>,
+    pub(super) has_lost_denial: bool,
+}
+
+/// The source's ACLs, sorted by what this cluster can do with them.
+#[derive(Default)]
+struct Sorted {
+    usable: BTreeSet<Acl>,
+    /// The widest meaning of each deny ACL that would have no effect here.
+    lost_denials: Vec<Acl>,
+    /// The resources that have any ACL.
+    resources: BTreeSet<(ResourceKind, NamePattern)>,
+    warnings: Vec<String>,
+}
+
+impl Sorted {
+    fn new(state: &State, acls: &[SourceAcl], has_tokens: bool) -> Self {
+        let mut sorted = Self::default();
+
+        for acl in acls {
+            match acl {
+                SourceAcl::Valid(acl) => sorted.add(state, acl, has_tokens),
+                SourceAcl::Refused { text, scope } => {
+                    sorted.warnings.push(format!("Floe would refuse {text}"));
+                    if let Some(scope) = scope.clone() {
+                        sorted.resources.insert((scope.kind, scope.name));
+                        sorted.lost_denials.extend(scope.denial);
+                    }
+                }
+            }
+        }
+        sorted
+    }
+
+    fn add(&mut self, state: &State, acl: &Acl, has_tokens: bool) {
+        let is_deny = acl.permission == Permission::Deny;
+        self.resources.insert((acl.kind, acl.name.clone()));
+
+        if let Err(error) = state.access().check_acl(acl, has_tokens) {
+            let text = format!("Floe would refuse {}: {error}", describe(acl));
+            self.warnings.push(text);
+            if is_deny {
+                self.lost_denials.push(acl.clone());
+            }
+            return;
+        }
+
+        if is_deny && !has_tokens && acl.user.as_ref().is_some_and(UserName::is_group) {
+            self.warnings.push(format!(
+                "{} has no effect, because this cluster accepts no tokens, which name a user's groups",
+                describe(acl)
+            ));
+            self.lost_denials.push(Acl {
+                user: None,
+                ..acl.clone()
+            });
+        }
+        self.usable.insert(acl.clone());
+    }
+}
+
+impl AclDifferences {
+    /// `acls` is `None` for a source without an authorizer, which has therefore revoked nothing.
+    pub(super) fn new(
+        state: &State,
+        source_cluster: &str,
+        acls: Option<&[SourceAcl]>,
+        has_tokens: bool,
+    ) -> Self {
+        let mut found = Self::default();
+        let Some(acls) = acls else {
+            found.local.extend(state.access().acls());
+            return found;
+        };
+
+        let mut source = Sorted::new(state, acls, has_tokens);
+        let present: BTreeSet<_> = state.access().acls().collect();
+        let copied = state.copied_acls();
+        found.warnings = source.warnings;
+        found.has_lost_denial = !source.lost_denials.is_empty();
+
+        let mut wanted = BTreeSet::new();
+        for acl in source.usable {
+            // An administrator who has added the ACL has decided that it is safe.
+            let is_local = present.contains(&acl) && !copied.contains(&acl);
+            if !is_local && source.lost_denials.iter().any(|it| restricts(it, &acl)) {
+                found.withheld.push(acl);
+            } else {
+                wanted.insert(acl);
+            }
+        }
+
+        if state.access().allows_without_rules() {
+            let own = present
+                .iter()
+                .filter(|it| copied.is_from(it, source_cluster));
+            source
+                .resources
+                .extend(own.map(|it| (it.kind, it.name.clone())));
+            found.keep_closed(source.resources, &mut wanted);
+        }
+
+        for acl in present.union(&wanted) {
+            let is_own = copied.is_from(acl, source_cluster);
+            let list = match wanted.contains(acl) {
+                true if !present.contains(acl) => &mut found.missing,
+                true if !is_own && copied.contains(acl) => &mut found.shared,
+                true => continue,
+                false if is_own => &mut found.revoked,
+                false => &mut found.local,
+            };
+            list.push(acl.clone());
+        }
+
+        if present.iter().any(|it| copied.is_from(it, source_cluster)) {
+            let placeholder = UserName::new(PLACEHOLDER).ok();
+            found.new_denials.clone_from(&found.missing);
+            found
+                .new_denials
+                .retain(|it| it.permission == Permission::Deny && it.user != placeholder);
+        }
+        found
+    }
+
+    /// Gives each resource at least one ACL, because this cluster admits everybody to one that has none.
+    fn keep_closed(
+        &mut self,
+        mut resources: BTreeSet<(ResourceKind, NamePattern)>,
+        wanted: &mut BTreeSet<Acl>,
+    ) {
+        for acl in wanted.iter() {
+            resources.remove(&(acl.kind, acl.name.clone()));
+        }
+
+        for (kind, name) in resources {
+            let placeholder = Acl {
+                kind,
+                name,
+                user: UserName::new(PLACEHOLDER).ok(),
+                permission: Permission::Deny,
+                operation: None,
+                host: AclHost::Any,
+            };
+            self.warnings.push(format!(
+                "without an ACL, the {} would be open to all users, so it gets one for '{PLACEHOLDER}'",
+                pattern(&placeholder)
+            ));
+            wanted.insert(placeholder);
+        }
+    }
+
+    /// The edits, in an order that adds deny ACLs first and removes them last.
+    pub(super) fn edits(&self) -> Vec<AclEdit> {
+        let mut edits = Vec::new();
+
+        for permission in [Permission::Deny, Permission::Allow] {
+            let added = self.missing.iter().chain(&self.shared);
+            let added = added.filter(|it| it.permission == permission);
+            edits.extend(added.cloned().map(AclEdit::Add));
+        }
+
+        for permission in [Permission::Allow, Permission::Deny] {
+            let removed = self.revoked.iter().filter(|it| it.permission == permission);
+            edits.extend(removed.cloned().map(AclEdit::Remove));
+        }
+        edits
+    }
+}
+
+/// Whether `denial` may forbid a request that `acl` allows, from any host.
+fn restricts(denial: &Acl, acl: &Acl) -> bool {
+    let shares_name = match (&denial.name, &acl.name) {
+        (NamePattern::Any, _) | (_, NamePattern::Any) => true,
+        (NamePattern::Exactly(name), other) | (other, NamePattern::Exactly(name)) => {
+            other.fits(name)
+        }
+        (NamePattern::Prefix(one), NamePattern::Prefix(other)) => {
+            one.starts_with(other) || other.starts_with(one)
+        }
+    };
+    let shares_user = match (&denial.user, &acl.user) {
+        (Some(one), Some(other)) => one == other || one.is_group() || other.is_group(),
+        (None, _) | (_, None) => true,
+    };
+    let shares_operation = match (denial.operation, acl.operation) {
+        // Other operations imply these two.
+        (None | Some(Operation::Describe | Operation::DescribeConfigs), _) | (_, None) => true,
+        (Some(denied), Some(allowed)) => denied == allowed,
+    };
+
+    acl.permission == Permission::Allow
+        && acl.kind == denial.kind
+        && shares_name
+        && shares_user
+        && shares_operation
+}
+
+/// An ACL as a part of a sentence.
+pub(super) fn describe(acl: &Acl) -> String {
+    let verb = match acl.permission {
+        Permission::Allow => "allows",
+        Permission::Deny => "denies",
+    };
+    let user = acl.user.as_ref().map_or("*", UserName::as_str);
+    let operation = acl.operation.map_or("All", Operation::name);
+
+    format!(
+        "the ACL that {verb} '{user}' {operation} on the {}",
+        pattern(acl)
+    )
+}

@@ -1,0 +1,257 @@
+//! Compares the ACLs, users and quotas of a source with those of this cluster.
+
+mod acls;
+mod defaults;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use floe_access::{Access, Acl, AclEdit, Permission, UserName};
+use floe_kafka_client::{Layout, SourceAcl, SourceQuota};
+use floe_metadata::State;
+use floe_model::{Level, MirrorName};
+use floe_rpc::{AccessComparison, MissingQuota, SourceProblem, SourceReport};
+
+use self::acls::{AclDifferences, describe};
+use super::Mirroring;
+use super::link::Link;
+use super::peers::shortened;
+use super::plan::{listed, problem};
+use crate::error::Error;
+
+/// A comparison, and the edits that would remove its differences in ACLs.
+pub(crate) struct AccessPlan {
+    pub(crate) comparison: AccessComparison,
+    pub(crate) source_cluster: String,
+    pub(crate) edits: Vec<AclEdit>,
+}
+
+/// The ACLs of a source at one time.
+pub(super) struct SourceAcls {
+    source_cluster: String,
+    /// `None` if the source has no authorizer.
+    acls: Option<Vec<SourceAcl>>,
+}
+
+impl Link {
+    pub(super) async fn acls(
+        &self,
+        layout: &Layout,
+    ) -> Result<SourceAcls, floe_kafka_client::Error> {
+        Ok(SourceAcls {
+            source_cluster: shortened(&layout.cluster_id),
+            acls: self.source.acls(layout).await?,
+        })
+    }
+}
+
+impl Mirroring {
+    pub(super) fn compare_acls(&self, state: &State, source: &SourceAcls) -> AclDifferences {
+        let has_tokens = self.core.config.tokens.is_some();
+        AclDifferences::new(
+            state,
+            &source.source_cluster,
+            source.acls.as_deref(),
+            has_tokens,
+        )
+    }
+
+    pub(crate) async fn compare_access(&self, name: &MirrorName) -> Result<AccessPlan, Error> {
+        let link = self.link(name)?;
+        let state = self.settled_metadata().await?;
+        let layout = link.layout(&state, Duration::ZERO).await?;
+        let source = link.acls(&layout).await?;
+
+        let found = self.compare_acls(&state, &source);
+        let edits = found.edits();
+        let mut comparison = AccessComparison {
+            problems: found.problems(&state),
+            missing_acls: found.missing,
+            revoked_acls: found.revoked,
+            withheld_acls: found.withheld,
+            local_acls: found.local,
+            ..AccessComparison::default()
+        };
+
+        let users = link.source.users(&layout).await.unwrap_or_else(|error| {
+            let text = format!("the source's users are not compared: {error}");
+            comparison.problems.push(problem("unchecked", false, text));
+            Vec::new()
+        });
+        compare_users(state.access(), &users, &mut comparison);
+        compare_principals(state.access(), &source, &mut comparison);
+
+        let quotas = link.source.quotas(&layout).await.unwrap_or_else(|error| {
+            let text = format!("the source's quotas are not compared: {error}");
+            comparison.problems.push(problem("unchecked", false, text));
+            Vec::new()
+        });
+        compare_quotas(state.access(), quotas, &mut comparison);
+
+        Ok(AccessPlan {
+            comparison,
+            source_cluster: source.source_cluster,
+            edits,
+        })
+    }
+
+    /// Adds the ACLs to the report of a check, whose selected groups are `groups`.
+    pub(super) async fn examine_acls(
+        &self,
+        link: &Link,
+        state: &State,
+        layout: &Layout,
+        groups: &[String],
+        report: &mut SourceReport,
+    ) {
+        let source = match link.acls(layout).await {
+            Ok(source) => source,
+            Err(error) => {
+                let text = format!("the ACLs cannot be read: {error}");
+                return report.problems.push(problem("acl", true, text));
+            }
+        };
+
+        let found = self.compare_acls(state, &source);
+        report.problems.extend(found.problems(state));
+        for text in found.changes(&link.name, true) {
+            report.problems.push(problem("acl", false, text));
+        }
+        report.refuses_deny_acl = found.has_lost_denial;
+        report.missing_acls = found.missing;
+
+        let uncovered = defaults::Uncovered::new(state.access(), &source, &report.topics, groups);
+        let difference = defaults::compare(link, layout, state.access(), &source, &uncovered).await;
+        report.problems.extend(difference);
+    }
+}
+
+impl AclDifferences {
+    fn problems(&self, state: &State) -> Vec<SourceProblem> {
+        let warnings = self.warnings.iter();
+        let mut problems = Vec::from_iter(warnings.map(|text| problem("acl", false, text)));
+
+        for acl in &self.withheld {
+            let text = format!(
+                "{} is withheld, because it could admit a user whom an unusable ACL denies",
+                describe(acl)
+            );
+            problems.push(problem("acl", true, text));
+        }
+
+        if state.level() < Level::INTEGRITY && !self.missing.is_empty() {
+            let text = "ACLs that are copied below feature level 17 count as local, so a revocation does not remove them";
+            problems.push(problem("acl", false, text));
+        }
+        problems
+    }
+
+    /// Names the principals to whom only this cluster allows something.
+    pub(super) fn local_grants(&self) -> Option<String> {
+        let grants = self
+            .local
+            .iter()
+            .filter(|it| it.permission == Permission::Allow);
+        let users =
+            BTreeSet::from_iter(grants.map(|it| it.user.as_ref().map_or("*", UserName::as_str)));
+        if users.is_empty() {
+            return None;
+        }
+
+        let users = listed(users.iter().map(|it| format!("'{it}'")));
+        Some(format!(
+            "when the source's ACLs were last read, only this cluster had some that allow {users}"
+        ))
+    }
+
+    /// One sentence for each difference by which this cluster may admit a user whom the source no longer does.
+    pub(super) fn changes(
+        &self,
+        name: &MirrorName,
+        is_source_readable: bool,
+    ) -> impl Iterator<Item = String> {
+        let sentence = move |verb: &str, command: &str, acl: &Acl| {
+            let change = format!("the source has {verb} {}", describe(acl));
+            match is_source_readable {
+                true => format!("{change}:  floe mirror acls {name} --apply"),
+                false => format!("{change}; do the same here with floe acl {command}"),
+            }
+        };
+
+        let revoked = self
+            .revoked
+            .iter()
+            .map(move |acl| sentence("revoked", "remove", acl));
+        let denied = self
+            .new_denials
+            .iter()
+            .map(move |acl| sentence("added", "add", acl));
+        revoked.chain(denied)
+    }
+}
+
+fn compare_users(access: &Access, users: &[String], comparison: &mut AccessComparison) {
+    for name in BTreeSet::from_iter(users) {
+        match UserName::new(name.as_str()) {
+            Ok(user) if access.user(&user).is_some() => {}
+            Ok(user) => comparison.missing_users.push(user),
+            Err(error) => {
+                let text = format!("Floe cannot have the user {:?}: {error}", shortened(name));
+                comparison.problems.push(problem("user", false, text));
+            }
+        }
+    }
+}
+
+/// Kafka lists no user who logs in with PLAIN, a certificate or a token, so only their ACLs reveal them.
+fn compare_principals(access: &Access, source: &SourceAcls, comparison: &mut AccessComparison) {
+    let mut unknown = BTreeSet::new();
+    let mut numeric = BTreeSet::new();
+
+    for acl in source.acls.iter().flatten() {
+        if let SourceAcl::Valid(acl) = acl
+            && let Some(user) = &acl.user
+            && !user.is_group()
+            && access.user(user).is_none()
+            && comparison.missing_users.binary_search(user).is_err()
+        {
+            if user.as_str().bytes().all(|it| it.is_ascii_digit()) {
+                numeric.insert(user);
+            }
+            if acl.permission == Permission::Allow {
+                unknown.insert(user.clone());
+            }
+        }
+    }
+    comparison.unknown_principals.extend(unknown);
+
+    if !numeric.is_empty() {
+        let text = format!(
+            "ACLs name the numeric principals {}, as Confluent Cloud does for its accounts; they apply only to users of exactly these names",
+            listed(numeric)
+        );
+        comparison.problems.push(problem("user", false, text));
+    }
+}
+
+fn compare_quotas(access: &Access, quotas: Vec<SourceQuota>, comparison: &mut AccessComparison) {
+    let local: BTreeMap<_, _> = access.quotas().collect();
+
+    for quota in quotas {
+        match quota {
+            SourceQuota::Valid(entity, key, rate) => {
+                if local.get(&entity).and_then(|rates| rates.get(&key)) != Some(&rate) {
+                    comparison
+                        .missing_quotas
+                        .push(MissingQuota { entity, key, rate });
+                }
+            }
+            SourceQuota::Unsupported(quota) => {
+                let text = format!("Floe does not support the quota {}", shortened(&quota));
+                comparison.problems.push(problem("quota", false, text));
+            }
+        }
+    }
+}

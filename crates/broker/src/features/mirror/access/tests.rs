@@ -1,0 +1,214 @@
+//! Copies ACLs into a metadata state, and asks that state whom it admits.
+
+use floe_access::{
+    AccessChange, AccessEdit, Acl, AclHost, NamePattern, Operation, Principal, Resource,
+    ResourceKind,
+};
+use floe_kafka_client::AclScope;
+use floe_metadata::{Command, NodeRegistration, apply};
+use floe_model::{ClusterId, Incarnation, NodeId, NodeUuid};
+
+use super::*;
+
+struct Standby(State);
+
+impl Standby {
+    fn new() -> Self {
+        let seed = NodeRegistration {
+            node_id: NodeId(1),
+            node_uuid: NodeUuid([1; 16]),
+            incarnation: Incarnation(1),
+            client_addr: "host:1".to_owned(),
+            peer_addr: "host:2".to_owned(),
+            kafka_addr: None,
+            http_addr: None,
+            rack: None,
+        };
+
+        let mut standby = Self(State::default());
+        standby.apply(Command::Form {
+            cluster_id: ClusterId([1; 16]),
+            name: "floe".to_owned(),
+            seeds: vec![seed],
+            at_ms: 1,
+        });
+        standby.apply(Command::RaiseLevel {
+            level: Level::INTEGRITY,
+            at_ms: 1,
+        });
+        standby
+    }
+
+    /// Every command is followed by a restart from a snapshot.
+    fn apply(&mut self, command: Command) {
+        apply(&mut self.0, command).unwrap();
+        self.0 = State::from_snapshot(&self.0.snapshot()).unwrap();
+    }
+
+    fn alter(&mut self, change: impl Into<AccessChange>) {
+        self.apply(Command::AlterAccessWithRanges {
+            changes: vec![change.into()],
+            seed: [1; 32],
+        });
+    }
+
+    fn edit(&mut self, source: &str, edit: AclEdit) {
+        self.apply(Command::CopyAcls {
+            source_cluster: source.to_owned(),
+            edits: vec![edit],
+            seed: [1; 32],
+        });
+    }
+
+    fn compare(&self, source: &str, acls: &[SourceAcl]) -> AclDifferences {
+        AclDifferences::new(&self.0, source, Some(acls), false)
+    }
+
+    fn copy(&mut self, source: &str, acls: &[SourceAcl]) -> AclDifferences {
+        let found = self.compare(source, acls);
+        for edit in found.edits() {
+            self.edit(source, edit);
+        }
+
+        assert_eq!(self.compare(source, acls).edits(), []);
+        found
+    }
+
+    fn admits(&self, user: &str, topic: &str) -> bool {
+        let mut principal = Principal::anonymous([10, 0, 0, 1].into());
+        principal.user = UserName::new(user).ok();
+        self.0
+            .access()
+            .may(&principal, Operation::Read, Resource::Topic(topic))
+    }
+}
+
+fn allow(user: &str, topic: &str) -> Acl {
+    Acl {
+        kind: ResourceKind::Topic,
+        name: match topic.strip_suffix('*') {
+            Some(prefix) => NamePattern::Prefix(prefix.to_owned()),
+            None => NamePattern::Exactly(topic.to_owned()),
+        },
+        user: UserName::new(user).ok(),
+        permission: Permission::Allow,
+        operation: Some(Operation::Read),
+        host: AclHost::Any,
+    }
+}
+
+fn deny(user: &str, topic: &str) -> Acl {
+    Acl {
+        permission: Permission::Deny,
+        ..allow(user, topic)
+    }
+}
+
+fn unusable(acl: Acl) -> SourceAcl {
+    let scope = AclScope {
+        kind: acl.kind,
+        name: acl.name.clone(),
+        denial: (acl.permission == Permission::Deny).then_some(acl),
+    };
+    SourceAcl::Refused {
+        text: String::new(),
+        scope: Some(scope),
+    }
+}
+
+#[test]
+fn a_revocation_removes_only_what_was_copied_from_that_source() {
+    let users = ["copied", "earlier", "adopted", "shared"];
+    let acls = users.map(|user| SourceAcl::Valid(allow(user, "pay")));
+    let mut standby = Standby::new();
+
+    standby.alter(AclEdit::Add(allow("earlier", "pay")));
+    standby.copy("east", &acls);
+    standby.copy("west", &acls[3..]);
+    assert_eq!(
+        AclDifferences::new(&standby.0, "east", None, false).edits(),
+        []
+    );
+
+    // The administrator's change comes between the comparison and its edits.
+    let revocation = standby.compare("east", &[]);
+    standby.alter(AclEdit::Add(allow("adopted", "pay")));
+    for edit in revocation.edits() {
+        standby.edit("east", edit);
+    }
+    assert_eq!(revocation.local, [allow("earlier", "pay")]);
+    assert_eq!(
+        users.map(|it| standby.admits(it, "pay")),
+        [false, true, true, true]
+    );
+
+    standby.copy("west", &[]);
+    assert!(!standby.admits("shared", "pay"));
+    assert_eq!(standby.0.copied_acls(), State::default().copied_acls());
+}
+
+#[test]
+fn a_removed_acl_is_forgotten() {
+    let mut standby = Standby::new();
+
+    standby.copy("east", &[SourceAcl::Valid(allow("ann", "pay"))]);
+    standby.alter(AclEdit::Remove(allow("ann", "pay")));
+
+    assert_eq!(standby.0.copied_acls(), State::default().copied_acls());
+}
+
+#[test]
+fn an_unusable_denial_withholds_only_what_it_may_restrict() {
+    let allowed = [
+        allow("*", "pay*"),
+        allow("ann", "payroll"),
+        allow("bob", "news"),
+    ];
+    let mut acls = allowed.map(SourceAcl::Valid).to_vec();
+    let mut standby = Standby::new();
+    standby.copy("east", &acls);
+
+    acls.push(unusable(deny("bob", "payroll")));
+    assert_eq!(standby.copy("east", &acls).withheld, [allow("*", "pay*")]);
+    assert!(!standby.admits("bob", "payroll"));
+    assert!(standby.admits("ann", "payroll") && standby.admits("bob", "news"));
+
+    standby.alter(AclEdit::Add(allow("*", "pay*")));
+    assert_eq!(standby.copy("east", &acls).withheld, []);
+
+    acls.push(SourceAcl::Valid(deny("Group:interns", "news")));
+    assert_eq!(standby.copy("east", &acls).withheld, [allow("bob", "news")]);
+}
+
+#[test]
+fn no_step_of_a_copy_admits_a_user_whom_the_source_has_always_denied() {
+    let versions = [
+        vec![SourceAcl::Valid(allow("ann", "pay"))],
+        vec![unusable(allow("ann", "pay"))],
+        vec![
+            SourceAcl::Valid(allow("*", "pay")),
+            SourceAcl::Valid(deny("eve", "p*")),
+        ],
+        vec![
+            SourceAcl::Valid(allow("*", "p*")),
+            unusable(deny("eve", "pay")),
+        ],
+        Vec::new(),
+    ];
+
+    for is_allowed in [false, true] {
+        for first in &versions[..4] {
+            for second in &versions {
+                let mut standby = Standby::new();
+                standby.alter(AccessEdit::SetWithoutRules { is_allowed });
+                standby.copy("east", first);
+                assert!(!standby.admits("eve", "pay"), "{first:?}");
+
+                for edit in standby.compare("east", second).edits() {
+                    standby.edit("east", edit);
+                    assert!(!standby.admits("eve", "pay"), "{first:?} to {second:?}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Copies the final position of one consumer group or queue, so that its members can move (`floe mirror wait`).
+//!
+//! It waits only for the group's own partitions, because the source still has the group's output.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use floe_kafka_client::SourceGroup;
+use floe_model::{GroupName, Level, MirrorName};
+use floe_rpc::MirrorOutcome;
+
+use super::barrier::Positions;
+use super::queues::{Queue, read_settings};
+use super::view::View;
+use crate::error::Error;
+use crate::features::mirror::Mirroring;
+use crate::features::mirror::peers::Offsets;
+use crate::features::mirror::plan::{each_end, place};
+
+/// An offset that was lowered to a moving end is reached only if the request waits for it.
+const ATTEMPTS: u32 = 10;
+const PAUSE: Duration = Duration::from_millis(50);
+
+impl Mirroring {
+    /// Copies the offsets if the group has no members at the source, and the mirror has reached them.
+    pub(in crate::features::mirror) async fn copy_group(
+        &self,
+        name: &MirrorName,
+        group: &GroupName,
+    ) -> Result<MirrorOutcome, Error> {
+        let view = View::take(self, name).await?;
+        let all = view.link.source.groups(&view.layout).await?;
+        let found = all
+            .into_iter()
+            .find(|it| it.name == group.as_str() && (it.other_type.is_none() || it.is_queue()));
+        let Some(found) = found else {
+            return Err(Error::invalid_request(
+                "the source has no such consumer group or queue that its user may describe",
+            ));
+        };
+
+        if view.link.source.has_members(&found).await? {
+            return Ok(MirrorOutcome::NotYet(
+                "it has members at the source".to_owned(),
+            ));
+        }
+        if found.is_queue() {
+            return Box::pin(copy_queue(&view, found)).await;
+        }
+        Box::pin(copy_offsets(&view, group, &found)).await
+    }
+}
+
+fn copied(positions: &Positions) -> MirrorOutcome {
+    MirrorOutcome::Copied(u32::try_from(positions.len()).unwrap_or(u32::MAX))
+}
+
+async fn copy_offsets(
+    view: &View<'_>,
+    group: &GroupName,
+    found: &SourceGroup,
+) -> Result<MirrorOutcome, Error> {
+    let read_at_ms = view.mirroring.core.clock.wall_ms();
+    let mut offsets = Offsets::new();
+    for one in view.link.source.offsets(found, true).await? {
+        match (view.local_key(&one.topic, one.index), one.committed) {
+            (Some(key), Some((offset, metadata))) => offsets.push((key, offset, metadata)),
+            (Some(_), None) => {
+                return Ok(MirrorOutcome::NotYet(
+                    "it has an open transaction at the source".to_owned(),
+                ));
+            }
+            (None, _) => {}
+        }
+    }
+
+    let mut positions: Positions = offsets
+        .iter()
+        .map(|(key, offset, _)| (*key, *offset))
+        .collect();
+    if let Some(obstacle) = reach(view, &mut positions).await? {
+        return Ok(MirrorOutcome::NotYet(obstacle));
+    }
+    for (key, offset, _) in &mut offsets {
+        *offset = positions.get(key).copied().unwrap_or(*offset);
+    }
+
+    match view
+        .mirroring
+        .store_offsets(group, read_at_ms, &offsets)
+        .await?
+    {
+        Some(true) => Ok(copied(&positions)),
+        Some(false) => Err(Error::invalid_request(
+            "the group has committed other offsets in this cluster, or a queue has its name; stop and delete it here first",
+        )),
+        None => Err(Error::invalid_request(
+            "the group has members in this cluster; stop them first",
+        )),
+    }
+}
+
+async fn copy_queue(view: &View<'_>, found: SourceGroup) -> Result<MirrorOutcome, Error> {
+    if !view.is_at_level() {
+        return Err(Error::invalid_request(format!(
+            "copying a queue requires feature level {}",
+            Level::INTEGRITY
+        )));
+    }
+
+    let mut queue = Queue::read(view, found).await?;
+    if view.state.is_queue_used_here(&queue.name) {
+        return Err(Error::invalid_request(
+            "the queue is used in this cluster; stop and delete it here first",
+        ));
+    }
+    if let Some(obstacle) = reach(view, &mut queue.starts).await? {
+        return Ok(MirrorOutcome::NotYet(obstacle));
+    }
+
+    let mut remarks = Vec::new();
+    let settings = read_settings(
+        &view.link,
+        &view.state,
+        &queue.name,
+        &queue.at_source,
+        &mut remarks,
+    )
+    .await;
+    if settings.is_none()
+        && view
+            .state
+            .shares()
+            .settings(&queue.name)
+            .overrides()
+            .is_empty()
+    {
+        return Err(Error::invalid_request(format!(
+            "the queue would discard failed jobs, because it {}; correct that, or configure the queue in this cluster",
+            remarks.join(", and ")
+        )));
+    }
+
+    queue.store(view, &queue.starts, settings).await?;
+    Ok(copied(&queue.starts))
+}
+
+/// Lowers the positions to the source's ends, as the rounds do. Returns why the mirror has not reached them yet.
+async fn reach(view: &View<'_>, positions: &mut Positions) -> Result<Option<String>, Error> {
+    if positions.is_empty() {
+        return Err(Error::invalid_request(
+            "the group has no offsets in the topics that the mirror follows",
+        ));
+    }
+
+    let topics: BTreeSet<_> = positions.keys().map(|it| it.topic_id).collect();
+    let ends = view
+        .link
+        .ends(&view.state, &view.layout, |id| topics.contains(id))
+        .await;
+    for (key, end) in each_end(&ends) {
+        if let Some((position, end)) = positions.get_mut(&key).zip(end) {
+            *position = end.min(*position);
+        }
+    }
+
+    for _ in 1..ATTEMPTS {
+        if first_unreached(view, positions).await?.is_none() {
+            return Ok(None);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    first_unreached(view, positions).await
+}
+
+async fn first_unreached(view: &View<'_>, positions: &Positions) -> Result<Option<String>, Error> {
+    let progress = view
+        .mirroring
+        .progress_of(&view.state, &view.link.name)
+        .await;
+
+    for (key, offset) in positions {
+        let place = place(&view.state, *key);
+        match progress.get(key) {
+            Some(it) if it.end >= *offset => {}
+            Some(it) if it.has_ended || it.is_stopped => {
+                return Err(Error::invalid_request(format!(
+                    "the mirror of {place} has ended before the group's offset {offset}"
+                )));
+            }
+            _ => return Ok(Some(format!("{place} has not reached its offset {offset}"))),
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,280 @@
+//! Translates the settings of a source's topic into those of its copy.
+//!
+//! Invariant: no setting keeps a topic from being copied. If Floe cannot use one that decides what is deleted, the copy
+//! keeps more than the source, never less.
+
+use std::collections::BTreeMap;
+
+use floe_kafka_client::SourceSetting;
+use floe_metadata::{
+    ConfigError, Effect, MIRRORED_SETTINGS, State, SubjectStrategy, TopicConfig, setting,
+};
+use floe_model::{Level, TopicName};
+use floe_rpc::SourceProblem;
+
+use super::peers::shortened;
+use super::plan::problem;
+
+const FOREVER: &str = "9223372036854775807";
+const DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
+const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
+/// The settings with which Kafka, Confluent and Redpanda move records to a bucket.
+const TIERING: [&str; 3] = [
+    "remote.storage.enable",
+    "confluent.tier.enable",
+    "redpanda.remote.write",
+];
+
+type Found = BTreeMap<String, SourceSetting>;
+
+/// The settings of a copy.
+#[derive(Debug, Default)]
+pub(super) struct Settings {
+    pub(super) configs: BTreeMap<String, String>,
+    /// The settings that return to their defaults.
+    pub(super) resets: Vec<String>,
+    /// Whether the source accepts batches that Floe does not.
+    pub(super) allows_large_batches: bool,
+    pub(super) is_tiered: bool,
+    pub(super) problems: Vec<SourceProblem>,
+    /// The problems that matter enough for the status.
+    pub(super) unfollowed: Vec<String>,
+}
+
+fn is_on(found: &Found, key: &str) -> bool {
+    found
+        .get(key)
+        .is_some_and(|it| it.value.trim().eq_ignore_ascii_case("true"))
+}
+
+/// The value with which a setting deletes nothing, if it is one that deletes records.
+fn keeping_all(key: &str) -> Option<&'static str> {
+    match key {
+        "cleanup.policy" => Some(""),
+        "retention.ms" | "retention.bytes" => Some("-1"),
+        "delete.retention.ms" => Some(FOREVER),
+        _ => None,
+    }
+}
+
+/// Before Kafka 3.6, one setting limited timestamps in both directions. Until 4.0, it is the default of both limits.
+fn split_timestamp_difference(found: &mut Found) {
+    let Some(difference) = found.remove("message.timestamp.difference.max.ms") else {
+        return;
+    };
+
+    for key in [
+        "message.timestamp.before.max.ms",
+        "message.timestamp.after.max.ms",
+    ] {
+        if found.get(key).is_none_or(|it| it.value == FOREVER) {
+            found.insert(key.to_owned(), difference.clone());
+        }
+    }
+}
+
+impl Settings {
+    pub(super) fn new(state: &State, topic: &TopicName, mut found: Found) -> Self {
+        let mut settings = Self {
+            is_tiered: TIERING.iter().any(|key| is_on(&found, key)),
+            ..Self::default()
+        };
+
+        split_timestamp_difference(&mut found);
+        for key in MIRRORED_SETTINGS {
+            if let Some(setting) = found.remove(key) {
+                settings.copy(topic, key, &setting.value);
+            }
+        }
+
+        // It is never turned off, because a queue of this cluster may rely on it.
+        if is_on(&found, DEAD_LETTERS) {
+            settings.copy(topic, DEAD_LETTERS, "true");
+        }
+        found.remove(DEAD_LETTERS);
+
+        for part in ["key", "value"] {
+            settings.copy_validation(state, topic, part, &mut found);
+        }
+
+        for (key, left) in found.into_iter().filter(|it| it.1.is_own) {
+            let fate = match setting(&key) {
+                None => "which Floe does not support",
+                Some(known) if known.effect == Effect::Honoured => "which is not copied",
+                Some(_) => "which has no effect in Floe",
+            };
+            let pair = shortened(&format!("{key}={}", left.value));
+            settings.warn(&format!("the topic '{topic}' has {pair}, {fate}"));
+        }
+        settings
+    }
+
+    fn warn(&mut self, text: &str) {
+        self.problems.push(problem("setting", false, text));
+    }
+
+    fn warn_in_status(&mut self, text: String) {
+        self.warn(&text);
+        self.unfollowed.push(text);
+    }
+
+    fn copy(&mut self, topic: &TopicName, key: &str, value: &str) {
+        let Some(row) = setting(key) else {
+            return;
+        };
+        let unusable = || {
+            let pair = shortened(&format!("{key}={value}"));
+            format!("the topic '{topic}' cannot keep {pair}")
+        };
+
+        let copied = match (row.canonical(value), keeping_all(key)) {
+            (Ok(value), _) => value,
+            // Kafka and Redpanda read any negative limit as none.
+            (Err(ConfigError::OutOfRange { value: ..0, .. }), Some(all)) => all.to_owned(),
+            (Err(_), Some(all)) => {
+                self.warn_in_status(format!(
+                    "{}, and gets {all:?}, which deletes nothing",
+                    unusable()
+                ));
+                all.to_owned()
+            }
+            (
+                Err(ConfigError::OutOfRange {
+                    value: 0.., max, ..
+                }),
+                None,
+            ) if key == MAX_MESSAGE_BYTES => {
+                let text = format!(
+                    "the topic '{topic}' allows batches of {value} bytes, and one above 16 MiB would stop its mirror"
+                );
+                self.problems.push(problem("batch", false, text));
+                self.allows_large_batches = true;
+                max.to_string()
+            }
+            (
+                Err(ConfigError::OutOfRange {
+                    value: number @ 1..,
+                    min,
+                    max,
+                    ..
+                }),
+                None,
+            ) => {
+                let nearest = number.clamp(min, max);
+                self.warn(&format!("{}, and gets {nearest}", unusable()));
+                nearest.to_string()
+            }
+            (Err(_), None) => {
+                self.warn(&format!("{}, and gets this cluster's default", unusable()));
+                return self.resets.push(key.to_owned());
+            }
+        };
+        self.configs.insert(key.to_owned(), copied);
+    }
+
+    /// Copies the validation of keys or values, unless it would make the promoted topic refuse every record.
+    fn copy_validation(&mut self, state: &State, topic: &TopicName, part: &str, found: &mut Found) {
+        let switch = format!("confluent.{part}.schema.validation");
+        let strategy = format!("confluent.{part}.subject.name.strategy");
+        let validates = is_on(found, &switch);
+        let named_strategy = found.remove(&strategy);
+
+        // Apache Kafka has no such setting, so a local one stays.
+        if found.remove(&switch).is_none() {
+            return;
+        }
+        if !validates {
+            return self.resets.extend([switch, strategy]);
+        }
+
+        let mut wanted = BTreeMap::from([(switch.clone(), "true".to_owned())]);
+        wanted.extend(named_strategy.map(|it| (strategy, it.value)));
+        let obstacle = match TopicConfig::new(wanted.clone(), 1, state.level()) {
+            Ok(config) if has_subject(state, topic, part, &config) => {
+                return self.configs.extend(wanted);
+            }
+            Ok(_) => "until this cluster's registry has a subject for it",
+            Err(_) if state.level() < Level::INTEGRITY => "below feature level 17",
+            Err(_) => "with a strategy that Floe does not support",
+        };
+
+        self.warn_in_status(format!(
+            "the topic '{topic}' does not get {switch}=true {obstacle}"
+        ));
+        self.resets.push(switch);
+    }
+}
+
+fn has_subject(state: &State, topic: &TopicName, part: &str, config: &TopicConfig) -> bool {
+    let strategy = config.key_subjects().or(config.value_subjects());
+    let prefix = format!("{topic}-");
+
+    state.schemas().subjects().any(|subject| {
+        let rest = subject.as_str().strip_prefix(&prefix);
+        match strategy {
+            Some(SubjectStrategy::Topic) => rest == Some(part),
+            Some(SubjectStrategy::TopicAndRecord) => rest.is_some(),
+            Some(SubjectStrategy::Record) | None => true,
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn inherited(pairs: &[(&str, &str)]) -> Settings {
+        let found = pairs.iter().map(|&(key, value)| {
+            let value = value.to_owned();
+            (
+                key.to_owned(),
+                SourceSetting {
+                    value,
+                    is_own: false,
+                },
+            )
+        });
+        Settings::new(
+            &State::default(),
+            &TopicName::new("t").unwrap(),
+            found.collect(),
+        )
+    }
+
+    #[test]
+    fn an_unusable_value_blocks_nothing_and_never_deletes_more() {
+        for (key, value, expected, warnings) in [
+            ("retention.bytes", "-2", Some("-1"), 0),
+            ("delete.retention.ms", "-1", Some(FOREVER), 0),
+            ("retention.ms", "soon", Some("-1"), 1),
+            ("cleanup.policy", "none", Some(""), 1),
+            ("segment.bytes", "1024", Some("1048576"), 1),
+            ("segment.ms", "-1", None, 1),
+            ("max.message.bytes", "99999999", Some("16777216"), 1),
+            ("confluent.key.schema.validation", "true", None, 1),
+            (DEAD_LETTERS, "true", Some("true"), 0),
+            (DEAD_LETTERS, "false", None, 0),
+        ] {
+            let copy = inherited(&[(key, value), ("compression.type", "lz4")]);
+
+            assert_eq!(copy.configs.get(key).map(String::as_str), expected, "{key}");
+            assert_eq!(copy.configs["compression.type"], "lz4");
+            assert_eq!(copy.problems.len(), warnings, "{copy:?}");
+            assert!(copy.problems.iter().all(|it| !it.is_blocking));
+            TopicConfig::new(copy.configs, 1, Level::NEWEST).unwrap();
+        }
+    }
+
+    #[test]
+    fn the_timestamp_difference_limits_each_direction_without_a_limit_of_its_own() {
+        let before = "message.timestamp.before.max.ms";
+        let after = "message.timestamp.after.max.ms";
+        let difference = ("message.timestamp.difference.max.ms", "60");
+
+        let old = inherited(&[difference]).configs;
+        assert_eq!([&old[before], &old[after]], ["60", "60"]);
+
+        let newer = inherited(&[difference, (before, FOREVER), (after, "5")]).configs;
+        assert_eq!([&newer[before], &newer[after]], ["60", "5"]);
+    }
+}

@@ -1,0 +1,241 @@
+//! Tells the operator which queues and schemas a failover would lack, and keeps their ids from being used again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use floe_kafka_client::Layout;
+use floe_metadata::{Command, MirrorEdit, SchemaEdit, State, Topic};
+use floe_model::{GroupName, Level, MirrorName, TopicName, selects};
+use floe_rpc::{MirrorNotes, SourceProblem};
+
+use super::Mirroring;
+use super::controller::queues;
+use super::link::Link;
+use super::peers::shortened;
+use super::plan::problem;
+use crate::config::registries::SourceRegistry;
+use crate::error::Error;
+use crate::metadata::METADATA_TIMEOUT;
+
+/// How many problems of each kind the status lists, and how long each may be.
+const PROBLEMS_MAX: usize = 20;
+const PROBLEM_CHARS_MAX: usize = 500;
+/// Each takes two round trips. The status reports on the others.
+const QUEUES_EXAMINED_MAX: usize = 50;
+/// A hanging registry must not make a check or an addition time out.
+const REGISTRY_PATIENCE: Duration = Duration::from_secs(4);
+
+/// What the controller's latest passes could not copy.
+#[derive(Default)]
+pub(super) struct StandbyProblems {
+    pub(super) queues: Vec<String>,
+    pub(super) schemas: Vec<String>,
+}
+
+fn listed(problems: &[String], kind: &str) -> Vec<String> {
+    let printable = |text: &String| -> String {
+        let characters = text.chars().filter(|it| !it.is_control());
+        characters.take(PROBLEM_CHARS_MAX).collect()
+    };
+
+    let mut listed: Vec<_> = problems.iter().take(PROBLEMS_MAX).map(printable).collect();
+    if problems.len() > PROBLEMS_MAX {
+        listed.push(format!(
+            "{kind} have {} more problems",
+            problems.len() - PROBLEMS_MAX
+        ));
+    }
+    listed
+}
+
+impl Mirroring {
+    pub(super) fn note_standby(
+        &self,
+        name: &MirrorName,
+        change: impl FnOnce(&mut StandbyProblems),
+    ) {
+        change(
+            self.standby_problems
+                .lock()
+                .entry(name.clone())
+                .or_default(),
+        );
+    }
+
+    /// The controller's notes, with the problems of queues and schemas.
+    pub(super) fn all_notes(&self) -> BTreeMap<MirrorName, MirrorNotes> {
+        let mut all = self.notes.lock().clone();
+
+        for (name, problems) in &*self.standby_problems.lock() {
+            if let Some(notes) = all.get_mut(name) {
+                notes
+                    .problems
+                    .extend(listed(&problems.queues, "groups and queues"));
+                notes.problems.extend(listed(&problems.schemas, "schemas"));
+            }
+        }
+        all
+    }
+
+    pub(super) async fn source_registry(
+        &self,
+        name: &MirrorName,
+    ) -> Result<Option<Box<dyn SourceRegistry>>, String> {
+        match &self.core.config.mirror.registries {
+            Some(registries) => registries.open(name).await,
+            None => Ok(None),
+        }
+    }
+
+    /// What the mirror does not even try to copy. That is no fault, because the source may have none of it.
+    pub(crate) async fn omissions(&self, name: &MirrorName) -> Vec<String> {
+        if self.core.metadata.state().level() < Level::INTEGRITY {
+            return vec![format!(
+                "queues and schemas are not copied below feature level {}",
+                Level::INTEGRITY
+            )];
+        }
+
+        match self.source_registry(name).await {
+            Ok(None) => vec![
+                "schemas are not copied, because the source's file names no registry".to_owned(),
+            ],
+            Ok(Some(_)) | Err(_) => Vec::new(),
+        }
+    }
+
+    /// Skips the schema ids that the source may have used, and returns the edits that make the topics writable.
+    pub(super) async fn failover(
+        &self,
+        state: &State,
+        name: &MirrorName,
+        topics: &[&Topic],
+    ) -> Result<Vec<MirrorEdit>, Error> {
+        // Skipping for each topic would use up the ids. At a lower level, the first registration skips them.
+        let is_first = !state
+            .mirrored_topics(name)
+            .any(|(_, it)| it.has_failed_over());
+        let following = state
+            .mirrored_topics(name)
+            .filter(|(_, it)| !it.is_promoted())
+            .count();
+        let is_last = (1..=topics.len()).contains(&following);
+
+        if (is_first || is_last) && state.level() >= Level::SCHEMAS {
+            let id = state.last_lost_schema_id(self.core.env.rng.next_u64());
+            let command = Command::EditSchemas(Box::new(SchemaEdit::ReserveIds(id)));
+            self.core.propose_once(&command, METADATA_TIMEOUT).await?;
+        }
+
+        Ok(topics
+            .iter()
+            .map(|it| MirrorEdit::Promote(it.topic_id, None))
+            .collect())
+    }
+
+    /// Finds out which queues of `topics`, and which schemas, would not follow.
+    pub(super) async fn examine_standby(
+        &self,
+        link: &Link,
+        state: &State,
+        layout: &Layout,
+        topics: &[TopicName],
+        group_patterns: &[String],
+    ) -> Vec<SourceProblem> {
+        let mut problems =
+            Box::pin(examine_queues(link, state, layout, topics, group_patterns)).await;
+
+        for omission in self.omissions(&link.name).await {
+            problems.push(problem("schema", false, omission));
+        }
+        if let Err(why) = self.try_registry(&link.name).await {
+            problems.push(problem(
+                "schema",
+                true,
+                format!("schemas are not copied: {why}"),
+            ));
+        }
+        if state.mirrors().get(&link.name).is_none() && state.schemas().version_count() > 0 {
+            let text = "this cluster has schemas already; if the source uses one of their ids for another schema, its records decode wrongly here";
+            problems.push(problem("schema", false, text));
+        }
+        problems
+    }
+
+    async fn try_registry(&self, name: &MirrorName) -> Result<(), String> {
+        let Some(registry) = self.source_registry(name).await? else {
+            return Ok(());
+        };
+
+        match tokio::time::timeout(REGISTRY_PATIENCE, registry.all_subjects()).await {
+            Ok(subjects) => subjects.map(drop),
+            Err(_) => Err("the source's registry has not responded in time".to_owned()),
+        }
+    }
+}
+
+async fn examine_queues(
+    link: &Link,
+    state: &State,
+    layout: &Layout,
+    topics: &[TopicName],
+    patterns: &[String],
+) -> Vec<SourceProblem> {
+    let mut all = match link.source.groups(layout).await {
+        Ok(all) => all,
+        Err(error) => {
+            return vec![problem(
+                "group",
+                true,
+                format!("the queues cannot be listed: {error}"),
+            )];
+        }
+    };
+    all.retain(|it| it.is_queue() && selects(patterns, &it.name));
+
+    let mut problems = Vec::new();
+    if all.len() > QUEUES_EXAMINED_MAX {
+        let text = format!(
+            "only {QUEUES_EXAMINED_MAX} of {} queues were checked",
+            all.len()
+        );
+        problems.push(problem("group", false, text));
+        all.truncate(QUEUES_EXAMINED_MAX);
+    }
+
+    let is_selected = |name: &str| topics.iter().any(|it| it.as_str() == name);
+    for queue in all {
+        let about = |is_blocking: bool, text: &str| {
+            problem(
+                "group",
+                is_blocking,
+                format!("the queue {:?} {text}", shortened(&queue.name)),
+            )
+        };
+
+        let obstacle = match (
+            link.source.queue_starts(&queue).await,
+            GroupName::new(queue.name.clone()),
+        ) {
+            (Ok(starts), _) if !starts.iter().any(|it| is_selected(&it.topic)) => continue,
+            (Err(error), _) => error.to_string(),
+            (_, Err(_)) => "Floe does not accept its name".to_owned(),
+            _ if state.level() < Level::INTEGRITY => {
+                format!("that requires feature level {}", Level::INTEGRITY)
+            }
+            (Ok(_), Ok(name)) => {
+                let mut remarks = Vec::new();
+                queues::read_settings(link, state, &name, &queue, &mut remarks).await;
+                if state.is_queue_used_here(&name) {
+                    remarks.push(
+                        "is used in this cluster, so it follows only in a failback".to_owned(),
+                    );
+                }
+                problems.extend(remarks.iter().map(|it| about(false, it)));
+                continue;
+            }
+        };
+        problems.push(about(true, &format!("is not copied: {obstacle}")));
+    }
+    problems
+}
