@@ -184,7 +184,11 @@ fn a_group_is_moved_only_to_offsets_that_exist_and_a_new_one_is_pointed_out() {
     assert!(said.contains("new group 'readers'"), "{said}");
     let described = json(&cluster.floe(&["group", "describe", "readers", "-o", "json"]));
     assert_eq!(described["partitions"][0]["committed_offset"], 3);
-    assert_eq!(seek("readers", "2"), (2, String::new()));
+
+    let (offset, said) = seek("readers", "2");
+    assert_eq!((offset, said.lines().count()), (2, 1), "{said}");
+    assert!(said.contains("about to reset"), "{said}");
+
     let (_, said) = seek("raeders", "start");
     assert!(said.contains("did you mean 'readers'?"), "{said}");
 }

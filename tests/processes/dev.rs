@@ -71,6 +71,14 @@ fn clusters_on_free_ports_run_side_by_side_and_keep_their_data() {
             refused(&floe(server, &["produce", "t"], nodes.as_bytes()), 0, &[]);
             let read = floe(server, &["consume", "t", "--until-end"], b"");
             assert_eq!(stdout(&read), format!("{nodes}\n").repeat(round));
+
+            // The file of the small cluster must not take the large one's replicas.
+            let applied = floe(
+                server,
+                &["apply", "-"],
+                b"[[topic]]\nname = 't'\nreplication = 1",
+            );
+            refused(&applied, if nodes == "1" { 0 } else { 2 }, &[]);
         }
     }
     let larger = home.path().join("3");
@@ -121,4 +129,50 @@ fn the_advertised_address_can_arrive_after_the_start() {
         b"",
     );
     assert!(stdout(&nodes).contains("localhost:32768"), "{nodes:?}");
+}
+
+#[test]
+fn a_file_and_settings_are_in_effect_once_the_addresses_are_printed() {
+    let home = TempDir::new().unwrap();
+    let file = home.path().join("shop.toml");
+    let replicated = "replication = 3\nmin.insync.replicas = 2";
+    fs::write(
+        &file,
+        crate::apply::SHOP.replace("partitions = 2", replicated),
+    )
+    .unwrap();
+
+    let arguments = [
+        file.to_str().unwrap(),
+        "--free-ports",
+        "--nodes=2",
+        "--set=topics.auto_create=false",
+    ];
+    let mut dev = Dev::start(&home.path().join("data"), &arguments);
+    let addresses = dev.addresses();
+    let server = addresses["server"].as_str().unwrap();
+
+    let export = stdout(&floe(server, &["export"], b""));
+    for part in [
+        "shop.orders",
+        "[[queue]]",
+        "[[schema]]",
+        "[[acl]]",
+        "[[quota]]",
+    ] {
+        assert!(export.contains(part), "{export}");
+    }
+
+    // One of these nodes is not the queue's coordinator.
+    for node in ["data/node-1", "data/node-2"] {
+        let local = format!("--local={}", home.path().join(node).display());
+        refused(&floe("", &["export", "--only=queues", &local], b""), 0, &[]);
+    }
+
+    refused(&floe(server, &["produce", "absent"], b"a"), 3, &[]);
+    refused(
+        &floe("", &["dev", "--free-ports", "--set=node.id=7"], b""),
+        2,
+        &["chooses node.id"],
+    );
 }

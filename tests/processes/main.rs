@@ -16,6 +16,7 @@
 )]
 
 mod administration;
+mod apply;
 mod bad_input;
 mod bad_start;
 mod chaos;
@@ -43,6 +44,7 @@ mod moves;
 mod no_loss;
 mod nodes;
 mod process;
+mod profiles;
 mod queues;
 mod rust_client;
 mod rust_fixture;

@@ -227,3 +227,40 @@ fn a_profile_that_overrides_the_environment_is_named() {
     );
     assert!(list_with("FLOE_SERVER", server).stderr.is_empty());
 }
+
+#[test]
+fn the_options_of_other_tools_do_what_their_users_expect() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &[]);
+    let creation = "topic create t --if-not-exists -p 1 -c retention.bytes=2Gi";
+    assert!(!String::from_utf8_lossy(&run(&node, creation, "").stderr).contains("warning"));
+
+    let differing = run(
+        &node,
+        "topic create t --if-not-exists -p 2 -c retention.bytes=5",
+        "",
+    );
+    refused(
+        &differing,
+        0,
+        &["partitions 1 instead of 2", "=2147483648 instead of 5"],
+    );
+
+    run(&node, "topic produce t", "a\nb\nc\n");
+    assert_eq!(
+        stdout(&run(&node, "topic consume t --offset -2 -n 2 -f %v", "")),
+        "bc"
+    );
+    assert_eq!(
+        stdout(&run(&node, "consume t --offset -9:end -f %v", "")),
+        "abc"
+    );
+    assert_eq!(
+        run(&node, "consume t -n 1 --format json", "").stdout,
+        run(&node, "consume t -n 1 -o json", "").stdout
+    );
+
+    run(&node, "group reset g -t t --to 1", "");
+    let groups = stdout(&run(&node, "group list -o json", ""));
+    assert!(groups.contains(r#""lag":2"#), "{groups}");
+}

@@ -1,13 +1,22 @@
 //! The arguments that several commands share.
 
+#[cfg(test)]
+mod conventions;
+pub(crate) mod leading;
+pub(crate) mod vocabulary;
+
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use floe_console::LogPosition;
+use serde::Serialize;
 
+use crate::connect::profiles;
 use crate::server::config::value::parse_duration;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
 use crate::ui::program::quoted;
 use crate::ui::stderr::say;
 
@@ -15,7 +24,7 @@ use crate::ui::stderr::say;
 pub(crate) const DEFAULT_SERVER: &str = "localhost:9192";
 
 /// Which cluster to talk to, and how long to wait for it.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ConnectArgs {
     /// Bootstrap nodes, as HOST:PORT[,HOST:PORT...]
     #[arg(
@@ -52,7 +61,7 @@ pub(crate) struct ConnectArgs {
         value_name = "FILE"
     )]
     pub(crate) token_file: Option<PathBuf>,
-    /// Take the servers, CA and user from this section of ~/.config/floe/profiles.toml
+    /// Take the servers, CA and user from this profile [default: the selected one, unless a server is named]
     #[arg(
         long,
         env = "FLOE_PROFILE",
@@ -81,9 +90,14 @@ pub(crate) fn here(server: &str) -> String {
     if let Some(flag) = ["--local", "--profile"].into_iter().find_map(repeated) {
         return flag;
     }
+
     // If `FLOE_SERVER` is set, put even the default address into the suggested command, because the variable may have
     // been set only for the running command.
-    let is_implied = server == DEFAULT_SERVER && std::env::var_os("FLOE_SERVER").is_none();
+    let is_implied = if profiles::is_any_selected() {
+        !is_server_named() && std::env::var_os("FLOE_PROFILE").is_none()
+    } else {
+        server == DEFAULT_SERVER && std::env::var_os("FLOE_SERVER").is_none()
+    };
     let server = match is_implied {
         true => String::new(),
         false => format!(" --server {server}"),
@@ -99,6 +113,24 @@ pub(crate) fn here(server: &str) -> String {
     std::iter::once(server)
         .chain(flags.filter_map(repeated))
         .collect()
+}
+
+/// Whether a flag or the environment names a server, so that the selected profile does not apply.
+pub(crate) fn is_server_named() -> bool {
+    typed("--server").is_some() || std::env::var_os("FLOE_SERVER").is_some()
+}
+
+/// Parses a duration for a flag such as `--days`, where a plain number has the flag's `unit`. Returns the number of units.
+pub(crate) fn parse_count_of(unit: Duration, text: &str) -> Option<u64> {
+    if let Ok(count) = text.parse() {
+        return Some(count);
+    }
+
+    let time_ms = parse_duration(text).ok()?.as_millis();
+    if !time_ms.is_multiple_of(unit.as_millis()) {
+        return None;
+    }
+    u64::try_from(time_ms / unit.as_millis()).ok()
 }
 
 /// Parses a position in which a plus sign is allowed, but does not mean a distance.
@@ -170,12 +202,31 @@ pub(crate) struct OutputArgs {
     pub(crate) output: OutputForm,
 }
 
+impl OutputArgs {
+    /// Prints the result of a change with `-o json`. People have read it on stderr.
+    pub(crate) fn json_only(self, result: &impl Serialize) -> Result<(), CommandError> {
+        let mut out = Stdout::new();
+        if self.output == OutputForm::Json {
+            out.json(result)?;
+        }
+        out.flush()
+    }
+}
+
+/// The consent to a change that destroys data or opens a cluster.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct ConfirmArgs {
+    /// Do not ask for confirmation
+    #[arg(short = 'y', long)]
+    pub(crate) yes: bool,
+}
+
 /// Forms of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OutputForm {
     /// Text for people to read
     Table,
-    /// One JSON document; for produce and consume, one JSON object per line
+    /// One JSON document; for records, one JSON object per line
     Json,
 }
 

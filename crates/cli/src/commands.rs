@@ -3,6 +3,7 @@
 //! Each command defines its arguments next to its code. Arguments that several commands share are in
 //! `arguments`.
 
+pub(crate) mod apply;
 pub(crate) mod bench;
 pub(crate) mod chaos;
 pub(crate) mod completions;
@@ -14,6 +15,7 @@ pub(crate) mod health_check;
 pub(crate) mod latest;
 pub(crate) mod operations;
 pub(crate) mod produce;
+pub(crate) mod profile;
 pub(crate) mod queue;
 pub(crate) mod schema;
 pub(crate) mod security;
@@ -26,6 +28,7 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 
 use self::operations::{cluster, doctor, log, node};
 use self::security::{access, acl, cert, quota, user};
+use crate::arguments::vocabulary::with_synonyms;
 use crate::reference;
 use crate::server::config;
 use crate::ui::failure::CommandError;
@@ -91,6 +94,16 @@ pub(crate) enum Command {
     /// Run the schema parsers for the parent process
     #[command(hide = true)]
     SchemaParser,
+    /// Make topics, queues, schemas, ACLs and quotas match a TOML file
+    ///
+    /// The whole file is checked before anything is changed. Topics, queues and schemas are never deleted. docs/apply.md
+    /// describes the file.
+    Apply(apply::ApplyArgs),
+    /// Print the topics, queues, schemas, ACLs and quotas as a file for floe apply
+    Export(apply::export::ExportArgs),
+    /// Store and select the connection options of clusters
+    #[command(subcommand)]
+    Profile(profile::ProfileCommand),
     /// List, describe and abort transactions
     #[command(subcommand)]
     Transaction(transaction::TransactionCommand),
@@ -157,6 +170,11 @@ pub(crate) enum Command {
     /// Print a generated page of the documentation
     #[command(subcommand, hide = true)]
     Reference(reference::ReferenceCommand),
+}
+
+/// All commands, with the synonyms of their verbs and flags.
+pub(crate) fn tree() -> clap::Command {
+    with_synonyms(Cli::command())
 }
 
 /// What `floe` alone prints.

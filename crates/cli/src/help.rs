@@ -6,10 +6,10 @@
 
 mod examples;
 
-use clap::{Arg, Args as _, Command, CommandFactory as _};
+use clap::{Arg, Args as _, Command};
 
 use crate::arguments::ConnectArgs;
-use crate::commands::Cli;
+use crate::commands;
 
 /// The id of the only connection option that every command describes in full.
 const SERVER: &str = "server";
@@ -18,7 +18,7 @@ const SERVER: &str = "server";
 pub(crate) fn command_tree() -> Command {
     let connection = ConnectArgs::augment_args(Command::new("connection"));
     let options: Vec<Arg> = connection.get_arguments().cloned().collect();
-    let root = Cli::command().mut_subcommands(|command| complete(command, "floe", &options));
+    let root = commands::tree().mut_subcommands(|command| complete(command, "floe", &options));
     let ending = root.get_after_help().map(ToString::to_string);
     let ending = ending.unwrap_or_default();
     root.after_long_help(format!("{}\n{ending}", describe(&options)))
@@ -62,7 +62,9 @@ fn complete(mut command: Command, parent: &str, options: &[Arg]) -> Command {
 
 /// Describes the connection options, each with its environment variable.
 fn describe(options: &[Arg]) -> String {
-    let mut text = "Connection options, for every command that connects to a cluster:\n".to_owned();
+    let mut text =
+        "Connection options, before or after every command that connects to a cluster:\n"
+            .to_owned();
     for option in options {
         let (Some(flag), Some(help)) = (option.get_long(), option.get_help()) else {
             continue;

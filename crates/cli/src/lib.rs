@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Stdout carries only data. With `-o json` that is one document, or one per line for `produce`,
-//!   `consume`, `get` and `watch`. All messages go to stderr.
+//!   `consume`, `get`, `watch` and `queue dead`. All messages go to stderr.
 //! - Every failure becomes a [`CommandError`], which determines the exit code.
 //! - If stdout is closed, a command that only prints exits successfully. Any other command continues.
 
@@ -16,12 +16,13 @@ mod process;
 mod reference;
 mod schemas;
 mod server;
+mod toml_text;
 mod ui;
 mod whole_file;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::FromArgMatches as _;
 use futures::FutureExt as _;
 
 use crate::arguments::OutputForm;
@@ -43,7 +44,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[must_use]
 pub fn main() -> ExitCode {
     let words = arguments::without_repeated_name(std::env::args_os());
-    let matches = help::command_tree().get_matches_from(words);
+    let tree = help::command_tree();
+    let words = arguments::leading::moved_behind_command(&words, &tree);
+    let matches = tree.get_matches_from(words);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
 
     let exit_code = match run(cli) {
@@ -71,9 +74,10 @@ fn run(cli: Cli) -> Result<(), CommandError> {
         return commands::print_help();
     };
     match command {
-        Command::Completions(args) => return completions::run(&args, Cli::command()),
+        Command::Completions(args) => return completions::run(&args, commands::tree()),
         Command::Cert(command) => return cert::run(&command),
         Command::Config(command) => return config::run(command),
+        Command::Profile(command) => return commands::profile::run(command),
         Command::Reference(command) => return reference::run(&command, help::command_tree()),
         Command::SchemaParser => return schemas::parser::serve(),
         Command::Version(args) => return version::print(args.output.output),
@@ -106,6 +110,8 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         Command::Group(command) => group::run(command).await,
         Command::Queue(command) => commands::queue::run(command).await,
         Command::Schema(command) => Box::pin(commands::schema::run(command)).await,
+        Command::Apply(args) => Box::pin(commands::apply::run(args)).await,
+        Command::Export(args) => Box::pin(commands::apply::export::run(args)).await,
         Command::Transaction(command) => transaction::run(command).await,
         Command::Cluster(command) => cluster::run(command).await,
         Command::Doctor(args) => doctor::run(args).await,
@@ -124,6 +130,7 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         Command::Cert(_)
         | Command::Completions(_)
         | Command::Config(_)
+        | Command::Profile(_)
         | Command::Reference(_)
         | Command::SchemaParser
         | Command::Version(_) => {

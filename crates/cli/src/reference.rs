@@ -25,7 +25,7 @@ const INTRODUCTION: &str = "\
 This page describes every `floe` command. For examples, run the command with `--help`.
 
 Commands write only data to stdout. With `-o json`, that is exactly one JSON document, or one object
-per line for `produce`, `consume`, `get` and `watch`. All messages go to stderr. An error message states the problem,
+per line for `produce`, `consume`, `get`, `watch` and `queue dead`. All messages go to stderr. An error message states the problem,
 its context, and usually a command to run next. If a command fails before it has a result, stdout stays
 empty, even with `-o json`.
 
@@ -41,6 +41,17 @@ with code 0. Any other command continues, and its exit code reports the result. 
 | 3 | not found |
 | 4 | unavailable or timed out |
 | 5 | partial success, or unknown outcome |
+
+These conventions hold for all commands:
+
+| Subject | Convention |
+|---|---|
+| Verbs | `create` (`add`), `list` (`ls`), `describe` (`show`), `alter` and `delete` (`remove`, `rm`) |
+| Settings | `--set KEY=VALUE` and `--unset KEY` |
+| Durations | `250ms`, `30s`, `10m`, `1h` or `7d` |
+| Sizes | Bytes, powers of 1024 such as `64KiB` or `2Gi`, or powers of 1000 such as `2GB` |
+| The cluster | The [shared options](#shared-options), before or after the command, or a [profile](profiles.md) |
+| Destructive changes | They name the cluster on stderr. `--yes` skips the [confirmation](profiles.md#confirmations), if there is one. |
 
 If you know Kafka's tools, these are the equivalent commands. `--bootstrap-server` is another name for
 `--server`, and takes a node's client port (9192 by default), not its Kafka port.

@@ -13,6 +13,8 @@ const NOBODY: &str = "127.0.0.1:1";
 fn floe(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_floe"));
     command.args(args).stdin(Stdio::null());
+    // The developer may have selected the profile of a real cluster.
+    command.env("XDG_CONFIG_HOME", "/nonexistent");
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("FLOE_")) {
             command.env_remove(name);

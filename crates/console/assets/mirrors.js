@@ -21,6 +21,7 @@ function Mirror({ mirror }) {
   return html`
     <h2>${name(mirror.mirror)}</h2>
     ${mirror.problems.map((problem) => html`<p class="warning">${problem}</p>`)}
+    ${mirror.not_copied.map((omission) => html`<p class="quiet">${omission}</p>`)}
     <p>
       ${mirror.offsets_age_ms === null ? "Group offsets have not been copied yet." : `Group offsets are ${seconds(mirror.offsets_age_ms)} old.`}
       ${mirror.missing_acls > 0 && ` This cluster lacks ${count(mirror.missing_acls)} of the source's ACLs.`}

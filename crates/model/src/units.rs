@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-const BYTE_UNITS: [(&str, u64); 10] = [
+const BYTE_UNITS: [(&str, u64); 14] = [
     ("", 1),
     ("B", 1),
     ("KiB", 1 << 10),
@@ -15,9 +15,14 @@ const BYTE_UNITS: [(&str, u64); 10] = [
     ("MB", 1_000_000),
     ("GB", 1_000_000_000),
     ("TB", 1_000_000_000_000),
+    // As in Kubernetes. A single letter is refused, because tools disagree about its factor.
+    ("Ki", 1 << 10),
+    ("Mi", 1 << 20),
+    ("Gi", 1 << 30),
+    ("Ti", 1 << 40),
 ];
 
-/// Reads `512 MiB`, `64KiB`, `1 GB` or a plain number of bytes.
+/// Reads `512 MiB`, `64KiB`, `2Gi`, `1 GB` or a plain number of bytes.
 ///
 /// # Errors
 /// A message for the user that says what is expected.
@@ -28,7 +33,7 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         .find(|(name, _)| name.eq_ignore_ascii_case(unit));
     let (Ok(number), Some(&(_, factor))) = (number.parse::<u64>(), unit) else {
         return Err(
-            "expected a size such as 512 MiB or 64 KiB: a whole number, and a unit that ends in B"
+            "expected a size such as 512 MiB or 64 KiB: a whole number, and a unit that ends in B or i"
                 .to_owned(),
         );
     };
@@ -121,9 +126,18 @@ mod tests {
     fn sizes_and_times_need_units_and_round_trip() {
         assert_eq!(parse_bytes("512 MiB"), Ok(512 << 20));
         assert_eq!(parse_bytes("64kib"), Ok(64 << 10));
+        assert_eq!(parse_bytes("2Gi"), Ok(2 << 30));
         assert_eq!(parse_bytes("7"), Ok(7));
         assert_eq!(parse_bytes("2 GB"), Ok(2_000_000_000));
-        for bad in ["", "MiB", "1.5 MiB", "-1", "12 parsecs", "99999999999 TiB"] {
+        for bad in [
+            "",
+            "MiB",
+            "2G",
+            "1.5 MiB",
+            "-1",
+            "12 parsecs",
+            "99999999999 TiB",
+        ] {
             assert!(parse_bytes(bad).is_err(), "{bad}");
         }
         assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));

@@ -398,4 +398,6 @@ pub trait ClientApi {
     ) -> Result<AccessComparison, Failure>;
     /// Says what a mirror is not set up to copy.
     async fn mirror_omissions(name: MirrorName) -> Result<Vec<String>, Failure>;
+    /// Checks whether a topic could be created. It changes nothing.
+    async fn validate_topic(request: CreateTopic) -> Result<(), Failure>;
 }

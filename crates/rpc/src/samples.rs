@@ -466,6 +466,17 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::MirrorOmissions {
             name: "old".parse().unwrap(),
         },
+        R::ValidateTopic {
+            request: crate::CreateTopic {
+                name: TopicName::new("t").unwrap(),
+                partitions: 3,
+                replication: None,
+                configs: BTreeMap::new(),
+                if_not_exists: false,
+                timeout_ms: 1000,
+                topic_id: None,
+            },
+        },
     ]
 }
 

@@ -237,6 +237,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::NodeTraffic(answer) => answer.as_ref().err(),
         R::InitCluster(answer) => answer.as_ref().err(),
         R::TopicDefaults(answer) | R::AlterTopicDefaults(answer) => answer.as_ref().err(),
+        R::ValidateTopic(answer) => answer.as_ref().err(),
         R::PreviewAlterTopic(answer) => answer.as_ref().err(),
         R::PreviewTopicDefaults(answer) => answer.as_ref().err(),
         R::QueueHeartbeat(answer) => answer.as_ref().err(),

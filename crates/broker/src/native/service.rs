@@ -24,6 +24,7 @@ use floe_rpc::{
 };
 use tarpc::context::Context;
 
+use crate::features::topics::plan::Intent;
 use crate::native::authorization::{ClientService, to_change_unless, to_create};
 use crate::native::produce::TO_PRODUCE;
 
@@ -42,6 +43,12 @@ impl ClientApi for ClientService {
         let broker = self.with_one(&to_create(&request.name)).await?;
         broker.core().check_controller().await?;
         Ok(self.shown(self.admin(broker).create_topic(request).await?))
+    }
+
+    async fn validate_topic(self, _: Context, request: CreateTopic) -> Result<(), Failure> {
+        let broker = self.with_one(&to_create(&request.name)).await?;
+        Box::pin(self.admin(broker).make_topic(request.into(), Intent::Check)).await?;
+        Ok(())
     }
 
     async fn alter_topic(self, _: Context, request: AlterTopic) -> Result<TopicInfo, Failure> {

@@ -12,10 +12,11 @@ mod target;
 mod verdict;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 
-use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::arguments::{ConnectArgs, OutputArgs, parse_count_of};
 use crate::ui::failure::{CommandError, ExitStatus};
 use fault::FaultKind;
 
@@ -24,8 +25,8 @@ use fault::FaultKind;
 pub(crate) struct ChaosArgs {
     #[command(flatten)]
     connect: ConnectArgs,
-    /// How long to inject faults, in seconds
-    #[arg(long, value_name = "S", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    /// How long to inject faults; a plain number counts seconds
+    #[arg(long, visible_alias = "duration", value_name = "TIME", default_value_t = 60, value_parser = parse_seconds)]
     seconds: u64,
     /// Kinds of faults to inject
     #[arg(long, value_enum, value_delimiter = ',', value_name = "KIND,...", default_values_t = FaultKind::DEFAULT)]
@@ -42,6 +43,13 @@ pub(crate) struct ChaosArgs {
     seed: Option<u64>,
     #[command(flatten)]
     output: OutputArgs,
+}
+
+fn parse_seconds(text: &str) -> Result<u64, &'static str> {
+    match parse_count_of(Duration::from_secs(1), text) {
+        Some(seconds @ 1..=86_400) => Ok(seconds),
+        _ => Err("expected whole seconds, from 1s to 1d"),
+    }
 }
 
 /// Runs `floe chaos`.

@@ -14,7 +14,7 @@ use clap::Args;
 use floe_console::LogPosition;
 use regex::bytes::Regex;
 
-use crate::arguments::{ConnectArgs, OutputArgs, parse_position};
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm, parse_position};
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::{Connection, topic_name};
 use crate::process::{Signals, real_env};
@@ -39,7 +39,7 @@ pub(crate) struct ConsumeArgs {
     /// Names of the topics, separated by spaces or commas. Add %t to --format to tell their records apart
     #[arg(required = true, value_name = "TOPIC", value_delimiter = ',')]
     topics: Vec<String>,
-    /// Where to start in each partition: start (or earliest), end (or latest), an offset, or @TIME (a date, RFC
+    /// Where to start in each partition: start (or earliest), end (or latest), an offset, -N for N offsets before the end, or @TIME (a date, RFC
     /// 3339, epoch ms, or a relative time such as -10m; UTC unless it has a zone). START:END also sets --until.
     /// With --group, the start applies only to partitions without a committed offset
     #[arg(
@@ -99,7 +99,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, value_name = "PATTERN", value_parser = filter::parse_pattern)]
     grep: Option<Regex>,
     /// Record format: %t topic, %p partition, %o offset, %T timestamp (ms), %k key, %v value, %h headers, %%
-    /// a percent sign. The escapes \n, \t and \xNN are supported
+    /// a percent sign. The escapes \n, \t and \xNN are supported. The format json means -o json
     #[arg(long, default_value = "%v\\n", value_name = "FORMAT")]
     format: Format,
     /// Text to print for a null key or value
@@ -126,12 +126,24 @@ impl ConsumeArgs {
             let what = "--until cannot be used with --offset START:END";
             return Err(CommandError::usage(what).next("pass the end only once"));
         }
+        if self.group.is_some() && self.offset.rewind > 0 {
+            return Err(
+                CommandError::usage("--offset -N cannot be used with --group")
+                    .next("move the group instead:  floe group reset --help"),
+            );
+        }
+
         let start = match self.from_beginning {
             true => LogPosition::Start,
             false => self.offset.start,
         };
         let until = self.end();
-        let range = ReadRange { start, until }.at(now_ms);
+        let range = ReadRange {
+            start,
+            until,
+            ..self.offset
+        }
+        .at(now_ms);
         if range.is_reversed() {
             return Err(
                 CommandError::usage("the end position is before the start position")
@@ -155,6 +167,10 @@ impl ConsumeArgs {
 
 /// Runs `floe consume`.
 pub(crate) async fn run(mut args: ConsumeArgs) -> Result<(), CommandError> {
+    if args.format.means_json() {
+        args.output.output = OutputForm::Json;
+    }
+
     args.topics.sort();
     args.topics.dedup();
     for topic in &args.topics {

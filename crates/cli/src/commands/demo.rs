@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::arguments::{OutputArgs, OutputForm};
 use crate::container;
 use crate::process::{Signals, real_env};
+use crate::server::config::value::parse_duration;
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 use crate::ui::program;
@@ -25,8 +26,8 @@ const SECONDS_MAX: f64 = 86_400.0;
 /// Arguments of `floe demo`.
 #[derive(Args, Debug)]
 pub(crate) struct DemoArgs {
-    /// Stop after S seconds and verify the results [default: run until Ctrl-C]
-    #[arg(long, value_name = "S", value_parser = length)]
+    /// Stop after this time and verify the results; a plain number counts seconds [default: run until Ctrl-C]
+    #[arg(long, visible_alias = "duration", value_name = "TIME", value_parser = length)]
     seconds: Option<f64>,
     /// Number of couriers
     #[arg(long, value_name = "C", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -37,8 +38,8 @@ pub(crate) struct DemoArgs {
     /// Random seed for the couriers' movement
     #[arg(long, value_name = "N", default_value_t = 42)]
     seed: u64,
-    /// After T seconds, kill the node that leads the most partitions with SIGKILL
-    #[arg(long, value_name = "T", value_parser = seconds)]
+    /// After this time, kill the node that leads the most partitions with SIGKILL
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
     kill_leader_at: Option<f64>,
     /// Address of the live map; another port is chosen if this one is in use. With 0.0.0.0:9390, users on
     /// other machines can view the map and use its controls
@@ -48,7 +49,7 @@ pub(crate) struct DemoArgs {
     /// machines can read and change the demo's data [default: free ports on 127.0.0.1]
     #[arg(long, value_name = "IP:PORT", value_parser = console_address)]
     console: Option<SocketAddr>,
-    /// Print the positions of S seconds without starting a cluster, as tab-separated keys and values or as
+    /// Print the positions of --seconds without starting a cluster, as tab-separated keys and values or as
     /// one JSON document
     #[arg(long, requires = "seconds", conflicts_with_all = ["kill_leader_at", "map", "console"])]
     print: bool,
@@ -57,9 +58,12 @@ pub(crate) struct DemoArgs {
 }
 
 fn seconds(text: &str) -> Result<f64, String> {
-    match text.parse::<f64>() {
+    let with_unit = parse_duration(text).map(|time| time.as_secs_f64());
+    match with_unit.or_else(|_| text.parse::<f64>()) {
         Ok(seconds) if (0.0..=SECONDS_MAX).contains(&seconds) => Ok(seconds),
-        _ => Err(format!("expected seconds, 0 to {SECONDS_MAX}")),
+        _ => Err(format!(
+            "expected seconds, 0 to {SECONDS_MAX}, or a time such as 2m"
+        )),
     }
 }
 
@@ -163,32 +167,34 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), CommandError> {
             }
         }
     };
-    let report = outcome.map_err(|error| {
-        let shown = CommandError::failed(with_causes(&error));
-        match error {
-            DemoError::Nodes(NodesError::Ended { .. } | NodesError::Prepare { .. }) => {
-                let floe = program::name();
-                shown.next(format!(
-                    "put the demo's data in another directory:  TMPDIR=DIR {floe} demo"
-                ))
-            }
-            DemoError::Nodes(NodesError::Console { .. }) => {
-                shown.next("choose another --console, or omit it")
-            }
-            DemoError::Map { .. } => {
-                shown.next("use an address of this machine:  floe demo --map 127.0.0.1:9390")
-            }
-            DemoError::Nodes(NodesError::Start { .. })
-            | DemoError::Client(_)
-            | DemoError::Interrupted => shown,
-        }
-    })?;
+    let report = outcome.map_err(|error| with_advice(&error))?;
     print(&report, args.output.output)?;
     match report.verdict {
         Verdict::Pass => Ok(()),
         Verdict::Fail => Err(CommandError::failed(
             "the demo failed: see the figures above",
         )),
+    }
+}
+
+fn with_advice(error: &DemoError) -> CommandError {
+    let shown = CommandError::failed(with_causes(error));
+    match error {
+        DemoError::Nodes(NodesError::Ended { .. } | NodesError::Prepare { .. }) => {
+            let floe = program::name();
+            shown.next(format!(
+                "put the demo's data in another directory:  TMPDIR=DIR {floe} demo"
+            ))
+        }
+        DemoError::Nodes(NodesError::Console { .. }) => {
+            shown.next("choose another --console, or omit it")
+        }
+        DemoError::Map { .. } => {
+            shown.next("use an address of this machine:  floe demo --map 127.0.0.1:9390")
+        }
+        DemoError::Nodes(NodesError::Start { .. })
+        | DemoError::Client(_)
+        | DemoError::Interrupted => shown,
     }
 }
 

@@ -6,11 +6,13 @@ mod reset;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
-use floe_client::{GroupList, GroupListing, Offset, PartitionIndex};
+use floe_client::{ErrorKind, GroupList, GroupListing, Offset, PartitionIndex};
 use floe_console::LogPosition;
 use floe_console::documents::{GroupRow, phase_name};
+use serde::Serialize;
+use serde_json::json;
 
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
@@ -19,8 +21,7 @@ use crate::ui::stderr::say;
 /// Subcommands of `floe group`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// List consumer groups
-    #[command(visible_alias = "ls")]
+    /// List consumer groups with their lag
     List(ListArgs),
     /// Show the members, committed offsets and lag of a group
     Describe(lag::DescribeArgs),
@@ -28,10 +29,8 @@ pub(crate) enum GroupCommand {
     ///
     /// An offset outside a partition's log is replaced by the nearest valid offset, with a warning. If the
     /// group does not exist, it is created, and its first member starts at these offsets.
-    #[command(visible_alias = "seek")]
     Reset(reset::ResetArgs),
     /// Delete a group that has no active members
-    #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
 }
 
@@ -53,6 +52,19 @@ pub(crate) struct DeleteArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+    /// Succeed if the group does not exist
+    #[arg(long)]
+    if_exists: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+}
+
+#[derive(Serialize)]
+struct ListRow {
+    #[serde(flatten)]
+    summary: GroupRow,
+    /// `None` if it is not known for every partition.
+    lag: Option<i64>,
 }
 
 /// Runs `floe group`.
@@ -74,20 +86,28 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
         Some(error) if error.status() == ExitStatus::Unavailable => return Err(error),
         missing => missing,
     };
-    let row = |listing: &GroupListing| GroupRow {
-        group: listing.group.to_string(),
-        phase: phase_name(listing.phase),
-        members: listing.members,
+
+    let lags = Box::pin(lag::totals(&connection, &list.groups)).await;
+    let row = |listing: &GroupListing| ListRow {
+        summary: GroupRow {
+            group: listing.group.to_string(),
+            phase: phase_name(listing.phase),
+            members: listing.members,
+        },
+        lag: lags.get(listing.group.as_str()).copied(),
     };
     let rows: Vec<_> = list.groups.iter().map(row).collect();
-    let cells = |row: &GroupRow| {
+
+    let cells = |row: &ListRow| {
         vec![
-            row.group.clone(),
-            row.phase.to_owned(),
-            row.members.to_string(),
+            row.summary.group.clone(),
+            row.summary.phase.to_owned(),
+            row.summary.members.to_string(),
+            row.lag
+                .map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
         ]
     };
-    let header = ["GROUP", "STATE", "MEMBERS"];
+    let header = ["GROUP", "STATE", "MEMBERS", "LAG"];
     Stdout::new().rows(args.output.output, &rows, &header, cells)?;
     missing.map_or(Ok(()), Err)
 }
@@ -137,20 +157,23 @@ async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
         )
         .next(format!("to delete it:  floe queue delete {name}{here}")));
     }
-    if let Err(error) = connection
-        .working_admin()
-        .delete_group(args.group.as_str())
-        .await
-    {
-        let shown = connection.explain_group(&error, &args.group).await;
-        return Err(shown.unknown_if(error.is_outcome_unknown()));
-    }
-    say(format_args!("group '{}' deleted", args.group));
-    let mut out = Stdout::new();
-    if args.output.output == OutputForm::Json {
-        out.json(&serde_json::json!({ "group": args.group, "deleted": true }))?;
-    }
-    out.flush()
+
+    connection
+        .confirm(args.confirm, &format!("delete group '{name}'"))
+        .await?;
+    let existed = match connection.working_admin().delete_group(name).await {
+        Ok(()) => true,
+        Err(error) if args.if_exists && error.kind() == ErrorKind::NotFound => false,
+        Err(error) => {
+            let shown = connection.explain_group(&error, name).await;
+            return Err(shown.unknown_if(error.is_outcome_unknown()));
+        }
+    };
+
+    let outcome = if existed { "deleted" } else { "did not exist" };
+    say(format_args!("group '{name}' {outcome}"));
+    args.output
+        .json_only(&json!({ "group": name, "deleted": existed }))
 }
 
 #[cfg(test)]

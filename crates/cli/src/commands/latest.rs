@@ -55,6 +55,15 @@ struct KeyArgs {
     output: OutputArgs,
 }
 
+impl KeyArgs {
+    fn form(&self) -> OutputForm {
+        match &self.format {
+            Some(format) if format.means_json() => OutputForm::Json,
+            _ => self.output.output,
+        }
+    }
+}
+
 /// Arguments of `floe get`.
 #[derive(Args, Debug)]
 pub(crate) struct GetArgs {
@@ -147,7 +156,7 @@ impl<'a> Session<'a> {
             table,
             keys,
             prefix,
-            renderer: RecordRenderer::new(args.output.output, format, &args.null),
+            renderer: RecordRenderer::new(args.form(), format, &args.null),
             out: Stdout::new(),
         })
     }
@@ -251,7 +260,7 @@ impl<'a> Session<'a> {
 
     async fn print_change(&mut self, change: &Change) -> Result<(), CommandError> {
         let args = self.args;
-        match (change, args.output.output) {
+        match (change, args.form()) {
             (Change::Record(message), _) => self.print(message).await,
             (Change::Deleted(key), OutputForm::Json) => {
                 let text = std::str::from_utf8(key).ok();

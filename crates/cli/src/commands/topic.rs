@@ -17,8 +17,9 @@ use floe_client::{
 use floe_console::documents::{PartitionRow, TopicChangeEffect, TopicDocument, TopicRow};
 use floe_model::ordering::OrderBy as _;
 use futures::StreamExt as _;
+use serde_json::json;
 
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
@@ -42,7 +43,6 @@ pub(crate) enum TopicCommand {
     ///
     /// SIZE counts each partition once, and DISK counts all replicas. Deleted records count until their whole
     /// segment is removed. A question mark means that a node did not report a size.
-    #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Show the partitions, leaders, offsets, sizes and effective settings of a topic
     ///
@@ -51,10 +51,9 @@ pub(crate) enum TopicCommand {
     Describe(DescribeArgs),
     /// Change the settings or the replication factor of a topic, or add partitions
     ///
-    /// If the new settings delete records sooner, the command warns but does not ask. Use --dry-run to check first.
+    /// If the new settings delete records sooner, the command warns. Use --dry-run to check first.
     Alter(AlterArgs),
     /// Delete a topic and its records
-    #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
     /// Bring a deleted topic back from the newest backup that has it
     ///
@@ -72,6 +71,12 @@ pub(crate) enum TopicCommand {
     /// A default applies to every topic without a value of its own, including existing topics. If a change makes topics
     /// delete records sooner, the command lists them and asks for confirmation.
     Defaults(defaults::DefaultsArgs),
+    /// The same as floe produce
+    #[command(hide = true)]
+    Produce(Box<super::produce::ProduceArgs>),
+    /// The same as floe consume
+    #[command(hide = true)]
+    Consume(Box<super::consume::ConsumeArgs>),
 }
 
 /// Arguments of `floe topic create`.
@@ -80,9 +85,9 @@ pub(crate) enum TopicCommand {
 pub(crate) struct CreateArgs {
     /// Name of the topic: letters, digits, '.', '_' and '-'
     topic: String,
-    /// Number of partitions
-    #[arg(short = 'p', long, default_value_t = 1, value_name = "N")]
-    partitions: u32,
+    /// Number of partitions [default: 1]
+    #[arg(short = 'p', long, value_name = "N")]
+    partitions: Option<u32>,
     /// Replication factor [default: 3, or the number of nodes if that is smaller]
     #[arg(
         short = 'r',
@@ -99,7 +104,7 @@ pub(crate) struct CreateArgs {
         value_name = "KEY=VALUE"
     )]
     set: Vec<String>,
-    /// Succeed if the topic already exists
+    /// Succeed if the topic already exists, with a warning if it differs
     #[arg(long)]
     if_not_exists: bool,
     #[command(flatten)]
@@ -177,6 +182,8 @@ pub(crate) struct AlterArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// Arguments of `floe topic delete`.
@@ -191,6 +198,8 @@ pub(crate) struct DeleteArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// Runs `floe topic`.
@@ -204,6 +213,8 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), CommandError> {
         TopicCommand::Delete(args) => delete(args).await,
         TopicCommand::Restore(args) => Box::pin(restore::run(args)).await,
         TopicCommand::DeleteRecords(args) => delete_records::run(args).await,
+        TopicCommand::Produce(args) => Box::pin(super::produce::run(*args)).await,
+        TopicCommand::Consume(args) => Box::pin(super::consume::run(*args)).await,
     }
 }
 
@@ -214,14 +225,14 @@ async fn create(args: CreateArgs) -> Result<(), CommandError> {
     let mut request = connection
         .working_admin()
         .create_topic(args.topic.as_str())
-        .partitions(args.partitions);
+        .partitions(args.partitions.unwrap_or(1));
     if let Some(replication) = args.replication {
         request = request.replication(replication);
     }
     if args.if_not_exists {
         request = request.if_not_exists();
     }
-    for (key, value) in pairs {
+    for (key, value) in &pairs {
         request = request.config(key, value);
     }
     let made = request.send().await.map_err(|error| {
@@ -240,6 +251,11 @@ async fn create(args: CreateArgs) -> Result<(), CommandError> {
             _ => shown,
         }
     })?;
+
+    if args.if_not_exists {
+        Box::pin(warn_of_differences(&connection, &args, &pairs, &made)).await;
+    }
+
     let row = TopicRow::new(&made);
     say(format_args!(
         "topic '{}' has {} with {} each",
@@ -247,15 +263,52 @@ async fn create(args: CreateArgs) -> Result<(), CommandError> {
         counted(row.partitions, "partition"),
         counted(row.replication, "replica")
     ));
-    let mut out = Stdout::new();
-    match args.output.output {
-        OutputForm::Json => out.json(&row)?,
-        OutputForm::Table => {}
-    }
-    out.flush()
+    args.output.json_only(&row)
 }
 
-fn counted(count: usize, what: &str) -> String {
+/// Warns if `--if-not-exists` has found a topic that is not what the command line describes.
+async fn warn_of_differences(
+    connection: &Connection,
+    args: &CreateArgs,
+    pairs: &[(String, String)],
+    topic: &TopicInfo,
+) {
+    let row = TopicRow::new(topic);
+    let mut differences = Vec::new();
+    for (name, wanted, found) in [
+        ("partitions", args.partitions, row.partitions),
+        ("replication", args.replication, row.replication),
+    ] {
+        if let Some(wanted) = wanted
+            && wanted as usize != found
+        {
+            differences.push(format!("{name} {found} instead of {wanted}"));
+        }
+    }
+
+    let admin = connection.client.admin().timeout(DETAILS_TIMEOUT);
+    if !pairs.is_empty()
+        && let Ok(Some(effective)) = admin.topic_settings(topic).await
+    {
+        for (key, wanted) in pairs {
+            if let Some(found) = effective.iter().find(|it| it.name == *key)
+                && !settings::canonical(key, wanted).is_ok_and(|it| it == found.value)
+            {
+                differences.push(format!("{key}={} instead of {wanted}", found.value));
+            }
+        }
+    }
+
+    if !differences.is_empty() {
+        say(format_args!(
+            "warning: topic '{}' exists with {}; to change it, use floe topic alter or floe apply",
+            args.topic,
+            differences.join(", ")
+        ));
+    }
+}
+
+pub(super) fn counted(count: usize, what: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {what}{plural}")
 }
@@ -379,6 +432,22 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
         return Box::pin(dry_run(&connection, &args, &pairs)).await;
     }
 
+    if !pairs.is_empty() || !args.unset.is_empty() {
+        let admin = connection.client.admin().timeout(preview::WARNING_TIMEOUT);
+        let request = alteration(&admin, &args, &pairs);
+        if Box::pin(preview::warn(
+            request,
+            &args.topic,
+            args.replication.is_some(),
+        ))
+        .await
+        {
+            connection
+                .confirm(args.confirm, &format!("alter topic '{}'", args.topic))
+                .await?;
+        }
+    }
+
     if let Some(replication) = args.replication {
         set_replication(&connection, &args.topic, replication).await?;
         if !changes_settings {
@@ -386,15 +455,6 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
             let info = info.map_err(|error| connection.explain(&error))?;
             return show(&connection, &info, args.output.output).await;
         }
-    }
-
-    if !pairs.is_empty() || !args.unset.is_empty() {
-        let admin = connection.client.admin().timeout(preview::WARNING_TIMEOUT);
-        Box::pin(preview::warn(
-            alteration(&admin, &args, &pairs),
-            &args.topic,
-        ))
-        .await;
     }
 
     let request = alteration(&connection.working_admin(), &args, &pairs);
@@ -495,6 +555,10 @@ async fn explain_alter(
 async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
     topic_name(&args.topic, &args.connect.server)?;
     let connection = Connection::open(&args.connect).await?;
+    connection
+        .confirm(args.confirm, &format!("delete topic '{}'", args.topic))
+        .await?;
+
     let deleted = connection
         .working_admin()
         .delete_topic(args.topic.as_str())
@@ -513,11 +577,6 @@ async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
         "did not exist"
     };
     say(format_args!("topic '{}' {verb}", args.topic));
-    let mut out = Stdout::new();
-    if args.output.output == OutputForm::Json {
-        out.json(&serde_json::json!({
-            "name": args.topic, "deleted": was_there, "topic_id": topic_id,
-        }))?;
-    }
-    out.flush()
+    args.output
+        .json_only(&json!({ "name": args.topic, "deleted": was_there, "topic_id": topic_id }))
 }

@@ -10,7 +10,7 @@ use floe_client::{
 };
 use floe_console::documents::{TransactionPartition, TransactionRow, TransactionRows};
 
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
@@ -29,7 +29,6 @@ const PARTITION_HEADER: [&str; 4] = ["TOPIC", "PARTITION", "FIRST-OFFSET", "HELD
 #[derive(Debug, Subcommand)]
 pub(crate) enum TransactionCommand {
     /// List unfinished transactions, oldest first
-    #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Show the state and the partitions of a transactional id
     Describe(DescribeArgs),
@@ -76,6 +75,8 @@ pub(crate) struct AbortArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// Runs `floe transaction`.
@@ -92,6 +93,12 @@ pub(crate) async fn run(command: TransactionCommand) -> Result<(), CommandError>
         TransactionCommand::Abort(args) => {
             let connection = Connection::open(&args.connect).await?;
             let connection = connection.needing(NeededAcls::to_abort(args.id.as_deref()));
+            let action = match &args.id {
+                Some(id) => format!("abort the transaction of '{id}'"),
+                None => "abort the orphaned transactions".to_owned(),
+            };
+            connection.confirm(args.confirm, &action).await?;
+
             let form = args.output.output;
             match args.id {
                 Some(id) => {

@@ -13,7 +13,7 @@ use crate::connect::errors::{
     all_topics, describe, not_connected, not_formed, see_status, timed_out,
 };
 use crate::connect::identity::Identity;
-use crate::connect::target::{self, Login, Target, Trust};
+use crate::connect::target::{self, Login, Target, Trust, UsedProfile};
 use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::nearest::nearest;
@@ -36,6 +36,7 @@ pub(crate) struct Connection {
     /// The bootstrap addresses.
     pub(crate) server: String,
     pub(crate) identity: Identity,
+    pub(super) profile: Option<UsedProfile>,
     timeout: Option<Duration>,
     /// The ACLs to suggest if a request is denied, instead of the one permission that the denial names.
     needed_acls: Option<NeededAcls>,
@@ -48,6 +49,7 @@ pub(crate) struct Unconnected {
     /// The bootstrap addresses.
     pub(crate) server: String,
     pub(crate) identity: Identity,
+    profile: Option<UsedProfile>,
     /// Holds the client's DNS lookups.
     env: Env,
 }
@@ -107,6 +109,7 @@ impl Connection {
             server,
             trust,
             login,
+            profile,
         } = target::find(args)?;
         let identity = Identity::of(trust.as_ref(), login.as_ref());
         let env = real_env()?;
@@ -143,6 +146,7 @@ impl Connection {
             client,
             server,
             identity,
+            profile,
             env,
         })
     }
@@ -176,6 +180,7 @@ impl Connection {
             client,
             server,
             identity: unconnected.identity,
+            profile: unconnected.profile,
             timeout: args.timeout,
             needed_acls: None,
         })
@@ -189,6 +194,7 @@ impl Connection {
             client: client.map_err(|error| not_connected(&error, &server))?,
             server,
             identity: unconnected.identity,
+            profile: unconnected.profile,
             timeout: args.timeout,
             needed_acls: None,
         })

@@ -1,27 +1,25 @@
 //! Determines the cluster that a command connects to, and the credentials that it uses.
 //!
 //! `--local` selects a node on this machine and `--profile` a section of the profiles file. Otherwise the
-//! flags and environment variables apply.
+//! flags and environment variables apply, or the selected profile if they name no server.
 //!
 //! Invariants:
 //! - No flag takes a password or a token, because command lines are visible to other users and saved in shell history.
 //! - The credentials of a profile are sent only to the servers of that profile.
 //! - If a profile overrides the server or the identity that the environment names, a warning says so.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use floe_access::{Secret, credential_in};
-use serde::Deserialize;
 
-use crate::arguments::{ConnectArgs, typed};
+use crate::arguments::{ConnectArgs, DEFAULT_SERVER, is_server_named, typed};
+use crate::connect::profiles::{self, Profile, Profiles};
 use crate::connect::token::Token;
 use crate::server::local_key::LocalKey;
 use crate::ui::failure::CommandError;
-use crate::ui::nearest::nearest;
 use crate::ui::program::quoted;
 use crate::ui::stderr::say;
 
@@ -35,6 +33,7 @@ pub(crate) struct Target {
     pub(crate) trust: Option<Trust>,
     /// Whom to log in as.
     pub(crate) login: Option<Login>,
+    pub(crate) profile: Option<UsedProfile>,
 }
 
 /// How the server's certificate is verified.
@@ -73,17 +72,12 @@ impl Password {
     }
 }
 
-/// A section of the file of profiles.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Profile {
-    server: String,
-    ca: Option<PathBuf>,
-    cert: Option<PathBuf>,
-    user: Option<String>,
-    password_file: Option<PathBuf>,
-    password: Option<String>,
-    token_file: Option<PathBuf>,
+/// The profile that a command uses.
+#[derive(Clone)]
+pub(crate) struct UsedProfile {
+    pub(crate) name: String,
+    /// Whether destructive commands ask first.
+    pub(crate) confirms: bool,
 }
 
 /// Determines the cluster's addresses, TLS settings and credentials from the flags, environment variables and files.
@@ -95,15 +89,29 @@ pub(crate) fn find(args: &ConnectArgs) -> Result<Target, CommandError> {
             server: key.address,
             trust: key.certificate.map(Trust::Certificate),
             login: Some(Login::Local(key.password)),
+            profile: None,
         });
     }
     if let Some(name) = &args.profile {
         return of_profile(name, args);
     }
+
+    if args.server == DEFAULT_SERVER
+        && !is_server_named()
+        && let Some(name) = profiles::selected()?
+    {
+        return of_profile(&name, args).map_err(|error| {
+            error.also(&format!(
+                "profile '{name}' is selected; to use none:  floe profile use --none"
+            ))
+        });
+    }
+
     Ok(Target {
         server: args.server.clone(),
         trust: trust(args.ca.clone(), args.cert.clone())?,
         login: login(args)?,
+        profile: None,
     })
 }
 
@@ -128,8 +136,11 @@ fn two_logins(one: &str, other: &str) -> CommandError {
 }
 
 fn of_profile(name: &str, args: &ConnectArgs) -> Result<Target, CommandError> {
-    let path = profiles_path()?;
-    let profile = read_profile(&path, name)?;
+    let profiles = Profiles::load()?;
+    let profile = profiles.get(name)?;
+    if profile.password.is_some() {
+        warn_if_open(&profiles.path);
+    }
 
     if let Some(server) = typed("--server") {
         if !is_among(&server, &profile.server) {
@@ -181,6 +192,10 @@ fn of_profile(name: &str, args: &ConnectArgs) -> Result<Target, CommandError> {
         server: typed("--server").unwrap_or(profile.server),
         trust: trust(ca.or_else(|| args.ca.clone()), cert)?,
         login,
+        profile: Some(UsedProfile {
+            name: name.to_owned(),
+            confirms: profile.confirm == Some(true),
+        }),
     })
 }
 
@@ -231,45 +246,6 @@ fn trust(ca: Option<PathBuf>, own: Option<PathBuf>) -> Result<Option<Trust>, Com
                 .next("also pass the CA that issued the nodes' certificates:  --ca FILE"))
         }
     }
-}
-
-fn profiles_path() -> Result<PathBuf, CommandError> {
-    let set = |name| std::env::var_os(name).filter(|dir| !dir.is_empty());
-    let config = set("XDG_CONFIG_HOME").map(PathBuf::from);
-    let config = config.or_else(|| Some(PathBuf::from(set("HOME")?).join(".config")));
-    let config = config
-        .ok_or_else(|| CommandError::usage("cannot locate the profiles file: HOME is not set"))?;
-    Ok(config.join("floe/profiles.toml"))
-}
-
-fn read_profile(path: &Path, name: &str) -> Result<Profile, CommandError> {
-    let shown = path.display();
-    let example = format!(
-        "create one:  printf '[{name}]\\nserver = \"HOST:9192\"\\nuser = \
-         \"NAME\"\\npassword_file = \"FILE\"\\n' >> {}",
-        quoted(&path.to_string_lossy())
-    );
-    let text = fs::read_to_string(path).map_err(|error| {
-        let what = format!("cannot read the profiles in {shown}: {error}");
-        CommandError::usage(what).next(example.clone())
-    })?;
-    let mut profiles: BTreeMap<String, Profile> = toml::from_str(&text).map_err(|error| {
-        // Do not quote the invalid line, because it may contain a password.
-        let what = format!("{shown} is not a valid profiles file: {}", error.message());
-        CommandError::usage(what).next(example.clone())
-    })?;
-    if let Some(profile) = profiles.remove(name) {
-        if profile.password.is_some() {
-            warn_if_open(path);
-        }
-        return Ok(profile);
-    }
-    let known = profiles.keys().map(String::as_str);
-    let missing = CommandError::usage(format!("no profile '{name}' in {shown}"));
-    Err(match nearest(name, known) {
-        Some(meant) => missing.at(format!("did you mean '{meant}'?")),
-        None => missing.next(example),
-    })
 }
 
 /// Reads the user's password from `--password-file` or the environment.
@@ -372,26 +348,5 @@ mod tests {
         fs::write(&path, "\n").unwrap();
         let refused = read_password(&path).err().unwrap().message().unwrap();
         assert!(refused.contains("no password in"), "{refused}");
-    }
-
-    #[test]
-    fn a_file_of_profiles_may_have_a_byte_order_mark() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(&file, "\u{feff}[prod]\r\nserver = 'a:1'\r\n\r\n").unwrap();
-        assert!(read_profile(file.path(), "prod").is_ok());
-    }
-
-    #[test]
-    fn a_broken_file_of_profiles_is_explained_without_its_passwords() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("profiles.toml");
-        let refused = |text: &str, name| {
-            fs::write(&path, text).unwrap();
-            read_profile(&path, name).err().unwrap().message().unwrap()
-        };
-        let said = refused("[prod]\nserver = 'a:1'\npassword = 'hush\n", "prod");
-        assert!(!said.contains("hush"), "{said}");
-        let said = refused("[prod]\nserver = 'a:1'\n", "prd");
-        assert!(said.contains("did you mean 'prod'?"), "{said}");
     }
 }

@@ -47,8 +47,16 @@ struct KeyFileContents {
 }
 
 impl LocalKey {
-    /// Generates the credentials for `--local` access to the node that listens at `listener`.
-    pub(crate) fn new(env: &Env, listener: SocketAddr, certificate: Option<Vec<u8>>) -> Self {
+    pub(crate) fn random_password(env: &Env) -> Secret {
+        Secret::new(to_hex(&env.rng.bytes16()))
+    }
+
+    /// The credentials for `--local` access to the node that listens at `listener`.
+    pub(crate) fn new(
+        password: Secret,
+        listener: SocketAddr,
+        certificate: Option<Vec<u8>>,
+    ) -> Self {
         let ip = match listener.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
             IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
@@ -56,7 +64,7 @@ impl LocalKey {
         };
         Self {
             address: SocketAddr::new(ip, listener.port()).to_string(),
-            password: Secret::new(to_hex(&env.rng.bytes16())),
+            password,
             certificate,
         }
     }
@@ -170,7 +178,11 @@ mod tests {
     async fn a_failed_write_is_retried() {
         let (parent, env) = (tempfile::tempdir().unwrap(), Env::real().unwrap());
         let dir = parent.path().join("missing");
-        let key = LocalKey::new(&env, "0.0.0.0:9192".parse().unwrap(), None);
+        let key = LocalKey::new(
+            LocalKey::random_password(&env),
+            "0.0.0.0:9192".parse().unwrap(),
+            None,
+        );
         let maintaining = key.maintain(None, dir.clone());
         fs::create_dir(&dir).unwrap();
         assert!(LocalKey::read(&dir).is_err());
@@ -182,7 +194,11 @@ mod tests {
     fn it_reads_back_and_is_for_its_owner_alone() {
         let (dir, env) = (tempfile::tempdir().unwrap(), Env::real().unwrap());
         let listener = "0.0.0.0:9192".parse().unwrap();
-        let key = LocalKey::new(&env, listener, Some(vec![0, 17, 255]));
+        let key = LocalKey::new(
+            LocalKey::random_password(&env),
+            listener,
+            Some(vec![0, 17, 255]),
+        );
         key.write(dir.path()).unwrap();
         let mode = fs::metadata(dir.path().join(NAME)).unwrap().permissions();
         assert_eq!(mode.mode() & 0o777, 0o600);

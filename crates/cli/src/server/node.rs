@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{AccessEdit, Phase};
+use floe_access::{AccessEdit, Phase, Secret};
 use floe_broker::api::ListenerId;
 use floe_broker::{BoundPort, Broker, Node, NodeConfig, bind_client_port, start_node};
 use floe_console::{Console, ConsoleOptions};
@@ -44,6 +44,8 @@ pub(crate) struct FrontendConfig {
     schemas: Option<String>,
     /// A listener for the schema registry that is bound already.
     pub(crate) bound_schemas: Option<Box<dyn Listener>>,
+    /// The password for `--local`.
+    pub(crate) local_password: Secret,
     /// For all ports that have it.
     tls: Option<ConfiguredTls>,
     tokens: Option<Arc<Verifier>>,
@@ -62,6 +64,7 @@ impl FrontendConfig {
             http: settings.optional(&keys::HTTP),
             schemas: settings.optional(&keys::SCHEMAS),
             bound_schemas: None,
+            local_password: LocalKey::random_password(env),
             console: ConsoleOptions {
                 client_addr: settings.text(&keys::CLIENT).to_owned(),
                 records: settings.flag(&keys::HTTP_RECORDS),
@@ -193,7 +196,8 @@ impl RunningNode {
         let node = start_node(config, env.clone())
             .await
             .map_err(|error| start_error::explain(&error, home))?;
-        tasks.push(admit_owner(&node, home, tls.as_ref(), env));
+        let password = frontends.local_password;
+        tasks.push(admit_owner(&node, password, home, tls.as_ref(), env));
         let locking = lock_when_saturated(node.broker(), env.clone());
         tasks.push(AbortOnDropHandle::new(env.spawn.task(locking)));
         if let Some(ports) = ports {
@@ -328,12 +332,13 @@ fn start_gateway(ports: Vec<BoundPort>, node: &Node, env: &Env) -> Option<Gatewa
 /// Writes `local.key`, which gives the owner of the data directory superuser access through this node.
 fn admit_owner(
     node: &Node,
+    password: Secret,
     home: &StartContext,
     tls: Option<&NodeTls>,
     env: &Env,
 ) -> AbortOnDropHandle<()> {
     let shown = tls.and_then(NodeTls::shown_to_clients);
-    let key = LocalKey::new(env, node.client_addr(), shown);
+    let key = LocalKey::new(password, node.client_addr(), shown);
     node.broker().admit_local_administrator(&key.password);
     let maintaining = key.maintain(tls.cloned(), home.dir.clone());
     AbortOnDropHandle::new(env.spawn.task(maintaining))

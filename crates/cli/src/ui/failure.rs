@@ -140,6 +140,12 @@ impl CommandError {
         self
     }
 
+    /// Starts the message with the place in a file that has caused it.
+    pub(crate) fn located(mut self, place: impl std::fmt::Display) -> Self {
+        self.what = self.what.map(|what| format!("{place}: {what}"));
+        self
+    }
+
     /// What kind of failure it is.
     pub(crate) fn status(&self) -> ExitStatus {
         self.status

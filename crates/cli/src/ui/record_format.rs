@@ -95,6 +95,11 @@ impl FromStr for Format {
 }
 
 impl Format {
+    /// Whether the format is the word `json`, which stands for `-o json` as in other tools.
+    pub(crate) fn means_json(&self) -> bool {
+        matches!(&self.tokens[..], [Token::Literal(word)] if word.eq_ignore_ascii_case(b"json"))
+    }
+
     /// Formats a record and appends the text to `out`. The bytes in `null` are written in place of a missing key or
     /// value.
     pub(crate) fn write(&self, record: View<'_>, null: &[u8], out: &mut Vec<u8>) {

@@ -13,7 +13,7 @@ use floe_rpc::{
 use super::{Admin, AffectedTopic};
 use crate::error::Cause;
 use crate::routing::{ATTEMPT_TIMEOUT, Call, topic_name};
-use crate::{Error, ErrorCode, Start};
+use crate::{Error, ErrorCode, ErrorKind, Start};
 
 impl Admin {
     /// Describes the cluster, as seen by the first node that responds.
@@ -349,6 +349,23 @@ impl CreateTopicRequest {
             .await;
         made.inspect(|info| admin.client.core.layouts.merge_topic(info))
             .map_err(|error| error.in_topic(&topic))
+    }
+
+    /// Checks whether the topic could be created. Nothing is changed.
+    ///
+    /// # Errors
+    /// As for [`CreateTopicRequest::send`], and `Incompatible` if the nodes run an older release.
+    pub async fn validate(&self) -> Result<(), Error> {
+        let request = self.message()?;
+        let ask = |call: Call| {
+            let request = request.clone();
+            async move { call.api.validate_topic(call.context, request).await }
+        };
+
+        match self.admin.client.ask_any(self.admin.timeout, ask).await {
+            Err(error) if self.if_not_exists && error.kind() == ErrorKind::AlreadyExists => Ok(()),
+            outcome => outcome.map_err(|error| error.in_topic(&request.name)),
+        }
     }
 
     fn message(&self) -> Result<CreateTopic, Error> {

@@ -10,11 +10,11 @@ use crate::error::ApiError;
 impl Api {
     pub(super) async fn mirrors(&self) -> Result<Document, ApiError> {
         let (admin, snapshot) = (self.admin().await?, self.snapshot().await?);
-        let mirrors: Vec<_> = Box::pin(admin.mirrors())
-            .await?
-            .into_iter()
-            .map(MirrorDocument::from)
-            .collect();
+
+        let mut mirrors = Vec::new();
+        for status in Box::pin(admin.mirrors()).await? {
+            mirrors.push(MirrorDocument::complete(&admin, status).await);
+        }
         Ok(self.document(&snapshot, json!({ "mirrors": mirrors })))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use floe_client::{MirrorPhase, MirrorProgress, MirrorStatus, MirrorTopic, Offset};
+use floe_client::{Admin, MirrorPhase, MirrorProgress, MirrorStatus, MirrorTopic, Offset};
 use serde::Serialize;
 
 /// A mirror and its topics.
@@ -22,6 +22,8 @@ pub struct MirrorDocument {
     pub missing_acls: Option<u32>,
     /// Why topics, settings or offsets cannot be copied.
     pub problems: Vec<String>,
+    /// What it is not set up to copy.
+    pub not_copied: Vec<String>,
     /// Its topics.
     pub topics: Vec<MirrorTopicRow>,
 }
@@ -70,8 +72,13 @@ impl MirrorPartitionRow {
     }
 }
 
-impl From<MirrorStatus> for MirrorDocument {
-    fn from(status: MirrorStatus) -> Self {
+impl MirrorDocument {
+    /// Summarizes a status, and asks the cluster what the mirror leaves out.
+    pub async fn complete(admin: &Admin, status: MirrorStatus) -> Self {
+        let not_copied = Box::pin(admin.mirror_omissions(&status.name))
+            .await
+            .unwrap_or_else(|error| vec![format!("what is not copied is unknown: {error}")]);
+
         Self {
             mirror: status.name.to_string(),
             topics: status
@@ -87,6 +94,7 @@ impl From<MirrorStatus> for MirrorDocument {
                 .map(|it| (status.at_ms - it).max(0)),
             missing_acls: status.missing_acls,
             problems: status.problems,
+            not_copied,
         }
     }
 }

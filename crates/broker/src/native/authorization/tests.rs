@@ -56,6 +56,7 @@ fn expected(request: &Request) -> Answer {
         Request::Topics { request } if request.names.is_none() => Answer::Nothing,
         Request::Topics { .. }
         | Request::CreateTopic { .. }
+        | Request::ValidateTopic { .. }
         | Request::AlterTopic { .. }
         | Request::PreviewAlterTopic { .. }
         | Request::DeleteTopic { .. }
@@ -166,6 +167,12 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         Request::CreateTopic {
             request: CreateTopic {
                 name: TopicName::new("new").unwrap(),
+                ..a_topic()
+            },
+        },
+        Request::ValidateTopic {
+            request: CreateTopic {
+                name: TopicName::new("validated").unwrap(),
                 ..a_topic()
             },
         },

@@ -81,7 +81,8 @@ impl Plan {
             for (place, &end) in &ends {
                 let start = starts.get(place).copied().unwrap_or(Offset::ZERO);
                 let begin = wanted.get(place).copied().unwrap_or(start);
-                let mut begin = begin.clamp(start, end.max(start));
+                let mut begin =
+                    Offset(begin.0 - i64::from(range.rewind)).clamp(start, end.max(start));
                 if let Some(count) = enough_records(args, &info) {
                     let stop = self.stops.get(place).copied().unwrap_or(end).max(begin);
                     let pieces = connection.client.pieces();

@@ -10,16 +10,31 @@ use crate::arguments::{absolute_position, parse_position};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ReadRange {
     pub(super) start: LogPosition,
+    /// How many offsets before `start` reading begins.
+    pub(super) rewind: u32,
     /// The first position that is not read, or `None` to wait for new records.
     pub(super) until: Option<LogPosition>,
 }
 
 impl ReadRange {
+    fn starting_at(text: &str) -> Result<Self, String> {
+        let (start, rewind) = match text.strip_prefix('-').map(str::parse) {
+            Some(Ok(distance @ 1..=u32::MAX)) => (LogPosition::End, distance),
+            _ => (parse_position(text)?, 0),
+        };
+        Ok(Self {
+            start,
+            rewind,
+            until: None,
+        })
+    }
+
     /// Turns relative times into absolute ones.
     pub(super) fn at(self, now_ms: i64) -> Self {
         Self {
             start: absolute_position(self.start, now_ms),
             until: self.until.map(|until| absolute_position(until, now_ms)),
+            ..self
         }
     }
 
@@ -37,8 +52,8 @@ impl FromStr for ReadRange {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let reason = match parse_position(text) {
-            Ok(start) => return Ok(Self { start, until: None }),
+        let reason = match Self::starting_at(text) {
+            Ok(range) => return Ok(range),
             Err(reason) => reason,
         };
         // A time contains colons itself. The colon that ends it is one that is not followed by a digit.
@@ -50,11 +65,8 @@ impl FromStr for ReadRange {
             splits.find(|(_, rest)| !is_time || !rest.starts_with(|c: char| c.is_ascii_digit()));
         let (start, until) = split.ok_or(reason)?;
         Ok(Self {
-            start: match start {
-                "" => LogPosition::Start,
-                start => parse_position(start)?,
-            },
             until: Some(parse_position(until)?),
+            ..Self::starting_at(if start.is_empty() { "start" } else { start })?
         })
     }
 }
@@ -81,7 +93,15 @@ mod tests {
                 Some(Time(2000)),
             ),
         ] {
-            assert_eq!(text.parse(), Ok(ReadRange { start, until }), "{text}");
+            assert_eq!(
+                text.parse(),
+                Ok(ReadRange {
+                    start,
+                    rewind: 0,
+                    until
+                }),
+                "{text}"
+            );
         }
         for bad in ["", ":", "10:", "1:2:3", "@1970-01-01T10:61", "@-1h:-1m"] {
             assert!(bad.parse::<ReadRange>().is_err(), "{bad}");

@@ -4,6 +4,7 @@
 
 mod advertised;
 mod interfaces;
+mod overrides;
 mod ports;
 mod registry;
 mod size;
@@ -17,10 +18,13 @@ use clap::Args;
 use floe_env::Env;
 
 use self::ports::PortPlan;
-use crate::arguments::OutputArgs;
+use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::commands::apply::Resources;
+use crate::connect::connection::Connection;
 use crate::process::{Signals, real_env};
 use crate::server::config::value::parse_log_filter;
 use crate::server::config::{SettingArgs, Settings, load, nesting, node::node_config};
+use crate::server::local_key::LocalKey;
 use crate::server::logging;
 use crate::server::node::{FrontendConfig, RunningNode};
 use crate::server::start_error::StartContext;
@@ -40,6 +44,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Arguments of `floe dev`.
 #[derive(Args, Debug)]
 pub(crate) struct DevArgs {
+    /// A file for floe apply, whose resources exist once the cluster is ready
+    file: Option<PathBuf>,
+    /// Set one key of every node's configuration; can be repeated
+    #[arg(long, value_name = "SECTION.KEY=VALUE")]
+    set: Vec<String>,
     /// Data directory [default: a temporary directory that is removed on exit]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -84,6 +93,8 @@ impl DevArgs {
     }
 
     fn check(&self) -> Result<(), CommandError> {
+        overrides::check(&self.set)?;
+
         if self.kafka_advertised_file.is_some() && self.nodes != 1 {
             return Err(CommandError::usage(
                 "--kafka-advertised-file requires --nodes 1",
@@ -119,7 +130,17 @@ fn elsewhere(args: &DevArgs) -> String {
     } else {
         ""
     };
-    format!("floe dev --base-port {base_port}{dir}{nodes}{interfaces}")
+
+    let file = args
+        .file
+        .iter()
+        .map(|it| format!(" {}", program::quoted(&it.to_string_lossy())));
+    let set = args
+        .set
+        .iter()
+        .map(|it| format!(" --set {}", program::quoted(it)));
+    let given: String = file.chain(set).collect();
+    format!("floe dev{given} --base-port {base_port}{dir}{nodes}{interfaces}")
 }
 
 fn settings(
@@ -158,6 +179,8 @@ fn settings(
         set.push(format!("listeners.kafka=0.0.0.0:{}", own.kafka));
         set.push(format!("listeners.kafka_advertised={advertised}"));
     }
+
+    set.extend_from_slice(&args.set);
     load(&SettingArgs {
         set,
         ..SettingArgs::default()
@@ -166,6 +189,7 @@ fn settings(
 
 /// Runs `floe dev`.
 pub(crate) async fn run(args: DevArgs) -> Result<(), CommandError> {
+    let resources = args.file.as_deref().map(Resources::read).transpose()?;
     args.check()?;
     logging::start(&args.log)?;
     let env = real_env()?;
@@ -184,7 +208,7 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), CommandError> {
 
     let mut nodes = Vec::new();
     let outcome = tokio::select! {
-        outcome = run_nodes(&args, &dir, &env, &mut nodes) => outcome,
+        outcome = run_nodes(&args, resources, &dir, &env, &mut nodes) => outcome,
         () = signals.next() => Ok(()),
     };
     let stopped = tokio::select! {
@@ -204,6 +228,7 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), CommandError> {
 /// Starts the nodes and adds them to `nodes`. Returns when one of them fails.
 async fn run_nodes(
     args: &DevArgs,
+    resources: Option<Resources>,
     dir: &Path,
     env: &Env,
     nodes: &mut Vec<RunningNode>,
@@ -217,6 +242,9 @@ async fn run_nodes(
         None => None,
     };
     let mut registry = Some(registry::listen(args, env).await?);
+
+    // With one password, the local administrator also reaches the leaders and coordinators on the other nodes.
+    let local_password = LocalKey::random_password(env);
     let mut starting = Vec::new();
     for index in 0..plan.nodes.len() {
         let settings = settings(args, &plan, dir, index, advertised.as_deref())?;
@@ -228,22 +256,16 @@ async fn run_nodes(
         let home = StartContext::of_dev(&config, elsewhere(args));
         let mut frontends = FrontendConfig::of(&settings, env)?;
         frontends.bound_schemas = registry.take();
+        frontends.local_password = local_password.clone();
         starting.push(async move { RunningNode::start(config, &home, frontends, env).await });
     }
     for started in futures::future::join_all(starting).await {
         nodes.push(started?);
     }
-    let ready = async {
-        while nodes
-            .iter()
-            .any(|serving| !serving.node.broker().readiness().is_empty())
-        {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
-    if tokio::time::timeout(READY_LIMIT, ready).await.is_err() {
-        return Err(CommandError::failed("the cluster did not become ready")
-            .next("see why:  floe dev --log info"));
+    wait_until_ready(nodes).await?;
+
+    if let Some(resources) = resources {
+        Box::pin(apply(resources, args, dir)).await?;
     }
 
     interfaces::warn_if_unreachable(args, &plan)?;
@@ -261,6 +283,32 @@ async fn run_nodes(
         "node {} stopped: {reason}",
         index + 1
     )))
+}
+
+async fn wait_until_ready(nodes: &[RunningNode]) -> Result<(), CommandError> {
+    let ready = async {
+        while nodes
+            .iter()
+            .any(|serving| !serving.node.broker().readiness().is_empty())
+        {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    if tokio::time::timeout(READY_LIMIT, ready).await.is_err() {
+        return Err(CommandError::failed("the cluster did not become ready")
+            .next("see why:  floe dev --log info"));
+    }
+    Ok(())
+}
+
+async fn apply(resources: Resources, args: &DevArgs, dir: &Path) -> Result<(), CommandError> {
+    // An anonymous client may not add ACLs.
+    let local = ConnectArgs {
+        local: Some(node_dir(dir, 1)),
+        ..ConnectArgs::default()
+    };
+    let connection = Connection::open(&local).await?;
+    resources.apply_to_dev(&connection, args.nodes.into()).await
 }
 
 async fn stop_all(nodes: Vec<RunningNode>) -> Result<(), CommandError> {

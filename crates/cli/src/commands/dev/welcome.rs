@@ -5,6 +5,7 @@ use serde::Serialize;
 use super::DevArgs;
 use super::ports::{PortPlan, Ports};
 use crate::arguments::OutputForm;
+use crate::connect::profiles;
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 use crate::ui::program;
@@ -62,7 +63,7 @@ pub(super) fn print(
         out.line("the data is temporary and is deleted on exit; to keep it, start with --dir DIR")?;
     }
 
-    let server = match args.free_ports || args.base_port.is_some() {
+    let server = match args.free_ports || args.base_port.is_some() || profiles::is_any_selected() {
         true => format!(" --server localhost:{}", first.client),
         false => String::new(),
     };

@@ -1,13 +1,15 @@
-//! `floe group describe`: shows a group's members, committed offsets and lag.
+//! `floe group describe`: shows a group's members, committed offsets and lag. `floe group list` takes its lags from here.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, IsTerminal as _};
+use std::slice;
 use std::time::Duration;
 
 use clap::Args;
-use floe_client::{GroupDescription, NodeInfo, PartitionKey, Start, TopicInfo};
+use floe_client::{GroupDescription, GroupListing, NodeInfo, PartitionKey, Start, TopicInfo};
 use floe_console::complete_start_offsets;
 use floe_console::documents::{GroupDocument, oldest_unread};
+use futures::StreamExt as _;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
@@ -18,6 +20,9 @@ use crate::ui::output::{Stdout, reader_gone};
 use crate::ui::program::quoted;
 use crate::ui::stderr::say;
 
+/// Limits each step of finding the lags for a list, which is still useful without them.
+const LIST_STEP_LIMIT: Duration = Duration::from_secs(2);
+const REQUESTS_AT_ONCE: usize = 16;
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The ANSI sequence that moves the cursor to the top left and clears the screen.
 const CLEAR: &[u8] = b"\x1b[H\x1b[J";
@@ -113,8 +118,8 @@ async fn ask(
         Err(error) => return Err(connection.explain_group(&error, group).await),
     };
     let asked = futures::try_join!(admin.topics(), admin.cluster());
-    let (mut topics, mut cluster) = asked.map_err(|error| connection.explain(&error))?;
-    keep_consumed(&mut topics, &group);
+    let (topics, mut cluster) = asked.map_err(|error| connection.explain(&error))?;
+    let mut topics = consumed(&topics, slice::from_ref(&group));
     cluster.nodes.retain(|node| node.alive);
     let ends = ends(connection, &topics, &cluster.nodes).await?;
     Box::pin(complete_start_offsets(&admin, &cluster.nodes, &mut topics)).await;
@@ -135,12 +140,80 @@ async fn ask(
     Ok((document, incomplete))
 }
 
-/// Keeps the topics that the group is assigned or has committed offsets for.
-fn keep_consumed(topics: &mut Vec<TopicInfo>, group: &GroupDescription) {
-    let owned = group.members.iter().flat_map(|member| &member.partitions);
-    let committed = group.offsets.iter().map(|stored| &stored.key);
-    let read: BTreeSet<_> = owned.chain(committed).map(|key| key.topic_id).collect();
-    topics.retain(|topic| read.contains(&topic.topic_id));
+/// The total lag of each group for which it can be found in time.
+pub(super) async fn totals(
+    connection: &Connection,
+    listed: &[GroupListing],
+) -> HashMap<String, i64> {
+    let admin = connection.admin().timeout(LIST_STEP_LIMIT);
+    let groups = successes(
+        listed
+            .iter()
+            .map(|it| admin.describe_group(it.group.as_str())),
+    )
+    .await;
+    if groups.is_empty() {
+        return HashMap::new();
+    }
+
+    let Ok((topics, mut cluster)) = futures::try_join!(admin.topics(), admin.cluster()) else {
+        return HashMap::new();
+    };
+    let mut topics = consumed(&topics, &groups);
+    cluster.nodes.retain(|node| node.alive);
+
+    let found = successes(
+        topics
+            .chunks(1)
+            .map(|topic| ends(connection, topic, &cluster.nodes)),
+    )
+    .await;
+    let ends = HashMap::from_iter(found.into_iter().flatten());
+    Box::pin(complete_start_offsets(&admin, &cluster.nodes, &mut topics)).await;
+
+    let mut totals = HashMap::new();
+    for group in &groups {
+        let mut document =
+            GroupDocument::new(group, &consumed(&topics, slice::from_ref(group)), &ends);
+        document.mark_offsets_beyond_end();
+        if let Some(lag) = document.lag
+            && document
+                .partitions
+                .iter()
+                .all(|row| row.end_offset.is_some())
+        {
+            totals.insert(document.group, lag);
+        }
+    }
+    totals
+}
+
+/// The results of the requests that succeed within one limit for all of them.
+async fn successes<T, E>(
+    requests: impl Iterator<Item = impl Future<Output = Result<T, E>>>,
+) -> Vec<T> {
+    let results = futures::stream::iter(requests).buffer_unordered(REQUESTS_AT_ONCE);
+    let timely: Vec<_> = results
+        .take_until(tokio::time::sleep(LIST_STEP_LIMIT))
+        .collect()
+        .await;
+    timely.into_iter().flatten().collect()
+}
+
+/// The topics that one of the groups is assigned or has committed offsets for.
+fn consumed(topics: &[TopicInfo], groups: &[GroupDescription]) -> Vec<TopicInfo> {
+    let mut read = BTreeSet::new();
+    for group in groups {
+        let owned = group.members.iter().flat_map(|member| &member.partitions);
+        let committed = group.offsets.iter().map(|stored| &stored.key);
+        read.extend(owned.chain(committed).map(|key| key.topic_id));
+    }
+
+    topics
+        .iter()
+        .filter(|topic| read.contains(&topic.topic_id))
+        .cloned()
+        .collect()
 }
 
 /// The end offsets of the partitions of `topics`, except those that are offline.

@@ -14,7 +14,7 @@ use floe_console::{LogPosition, find_group_offsets, find_offsets};
 use floe_model::ordering::CollectMap as _;
 use serde::Serialize;
 
-use crate::arguments::{ConnectArgs, OutputArgs, absolute_position};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, absolute_position};
 use crate::connect::connection::{Connection, topic_name};
 use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus};
@@ -58,6 +58,8 @@ pub(crate) struct ResetArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// The change of one partition.
@@ -108,6 +110,12 @@ pub(super) async fn run(args: ResetArgs) -> Result<(), CommandError> {
         }
     };
     if !args.dry_run {
+        connection
+            .confirm(
+                args.confirm,
+                &format!("reset the offsets of group '{group}'"),
+            )
+            .await?;
         Box::pin(commit(&connection, group, &info, &offsets)).await?;
     }
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use floe_journal::offline::{EntryLocation, OfflineRaftGroup, OfflineStore};
-use floe_journal::{LogKind, OpenError};
+use floe_journal::{LogKind, NodeIdentity, OpenError};
 use floe_model::RaftGroupId;
 use floe_record::{ENTRY_HEADER_BYTES, Entry, EntryKind};
 use serde::Serialize;
@@ -117,6 +117,17 @@ pub(crate) async fn run(command: LogCommand) -> Result<(), CommandError> {
 
 fn open(dir: &Path) -> Result<OfflineStore, CommandError> {
     OfflineStore::open(real_env()?.vfs, dir).map_err(|error| explain(&error, dir))
+}
+
+/// Names the cluster of a data directory before an `action` that can lose records.
+fn announce(identity: &NodeIdentity, action: &str) {
+    let cluster = identity
+        .cluster_id
+        .map_or_else(|| "no cluster".to_owned(), |id| format!("cluster {id}"));
+    say(format_args!(
+        "node {} of {cluster}: about to {action}",
+        identity.node_id
+    ));
 }
 
 fn explain(error: &OpenError, dir: &Path) -> CommandError {

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use indicatif::{HumanBytes, HumanDuration};
 use serde::Serialize;
 
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::commands::operations::moves::{self, Reassignment};
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
@@ -27,7 +27,6 @@ pub(crate) enum NodeCommand {
     ///
     /// REPLICAS counts the replicas of topics. INTERNAL counts those of the internal partitions that store the
     /// offsets of consumer groups.
-    #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Move all leaders and replicas off a node, but keep it in the cluster
     ///
@@ -97,6 +96,8 @@ pub(crate) struct RemoveArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// A node.
@@ -213,10 +214,12 @@ async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
         done: format!("node {node} is removed; do not start a node on its disk again"),
         cancel: format!("floe node drain {node} --cancel{}", connection.here()),
     };
-    match args.dry_run {
-        true => moves::show(&connection, &order, &args.output).await,
-        false => moves::carry_out(&connection, &order, &args.connect, &args.output).await,
+    if args.dry_run {
+        return moves::show(&connection, &order, &args.output).await;
     }
+
+    connection.confirm(args.confirm, &order.aim).await?;
+    moves::carry_out(&connection, &order, &args.connect, &args.output).await
 }
 
 async fn check_node(connection: &Connection, node: u32) -> Result<(), CommandError> {

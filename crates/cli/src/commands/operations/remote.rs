@@ -3,9 +3,10 @@
 use clap::{Args, Subcommand};
 use floe_console::documents::{RemoteDocument, TopicBackupRow};
 use jiff::Timestamp;
+use serde_json::json;
 
 use super::backup_list::{BackupRow, caveat, or_unknown, say_objects_are_unchecked, show_backups};
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
@@ -58,6 +59,10 @@ pub(crate) struct TakeOverArgs {
     accept_loss: bool,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Runs `floe remote`.
@@ -202,6 +207,13 @@ async fn take_over(args: TakeOverArgs) -> Result<(), CommandError> {
             .at(format!("after remote.delete_delay, this deletes the backups of {affected}, and all records that only they need"))
             .next(format!("to accept that:  floe remote take-over --accept-loss{}", connection.here())));
     }
+
+    connection
+        .confirm(
+            args.confirm,
+            "take over the bucket, and delete the backups of earlier clusters",
+        )
+        .await?;
     let taken = connection.working_admin().take_over_bucket().await;
     taken.map_err(|error| {
         connection
@@ -209,5 +221,5 @@ async fn take_over(args: TakeOverArgs) -> Result<(), CommandError> {
             .unknown_if(error.is_outcome_unknown())
     })?;
     say("this cluster now deletes the objects that it does not need, after remote.delete_delay");
-    Ok(())
+    args.output.json_only(&json!({ "has_taken_over": true }))
 }

@@ -32,7 +32,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
     cluster: Option<ClusterId>,
     /// Use the newest backup at or before this time, such as 2026-03-01T12:00:00Z
-    #[arg(long, value_name = "TIME", requires = "cluster")]
+    #[arg(long, value_name = "TIMESTAMP", requires = "cluster")]
     at: Option<Timestamp>,
     /// Check the backup and show what it would bring back, without writing anything
     #[arg(long, requires = "cluster")]

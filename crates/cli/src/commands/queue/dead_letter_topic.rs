@@ -14,7 +14,7 @@ const HEADERS_BYTES: usize = 4 << 10;
 
 /// What a queue's topics require of its dead-letter topic.
 #[derive(Clone, Copy)]
-pub(super) struct Needs {
+pub(crate) struct Needs {
     /// A restored queue has passed its failed jobs, so a backup that has the jobs needs their dead letters too.
     is_backed_up: bool,
     /// `None` if the queue has no topic yet.
@@ -49,7 +49,7 @@ fn letter_bytes_max(record_bytes_max: usize) -> usize {
 
 impl Needs {
     /// Fails unless all topics exist.
-    pub(super) async fn of(
+    pub(crate) async fn of(
         connection: &Connection,
         topics: &[String],
     ) -> Result<Self, CommandError> {
@@ -99,7 +99,7 @@ impl Needs {
 }
 
 /// Creates the dead-letter topic unless it exists.
-pub(super) async fn prepare(
+pub(crate) async fn prepare(
     connection: &Connection,
     target: &str,
     needs: Needs,

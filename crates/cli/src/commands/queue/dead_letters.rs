@@ -32,13 +32,7 @@ pub(crate) struct DeadArgs {
     #[arg(long)]
     all: bool,
     /// List at most this many
-    #[arg(
-        long,
-        short = 'n',
-        alias = "number",
-        value_name = "COUNT",
-        default_value_t = 1000
-    )]
+    #[arg(long, short = 'n', value_name = "COUNT", default_value_t = 1000)]
     count: usize,
 }
 

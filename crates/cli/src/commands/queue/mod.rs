@@ -1,16 +1,17 @@
 //! `floe queue`: manages queues, which Kafka calls share groups, and processes their records.
 
-mod dead_letter_topic;
+pub(super) mod dead_letter_topic;
 mod dead_letters;
 mod describe;
 mod offsets;
-mod settings;
+pub(super) mod settings;
 mod work;
 
 use clap::{Args, Subcommand};
 use floe_client::{Error, ErrorKind};
+use serde_json::json;
 
-use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::nearest::nearest;
@@ -27,12 +28,10 @@ pub(crate) enum QueueCommand {
     /// Change the settings of a queue, or add topics to it
     Alter(settings::AlterArgs),
     /// List queues with their unfinished records
-    #[command(visible_alias = "ls")]
     List(describe::ListArgs),
     /// Show a queue's settings, and its progress in each partition
     Describe(QueueArgs),
     /// Delete a queue that has no consumers; its dead-letter topic remains
-    #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
     /// Run a command for each record of a queue
     ///
@@ -58,7 +57,7 @@ pub(crate) enum QueueCommand {
     /// Discard the records that wait for a delivery, for this queue only
     ///
     /// Consumers may be running, and keep the records that they hold. The topics and the dead letters remain.
-    Purge(offsets::PurgeArgs),
+    Purge(offsets::Selection),
     /// Start a queue that has no consumers again at another position
     ///
     /// The queue then delivers all records from that position on, including finished ones, and none before it.
@@ -83,6 +82,13 @@ pub(crate) struct DeleteArgs {
     queue: String,
     #[command(flatten)]
     connect: ConnectArgs,
+    /// Succeed if the queue does not exist
+    #[arg(long)]
+    if_exists: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Runs `floe queue`.
@@ -102,19 +108,35 @@ pub(crate) async fn run(command: QueueCommand) -> Result<(), CommandError> {
     }
 }
 
-async fn delete(DeleteArgs { queue, connect }: DeleteArgs) -> Result<(), CommandError> {
-    let connection = Connection::open(&connect).await?;
-    let (admin, explain) = (connection.working_admin(), |error| {
-        explain(&connection, &error, &queue)
-    });
+async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
+    let queue = &args.queue;
+    let connection = Connection::open(&args.connect).await?;
+    let admin = connection.working_admin();
+
     // The deletion would accept a consumer group too.
-    admin.describe_queue(&queue).await.map_err(explain)?;
-    admin.delete_group(&queue).await.map_err(explain)?;
+    match admin.describe_queue(queue).await {
+        Ok(_) => {}
+        Err(error) if args.if_exists && error.kind() == ErrorKind::NotFound => {
+            say(format_args!("queue '{queue}' did not exist"));
+            return args
+                .output
+                .json_only(&json!({ "queue": queue, "deleted": false }));
+        }
+        Err(error) => return Err(explain(&connection, &error, queue)),
+    }
+
+    connection
+        .confirm(args.confirm, &format!("delete queue '{queue}'"))
+        .await?;
+    let deleted = admin.delete_group(queue).await;
+    deleted.map_err(|error| explain(&connection, &error, queue))?;
+
     say(format_args!("deleted queue '{queue}'"));
-    Ok(())
+    args.output
+        .json_only(&json!({ "queue": queue, "deleted": true }))
 }
 
-fn explain(connection: &Connection, error: &Error, queue: &str) -> CommandError {
+pub(super) fn explain(connection: &Connection, error: &Error, queue: &str) -> CommandError {
     let list = format!("list the queues:  floe queue list{}", connection.here());
     match error.kind() {
         ErrorKind::NotFound if error.code() == Some(floe_client::ErrorCode::UnknownGroup) => {

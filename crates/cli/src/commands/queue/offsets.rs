@@ -11,18 +11,18 @@ use futures::StreamExt as _;
 use serde::Serialize;
 
 use super::{QueueArgs, explain, or_dash};
-use crate::arguments::absolute_position;
+use crate::arguments::{ConfirmArgs, absolute_position};
 use crate::connect::connection::Connection;
 use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::{draw, say};
+use crate::ui::stderr::say;
 
 const CONCURRENT_PURGES: usize = 16;
 
-/// The partitions that a command concerns.
+/// Arguments of `floe queue purge`, which `floe queue reset` shares.
 #[derive(Args, Debug)]
-struct Selection {
+pub(crate) struct Selection {
     #[command(flatten)]
     common: QueueArgs,
     /// Only this topic [default: all topics of the queue]
@@ -34,16 +34,8 @@ struct Selection {
     /// Show what would be done, without changing anything
     #[arg(long)]
     dry_run: bool,
-}
-
-/// Arguments of `floe queue purge`.
-#[derive(Args, Debug)]
-pub(crate) struct PurgeArgs {
     #[command(flatten)]
-    selection: Selection,
-    /// Do not ask for confirmation on a terminal
-    #[arg(long, short = 'y')]
-    yes: bool,
+    confirm: ConfirmArgs,
 }
 
 /// Arguments of `floe queue reset`.
@@ -177,26 +169,27 @@ impl Selection {
     }
 }
 
-fn confirm_purge(queue: &str, moves: &[Move]) -> Result<(), CommandError> {
+async fn confirm_purge(
+    connection: &Connection,
+    selection: &Selection,
+    moves: &[Move],
+) -> Result<(), CommandError> {
     let count: u64 = moves.iter().filter_map(Move::backlog).sum();
-    draw(format_args!(
-        "discard about {count} records of queue '{queue}'? [y/N] "
-    ));
+    let action = format!(
+        "discard about {count} records of queue '{}'",
+        selection.common.queue
+    );
 
-    let mut answer = String::new();
-    match io::stdin().read_line(&mut answer) {
-        Ok(_) if matches!(answer.trim(), "y" | "Y" | "yes") => Ok(()),
-        _ => Err(CommandError::failed("cancelled; nothing was changed")),
+    if io::stdin().is_terminal() {
+        connection.confirm_always(selection.confirm, &action).await
+    } else {
+        connection.confirm(selection.confirm, &action).await
     }
 }
 
-pub(super) async fn purge(PurgeArgs { selection, yes }: PurgeArgs) -> Result<(), CommandError> {
-    let QueueArgs {
-        queue,
-        connect,
-        output,
-    } = &selection.common;
-    let connection = Connection::open(connect).await?;
+pub(super) async fn purge(selection: Selection) -> Result<(), CommandError> {
+    let queue = &selection.common.queue;
+    let connection = Connection::open(&selection.common.connect).await?;
     let topics = selection.describe(&connection).await?.topics;
     let moves = selection
         .moves(&connection, &topics, LogPosition::End)
@@ -209,9 +202,7 @@ pub(super) async fn purge(PurgeArgs { selection, yes }: PurgeArgs) -> Result<(),
         say("dry run: nothing was changed");
         rows.extend(moves.iter().map(|it| it.row(it.backlog())));
     } else {
-        if !yes && io::stdin().is_terminal() {
-            confirm_purge(queue, &moves)?;
-        }
+        confirm_purge(&connection, &selection, &moves).await?;
 
         let admin = connection.working_admin();
         let purges = moves
@@ -236,7 +227,7 @@ pub(super) async fn purge(PurgeArgs { selection, yes }: PurgeArgs) -> Result<(),
     }
 
     let header = ["TOPIC", "PARTITION", "PURGED", "OLD OFFSET"];
-    Stdout::new().rows(output.output, &rows, &header, |it| {
+    Stdout::new().rows(selection.common.output.output, &rows, &header, |it| {
         it.cells(or_dash(it.purged))
     })?;
     failure.map_or(Ok(()), |error| {
@@ -246,12 +237,8 @@ pub(super) async fn purge(PurgeArgs { selection, yes }: PurgeArgs) -> Result<(),
 }
 
 pub(super) async fn reset(ResetArgs { selection, to }: ResetArgs) -> Result<(), CommandError> {
-    let QueueArgs {
-        queue,
-        connect,
-        output,
-    } = &selection.common;
-    let connection = Connection::open(connect).await?;
+    let queue = &selection.common.queue;
+    let connection = Connection::open(&selection.common.connect).await?;
     let described = selection.describe(&connection).await?;
 
     let to = absolute_position(to, real_env()?.clock.wall_ms());
@@ -266,6 +253,10 @@ pub(super) async fn reset(ResetArgs { selection, to }: ResetArgs) -> Result<(), 
         }
         say("dry run: nothing was changed");
     } else {
+        connection
+            .confirm(selection.confirm, &format!("reset queue '{queue}'"))
+            .await?;
+
         let offsets: Vec<_> = moves.iter().map(|it| (it.target.clone(), it.to)).collect();
         if let Err(error) = connection
             .working_admin()
@@ -278,7 +269,7 @@ pub(super) async fn reset(ResetArgs { selection, to }: ResetArgs) -> Result<(), 
 
     let rows: Vec<_> = moves.iter().map(|it| it.row(None)).collect();
     let header = ["TOPIC", "PARTITION", "NEW OFFSET", "OLD OFFSET"];
-    Stdout::new().rows(output.output, &rows, &header, |it| {
+    Stdout::new().rows(selection.common.output.output, &rows, &header, |it| {
         it.cells(it.offset.to_string())
     })
 }

@@ -6,10 +6,11 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use floe_client::{AlterQueueRequest, TopicName};
 use floe_metadata::{DEAD_LETTER_TOPIC, SHARE_SETTINGS};
+use serde_json::json;
 
 use super::dead_letter_topic::{self, Needs};
 use super::explain;
-use crate::arguments::ConnectArgs;
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::commands::topic::settings::checked_pairs;
 use crate::connect::connection::Connection;
 use crate::server::config::value::parse_duration;
@@ -73,12 +74,7 @@ pub(crate) struct CreateArgs {
     #[arg(long = "topic", short = 't', value_name = "TOPIC")]
     topics: Vec<String>,
     /// A setting of the queue, such as share.delivery.count.limit=3; may be repeated
-    #[arg(
-        long = "config",
-        short = 'c',
-        visible_alias = "set",
-        value_name = "KEY=VALUE"
-    )]
+    #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
     #[command(flatten)]
     timing: TimingArgs,
@@ -87,6 +83,8 @@ pub(crate) struct CreateArgs {
     if_not_exists: bool,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of `floe queue alter`.
@@ -99,18 +97,33 @@ pub(crate) struct AlterArgs {
     #[arg(long = "topic", short = 't', value_name = "TOPIC")]
     topics: Vec<String>,
     /// A new value, such as share.retry.backoff.ms=5s; may be repeated
-    #[arg(long = "set", visible_alias = "config", value_name = "KEY=VALUE")]
+    #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
     #[command(flatten)]
     timing: TimingArgs,
     /// A setting that returns to its default; may be repeated
-    #[arg(long = "reset", visible_alias = "unset", value_name = "KEY")]
+    #[arg(long = "unset", value_name = "KEY", value_delimiter = ',')]
     resets: Vec<String>,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
-fn check_key(key: &str) -> Result<(), CommandError> {
+/// The settings of a new queue, including its dead-letter topic.
+pub(crate) fn initial(queue: &str) -> BTreeMap<String, String> {
+    let mut settings =
+        BTreeMap::from(INITIAL.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    settings.insert(
+        DEAD_LETTER_TOPIC.to_owned(),
+        dead_letter_topic::default_name(queue),
+    );
+    settings
+}
+
+pub(crate) fn check_key(key: &str) -> Result<(), CommandError> {
     let keys = SHARE_SETTINGS.iter().map(|setting| setting.key);
     if keys.clone().any(|known| known == key) {
         return Ok(());
@@ -149,12 +162,9 @@ pub(super) fn announce_creation(queue: &str, target: &str) {
 
 pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
     let CreateArgs { queue, topics, .. } = &args;
-    let mut settings =
-        BTreeMap::from(INITIAL.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let mut settings = initial(queue);
     settings.extend(args.timing.joined_with(&args.settings)?);
-    let target = settings
-        .remove(DEAD_LETTER_TOPIC)
-        .unwrap_or_else(|| dead_letter_topic::default_name(queue));
+    let target = settings.remove(DEAD_LETTER_TOPIC).unwrap_or_default();
     if !target.is_empty() && TopicName::new(target.as_str()).is_err() {
         let error = CommandError::usage(format!(
             "'{target}' cannot be the name of the dead-letter topic"
@@ -178,7 +188,11 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
             connection.here()
         ));
         return if args.if_not_exists {
-            Ok(())
+            say(format_args!(
+                "queue '{queue}' already exists, and keeps its topics and settings"
+            ));
+            args.output
+                .json_only(&json!({ "queue": queue, "created": false }))
         } else {
             Err(error)
         };
@@ -200,7 +214,8 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
         .map_err(explain)?;
 
     announce_creation(queue, &target);
-    Ok(())
+    args.output
+        .json_only(&json!({ "queue": queue, "created": true }))
 }
 
 pub(super) async fn alter(args: AlterArgs) -> Result<(), CommandError> {
@@ -212,6 +227,16 @@ pub(super) async fn alter(args: AlterArgs) -> Result<(), CommandError> {
     });
     // The cluster also stores settings for a name that has no queue, as Kafka does.
     let former = admin.describe_queue(queue).await.map_err(explain)?;
+
+    if args.resets.iter().any(|it| it == DEAD_LETTER_TOPIC)
+        || settings
+            .get(DEAD_LETTER_TOPIC)
+            .is_some_and(String::is_empty)
+    {
+        let action = format!("stop keeping the dead letters of queue '{queue}'");
+        connection.confirm(args.confirm, &action).await?;
+    }
+
     let request = args
         .resets
         .iter()
@@ -248,5 +273,6 @@ pub(super) async fn alter(args: AlterArgs) -> Result<(), CommandError> {
     }
 
     say(format_args!("altered queue '{queue}'"));
-    Ok(())
+    args.output
+        .json_only(&json!({ "queue": queue, "altered": true }))
 }

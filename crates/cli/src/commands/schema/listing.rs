@@ -2,7 +2,8 @@
 
 use clap::Args;
 use floe_client::schema::{
-    Liveness, RegistryErrorKind, SchemaId, SchemaKey, SchemaQuery, SchemaReply, Subject,
+    Liveness, RegistryErrorKind, SchemaId, SchemaKey, SchemaQuery, SchemaReply, SchemaVersion,
+    Subject,
 };
 use floe_console::documents::SubjectRow;
 use floe_registry::{Registry, RegistryFault, VersionDocument};
@@ -56,10 +57,25 @@ pub(crate) struct ShowArgs {
 pub(crate) struct ExportArgs {
     #[command(flatten)]
     connect: ConnectArgs,
+    /// The output is JSON in any case
+    #[arg(short = 'o', long = "output", value_name = "json", value_parser = ["json"])]
+    _output: Option<String>,
 }
 
 pub(super) async fn export(args: &ExportArgs) -> Result<(), CommandError> {
-    let (connection, mut out) = (Connection::open(&args.connect).await?, Stdout::new());
+    let connection = Connection::open(&args.connect).await?;
+    let versions = all_versions(&connection).await?;
+
+    let mut out = Stdout::new();
+    out.json(&Vec::from_iter(versions.iter().map(VersionDocument::from)))?;
+    connection.note_hidden(OutputForm::Table, "subjects");
+    out.flush()
+}
+
+/// The versions that the user may read, including soft-deleted ones, ordered by subject and number.
+pub(crate) async fn all_versions(
+    connection: &Connection,
+) -> Result<Vec<SchemaVersion>, CommandError> {
     let (admin, mut pages) = (connection.working_admin(), Pages::default());
     let mut limit = PAGE_VERSIONS;
     while !pages.is_complete {
@@ -82,14 +98,10 @@ pub(super) async fn export(args: &ExportArgs) -> Result<(), CommandError> {
             {
                 limit /= 2
             }
-            Err(fault) => return Err(explain(&fault, Some(&connection))),
+            Err(fault) => return Err(explain(&fault, Some(connection))),
         }
     }
-    out.json(&Vec::from_iter(
-        pages.items.values().map(VersionDocument::from),
-    ))?;
-    connection.note_hidden(OutputForm::Table, "subjects");
-    out.flush()
+    Ok(pages.items.into_values().collect())
 }
 
 pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {

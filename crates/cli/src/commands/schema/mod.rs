@@ -1,20 +1,20 @@
 //! `floe schema`: reads and changes the cluster's schema registry over the native protocol.
 
 mod import;
-mod listing;
+pub(super) mod listing;
 mod pages;
-mod source;
+pub(super) mod source;
 
 use clap::{Args, Subcommand};
 use floe_client::schema::{
-    CheckedVersions, Compatibility, Liveness, RegistryMode, SchemaChange, SchemaQuery, SchemaReply,
-    SchemaRequest, Subject,
+    CheckedVersions, Compatibility, Liveness, RegistryErrorKind as Kind, RegistryMode,
+    SchemaChange, SchemaQuery, SchemaReply, SchemaRequest, Subject,
 };
-use floe_registry::{Registry, VersionDocument};
+use floe_registry::{Registry, RegistryFault, VersionDocument};
 use serde_json::json;
 
 use self::source::SourceArgs;
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
 use crate::schemas::registry::explain;
 use crate::ui::failure::{CommandError, ExitStatus};
@@ -65,6 +65,11 @@ pub(crate) struct DeleteArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+    /// Succeed if the subject or version does not exist
+    #[arg(long)]
+    if_exists: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// Arguments of `floe schema config`.
@@ -101,7 +106,7 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), CommandError> {
     }
 }
 
-async fn ask<T>(
+pub(super) async fn ask<T>(
     connection: &Connection,
     request: impl Into<SchemaRequest>,
     extract: fn(SchemaReply) -> Option<T>,
@@ -170,12 +175,38 @@ async fn check(args: SourceArgs) -> Result<(), CommandError> {
 async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
     let (subject, version, is_permanent) = (args.subject.clone(), args.version, args.permanent);
     let connection = Connection::open(&args.connect).await?;
+    connection
+        .confirm(
+            args.confirm,
+            &format!("delete schemas of subject '{subject}'"),
+        )
+        .await?;
+
     let change = SchemaChange::Delete {
         subject,
         version,
         is_permanent,
     };
-    let numbers = ask(&connection, change, SchemaReply::into_numbers).await?;
+    let absent = [
+        Kind::UnknownSubject,
+        Kind::UnknownVersion,
+        Kind::SubjectDeleted,
+        Kind::VersionDeleted,
+    ];
+    let numbers = match Registry::ask(
+        &connection.working_admin(),
+        change,
+        SchemaReply::into_numbers,
+    )
+    .await
+    {
+        Ok(numbers) => numbers,
+        Err(RegistryFault::Refused(why)) if args.if_exists && absent.contains(&why.kind) => {
+            Vec::new()
+        }
+        Err(fault) => return Err(explain(&fault, Some(&connection))),
+    };
+
     let document =
         json!({ "subject": args.subject, "versions": numbers, "permanent": is_permanent });
     let title = if is_permanent {

@@ -45,7 +45,7 @@ fn parse_reference(text: &str) -> Result<SchemaReference, String> {
 }
 
 /// Reads a text file of at most `bytes_max`, or stdin for `-`. A byte order mark is dropped.
-pub(super) fn read_text(path: &Path, bytes_max: usize) -> Result<String, CommandError> {
+pub(crate) fn read_text(path: &Path, bytes_max: usize) -> Result<String, CommandError> {
     let read = || {
         let (mut bytes, limit) = (Vec::new(), bytes_max as u64 + 1);
         match path == Path::new("-") {
@@ -73,26 +73,27 @@ fn is_json_schema(text: &str) -> bool {
         && !matches!(json["type"].as_str(), Some("record" | "enum" | "fixed"))
 }
 
+/// The format that a file's extension stands for.
+pub(crate) fn type_of(file: &Path, text: &str) -> Option<SchemaType> {
+    match file.extension()?.to_ascii_lowercase().to_str()? {
+        "avsc" | "avro" => Some(SchemaType::Avro),
+        "proto" => Some(SchemaType::Protobuf),
+        // Avro schemas and saved responses of a registry are valid JSON schemas too.
+        "json" if is_json_schema(text) => Some(SchemaType::Json),
+        _ => None,
+    }
+}
+
 impl SourceArgs {
     pub(super) fn read(&self) -> Result<Schema, CommandError> {
         let text = read_text(&self.file, SCHEMA_BYTES_MAX)?;
-        let extension = self
-            .file
-            .extension()
-            .map(|it| it.to_string_lossy().to_ascii_lowercase());
-        let schema_type = match (self.schema_type, extension.as_deref()) {
-            (Some(given), _) => given,
-            (None, Some("avsc" | "avro")) => SchemaType::Avro,
-            (None, Some("proto")) => SchemaType::Protobuf,
-            // Avro schemas and saved responses of a registry are valid JSON schemas too.
-            (None, Some("json")) if is_json_schema(&text) => SchemaType::Json,
-            (None, _) => {
-                return Err(
-                    CommandError::usage("cannot tell the schema's format from the file")
-                        .next("pass one of:  --type avro,  --type protobuf,  --type json"),
-                );
-            }
+        let Some(schema_type) = self.schema_type.or_else(|| type_of(&self.file, &text)) else {
+            return Err(
+                CommandError::usage("cannot tell the schema's format from the file")
+                    .next("pass one of:  --type avro,  --type protobuf,  --type json"),
+            );
         };
+
         Ok(Schema {
             schema_type,
             text: text.into(),

@@ -1,7 +1,6 @@
 //! `floe access`: shows and controls whether the cluster requires authentication and enforces ACLs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead as _, IsTerminal as _};
 
 use clap::{Args, Subcommand, ValueEnum};
 use floe_broker::WITHOUT_TLS;
@@ -9,14 +8,15 @@ use floe_client::{AccessEdit, AccessQuestion, AccessReport};
 use floe_console::documents::access_word;
 use futures::future::join_all;
 use serde::Serialize;
+use serde_json::json;
 
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::commands::security::user::change;
 use crate::connect::connection::Connection;
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 use crate::ui::program::typeable;
-use crate::ui::stderr::{draw, say};
+use crate::ui::stderr::say;
 
 /// The operation name that marks a row of `would_refuse` as a connection without TLS rather than a request.
 const CONNECT: &str = "Connect";
@@ -30,9 +30,9 @@ pub(crate) enum AccessCommand {
     ///
     /// The command lists the clients that will be denied, and asks for confirmation. It must be run as a
     /// superuser. `floe access open` reverts the change.
-    Close(CloseArgs),
+    Close(ChangeArgs),
     /// Stop requiring authentication and enforcing ACLs; users and ACLs are kept
-    Open(OpenArgs),
+    Open(ChangeArgs),
     /// Set the default permission for resources that have no ACL
     Set(SetArgs),
 }
@@ -46,21 +46,15 @@ pub(crate) struct StatusArgs {
     output: OutputArgs,
 }
 
-/// Arguments of `floe access close`.
+/// Arguments of `floe access close` and `floe access open`.
 #[derive(Args, Debug)]
-pub(crate) struct CloseArgs {
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
+pub(crate) struct ChangeArgs {
     #[command(flatten)]
     connect: ConnectArgs,
-}
-
-/// Arguments of `floe access open`.
-#[derive(Args, Debug)]
-pub(crate) struct OpenArgs {
     #[command(flatten)]
-    connect: ConnectArgs,
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of `floe access set`.
@@ -71,6 +65,10 @@ pub(crate) struct SetArgs {
     without_rules: WithoutRules,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// The default permission for a resource that no ACL matches.
@@ -113,19 +111,55 @@ pub(crate) async fn run(command: AccessCommand) -> Result<(), CommandError> {
     match command {
         AccessCommand::Status(args) => status(args).await,
         AccessCommand::Close(args) => close(args).await,
-        AccessCommand::Open(args) => {
-            set(&args.connect, AccessEdit::SetClosed { is_closed: false }).await
-        }
-        AccessCommand::Set(args) => {
-            let is_allowed = args.without_rules == WithoutRules::Allow;
-            set(&args.connect, AccessEdit::SetWithoutRules { is_allowed }).await
-        }
+        AccessCommand::Open(args) => open(args).await,
+        AccessCommand::Set(args) => set(args).await,
     }
 }
 
-async fn set(connect: &ConnectArgs, edit: AccessEdit) -> Result<(), CommandError> {
-    let connection = Connection::open(connect).await?;
-    change(&connection, vec![edit]).await
+async fn open(args: ChangeArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    connection
+        .confirm(
+            args.confirm,
+            "admit anonymous clients and stop enforcing ACLs",
+        )
+        .await?;
+    change(
+        &connection,
+        vec![AccessEdit::SetClosed { is_closed: false }],
+    )
+    .await?;
+
+    say(format_args!(
+        "the cluster accepts anonymous clients and does not enforce ACLs. To revert:  floe access close{}",
+        connection.here()
+    ));
+    args.output.json_only(&json!({ "closed": false }))
+}
+
+async fn set(args: SetArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let is_allowed = args.without_rules == WithoutRules::Allow;
+    if is_allowed {
+        connection
+            .confirm(
+                args.confirm,
+                "open the resources without an ACL to all users",
+            )
+            .await?;
+    }
+    change(
+        &connection,
+        vec![AccessEdit::SetWithoutRules { is_allowed }],
+    )
+    .await?;
+
+    let permission = if is_allowed { "allow" } else { "deny" };
+    say(format_args!(
+        "the permission for resources without an ACL is '{permission}'"
+    ));
+    args.output
+        .json_only(&json!({ "without_rules": permission }))
 }
 
 async fn status(args: StatusArgs) -> Result<(), CommandError> {
@@ -144,13 +178,13 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
     out.flush()
 }
 
-async fn close(args: CloseArgs) -> Result<(), CommandError> {
+async fn close(args: ChangeArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
     let document = ask(&connection).await?;
     let here = connection.here();
     if document.state == "closed" {
         say("the cluster is already closed");
-        return Ok(());
+        return args.output.json_only(&json!({ "closed": true }));
     }
     // A TLS connection proves that the node has a certificate. Without one, the command cannot tell.
     if !connection.identity.is_tls {
@@ -165,7 +199,7 @@ async fn close(args: CloseArgs) -> Result<(), CommandError> {
              controller; stop it, and set access.closed = true on it before you start it"
         ));
     }
-    if args.yes {
+    if args.confirm.yes {
         document.plaintext_warning().into_iter().for_each(say);
     } else {
         for line in document.lines(&here) {
@@ -183,27 +217,17 @@ async fn close(args: CloseArgs) -> Result<(), CommandError> {
                 "will be denied: {who}, {operation} on {resource} ({count} times so far)"
             ));
         }
-        if !io::stdin().is_terminal() {
-            return Err(CommandError::usage(
-                "closing the cluster needs confirmation, but stdin is not a terminal",
-            )
-            .next(format!("floe access close --yes{here}")));
-        }
-        draw("require authentication and enforce ACLs? [y/N] ");
-        let mut answer = String::new();
-        let read = io::stdin().lock().read_line(&mut answer);
-        if read.is_err() || !matches!(answer.trim(), "y" | "Y" | "yes") {
-            return Err(CommandError::failed(
-                "cancelled; the cluster was not changed",
-            ));
-        }
     }
+
+    connection
+        .confirm_always(args.confirm, "require authentication and enforce ACLs")
+        .await?;
     change(&connection, vec![AccessEdit::SetClosed { is_closed: true }]).await?;
     say(format_args!(
         "the cluster is closed: it requires authentication and enforces ACLs. To revert:  floe \
          access open{here}"
     ));
-    Ok(())
+    args.output.json_only(&json!({ "closed": true }))
 }
 
 /// Queries every reachable node, because each node records only the requests that it served itself.

@@ -7,8 +7,9 @@ use floe_access::IneffectiveAcl;
 use floe_client::{Acl, AclEdit, AclHost, NamePattern, Operation, Permission, ResourceKind};
 use floe_console::documents::{AclRow, acl_warnings};
 
-use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::commands::security::user::user_name;
+use crate::commands::topic::counted;
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
@@ -22,16 +23,14 @@ pub(crate) enum AclCommand {
     ///
     /// An operation is permitted if an ACL allows it and no ACL denies it. Superusers bypass ACLs. ACLs are
     /// enforced only after `floe access close`.
-    Add(RuleArgs),
+    Add(EditArgs),
     /// Remove ACLs; pass the same options that added them
-    #[command(visible_alias = "rm")]
-    Remove(RuleArgs),
+    Remove(RemoveArgs),
     /// List all ACLs, or those that apply to a user, topic or group
-    #[command(visible_alias = "ls")]
     List(ListArgs),
 }
 
-/// Arguments of `floe acl add` and `floe acl remove`.
+/// A set of ACLs, as flags or an entry of `floe apply` describe it.
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("who").required(true).args(["allow", "deny"]))]
 #[command(group = ArgGroup::new("what").required(true).multiple(true).args(["operation", "producer", "consumer"]))]
@@ -40,46 +39,67 @@ pub(crate) enum AclCommand {
 pub(crate) struct RuleArgs {
     /// Allow the operations for this user, or for Group:NAME from a token's groups; '*' matches all users; can be repeated
     #[arg(long, value_name = "USER")]
-    allow: Vec<String>,
+    pub(crate) allow: Vec<String>,
     /// Deny the operations to this user or Group:NAME, overriding any allow; '*' matches all users; can be repeated
     #[arg(long, value_name = "USER")]
-    deny: Vec<String>,
+    pub(crate) deny: Vec<String>,
     /// Comma-separated operations: all, read, write, create, delete, alter, describe, cluster-action,
     /// describe-configs, alter-configs, idempotent-write
     #[arg(long, value_delimiter = ',', value_name = "OPERATION,...")]
-    operation: Vec<String>,
+    pub(crate) operation: Vec<String>,
     /// The operations that a producer needs: write, describe and create on the topics
     #[arg(long)]
-    producer: bool,
+    pub(crate) producer: bool,
     /// The operations that a consumer needs: read and describe on the topics, and read on the groups
     #[arg(long)]
-    consumer: bool,
+    pub(crate) consumer: bool,
     /// Apply to this topic; '*' matches all topics; can be repeated
     #[arg(long, value_name = "NAME")]
-    topic: Vec<String>,
+    pub(crate) topic: Vec<String>,
     /// Apply to topics with this name prefix; can be repeated
     #[arg(long, value_name = "PREFIX")]
-    topic_prefix: Vec<String>,
+    pub(crate) topic_prefix: Vec<String>,
     /// Apply to this consumer group; '*' matches all groups; can be repeated
     #[arg(long, value_name = "NAME")]
-    group: Vec<String>,
+    pub(crate) group: Vec<String>,
     /// Apply to consumer groups with this name prefix; can be repeated
     #[arg(long, value_name = "PREFIX")]
-    group_prefix: Vec<String>,
+    pub(crate) group_prefix: Vec<String>,
     /// Apply to the cluster resource
     #[arg(long)]
-    cluster: bool,
+    pub(crate) cluster: bool,
     /// Apply to this transactional id; '*' matches all ids; can be repeated
     #[arg(long, value_name = "ID")]
-    transactional_id: Vec<String>,
+    pub(crate) transactional_id: Vec<String>,
     /// Apply to transactional ids with this prefix; can be repeated
     #[arg(long, value_name = "PREFIX")]
-    transactional_id_prefix: Vec<String>,
+    pub(crate) transactional_id_prefix: Vec<String>,
     /// Apply only to connections from this IP address or CIDR range, such as 10.0.0.0/8
     #[arg(long, value_name = "IP[/BITS]")]
-    from: Option<AclHost>,
+    pub(crate) from: Option<AclHost>,
+}
+
+/// Arguments of `floe acl add`.
+#[derive(Args, Debug)]
+pub(crate) struct EditArgs {
+    #[command(flatten)]
+    acls: RuleArgs,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe acl remove`.
+#[derive(Args, Debug)]
+pub(crate) struct RemoveArgs {
+    #[command(flatten)]
+    edit: EditArgs,
+    /// Skip the ACLs that do not exist
+    #[arg(long)]
+    if_exists: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// Arguments of `floe acl list`.
@@ -103,62 +123,92 @@ pub(crate) struct ListArgs {
 /// Runs `floe acl`.
 pub(crate) async fn run(command: AclCommand) -> Result<(), CommandError> {
     match command {
-        AclCommand::Add(args) => edit(args, AclEdit::Add).await,
-        AclCommand::Remove(args) => edit(args, AclEdit::Remove).await,
+        AclCommand::Add(args) => add(args).await,
+        AclCommand::Remove(args) => remove(args).await,
         AclCommand::List(args) => list(args).await,
     }
 }
 
-async fn edit(args: RuleArgs, edit: fn(Acl) -> AclEdit) -> Result<(), CommandError> {
-    let mut rules = args.rules()?;
-    let is_removal = matches!(edit(rules[0].clone()), AclEdit::Remove(_));
-    if !is_removal {
-        rules = effective(rules)?;
-        for warning in acl_warnings(&rules) {
-            say(format_args!("warning: {warning}"));
-        }
+async fn add(args: EditArgs) -> Result<(), CommandError> {
+    let rules = effective(args.acls.rules()?)?;
+    for warning in acl_warnings(&rules) {
+        say(format_args!("warning: {warning}"));
     }
-    for what in args.ignored(&rules) {
+    warn_of_ignored(&args.acls, &rules);
+
+    let connection = Connection::open(&args.connect).await?;
+    edit(&connection, rules, AclEdit::Add, args.output).await
+}
+
+async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
+    let mut rules = args.edit.acls.rules()?;
+    warn_of_ignored(&args.edit.acls, &rules);
+    let connection = Connection::open(&args.edit.connect).await?;
+    let known = all_rules(&connection).await?;
+
+    // `floe acl add` skips these combinations, but earlier releases stored them.
+    if rules.iter().any(|rule| !is_inapplicable(rule)) {
+        rules.retain(|rule| !is_inapplicable(rule) || known.contains(rule));
+    }
+
+    if args.if_exists {
+        rules.retain(|rule| known.contains(rule));
+    } else if let Some(unknown) = rules.iter().find(|rule| !known.contains(rule)) {
+        let what = format!("no such ACL: {}", in_words(unknown));
+        return Err(CommandError::new(ExitStatus::NotFound, what).next(format!(
+            "list the ACLs:  floe acl list{}",
+            connection.here()
+        )));
+    }
+
+    connection
+        .confirm(
+            args.confirm,
+            &format!("remove {}", counted(rules.len(), "ACL")),
+        )
+        .await?;
+    edit(&connection, rules, AclEdit::Remove, args.edit.output).await
+}
+
+fn warn_of_ignored(args: &RuleArgs, rules: &[Acl]) {
+    for what in args.ignored(rules) {
         say(format_args!(
             "warning: {what} is ignored, because no given operation applies to it"
         ));
     }
-    let connection = Connection::open(&args.connect).await?;
-    if is_removal {
-        let known = all_rules(&connection).await?;
-        // `floe acl add` skips these combinations, but earlier releases stored them.
-        if rules.iter().any(|rule| !is_inapplicable(rule)) {
-            rules.retain(|rule| !is_inapplicable(rule) || known.contains(rule));
-        }
-        if let Some(unknown) = rules.iter().find(|rule| !known.contains(rule)) {
-            let AclRow {
-                user,
-                permission,
-                operation,
-                resource,
-                name,
-                ..
-            } = AclRow::new(unknown);
-            let what = format!(
-                "no such ACL: {permission} {user} {operation} on {resource} {name} from host {}",
-                unknown.host
-            );
-            return Err(CommandError::new(ExitStatus::NotFound, what).next(format!(
-                "list the ACLs:  floe acl list{}",
-                connection.here()
-            )));
-        }
-    }
-    let count = rules.len();
+}
+
+async fn edit(
+    connection: &Connection,
+    rules: Vec<Acl>,
+    edit: fn(Acl) -> AclEdit,
+    output: OutputArgs,
+) -> Result<(), CommandError> {
+    let rows = Vec::from_iter(rules.iter().map(AclRow::new));
     let edits = rules.into_iter().map(edit).collect();
     let changed = connection.working_admin().alter_acls(edits).await;
     changed.map_err(|error| {
-        let is_unknown = error.is_outcome_unknown();
-        connection.explain(&error).unknown_if(is_unknown)
+        connection
+            .explain(&error)
+            .unknown_if(error.is_outcome_unknown())
     })?;
-    let plural = if count == 1 { "" } else { "s" };
-    say(format_args!("{count} ACL{plural} changed"));
-    Ok(())
+
+    say(format_args!("{} changed", counted(rows.len(), "ACL")));
+    output.json_only(&rows)
+}
+
+/// Describes an ACL in one line.
+pub(crate) fn in_words(acl: &Acl) -> String {
+    let row = AclRow::new(acl);
+    let more = if matches!(acl.name, NamePattern::Prefix(_)) {
+        "..."
+    } else {
+        ""
+    };
+    format!(
+        "{} {} {} on {} {}{more} from host {}",
+        row.permission, row.user, row.operation, row.resource, row.name, row.from
+    )
 }
 
 /// Whether an ACL denies an operation that does not apply to its type of resource.
@@ -171,7 +221,7 @@ fn is_inapplicable(rule: &Acl) -> bool {
 
 /// Refuses ACLs that can never match. `--operation read,write --topic t --group g` also yields Write on the group, so
 /// such a combination is skipped if both its operation and its resource are part of another ACL.
-fn effective(rules: Vec<Acl>) -> Result<Vec<Acl>, CommandError> {
+pub(crate) fn effective(rules: Vec<Acl>) -> Result<Vec<Acl>, CommandError> {
     let (skipped, kept): (Vec<Acl>, Vec<Acl>) = rules.into_iter().partition(is_inapplicable);
     let is_covered = |rule: &&Acl| {
         kept.iter().any(|other| other.kind == rule.kind)
@@ -198,7 +248,7 @@ fn effective(rules: Vec<Acl>) -> Result<Vec<Acl>, CommandError> {
 
 impl RuleArgs {
     /// Every combination of users, operations and resources.
-    fn rules(&self) -> Result<Vec<Acl>, CommandError> {
+    pub(crate) fn rules(&self) -> Result<Vec<Acl>, CommandError> {
         let (permission, users) = match self.deny.is_empty() {
             true => (Permission::Allow, &self.allow),
             false => (Permission::Deny, &self.deny),
@@ -225,7 +275,7 @@ impl RuleArgs {
     }
 
     /// The given resources that none of `rules` covers, because `--producer` or `--consumer` does not apply to them.
-    fn ignored(&self, rules: &[Acl]) -> BTreeSet<&'static str> {
+    pub(crate) fn ignored(&self, rules: &[Acl]) -> BTreeSet<&'static str> {
         let kinds = self.resources().into_iter().map(|(kind, _)| kind);
         let ignored = kinds.filter(|kind| rules.iter().all(|rule| rule.kind != *kind));
         let name = |kind| match kind {
@@ -270,18 +320,18 @@ impl RuleArgs {
         let has = |wanted| subjects.iter().any(|(kind, _, _)| *kind == wanted);
         if self.consumer && !(has(ResourceKind::Topic) && has(ResourceKind::Group)) {
             return Err(
-                CommandError::usage("--consumer requires both a topic and a group")
+                CommandError::usage("a consumer requires both a topic and a group")
                     .next("floe acl add --allow USER --consumer --topic NAME --group NAME"),
             );
         }
         match subjects.is_empty() {
-            true => Err(CommandError::usage("--producer requires a topic")
+            true => Err(CommandError::usage("a producer requires a topic")
                 .next("floe acl add --allow USER --producer --topic NAME")),
             false => Ok(subjects),
         }
     }
 
-    fn resources(&self) -> Vec<(ResourceKind, NamePattern)> {
+    pub(crate) fn resources(&self) -> Vec<(ResourceKind, NamePattern)> {
         let exactly = |name: &String| match name.as_str() {
             "*" => NamePattern::Any,
             name => NamePattern::Exactly(name.to_owned()),
@@ -351,7 +401,7 @@ pub(crate) fn flag_of(resource: &str) -> String {
     }
 }
 
-async fn all_rules(connection: &Connection) -> Result<Vec<Acl>, CommandError> {
+pub(crate) async fn all_rules(connection: &Connection) -> Result<Vec<Acl>, CommandError> {
     let acls = connection.admin().acls().await;
     acls.map_err(|error| connection.explain(&error))
 }
@@ -380,36 +430,34 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
             "no ACLs found; to add one:  floe acl add --help"
         ));
     }
-    print_acls(args.output.output, &rows)
+    Stdout::new().rows(args.output.output, &rows, &ACL_COLUMNS, acl_cells)
 }
 
-/// Prints ACLs as a table or as JSON.
-pub(crate) fn print_acls(
-    form: crate::arguments::OutputForm,
-    rows: &[AclRow],
-) -> Result<(), CommandError> {
-    let header = [
-        "USER",
-        "PERMISSION",
-        "OPERATION",
-        "RESOURCE",
-        "NAME",
-        "HOST",
-    ];
-    Stdout::new().rows(form, rows, &header, |row| {
-        let name = match row.pattern {
-            "prefixed" => format!("{}...", row.name),
-            _ => row.name.clone(),
-        };
-        vec![
-            row.user.clone(),
-            row.permission.to_owned(),
-            row.operation.to_owned(),
-            row.resource.to_owned(),
-            name,
-            row.from.clone(),
-        ]
-    })
+/// The header of a table of ACLs.
+pub(crate) const ACL_COLUMNS: [&str; 6] = [
+    "USER",
+    "PERMISSION",
+    "OPERATION",
+    "RESOURCE",
+    "NAME",
+    "HOST",
+];
+
+/// One row of that table.
+pub(crate) fn acl_cells(row: &AclRow) -> Vec<String> {
+    let name = match row.pattern {
+        "prefixed" => format!("{}...", row.name),
+        _ => row.name.clone(),
+    };
+
+    vec![
+        row.user.clone(),
+        row.permission.to_owned(),
+        row.operation.to_owned(),
+        row.resource.to_owned(),
+        name,
+        row.from.clone(),
+    ]
 }
 
 #[cfg(test)]
@@ -440,7 +488,7 @@ mod tests {
 
         let words = "floe acl add --allow billing --producer --transactional-id-prefix billing-";
         let cli = Cli::try_parse_from(words.split(' ')).unwrap();
-        let Some(Command::Acl(AclCommand::Add(args))) = cli.command else {
+        let Some(Command::Acl(AclCommand::Add(EditArgs { acls: args, .. }))) = cli.command else {
             panic!("the command is acl add");
         };
         let prefix = NamePattern::Prefix("billing-".to_owned());
@@ -456,7 +504,7 @@ mod tests {
 
         let words = "floe acl add --allow a --consumer --topic t --group g --transactional-id x";
         let cli = Cli::try_parse_from(words.split(' ')).unwrap();
-        let Some(Command::Acl(AclCommand::Add(args))) = cli.command else {
+        let Some(Command::Acl(AclCommand::Add(EditArgs { acls: args, .. }))) = cli.command else {
             panic!("the command is acl add");
         };
         let ignored = args.ignored(&args.rules().ok().unwrap());

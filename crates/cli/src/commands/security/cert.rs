@@ -6,11 +6,14 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use floe_model::NodeId;
 use floe_tls::{Authority, IssueError, IssuedCertificate, Validity};
+use serde_json::json;
 
+use crate::arguments::{OutputArgs, OutputForm, parse_count_of};
 use crate::process::real_env;
 use crate::server::config::value::split_address;
 use crate::server::config::{SettingArgs, Settings, keys, listeners, load};
@@ -57,11 +60,13 @@ pub(crate) struct CaArgs {
     /// Name of the CA
     #[arg(long, default_value = "Floe", value_name = "NAME")]
     name: String,
-    /// Validity period in days
-    #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500), value_name = "DAYS")]
+    /// Validity period, such as 90d; a plain number counts days
+    #[arg(long, default_value_t = 3650, value_parser = parse_days, value_name = "TIME")]
     days: u32,
     #[command(flatten)]
     cert_dir: CertDir,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of `floe cert node`.
@@ -86,11 +91,13 @@ pub(crate) struct NodeArgs {
     /// included
     #[arg(long, value_delimiter = ',', value_name = "HOST")]
     host: Vec<String>,
-    /// Validity period in days
-    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500), value_name = "DAYS")]
+    /// Validity period, such as 90d; a plain number counts days
+    #[arg(long, default_value_t = 365, value_parser = parse_days, value_name = "TIME")]
     days: u32,
     #[command(flatten)]
     cert_dir: CertDir,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of `floe cert client`.
@@ -98,11 +105,13 @@ pub(crate) struct NodeArgs {
 pub(crate) struct ClientArgs {
     /// Name of the client: letters, digits, '.', '_' and '-'
     name: String,
-    /// Validity period in days
-    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500), value_name = "DAYS")]
+    /// Validity period, such as 90d; a plain number counts days
+    #[arg(long, default_value_t = 365, value_parser = parse_days, value_name = "TIME")]
     days: u32,
     #[command(flatten)]
     cert_dir: CertDir,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of `floe cert revoke`.
@@ -113,6 +122,15 @@ pub(crate) struct RevokeArgs {
     certificate: Option<PathBuf>,
     #[command(flatten)]
     cert_dir: CertDir,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+fn parse_days(text: &str) -> Result<u32, &'static str> {
+    match parse_count_of(Duration::from_secs(86_400), text).map(u32::try_from) {
+        Some(Ok(days @ 1..=36_500)) => Ok(days),
+        _ => Err("expected whole days, from 1d to 36500d"),
+    }
 }
 
 /// Runs `floe cert`.
@@ -140,7 +158,7 @@ fn make_authority(args: &CaArgs) -> Result<(), CommandError> {
             )));
     }
     let issued = Authority::make(&args.name, validity(args.days)?).map_err(|e| refused(&e))?;
-    write_pair(dir, "ca", &issued)?;
+    write_pair(dir, "ca", &issued, args.output)?;
     say(format_args!(
         "next, issue a certificate for each node:  floe cert node --config FILE{}",
         args.cert_dir.flag()
@@ -166,11 +184,15 @@ fn sign_node(args: &NodeArgs) -> Result<(), CommandError> {
     let issued = authority.sign_nodes(cluster, &nodes, &hosts, validity(args.days)?);
     let numbers: Vec<_> = ids.iter().map(u32::to_string).collect();
     let name = format!("node-{}", numbers.join("-"));
-    write_pair(dir, &name, &issued.map_err(|e| refused(&e))?)?;
+    write_pair(dir, &name, &issued.map_err(|e| refused(&e))?, args.output)?;
     let (numbers, hosts) = (numbers.join(", "), hosts.join(", "));
     say(format_args!(
         "the certificate is for node {numbers} of cluster '{cluster}', with the hosts {hosts}"
     ));
+    if args.output.output == OutputForm::Json {
+        return Ok(());
+    }
+
     let path = |file: &str| -> Result<String, CommandError> {
         let path = std::path::absolute(dir.join(file));
         let path = path.map_err(|error| cannot_write(&dir.join(file), &error))?;
@@ -194,7 +216,12 @@ fn sign_client(args: &ClientArgs) -> Result<(), CommandError> {
     }
     let issued = authority(&args.cert_dir)?.sign_client(&args.name, validity(args.days)?);
     let name = format!("client-{}", args.name);
-    write_pair(&args.cert_dir.dir, &name, &issued.map_err(|e| refused(&e))?)
+    write_pair(
+        &args.cert_dir.dir,
+        &name,
+        &issued.map_err(|e| refused(&e))?,
+        args.output,
+    )
 }
 
 fn revoke(args: &RevokeArgs) -> Result<(), CommandError> {
@@ -218,7 +245,8 @@ fn revoke(args: &RevokeArgs) -> Result<(), CommandError> {
         "wrote {}; copy it to every node, to the file that tls.crl names",
         path.display()
     ));
-    Ok(())
+    args.output
+        .json_only(&json!({ "crl": path.to_string_lossy() }))
 }
 
 impl CertDir {
@@ -291,7 +319,12 @@ fn refused(error: &IssueError) -> CommandError {
     CommandError::usage(error.to_string()).next("see the options:  floe cert --help")
 }
 
-fn write_pair(dir: &Path, name: &str, issued: &IssuedCertificate) -> Result<(), CommandError> {
+fn write_pair(
+    dir: &Path,
+    name: &str,
+    issued: &IssuedCertificate,
+    output: OutputArgs,
+) -> Result<(), CommandError> {
     fs::create_dir_all(dir).map_err(|error| cannot_write(dir, &error))?;
     // The key and the certificate are written one after the other. A node that reloads them between the two writes
     // sees that they do not match, and retries later.
@@ -307,7 +340,12 @@ fn write_pair(dir: &Path, name: &str, issued: &IssuedCertificate) -> Result<(), 
     say(format_args!(
         "wrote {pair}.pem and {pair}.key, valid until {ends_on}"
     ));
-    Ok(())
+    output.json_only(&json!({
+        "cert": format!("{pair}.pem"),
+        "key": format!("{pair}.key"),
+        "ca": dir.join("ca.pem").to_string_lossy(),
+        "valid_until": ends_on,
+    }))
 }
 
 fn cannot_write(path: &Path, error: &io::Error) -> CommandError {

@@ -3,12 +3,14 @@
 use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
-use floe_client::{AccessEdit, QuotaEntity, QuotaKey, QuotaName, QuotaRate};
+use floe_client::{AccessEdit, QuotaEntity, QuotaInfo, QuotaKey, QuotaName, QuotaRate};
 use floe_console::documents::QuotaRow;
+use serde_json::json;
 
-use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::commands::security::user::change;
 use crate::connect::connection::Connection;
+use crate::server::config::value::parse_bytes;
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 use crate::ui::stderr::say;
@@ -25,10 +27,8 @@ pub(crate) enum QuotaCommand {
     )]
     Set(SetArgs),
     /// Remove quotas
-    #[command(visible_alias = "rm")]
     Remove(RemoveArgs),
     /// List quotas
-    #[command(visible_alias = "ls")]
     List(ListArgs),
 }
 
@@ -50,13 +50,15 @@ struct EntityArgs {
 /// Arguments of `floe quota set`.
 #[derive(Args, Debug)]
 pub(crate) struct SetArgs {
-    /// Quotas and their limits, such as producer_byte_rate=1048576
+    /// Quotas and their limits, such as producer_byte_rate=1MiB
     #[arg(required = true, value_name = "QUOTA=NUMBER")]
     limits: Vec<String>,
     #[command(flatten)]
     entity: EntityArgs,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of `floe quota remove`.
@@ -69,6 +71,10 @@ pub(crate) struct RemoveArgs {
     entity: EntityArgs,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of `floe quota list`.
@@ -91,35 +97,60 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), CommandError> {
 
 async fn set(args: SetArgs) -> Result<(), CommandError> {
     let entity = args.entity.entity()?;
-    let edit = |pair: &String| {
-        let (name, number) = pair.split_once('=').ok_or_else(|| {
+    let mut edits = Vec::new();
+    let mut rows = Vec::new();
+    for pair in &args.limits {
+        let (name, limit) = pair.split_once('=').ok_or_else(|| {
             CommandError::usage(format!("'{pair}': expected QUOTA=NUMBER"))
                 .next("see the quotas:  floe quota set --help")
         })?;
-        let rate = number
-            .parse()
-            .ok()
-            .and_then(QuotaRate::new)
-            .ok_or_else(|| {
-                CommandError::usage(format!(
-                    "invalid limit '{number}': expected a number above 0"
-                ))
-                .next("to remove a limit:  floe quota remove --help")
-            })?;
-        Ok(AccessEdit::SetQuota {
+        let key = key_of(name)?;
+        let rate = parse_rate(key, limit)
+            .map_err(|error| error.next("to remove a limit:  floe quota remove --help"))?;
+
+        rows.push(QuotaRow::new(&QuotaInfo {
             entity: entity.clone(),
-            key: key_of(name)?,
+            key,
+            rate,
+        }));
+        edits.push(AccessEdit::SetQuota {
+            entity: entity.clone(),
+            key,
             rate: Some(rate),
-        })
-    };
-    let edits = args.limits.iter().map(edit).collect::<Result<_, _>>()?;
+        });
+    }
+
     let connection = Connection::open(&args.connect).await?;
-    change(&connection, edits).await
+    change(&connection, edits).await?;
+    args.output.json_only(&rows)
+}
+
+pub(crate) fn is_byte_rate(key: QuotaKey) -> bool {
+    matches!(key, QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate)
+}
+
+/// Parses a limit, which may be a size if it counts bytes.
+pub(crate) fn parse_rate(key: QuotaKey, text: &str) -> Result<QuotaRate, CommandError> {
+    let number = match parse_bytes(text) {
+        Ok(bytes) if is_byte_rate(key) => Some(bytes as f64),
+        _ => text.trim().parse().ok(),
+    };
+
+    number.and_then(QuotaRate::new).ok_or_else(|| {
+        let or_size = if is_byte_rate(key) {
+            ", or a size such as 1MiB"
+        } else {
+            ""
+        };
+        CommandError::usage(format!(
+            "invalid limit '{text}': expected a number above 0{or_size}"
+        ))
+    })
 }
 
 async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
     let entity = args.entity.entity()?;
-    let keys = match args.quotas.is_empty() {
+    let keys: Vec<_> = match args.quotas.is_empty() {
         true => {
             let all = QuotaKey::ALL.into_iter();
             all.filter(|&key| entity.takes(key)).collect()
@@ -136,7 +167,11 @@ async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
         rate: None,
     };
     let connection = Connection::open(&args.connect).await?;
-    change(&connection, keys.into_iter().map(edit).collect()).await
+    connection.confirm(args.confirm, "remove quotas").await?;
+    change(&connection, keys.iter().copied().map(edit).collect()).await?;
+
+    let names = Vec::from_iter(keys.into_iter().map(QuotaKey::name));
+    args.output.json_only(&json!({ "removed": names }))
 }
 
 async fn list(args: ListArgs) -> Result<(), CommandError> {

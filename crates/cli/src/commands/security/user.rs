@@ -8,9 +8,10 @@ use floe_client::{
 use floe_console::documents::UserRow;
 use floe_model::to_hex;
 use serde::Serialize;
+use serde_json::json;
 use std::path::PathBuf;
 
-use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
 use crate::connect::target::read_new_password;
 use crate::process::real_env;
@@ -38,10 +39,8 @@ pub(crate) enum UserCommand {
     /// revokes the status and prints a warning.
     Alter(AlterArgs),
     /// Delete a user, end all of its sessions, and remove the ACLs that grant it access
-    #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
     /// List users
-    #[command(visible_alias = "ls")]
     List(ListArgs),
 }
 
@@ -59,6 +58,9 @@ pub(crate) struct CreateArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+    /// Succeed without a change if the user exists
+    #[arg(long)]
+    if_not_exists: bool,
 }
 
 /// Arguments of `floe user passwd`.
@@ -95,6 +97,8 @@ pub(crate) struct AlterArgs {
     no_superuser: bool,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of `floe user delete`.
@@ -107,6 +111,10 @@ pub(crate) struct DeleteArgs {
     if_exists: bool,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of `floe user list`.
@@ -143,7 +151,14 @@ async fn create(args: CreateArgs) -> Result<(), CommandError> {
     let (password, shown) = args.password.get()?;
     let connection = Connection::open(&args.connect).await?;
     let before = access_of(&connection, &name).await?;
-    if find(&before, &args.name).is_some() {
+    if let Some(found) = find(&before, &args.name) {
+        if args.if_not_exists {
+            say(format_args!(
+                "user '{name}' already exists, and keeps its password and status"
+            ));
+            return show(&args.output, &name, found.is_superuser, None);
+        }
+
         let here = connection.here();
         return Err(
             CommandError::failed(format!("user '{name}' already exists")).next(format!(
@@ -212,17 +227,30 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
             ),
         });
     }
-    Ok(())
+    args.output
+        .json_only(&json!({ "user": args.name, "superuser": is_superuser }))
 }
 
 async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
     let user = user_name(&args.name)?;
     let connection = Connection::open(&args.connect).await?;
     match existing(&connection, &args.name).await {
-        Err(error) if error.status() == ExitStatus::NotFound && args.if_exists => return Ok(()),
+        Err(error) if error.status() == ExitStatus::NotFound && args.if_exists => {
+            return args
+                .output
+                .json_only(&json!({ "user": args.name, "deleted": false }));
+        }
         found => found?,
     };
-    change(&connection, vec![AccessEdit::RemoveUser { user }]).await
+
+    connection
+        .confirm(args.confirm, &format!("delete user '{user}'"))
+        .await?;
+    change(&connection, vec![AccessEdit::RemoveUser { user }]).await?;
+
+    say(format_args!("deleted user '{}'", args.name));
+    args.output
+        .json_only(&json!({ "user": args.name, "deleted": true }))
 }
 
 async fn list(args: ListArgs) -> Result<(), CommandError> {

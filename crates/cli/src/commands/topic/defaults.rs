@@ -2,19 +2,17 @@
 //!
 //! Invariant: a change that makes any topic delete records sooner needs confirmation or `--yes`.
 
-use std::io::{self, BufRead as _, IsTerminal as _};
-
 use clap::Args;
 use floe_client::{TopicDefault, TopicDefaultEdits};
 use floe_console::documents::DefaultsChange;
 use floe_metadata::TopicDefaults;
 
 use super::settings;
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::{draw, say};
+use crate::ui::stderr::say;
 
 /// Arguments of `floe topic defaults`.
 #[derive(Args, Debug)]
@@ -38,9 +36,8 @@ pub(crate) struct DefaultsArgs {
     /// Show which topics would lose records, without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -62,8 +59,10 @@ pub(super) async fn run(args: DefaultsArgs) -> Result<(), CommandError> {
         say("no topic loses records through this change");
     } else {
         warn(&change);
-        if !args.dry_run && !args.yes {
-            confirm()?;
+        if !args.dry_run {
+            connection
+                .confirm_always(args.confirm, "change the topic defaults")
+                .await?;
         }
     }
     if args.dry_run {
@@ -124,19 +123,6 @@ fn warn(change: &DefaultsChange) {
             "unlisted topics that may lose records: {}",
             change.unlisted
         ));
-    }
-}
-
-fn confirm() -> Result<(), CommandError> {
-    if !io::stdin().is_terminal() {
-        let what = "this change needs confirmation, but stdin is not a terminal";
-        return Err(CommandError::usage(what).next("repeat the command with --yes"));
-    }
-    draw("change the defaults? [y/N] ");
-    let mut answer = String::new();
-    match io::stdin().lock().read_line(&mut answer) {
-        Ok(_) if matches!(answer.trim(), "y" | "Y" | "yes") => Ok(()),
-        _ => Err(CommandError::failed("cancelled; nothing was changed")),
     }
 }
 

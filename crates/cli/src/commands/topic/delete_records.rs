@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use serde::Serialize;
 
 use super::counted;
-use crate::arguments::{ConnectArgs, OutputArgs, absolute_position, parse_position};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, absolute_position, parse_position};
 use crate::connect::connection::{Connection, topic_name};
 use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus};
@@ -40,6 +40,8 @@ pub(crate) struct DeleteRecordsArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// The change of one partition.
@@ -84,6 +86,13 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), CommandError> {
     let planned = Box::pin(plan(&connection, &args, before)).await;
     let mut rows = planned.map_err(|error| connection.explain(&error))?;
     refuse_beyond_end(&rows, &connection.here())?;
+
+    if !args.dry_run && rows.iter().any(StartRow::is_change) {
+        connection
+            .confirm(args.confirm, &format!("delete records of topic '{topic}'"))
+            .await?;
+    }
+
     let failures = match args.dry_run {
         true => Vec::new(),
         false => Box::pin(delete(&connection, &rows)).await,

@@ -1,6 +1,6 @@
 //! Reports which records `floe topic alter` makes a topic delete.
 //!
-//! Invariant: outside a dry run, the preview neither asks nor fails, because scripts rely on the change being made.
+//! Invariant: outside a dry run, the preview never fails, because scripts rely on the change being made.
 
 use std::time::Duration;
 
@@ -15,23 +15,33 @@ use crate::ui::stderr::say;
 /// The limit of each step of a preview that delays a change. That change may be needed to free a full disk.
 pub(super) const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Warns if the change, which is about to be made, deletes records sooner.
-pub(super) async fn warn(request: AlterTopicRequest, topic: &str) {
-    match request.preview().await {
-        Ok(preview) => say_loss(&TopicChangeEffect::new(topic, &preview), "will"),
-        Err(error)
-            if matches!(
-                error.kind(),
-                ErrorKind::Incompatible | ErrorKind::TimedOut | ErrorKind::Unavailable
-            ) =>
-        {
-            say(format_args!(
-                "warning: cannot check whether this change deletes records: {error}"
-            ))
+/// Warns and returns true if the change, which is about to be made, may delete records sooner.
+pub(super) async fn warn(
+    request: AlterTopicRequest,
+    topic: &str,
+    changes_replication: bool,
+) -> bool {
+    let error = match request.preview().await {
+        Ok(preview) => {
+            let effect = TopicChangeEffect::new(topic, &preview);
+            say_loss(&effect, "will");
+            return effect.removes.is_some();
         }
-        // The change fails for the same reason, and reports it.
-        Err(_) => {}
+        Err(error) => error,
+    };
+
+    let may_succeed = match error.kind() {
+        ErrorKind::Incompatible | ErrorKind::TimedOut | ErrorKind::Unavailable => true,
+        // The new replication factor can make `min.insync.replicas` valid.
+        ErrorKind::InvalidInput => changes_replication,
+        _ => false,
+    };
+    if may_succeed {
+        say(format_args!(
+            "warning: cannot check whether this change deletes records: {error}"
+        ));
     }
+    may_succeed
 }
 
 /// Prints the result of `--dry-run`.

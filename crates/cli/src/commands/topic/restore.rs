@@ -22,7 +22,7 @@ pub(crate) struct RestoreArgs {
     /// Name of the deleted topic
     topic: String,
     /// Ignore the backups after this time, such as 2026-03-01T12:00:00Z
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIMESTAMP")]
     at: Option<Timestamp>,
     /// Check the backup and show what it would bring back, without changing anything
     #[arg(long)]

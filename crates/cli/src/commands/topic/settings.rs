@@ -24,6 +24,17 @@ pub(super) fn check_key(key: &str) -> Result<(), CommandError> {
     Err(error.next("see the settings:  floe topic create --help"))
 }
 
+/// Validates a value, and returns it as the cluster stores it.
+pub(crate) fn canonical(key: &str, value: &str) -> Result<String, CommandError> {
+    check_key(key)?;
+    let setting = floe_metadata::setting(key).expect("the key was checked");
+
+    let value = setting_value(key, value).map_err(CommandError::usage)?;
+    setting
+        .canonical(&value)
+        .map_err(|error| CommandError::usage(error.to_string()))
+}
+
 /// Splits each `KEY=VALUE`, and converts values with a unit to plain numbers.
 pub(super) fn pairs(texts: &[String]) -> Result<Vec<(String, String)>, CommandError> {
     checked_pairs(texts, check_key)

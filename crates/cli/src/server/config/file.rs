@@ -5,11 +5,11 @@ use toml::de::{DeTable, DeValue};
 
 use super::keys::{KEYS, find};
 use super::listeners::split_path;
+use crate::toml_text;
 use crate::ui::nearest::nearest;
 
 /// The section that can contain tables: one for each named listener.
 const LISTENERS: &str = "listeners";
-const ZERO_WIDTH_SPACE: char = '\u{200b}';
 
 /// One key of a file.
 #[derive(Debug, PartialEq, Eq)]
@@ -35,16 +35,19 @@ pub(crate) struct FileFault {
 
 /// Parses all keys. Fails at the first key that is unknown, or whose value is neither a scalar nor a list.
 pub(crate) fn read(text: &str) -> Result<Vec<FileEntry>, FileFault> {
-    let line_at = |offset: usize| 1 + text[..offset.min(text.len())].matches('\n').count();
+    let line_at = |offset: usize| toml_text::line_at(text, offset);
     let fault = |offset: usize, what: String, meant| FileFault {
         line: line_at(offset),
         what,
         meant,
     };
     let document = DeTable::parse(text).map_err(|error| {
-        let offset = error.span().map_or(0, |span| span.start);
-        let line = text.lines().nth(line_at(offset) - 1).unwrap_or_default();
-        fault(offset, syntax_error(error.message(), line), None)
+        let (line, what) = toml_text::locate(&error, text);
+        FileFault {
+            line,
+            what,
+            meant: None,
+        }
     })?;
     let mut entries = Vec::new();
     for (section, value) in document.get_ref() {
@@ -97,18 +100,6 @@ pub(crate) fn read(text: &str) -> Result<Vec<FileEntry>, FileFault> {
         return Err(fault(whole.len(), what.to_owned(), None));
     }
     Ok(entries)
-}
-
-/// Adds to the parser's `message` if `line` has a character that looks like a space, as text from a web page often has.
-fn syntax_error(message: &str, line: &str) -> String {
-    let is_invisible = |c: &char| !c.is_ascii() && (c.is_whitespace() || *c == ZERO_WIDTH_SPACE);
-    match line.chars().find(is_invisible) {
-        Some(c) => format!(
-            "{message}; the line contains the invisible character U+{:04X}, which is not a space in TOML",
-            u32::from(c)
-        ),
-        None => message.to_owned(),
-    }
 }
 
 /// The values of a section, each with its path and the offset of its key in the file. The tables of named listeners

@@ -4,8 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use floe_journal::repair::open_stopped;
+use serde_json::json;
 
-use super::explain;
+use super::{announce, explain};
+use crate::arguments::OutputArgs;
 use crate::file_owner::offline_env;
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
@@ -18,6 +20,8 @@ pub(crate) struct AcceptRestoreArgs {
     /// Confirm that records acknowledged after the snapshot or backup can be lost
     #[arg(long)]
     accept_loss: bool,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Runs `floe log accept-restore`.
@@ -30,6 +34,8 @@ pub(super) async fn accept_restore(args: AcceptRestoreArgs) -> Result<(), Comman
     }
     let opened = open_stopped(&args.dir, &offline_env(&args.dir)?).await;
     let journal = opened.map_err(|error| explain(&error, &args.dir))?;
+    announce(&journal.identity(), "let outdated replicas vote");
+
     let accepted = floe_broker::accept_restore(&journal).await;
     let accepted = accepted.and(journal.shutdown().await.map_err(std::io::Error::other));
     accepted.map_err(|error| CommandError::failed(error.to_string()))?;
@@ -38,5 +44,5 @@ pub(super) async fn accept_restore(args: AcceptRestoreArgs) -> Result<(), Comman
         "if other nodes are running, restart them before you start this one; otherwise they report its missing entries as damage",
     );
     say("restart all producers, because they cache schema ids that may be lost");
-    Ok(())
+    args.output.json_only(&json!({ "accepted": true }))
 }

@@ -66,7 +66,7 @@ pub(super) async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
     }
     // Open the data directory only to check it, so that a directory that is missing or in use is refused before the
     // repair writes anything.
-    drop(open(&args.dir)?);
+    super::announce(&open(&args.dir)?.identity(), "discard unreadable records");
     let env = offline_env(&args.dir)?;
     let began = env.clock.now();
     let repaired = Box::pin(floe_broker::begin_repair(&args.dir, &env)).await;

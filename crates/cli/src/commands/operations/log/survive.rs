@@ -120,6 +120,12 @@ async fn run(args: &SurviveArgs) -> Result<Survival, CommandError> {
             "no backup is used; if the cluster has a bucket, name the node's configuration with --config",
         );
     }
+    if args.accept_loss
+        && let Ok(store) = super::open(&args.dir)
+    {
+        super::announce(&store.identity(), "give up the data of all other nodes");
+    }
+
     let survival = match bucket.is_some() || args.accept_loss {
         true => attempt(bucket.as_deref(), !args.accept_loss).await?,
         false => planned,

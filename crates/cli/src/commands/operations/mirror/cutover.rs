@@ -1,32 +1,33 @@
-//! The commands that move applications to this cluster: `floe mirror wait`, `promote` and `failover`.
+//! The commands that move applications to this cluster: `floe mirror wait` and `promote`.
 
 use std::time::Duration;
 
 use clap::Args;
 use floe_client::{GroupName, MirrorAction, MirrorOutcome, MirrorPhase, MirrorTopic, TopicName};
-use floe_console::documents::MirrorTopicRow;
+use serde_json::json;
 
-use super::status::seconds;
-use super::{Mirror, POLL, Selection, Target, counted};
+use super::{Mirror, POLL, Selection, Target, counted, warn};
+use crate::arguments::OutputArgs;
 use crate::server::config::value::parse_duration;
 use crate::ui::failure::{CommandError, ExitStatus};
-use crate::ui::output::Stdout;
 use crate::ui::stderr::say;
 
 /// How long the leaders may take to end their mirrors.
-const END_LIMIT: Duration = Duration::from_secs(30);
+pub(super) const END_LIMIT: Duration = Duration::from_secs(30);
 
 /// Arguments of `floe mirror wait`.
 #[derive(Args, Debug)]
 pub(crate) struct WaitArgs {
     #[command(flatten)]
     target: Target,
-    /// The consumer group, which must be stopped at the source
+    /// The consumer group or queue, which must be stopped at the source
     #[arg(long, short = 'g', value_parser = |it: &str| GroupName::new(it))]
     group: GroupName,
     /// How long to wait
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     within: Duration,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of `floe mirror promote`.
@@ -42,18 +43,8 @@ pub(crate) struct PromoteArgs {
     /// When to give up, which fails the producers that wait here
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     within: Duration,
-}
-
-/// Arguments of `floe mirror failover`.
-#[derive(Args, Debug)]
-pub(crate) struct FailoverArgs {
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    selection: Selection,
-    /// Carry it out; without this, the command only says what would be lost
-    #[arg(long)]
-    accept_loss: bool,
+    output: OutputArgs,
 }
 
 pub(super) async fn wait(args: WaitArgs) -> Result<(), CommandError> {
@@ -88,11 +79,12 @@ pub(super) async fn wait(args: WaitArgs) -> Result<(), CommandError> {
         "the group '{group}' has no members at the source, and has its {} here",
         counted(count as usize, "offset")
     ));
-    Ok(())
+    args.output
+        .json_only(&json!({ "mirror": mirror.name, "group": group, "offsets": count }))
 }
 
 /// Waits until each topic is writable or follows its source again.
-async fn settled(
+pub(super) async fn settled(
     mirror: &Mirror,
     topics: &[TopicName],
     limit: Duration,
@@ -120,38 +112,82 @@ async fn settled(
     tokio::time::timeout(limit, waiting).await.map_err(late)?
 }
 
+/// Fails with `outcome` if the mirror's patterns select a topic that it cannot copy. Returns the lesser problems.
+async fn require_all_topics(mirror: &Mirror, outcome: &str) -> Result<Vec<String>, CommandError> {
+    let mut problems = mirror.refresh().await?;
+    let blockers = problems.extract_if(.., |it| it.is_blocking);
+    let blockers = Vec::from_iter(blockers.map(|it| it.text));
+
+    if blockers.is_empty() {
+        return Ok(problems.into_iter().map(|it| it.text).collect());
+    }
+    Err(CommandError::failed(outcome)
+        .at(blockers.join("\n  "))
+        .next(format!(
+            "correct that, or leave a topic behind:  floe mirror add {} --topics '!TOPIC'{}",
+            mirror.name,
+            mirror.connection.here()
+        )))
+}
+
+fn warn_of_open_transactions(topics: &[MirrorTopic]) {
+    for topic in topics {
+        let mut partitions = topic.partitions.iter().flatten();
+        if partitions.any(|it| it.open_transaction.is_some()) {
+            warn(&format!(
+                "the promotion fails unless the source's open transaction in '{}' ends in time",
+                topic.name
+            ));
+        }
+    }
+}
+
 pub(super) async fn promote(args: PromoteArgs) -> Result<(), CommandError> {
     let mirror = Mirror::open(&args.target).await?;
+    let mut warnings = mirror.status().await?.problems;
     if args.selection.all {
-        mirror.status().await?;
-        mirror.change(MirrorAction::Refresh).await?;
+        let outcome = "no promotion has begun, because not all selected topics are mirrored";
+        warnings.extend(require_all_topics(&mirror, outcome).await?);
+    } else {
+        // This only brings settings and partitions up to date. The promotion reports an unreachable source.
+        drop(mirror.refresh().await);
     }
+    warnings.sort();
+    warnings.dedup();
+    warnings.iter().for_each(|it| warn(it));
+
     let topics = mirror.select_following(&args.selection).await?;
-    let [idle_ms, timeout_ms] =
-        [args.idle, args.within].map(|it| u32::try_from(it.as_millis()).unwrap_or(u32::MAX));
+    warn_of_open_transactions(&mirror.topics(&topics).await?.0);
+
+    let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+    let promotion = MirrorAction::Promote {
+        topics: topics.clone(),
+        idle_ms: millis(args.idle),
+        timeout_ms: millis(args.within),
+    };
     mirror
-        .change(MirrorAction::Promote {
-            topics: topics.clone(),
-            idle_ms,
-            timeout_ms,
-        })
-        .await?;
-    say("move the producers now; they wait here until the source is idle");
+        .change(promotion)
+        .await
+        .map_err(|error| error.or_next(&mirror.see_status()))?;
+    if !topics.is_empty() {
+        say("move the producers now; they wait here until the source is idle");
+    }
+
     let (status, _) = settled(&mirror, &topics, args.within + END_LIMIT).await?;
     if let Some(failed) = status.iter().find(|it| it.cutover.is_none()) {
-        let why = failed.failed_promotion.clone().unwrap_or_default();
         return Err(CommandError::failed(
             "the promotion has failed, and its topics stay read-only",
         )
-        .at(why)
+        .at(failed.failed_promotion.clone().unwrap_or_default())
         .next(mirror.see_status()));
     }
     say(format_args!(
         "promoted {}; floe doctor reports later writes to the source until the mirror is deleted",
         counted(status.len(), "topic")
     ));
+
     if args.selection.all {
-        mirror.change(MirrorAction::Refresh).await?;
+        require_all_topics(&mirror, "the source has created topics meanwhile").await?;
         if let Some(topic) = mirror.select_following(&args.selection).await?.first() {
             let what = format!(
                 "the source has created the topic '{topic}' meanwhile, which is not promoted"
@@ -159,50 +195,6 @@ pub(super) async fn promote(args: PromoteArgs) -> Result<(), CommandError> {
             return Err(CommandError::failed(what).next("repeat this command"));
         }
     }
-    Ok(())
-}
-
-pub(super) async fn fail_over(args: FailoverArgs) -> Result<(), CommandError> {
-    let mirror = Mirror::open(&args.target).await?;
-    let topics = mirror.select_following(&args.selection).await?;
-    if !args.accept_loss {
-        report_loss(&mirror.topics(&topics).await?)?;
-        return Err(CommandError::usage("nothing was changed yet")
-            .next("to accept the loss, repeat the command with --accept-loss"));
-    }
-    mirror
-        .change(MirrorAction::FailOver(topics.clone()))
-        .await?;
-    report_loss(&settled(&mirror, &topics, END_LIMIT).await?)?;
-    say(format_args!(
-        "failed over {}; restart the clients with the addresses of this cluster",
-        counted(topics.len(), "topic")
-    ));
-    Ok(())
-}
-
-fn report_loss((topics, at_ms): &(Vec<MirrorTopic>, i64)) -> Result<(), CommandError> {
-    let (rows, mut out) = (
-        Vec::from_iter(topics.iter().map(|it| MirrorTopicRow::new(it, *at_ms))),
-        Stdout::new(),
-    );
-    let cells = |it: &MirrorTopicRow| {
-        let unknown = || "unknown".to_owned();
-        vec![
-            it.topic.clone(),
-            it.lag.map_or_else(unknown, |it| format!("at least {it}")),
-            it.unreached_ms
-                .map_or_else(unknown, |it| format!("{} ago", seconds(it))),
-            MirrorTopicRow::uncopied_text(&it.partitions, usize::MAX).unwrap_or_default(),
-        ]
-    };
-    out.table(
-        &["TOPIC", "OFFSETS LOST", "SOURCE REACHED", "RANGES"],
-        rows.iter().map(cells),
-    )?;
-    out.flush()?;
-    say(
-        "whatever the source has received since it was reached is lost too, and a transaction may be copied only in part",
-    );
-    Ok(())
+    args.output
+        .json_only(&json!({ "mirror": mirror.name, "promoted": topics, "problems": warnings }))
 }

@@ -1,7 +1,10 @@
 //! `floe mirror`: copies topics from another cluster, and moves applications to this one.
 
+mod acls;
+mod add;
+mod check;
 mod cutover;
-mod source;
+mod failover;
 mod status;
 mod verify;
 
@@ -10,10 +13,12 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use floe_client::{
     ErrorKind, FailureDetail, MirrorAction, MirrorName, MirrorOutcome, MirrorStatus, MirrorTopic,
-    TopicName,
+    SourceProblem, SourceReport, TopicName,
 };
+use floe_console::documents::MirrorTopicRow;
+use floe_model::excluded_by;
 
-use crate::arguments::ConnectArgs;
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::stderr::say;
@@ -27,25 +32,27 @@ pub(crate) enum MirrorCommand {
     /// List what a migration from a source would break, and the space and time that it needs
     ///
     /// It changes nothing. The exit code is 1 if something would break.
-    Check(source::CheckArgs),
+    Check(check::CheckArgs),
     /// Begin to copy topics and group offsets from a source, or add topics to its mirror
-    Add(source::AddArgs),
+    Add(add::AddArgs),
     /// Show the state and the lag of mirrored topics
     Status(status::StatusArgs),
     /// Compare the records of mirrored topics with those of the source
     ///
     /// The exit code is 1 if they differ or cannot be read.
     Verify(verify::VerifyArgs),
-    /// List the source's ACLs that this cluster lacks
-    Acls(source::AclsArgs),
-    /// Wait until a stopped consumer group can continue in this cluster
+    /// Compare the source's ACLs with those of this cluster, or copy them
+    Acls(acls::AclsArgs),
+    /// Wait until a stopped consumer group or queue can continue in this cluster
     Wait(cutover::WaitArgs),
     /// Make topics writable once their source is idle and completely copied
+    ///
+    /// It does not begin if a topic is stopped, unverified or behind, or with --all, if a selected one is not mirrored.
     Promote(cutover::PromoteArgs),
     /// Make topics writable at once, without the records that only the source has
-    Failover(cutover::FailoverArgs),
+    Failover(failover::FailoverArgs),
     /// Delete a mirror whose topics are all promoted or deleted
-    Delete(Target),
+    Delete(DeleteArgs),
 }
 
 /// The mirror that a command is about.
@@ -56,6 +63,20 @@ pub(crate) struct Target {
     name: MirrorName,
     #[command(flatten)]
     connect: ConnectArgs,
+}
+
+/// Arguments of `floe mirror delete`.
+#[derive(Args, Debug)]
+pub(crate) struct DeleteArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Succeed if the mirror does not exist
+    #[arg(long)]
+    if_exists: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// The topics that a command is about.
@@ -90,6 +111,14 @@ impl Mirror {
             .change_mirror(&self.name, action)
             .await;
         outcome.map_err(|error| self.explain(&error).unknown_if(error.is_outcome_unknown()))
+    }
+
+    /// Makes the mirror follow its source now. Returns what it does not copy.
+    async fn refresh(&self) -> Result<Vec<SourceProblem>, CommandError> {
+        Ok(match self.change(MirrorAction::Refresh).await? {
+            MirrorOutcome::Added(report) => report.problems,
+            _ => Vec::new(),
+        })
     }
 
     /// A node refuses a request as invalid also if the fault lies with the source.
@@ -176,26 +205,83 @@ fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
+fn warn(text: &str) {
+    say(format_args!("warning: {text}"));
+}
+
+/// A list that only excludes stands for everything else.
+fn patterns_or_all(mut patterns: Vec<String>) -> Vec<String> {
+    patterns.retain(|it| !it.is_empty());
+
+    if !patterns.is_empty() && patterns.iter().all(|it| excluded_by(it).is_some()) {
+        patterns.push("*".to_owned());
+    }
+    patterns
+}
+
+fn say_connected(mirror: &Mirror, report: &SourceReport, verb: &str) {
+    say(format_args!(
+        "connected to '{}' ({}, {}); {verb} {} and {}",
+        mirror.name,
+        counted(report.brokers as usize, "broker"),
+        report.protection,
+        counted(report.topics.len(), "topic"),
+        counted(report.groups as usize, "group")
+    ));
+}
+
+/// Nothing reports them once the mirror is deleted.
+fn warn_of_stranded_records(status: &MirrorStatus) {
+    for topic in status.topics.iter().filter(|it| it.cutover.is_some()) {
+        let row = MirrorTopicRow::new(topic, status.at_ms);
+        if let Some(offsets) = MirrorTopicRow::uncopied_text(&row.partitions, usize::MAX) {
+            warn(&format!(
+                "the source has offsets of '{}' beyond the cutover: {offsets}",
+                topic.name
+            ));
+        }
+    }
+}
+
+async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
+    let mirror = Mirror::open(&args.target).await?;
+    let name = &mirror.name;
+    let exists = match mirror.status().await {
+        Ok(status) => {
+            warn_of_stranded_records(&status);
+            true
+        }
+        Err(error) if args.if_exists && error.status() == ExitStatus::NotFound => false,
+        Err(error) => return Err(error),
+    };
+
+    if exists {
+        mirror
+            .connection
+            .confirm(args.confirm, &format!("delete mirror '{name}'"))
+            .await?;
+        mirror.change(MirrorAction::Delete).await?;
+        say(format_args!(
+            "deleted the mirror '{name}'; its topics remain"
+        ));
+    } else {
+        say(format_args!("there is no mirror '{name}'"));
+    }
+    args.output
+        .json_only(&serde_json::json!({ "mirror": name, "deleted": exists }))
+}
+
 /// Runs `floe mirror`.
 pub(crate) async fn run(command: MirrorCommand) -> Result<(), CommandError> {
     match command {
-        MirrorCommand::Check(args) => source::check(args).await,
-        MirrorCommand::Add(args) => source::add(args).await,
-        MirrorCommand::Acls(args) => source::acls(args).await,
+        MirrorCommand::Check(args) => Box::pin(check::run(args)).await,
+        MirrorCommand::Add(args) => add::run(args).await,
+        MirrorCommand::Acls(args) => acls::run(args).await,
         MirrorCommand::Status(args) => status::run(args).await,
         MirrorCommand::Verify(args) => verify::run(args).await,
         MirrorCommand::Wait(args) => cutover::wait(args).await,
-        MirrorCommand::Promote(args) => cutover::promote(args).await,
-        MirrorCommand::Failover(args) => cutover::fail_over(args).await,
-        MirrorCommand::Delete(target) => {
-            let mirror = Mirror::open(&target).await?;
-            mirror.status().await?;
-            mirror.change(MirrorAction::Delete).await?;
-            say(format_args!(
-                "deleted the mirror '{}'; its topics remain",
-                mirror.name
-            ));
-            Ok(())
-        }
+        MirrorCommand::Promote(args) => Box::pin(cutover::promote(args)).await,
+        MirrorCommand::Failover(args) => Box::pin(failover::run(args)).await,
+        MirrorCommand::Delete(args) => delete(args).await,
     }
 }

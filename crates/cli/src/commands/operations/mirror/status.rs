@@ -42,7 +42,12 @@ pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
         }
         Some(_) | None => {}
     }
-    let mirrors: Vec<_> = all.into_iter().map(MirrorDocument::from).collect();
+
+    let mut mirrors = Vec::new();
+    for status in all {
+        mirrors.push(MirrorDocument::complete(&connection.working_admin(), status).await);
+    }
+
     let rows = mirrors.iter().flat_map(|mirror| {
         mirror.topics.iter().map(|it| {
             let [lag, behind] = [it.lag.map(|it| it.to_string()), it.behind_ms.map(seconds)]
@@ -69,27 +74,33 @@ pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
         )?,
     }
     out.flush()?;
-    for mirror in mirrors
-        .iter()
-        .filter(|_| args.output.output == OutputForm::Table)
-    {
-        let name = &mirror.mirror;
-        mirror
-            .problems
-            .iter()
-            .for_each(|it| say(format_args!("warning: {name}: {it}")));
-        if let Some(age_ms) = mirror.offsets_age_ms {
-            say(format_args!(
-                "the group offsets of '{name}' are {} old",
-                seconds(age_ms)
-            ));
-        }
-        if let Some(count @ 1..) = mirror.missing_acls {
-            say(format_args!(
-                "this cluster lacks {} of '{name}':  floe mirror acls {name}",
-                counted(count as usize, "ACL")
-            ));
-        }
+
+    if args.output.output == OutputForm::Table {
+        mirrors.iter().for_each(say_notes);
     }
     Ok(())
+}
+
+fn say_notes(mirror: &MirrorDocument) {
+    let name = &mirror.mirror;
+
+    for problem in &mirror.problems {
+        say(format_args!("warning: {name}: {problem}"));
+    }
+    for omission in &mirror.not_copied {
+        say(format_args!("{name}: {omission}"));
+    }
+
+    if let Some(age_ms) = mirror.offsets_age_ms {
+        say(format_args!(
+            "the group offsets of '{name}' are {} old",
+            seconds(age_ms)
+        ));
+    }
+    if let Some(count @ 1..) = mirror.missing_acls {
+        say(format_args!(
+            "this cluster lacks {} of '{name}':  floe mirror acls {name}",
+            counted(count as usize, "ACL")
+        ));
+    }
 }

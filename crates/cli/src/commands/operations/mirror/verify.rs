@@ -6,7 +6,7 @@ use clap::Args;
 use floe_client::{MirrorAction, MirrorTopic, MirrorVerification, TopicName};
 use serde::Serialize;
 
-use super::{Mirror, POLL, Selection, Target, counted};
+use super::{Mirror, POLL, Selection, Target, counted, warn};
 use crate::arguments::OutputArgs;
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
@@ -86,6 +86,13 @@ async fn verify(
 
 pub(super) async fn run(args: VerifyArgs) -> Result<(), CommandError> {
     let mirror = Mirror::open(&args.target).await?;
+    if args.selection.all {
+        // The verification reports an unreachable source.
+        for problem in mirror.refresh().await.unwrap_or_default() {
+            warn(&problem.text);
+        }
+    }
+
     let (results, status, at_ms) = verify(&mirror, mirror.select(&args.selection).await?).await?;
     let row = |topic: &MirrorTopic| {
         let lag = floe_console::documents::MirrorTopicRow::new(topic, at_ms).lag;

@@ -8,8 +8,9 @@ use std::time::Duration;
 use clap::Args;
 use floe_client::{Admin, Error, ErrorKind, NodeId, StopVerdict};
 use floe_env::{Env, Net as _, ResolvingNet};
+use serde_json::json;
 
-use crate::arguments::ConnectArgs;
+use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::Connection;
 use crate::connect::errors::not_connected;
@@ -42,6 +43,8 @@ pub(crate) struct PrestopArgs {
     while_resolves: Option<String>,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Arguments of `floe node ready`.
@@ -49,6 +52,8 @@ pub(crate) struct PrestopArgs {
 pub(crate) struct ReadyArgs {
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Runs `floe node prestop`.
@@ -56,17 +61,17 @@ pub(super) async fn prestop(args: PrestopArgs) -> Result<(), CommandError> {
     let connection = connect_to_one(&args.connect)?;
     let env = crate::process::real_env()?;
     let turn = wait_for_turn(&env, &connection, args.wait);
-    let Some(name) = args.while_resolves.filter(|name| !name.is_empty()) else {
-        return turn.await;
-    };
 
-    tokio::select! {
-        outcome = turn => outcome,
-        () = wait_until_unknown(&env, &name) => {
-            say(format_args!("the node may stop now, because {name} does not exist"));
-            Ok(())
-        }
+    match args.while_resolves.filter(|name| !name.is_empty()) {
+        None => turn.await?,
+        Some(name) => tokio::select! {
+            outcome = turn => outcome?,
+            () = wait_until_unknown(&env, &name) => {
+                say(format_args!("the node may stop now, because {name} does not exist"));
+            }
+        },
     }
+    args.output.json_only(&json!({ "may_stop": true }))
 }
 
 /// Waits until DNS denies that `name` exists. A DNS server that fails or does not respond denies nothing.
@@ -133,7 +138,7 @@ pub(super) async fn ready(args: ReadyArgs) -> Result<(), CommandError> {
     let reasons = reasons.map_err(|error| not_connected(&error, &connection.server))?;
     if reasons.is_empty() {
         say("the node is ready");
-        return Ok(());
+        return args.output.json_only(&json!({ "ready": true }));
     }
     let what = format!("the node is not ready: {}", reasons.join("; "));
     Err(CommandError::new(ExitStatus::Unavailable, what).next(connection.see_status()))

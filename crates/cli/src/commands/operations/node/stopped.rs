@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_env::Env;
+use serde_json::json;
 
+use crate::arguments::OutputArgs;
 use crate::server::config::value::parse_duration;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::stderr::say;
@@ -26,6 +28,8 @@ pub(crate) struct StoppedArgs {
     /// How long to wait for the nodes to stop
     #[arg(long, value_parser = parse_duration, default_value = "0s", value_name = "TIME")]
     wait: Duration,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Runs `floe node stopped`.
@@ -38,7 +42,7 @@ pub(super) async fn run(args: StoppedArgs) -> Result<(), CommandError> {
         .iter()
         .map(|address| wait_for(&env, address.to_string(), deadline));
     futures::future::try_join_all(nodes).await?;
-    Ok(())
+    args.output.json_only(&json!({ "stopped": args.addresses }))
 }
 
 async fn wait_for(env: &Env, address: String, deadline: Duration) -> Result<(), CommandError> {

@@ -44,7 +44,7 @@ pub(crate) struct WorkArgs {
     #[arg(long, short = 'j', default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
     jobs: u16,
     /// Exit after this many deliveries
-    #[arg(long, short = 'n', alias = "number", value_name = "COUNT")]
+    #[arg(long, short = 'n', value_name = "COUNT")]
     count: Option<u64>,
     /// Kill a command that runs longer, with its children, and retry its record
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]

@@ -1,0 +1,210 @@
+//! `floe apply`: makes topics, queues, schemas, ACLs and quotas match a file (ADR 101).
+//!
+//! Each kind of resource has a module that reads its entries, plans their changes, and exports them.
+//!
+//! Invariants:
+//! - Nothing is changed until every entry has been read and compared with the cluster.
+//! - No topic, queue or schema is deleted.
+
+mod acls;
+mod entry;
+pub(crate) mod export;
+mod plan;
+mod queues;
+mod quotas;
+mod schema_history;
+mod schemas;
+#[cfg(test)]
+mod tests;
+mod topics;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use floe_client::ErrorKind;
+use serde_json::json;
+
+use self::plan::Plan;
+use super::schema::source::read_text;
+use super::topic::counted;
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
+use crate::connect::connection::Connection;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// Several times the export of a full registry.
+const FILE_BYTES_MAX: usize = 128 << 20;
+
+/// Arguments of `floe apply`.
+#[derive(Args, Debug)]
+pub(crate) struct ApplyArgs {
+    /// The TOML file, or - for stdin
+    file: PathBuf,
+    /// Check the file and print the difference, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Allow changes after which a topic deletes records sooner or has fewer replicas, or a queue discards its dead letters
+    #[arg(long)]
+    accept_loss: bool,
+    #[command(flatten)]
+    removals: Removals,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Args, Clone, Copy, Debug, Default)]
+struct Removals {
+    /// Remove every ACL of the cluster that the file lacks
+    #[arg(long)]
+    remove_acls: bool,
+    /// Remove every quota of the cluster that the file lacks
+    #[arg(long)]
+    remove_quotas: bool,
+}
+
+/// The content of a file, checked as far as that is possible without a cluster.
+#[derive(Debug)]
+pub(crate) struct Resources {
+    topics: Vec<topics::Topic>,
+    queues: Vec<queues::Queue>,
+    schemas: Vec<schemas::Version>,
+    acls: acls::Acls,
+    quotas: quotas::Quotas,
+}
+
+impl Resources {
+    pub(crate) fn read(path: &Path) -> Result<Self, CommandError> {
+        Self::parse(path, &read_text(path, FILE_BYTES_MAX)?)
+    }
+
+    fn parse(path: &Path, text: &str) -> Result<Self, CommandError> {
+        let mut sections = entry::parse(path, text)?;
+        let mut entries = |kind: &str| sections.remove(kind).unwrap_or_default();
+
+        Ok(Self {
+            topics: topics::read(entries("topic"))?,
+            queues: queues::read(entries("queue"))?,
+            schemas: schemas::read(entries("schema"), path)?,
+            acls: acls::read(entries("acl"))?,
+            quotas: quotas::read(entries("quota"))?,
+        })
+    }
+
+    /// ACLs, quotas and schemas come first, because only the change itself shows whether it is permitted. ACLs are
+    /// removed last, because the other changes may need them.
+    async fn plan<'a>(
+        &'a self,
+        connection: &'a Connection,
+        removals: Removals,
+    ) -> Result<Plan<'a>, CommandError> {
+        let mut plan = Plan::new(connection);
+
+        let stored_acls =
+            Box::pin(acls::stored(connection, &self.acls, removals.remove_acls)).await?;
+        acls::plan_additions(&mut plan, &self.acls, &stored_acls)?;
+        Box::pin(quotas::plan(
+            &mut plan,
+            &self.quotas,
+            removals.remove_quotas,
+        ))
+        .await?;
+        Box::pin(schemas::plan(&mut plan, &self.schemas)).await?;
+        Box::pin(topics::plan(&mut plan, &self.topics)).await?;
+        Box::pin(queues::plan(&mut plan, &self.queues, &self.topics)).await?;
+        acls::plan_removals(&mut plan, &self.acls, stored_acls, removals.remove_acls);
+
+        Ok(plan)
+    }
+
+    /// Applies the file to a development cluster, which may have fewer nodes than the file expects. Stdout is not used.
+    pub(crate) async fn apply_to_dev(
+        mut self,
+        connection: &Connection,
+        nodes: u32,
+    ) -> Result<(), CommandError> {
+        for topic in &mut self.topics {
+            topic.fit_to(nodes);
+        }
+
+        let mut plan = self.plan(connection, Removals::default()).await?;
+        if let Some(loss) = plan.losses().first() {
+            return Err(CommandError::usage(loss)
+                .next("start without the file, and then run floe apply with --accept-loss"));
+        }
+        plan.carry_out().await
+    }
+}
+
+/// Finds a node that reaches the controller, because an isolated one describes its outdated topics without an error.
+async fn connect_to_current_node(args: &ConnectArgs) -> Result<Connection, CommandError> {
+    let connection = Connection::open(args).await?;
+
+    // The controller confirms this read, and the client then stays with the node that has responded.
+    if let Err(error) = connection.admin().topic_defaults().await
+        && matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::TimedOut)
+    {
+        return Err(connection.explain(&error));
+    }
+    Ok(connection)
+}
+
+/// Runs `floe apply`.
+pub(crate) async fn run(args: ApplyArgs) -> Result<(), CommandError> {
+    let resources = Resources::read(&args.file)?;
+    let connection = connect_to_current_node(&args.connect).await?;
+    let mut plan = resources.plan(&connection, args.removals).await?;
+
+    if args.output.output == OutputForm::Table {
+        let mut out = Stdout::new();
+        plan.changes()
+            .try_for_each(|change| out.line(&change.to_string()))?;
+        out.flush()?;
+    }
+    plan.warn_of_kept();
+
+    let losses = plan.losses();
+    for loss in &losses {
+        say(format_args!("warning: {loss}"));
+    }
+    let lacks_consent = !losses.is_empty() && !args.accept_loss;
+
+    let changes = counted(plan.changes().count(), "change");
+    let mut outcome = Ok(());
+    if plan.changes().next().is_none() {
+        say(format_args!(
+            "nothing to change in {}",
+            connection.cluster_label().await
+        ));
+    } else if args.dry_run {
+        let condition = if lacks_consent {
+            ", but only with --accept-loss"
+        } else {
+            ""
+        };
+        say(format_args!(
+            "dry run: {changes} would be made in {}{condition}",
+            connection.cluster_label().await
+        ));
+    } else if lacks_consent {
+        let refusal = CommandError::usage("this file can lose records; nothing was changed");
+        outcome = Err(refusal.next("to apply it anyway, repeat the command with --accept-loss"));
+    } else {
+        let yes = args.confirm.yes || !plan.is_destructive();
+        connection
+            .confirm(ConfirmArgs { yes }, &format!("make {changes}"))
+            .await?;
+        outcome = plan.carry_out().await;
+    }
+
+    args.output.json_only(&json!({
+        "dry_run": args.dry_run,
+        "changes": Vec::from_iter(plan.changes()),
+        "kept": plan.kept,
+    }))?;
+    outcome
+}

@@ -1,0 +1,215 @@
+//! The `[[quota]]` entries of `floe apply`.
+//!
+//! Invariant: `user = "default"` is the default of all users, as in `floe quota`. The user with that name is `user.named`.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use floe_access::Access;
+use floe_client::{AccessEdit, QuotaEntity, QuotaKey, QuotaName, QuotaRate};
+
+use super::entry::Entry;
+use super::export::Section;
+use super::plan::{Action, Change, Plan, Step};
+use crate::commands::security::quota::parse_rate;
+use crate::commands::security::user;
+use crate::connect::connection::Connection;
+use crate::ui::failure::CommandError;
+
+const DEFAULT: &str = "default";
+
+pub(super) type Quotas = BTreeMap<QuotaEntity, BTreeMap<QuotaKey, QuotaRate>>;
+
+pub(super) fn read(entries: Vec<Entry>) -> Result<Quotas, CommandError> {
+    let mut quotas = Quotas::new();
+    let mut seen = BTreeMap::new();
+
+    for mut entry in entries {
+        let entity = read_entity(&mut entry)?;
+        let mut limits = BTreeMap::new();
+        for key in QuotaKey::ALL {
+            if let Some(text) = entry.optional::<String>(key.name())? {
+                let rate = parse_rate(key, &text)
+                    .map_err(|error| error.located(entry.origin.place(key.name())))?;
+                limits.insert(key, rate);
+            }
+        }
+
+        let origin = entry.finish()?;
+        origin.check_unique(&mut seen, entity.clone(), "quota")?;
+        if limits.is_empty() {
+            return Err(origin.fault("", "a quota needs a limit, such as producer_byte_rate"));
+        }
+
+        // The cluster's state machine applies the same rules.
+        for (&key, &rate) in &limits {
+            let edits = vec![edit(&entity, key, Some(rate))];
+            Access::default()
+                .edited(edits, [0; 32])
+                .map_err(|why| origin.fault(key.name(), why))?;
+        }
+        quotas.insert(entity, limits);
+    }
+
+    Ok(quotas)
+}
+
+fn read_entity(entry: &mut Entry) -> Result<QuotaEntity, CommandError> {
+    let user = read_name(entry, "user", "user.named")?;
+    let client_id = read_name(entry, "client_id", "client_id.named")?;
+    let Some(address) = entry.optional::<String>("address")? else {
+        return Ok(QuotaEntity::Client { user, client_id });
+    };
+
+    if user.is_some() || client_id.is_some() {
+        return Err(entry.origin.fault(
+            "address",
+            "the quota of an address cannot name a user or a client id",
+        ));
+    }
+    match address.parse::<IpAddr>() {
+        Ok(address) => Ok(QuotaEntity::Address(Some(address.to_canonical()))),
+        Err(_) if address == DEFAULT => Ok(QuotaEntity::Address(None)),
+        Err(_) => Err(entry.origin.fault(
+            "address",
+            format!("'{address}' is neither an IP address nor '{DEFAULT}'"),
+        )),
+    }
+}
+
+fn read_name(
+    entry: &mut Entry,
+    key: &'static str,
+    literal_key: &'static str,
+) -> Result<Option<QuotaName>, CommandError> {
+    Ok(match entry.optional::<String>(key)? {
+        Some(name) if name == DEFAULT => Some(QuotaName::Default),
+        Some(name) => Some(QuotaName::Named(name)),
+        None => entry.optional(literal_key)?.map(QuotaName::Named),
+    })
+}
+
+/// The keys and values that name an entity in a file.
+fn names_of(entity: &QuotaEntity) -> Vec<(String, String)> {
+    let named = |key: &str, name: &Option<QuotaName>| {
+        Some(match name.clone()? {
+            QuotaName::Default => (key.to_owned(), DEFAULT.to_owned()),
+            QuotaName::Named(name) if name == DEFAULT => (format!("{key}.named"), name),
+            QuotaName::Named(name) => (key.to_owned(), name),
+        })
+    };
+
+    match entity {
+        QuotaEntity::Client { user, client_id } => named("user", user)
+            .into_iter()
+            .chain(named("client_id", client_id))
+            .collect(),
+        QuotaEntity::Address(address) => vec![(
+            "address".to_owned(),
+            address.map_or_else(|| DEFAULT.to_owned(), |it| it.to_string()),
+        )],
+    }
+}
+
+fn in_words(entity: &QuotaEntity) -> String {
+    Vec::from_iter(
+        names_of(entity)
+            .iter()
+            .map(|(key, name)| format!("{key}={name}")),
+    )
+    .join(" ")
+}
+
+fn edit(entity: &QuotaEntity, key: QuotaKey, rate: Option<QuotaRate>) -> AccessEdit {
+    AccessEdit::SetQuota {
+        entity: entity.clone(),
+        key,
+        rate,
+    }
+}
+
+async fn stored(connection: &Connection) -> Result<Quotas, CommandError> {
+    let listed = connection.admin().quotas().await;
+
+    let mut quotas = Quotas::new();
+    for quota in listed.map_err(|error| connection.explain(&error))? {
+        quotas
+            .entry(quota.entity)
+            .or_default()
+            .insert(quota.key, quota.rate);
+    }
+    Ok(quotas)
+}
+
+pub(super) async fn plan(
+    plan: &mut Plan<'_>,
+    wanted: &Quotas,
+    removes: bool,
+) -> Result<(), CommandError> {
+    if wanted.is_empty() && !removes {
+        return Ok(());
+    }
+    let connection = plan.connection;
+    let stored = stored(connection).await?;
+
+    let mut changes = Vec::new();
+    let mut edits = Vec::new();
+    for entity in wanted
+        .keys()
+        .chain(stored.keys().filter(|it| !wanted.contains_key(it)))
+    {
+        let action = match (stored.get(entity), wanted.get(entity)) {
+            (from, to) if from == to => continue,
+            (None, _) => Action::Create,
+            (_, Some(_)) => Action::Alter,
+            (_, None) if removes => Action::Remove,
+            (_, None) => {
+                plan.kept.push(format!(
+                    "not in the file, but kept without --remove-quotas: {}",
+                    in_words(entity)
+                ));
+                continue;
+            }
+        };
+
+        let mut change = Change::new(action, "quota", in_words(entity));
+        for key in QuotaKey::ALL {
+            let rate = |quotas: &Quotas| quotas.get(entity)?.get(&key).copied();
+            if change.compare(
+                key.name(),
+                rate(&stored).map(QuotaRate::get),
+                rate(wanted).map(QuotaRate::get),
+            ) {
+                edits.push(edit(entity, key, rate(wanted)));
+            }
+        }
+        changes.push(change);
+    }
+
+    if !changes.is_empty() {
+        plan.steps
+            .push(Step::new(None, changes, user::change(connection, edits)));
+    }
+    Ok(())
+}
+
+pub(super) async fn export(connection: &Connection) -> Result<Vec<Section>, CommandError> {
+    Ok(sections(&stored(connection).await?))
+}
+
+pub(super) fn sections(quotas: &Quotas) -> Vec<Section> {
+    let mut sections = Vec::new();
+
+    for (entity, limits) in quotas {
+        let mut section = Section::new("quota");
+        for (key, name) in names_of(entity) {
+            section.put(&key, name);
+        }
+        for (key, rate) in limits {
+            section.put_setting(key.name(), &rate.get().to_string());
+        }
+        sections.push(section);
+    }
+
+    sections
+}

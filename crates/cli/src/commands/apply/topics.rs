@@ -1,0 +1,323 @@
+//! The `[[topic]]` entries of `floe apply`.
+//!
+//! Invariant: a change of settings counts as a loss unless the cluster reports that it deletes nothing sooner.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use floe_client::{AlterTopicRequest, ErrorKind, TopicInfo, TopicName};
+use floe_console::documents::{TopicChangeEffect, TopicRow};
+use floe_metadata::TopicConfig;
+use floe_model::Level;
+use futures::{StreamExt as _, TryStreamExt as _};
+
+use super::entry::{Entry, Origin, Settings};
+use super::export::Section;
+use super::plan::{Action, Change, Plan, REQUESTS_AT_ONCE, Step, outcome};
+use crate::commands::topic::settings::canonical;
+use crate::connect::connection::Connection;
+use crate::ui::failure::CommandError;
+
+#[derive(Debug)]
+pub(super) struct Topic {
+    pub(super) origin: Origin,
+    pub(super) name: TopicName,
+    partitions: Option<u32>,
+    replication: Option<u32>,
+    pub(super) settings: Settings,
+}
+
+impl Topic {
+    /// Checks the settings against the replication factor, if the file has one.
+    pub(super) fn config(&self) -> Result<TopicConfig, CommandError> {
+        TopicConfig::new(
+            self.settings.clone(),
+            self.replication.unwrap_or(u32::MAX),
+            Level::NEWEST,
+        )
+        .map_err(|error| self.origin.blame(CommandError::usage(error.to_string())))
+    }
+
+    /// Lowers what a cluster of this size cannot provide.
+    pub(super) fn fit_to(&mut self, nodes: u32) {
+        self.replication = self.replication.map(|it| it.min(nodes));
+
+        if let Some(value) = self.settings.get_mut("min.insync.replicas")
+            && let Ok(count) = value.parse::<u32>()
+        {
+            *value = count.min(nodes / 2 + 1).to_string();
+        }
+    }
+}
+
+pub(super) fn name_at(origin: &Origin, key: &str, name: &str) -> Result<TopicName, CommandError> {
+    TopicName::new(name).map_err(|why| {
+        origin.fault(
+            key,
+            format!("'{}' is not a valid topic name: {why}", name.escape_debug()),
+        )
+    })
+}
+
+pub(super) fn read(entries: Vec<Entry>) -> Result<Vec<Topic>, CommandError> {
+    let mut topics = Vec::new();
+    let mut seen = BTreeMap::new();
+
+    for mut entry in entries {
+        let name: String = entry.required("name")?;
+        let partitions = entry.positive("partitions")?;
+        let replication = entry.positive("replication")?;
+        let (origin, settings) = entry.into_settings(canonical)?;
+
+        let name = name_at(&origin, "name", &name)?;
+        origin.check_unique(&mut seen, name.clone(), "topic")?;
+        let topic = Topic {
+            origin,
+            name,
+            partitions,
+            replication,
+            settings,
+        };
+        topic.config()?;
+        topics.push(topic);
+    }
+
+    Ok(topics)
+}
+
+pub(super) async fn plan<'a>(plan: &mut Plan<'a>, topics: &'a [Topic]) -> Result<(), CommandError> {
+    let connection = plan.connection;
+    let planned = topics.iter().map(|topic| async move {
+        let step = match connection.admin().describe_topic(topic.name.as_str()).await {
+            Ok(stored) => Box::pin(alteration(connection, topic, &stored)).await,
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Box::pin(creation(connection, topic)).await.map(Some)
+            }
+            Err(error) => Err(connection.explain(&error)),
+        };
+        step.map_err(|error| topic.origin.blame(error))
+    });
+
+    let steps: Vec<_> = futures::stream::iter(planned)
+        .buffered(REQUESTS_AT_ONCE)
+        .try_collect()
+        .await?;
+    plan.steps.extend(steps.into_iter().flatten());
+    Ok(())
+}
+
+async fn creation<'a>(
+    connection: &'a Connection,
+    topic: &'a Topic,
+) -> Result<Step<'a>, CommandError> {
+    let partitions = topic.partitions.unwrap_or(1);
+    let mut change = Change::new(Action::Create, "topic", topic.name.as_str());
+    change.compare("partitions", None, Some(partitions));
+    change.compare("replication", None, topic.replication);
+
+    let mut request = connection
+        .working_admin()
+        .create_topic(topic.name.as_str())
+        .partitions(partitions);
+    if let Some(replication) = topic.replication {
+        request = request.replication(replication);
+    }
+    for (key, value) in &topic.settings {
+        change.compare(key, None, Some(value));
+        request = request.config(key, value);
+    }
+
+    match request.validate().await {
+        // An older node cannot validate a creation.
+        Err(error) if error.kind() == ErrorKind::Incompatible => {
+            check_nodes(connection, topic.replication).await?
+        }
+        validated => validated.map_err(|error| connection.explain(&error))?,
+    }
+
+    let work = async move { outcome(connection, request.send().await) };
+    Ok(Step::new(Some(&topic.origin), vec![change], work))
+}
+
+async fn alteration<'a>(
+    connection: &'a Connection,
+    topic: &'a Topic,
+    stored: &TopicInfo,
+) -> Result<Option<Step<'a>>, CommandError> {
+    let name = topic.name.as_str();
+    let layout = TopicRow::new(stored);
+    let mut change = Change::new(Action::Alter, "topic", name);
+
+    let own = own_settings(connection, stored).await?;
+    let mut request = change_settings(connection, topic, &own, &mut change);
+    let changes_settings = !change.fields.is_empty();
+
+    if let Some(partitions) = topic.partitions
+        && change.compare(
+            "partitions",
+            Some(layout.partitions),
+            Some(partitions as usize),
+        )
+    {
+        if (partitions as usize) < layout.partitions {
+            return Err(CommandError::usage(format!(
+                "topic '{name}' has {} partitions; the number can only increase",
+                layout.partitions
+            )));
+        }
+        request = request.partitions(partitions);
+    }
+
+    let needs_request = !change.fields.is_empty();
+    if needs_request {
+        change.loses = loss(connection, &request, name, changes_settings).await?;
+    }
+    if changes_settings && takes_dead_letters(&own) && topic.config()?.check_dead_letters().is_err()
+    {
+        change.add_loss("the dead letters of its queues, which it would refuse");
+    }
+
+    let replication = topic
+        .replication
+        .filter(|&it| it as usize != layout.replication);
+    if let Some(wanted) = replication {
+        change.compare(
+            "replication",
+            Some(layout.replication),
+            Some(wanted as usize),
+        );
+        check_nodes(connection, replication).await?;
+
+        // The export of a development cluster easily ends up in production.
+        if (wanted as usize) < layout.replication {
+            change.add_loss("records after fewer node failures, because it has fewer replicas");
+        }
+    } else if !needs_request {
+        return Ok(None);
+    }
+
+    // The settings come first, because `min.insync.replicas` can forbid fewer replicas.
+    let work = async move {
+        if needs_request {
+            outcome(connection, request.send().await)?;
+        }
+        if let Some(replication) = replication {
+            let moved = connection
+                .working_admin()
+                .set_replication(name, replication)
+                .await;
+            outcome(connection, moved).map_err(|error| error.unknown_if(needs_request))?;
+        }
+        Ok(())
+    };
+    Ok(Some(Step::new(Some(&topic.origin), vec![change], work)))
+}
+
+/// Returns the request that replaces the `own` settings with the file's, and adds the differences to `change`.
+fn change_settings(
+    connection: &Connection,
+    topic: &Topic,
+    own: &Settings,
+    change: &mut Change,
+) -> AlterTopicRequest {
+    let mut request = connection.working_admin().alter_topic(topic.name.as_str());
+
+    let resettable = own.keys().filter(|key| !is_set_by_floe(key, own));
+    for key in BTreeSet::from_iter(resettable.chain(topic.settings.keys())) {
+        let wanted = topic.settings.get(key);
+        if change.compare(key, own.get(key), wanted) {
+            request = match wanted {
+                Some(value) => request.config(key, value),
+                None => request.reset_config(key),
+            };
+        }
+    }
+
+    request
+}
+
+fn takes_dead_letters(settings: &Settings) -> bool {
+    settings
+        .get("errors.deadletterqueue.group.enable")
+        .is_some_and(|it| it == "true")
+}
+
+/// Whether `remote.new_topics` or the creation of a queue may have set this key. A file that omits it does not reset it.
+fn is_set_by_floe(key: &str, own: &Settings) -> bool {
+    key == "remote.storage.enable" || (key == "max.message.bytes" && takes_dead_letters(own))
+}
+
+/// Validates a change, and returns which records it can lose, now or later.
+async fn loss(
+    connection: &Connection,
+    request: &AlterTopicRequest,
+    topic: &str,
+    changes_settings: bool,
+) -> Result<Option<String>, CommandError> {
+    match Box::pin(request.preview()).await {
+        Ok(preview) => Ok(TopicChangeEffect::new(topic, &preview).removes),
+        Err(error) if error.kind() == ErrorKind::Incompatible => Ok(changes_settings.then(|| {
+            "records, because nodes of this older release cannot check a change".to_owned()
+        })),
+        Err(error) => Err(connection.explain(&error)),
+    }
+}
+
+async fn check_nodes(
+    connection: &Connection,
+    replication: Option<u32>,
+) -> Result<(), CommandError> {
+    let Some(replication) = replication else {
+        return Ok(());
+    };
+
+    let cluster = connection.admin().cluster().await;
+    let nodes = cluster.map_err(|error| connection.explain(&error))?.nodes;
+    let reachable = nodes.iter().filter(|node| node.alive).count();
+    if replication as usize > reachable {
+        return Err(CommandError::usage(format!(
+            "the replication factor {replication} exceeds the number of reachable nodes, which is {reachable}"
+        )));
+    }
+    Ok(())
+}
+
+/// Unlike `TopicInfo::configs`, these include none of the cluster's defaults.
+async fn own_settings(
+    connection: &Connection,
+    topic: &TopicInfo,
+) -> Result<Settings, CommandError> {
+    let settings = connection.admin().topic_settings(topic).await;
+    let Some(settings) = settings.map_err(|error| connection.explain(&error))? else {
+        return Err(CommandError::failed(format!(
+            "the settings of topic '{}' require the DescribeConfigs permission",
+            topic.name
+        )));
+    };
+
+    let own = settings.into_iter().filter(|it| !it.is_default);
+    Ok(own.map(|it| (it.name, it.value)).collect())
+}
+
+pub(super) async fn export(connection: &Connection) -> Result<Vec<Section>, CommandError> {
+    let topics = connection.admin().topics().await;
+    let topics = topics.map_err(|error| connection.explain(&error))?;
+
+    let sections = topics.iter().map(|topic| section(connection, topic));
+    futures::stream::iter(sections)
+        .buffered(REQUESTS_AT_ONCE)
+        .try_collect()
+        .await
+}
+
+async fn section(connection: &Connection, topic: &TopicInfo) -> Result<Section, CommandError> {
+    let layout = TopicRow::new(topic);
+    let mut section = Section::new("topic");
+    section.put("name", layout.name);
+    section.put("partitions", layout.partitions as i64);
+    section.put("replication", layout.replication as i64);
+
+    for (key, value) in own_settings(connection, topic).await? {
+        section.put_setting(&key, &value);
+    }
+    Ok(section)
+}

@@ -1,0 +1,85 @@
+//! `floe mirror add`.
+
+use clap::Args;
+use floe_client::{MirrorAction, MirrorOutcome, TopicName};
+use floe_model::units::parse_bytes;
+use serde_json::json;
+
+use super::{Mirror, Target, counted, patterns_or_all, say_connected, warn};
+use crate::arguments::{ConfirmArgs, OutputArgs};
+use crate::ui::failure::CommandError;
+use crate::ui::stderr::say;
+
+/// `floe mirror check` lists the others.
+const WARNINGS_MAX: usize = 10;
+
+/// Arguments of `floe mirror add`.
+#[derive(Args, Debug)]
+pub(crate) struct AddArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The topics, separated by commas; * stands for any text, also in topics that are created later, and a leading ! excludes
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',', required_unless_present_any = ["replace", "rate", "groups"])]
+    topics: Vec<String>,
+    /// The consumer groups and queues whose offsets are copied, in the same form [default: all]
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
+    groups: Option<Vec<String>>,
+    /// The bytes that each node may copy per second, such as 50MB; 0 removes the limit
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    rate: Option<u64>,
+    /// Delete this cluster's topic of that name with its records, and copy it again; may be repeated
+    #[arg(long, value_name = "TOPIC", value_parser = |it: &str| TopicName::new(it))]
+    replace: Vec<TopicName>,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(super) async fn run(args: AddArgs) -> Result<(), CommandError> {
+    let mirror = Mirror::open(&args.target).await?;
+    if !args.replace.is_empty() {
+        let change = format!(
+            "replace {} with a copy",
+            counted(args.replace.len(), "topic")
+        );
+        mirror.connection.confirm(args.confirm, &change).await?;
+    }
+
+    let mut topics = Vec::from_iter(args.topics.iter().map(|it| it.trim().to_owned()));
+    topics.extend(args.replace.iter().map(TopicName::to_string));
+    let addition = MirrorAction::Add {
+        topics,
+        groups: args.groups.map(patterns_or_all),
+        rate: args.rate,
+        replace: args.replace,
+    };
+
+    if let MirrorOutcome::Added(mut report) = mirror.change(addition).await? {
+        // Settings can be many, and must not hide what is not copied at all.
+        report
+            .problems
+            .sort_by_key(|it| (!it.is_blocking, it.kind == "setting"));
+        for problem in report.problems.iter().take(WARNINGS_MAX) {
+            warn(&problem.text);
+        }
+        if report.problems.len() > WARNINGS_MAX {
+            say(format_args!(
+                "list all {} warnings:  floe mirror check {}",
+                report.problems.len(),
+                mirror.name
+            ));
+        }
+
+        say_connected(&mirror, &report, "mirroring");
+        args.output.json_only(&json!({
+            "mirror": mirror.name,
+            "topics": report.topics,
+            "groups": report.groups,
+            "problems": report.problems,
+        }))?;
+    }
+
+    say(mirror.see_status());
+    Ok(())
+}
