@@ -15,7 +15,7 @@ from typing import Any
 from harness.driver import Driver
 
 from .broker import PLAIN, Broker
-from .install import LOGS
+from .install import IS_NEWEST, LOGS
 from .nodes import Floe
 from .sites import MirrorSite, eventually, send
 
@@ -39,6 +39,9 @@ class FloeTest(unittest.TestCase):
     is_secured = False
 
     def setUp(self) -> None:
+        if not IS_NEWEST and not isinstance(self, KafkaTest):
+            self.skipTest("it uses no Kafka broker, so it runs only with the newest one")
+
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="floe-mirror-")))
         self.logs = LOGS / self.id().removeprefix("mirror.")
         shutil.rmtree(self.logs, ignore_errors=True)

@@ -13,6 +13,7 @@ from deploy import page
 from drills.cluster import Cluster, DrillFailure
 from launcher import NODES, floe_binary, free_base_port
 
+from .install import FIRST_PORT
 from .sites import LIMIT_S, MirrorSite, eventually
 
 
@@ -20,7 +21,7 @@ class Floe(Cluster):
     site: MirrorSite
 
     def __init__(self, directory: Path, *settings: str) -> None:
-        super().__init__(floe_binary(), directory, free_base_port(range(24100, 24450, 50)))
+        super().__init__(floe_binary(), directory, free_base_port(range(FIRST_PORT + 100, FIRST_PORT + 450, 50)))
         self.sources = directory / "sources"
         self.sources.mkdir(parents=True)
         self.settings = [f"cluster.name={directory.name}", f"mirror.sources={self.sources}", "topics.auto_create=false", *settings]
@@ -40,6 +41,7 @@ class Floe(Cluster):
                 page.start(floe, NODES)
             else:
                 floe.start(*NODES)
+                eventually(lambda: all(one["floe_level"] == one["floe_level_supported"] for one in map(floe.metrics, NODES)), "the feature level is the newest")
             floe.site = MirrorSite(page.client_settings(floe, "admin") if is_secured else {"bootstrap.servers": floe.bootstrap})
             yield floe
         finally:

@@ -58,7 +58,13 @@ class MirrorSite(Site):
 
     def delete(self, topic: str) -> None:
         finish(self.admin.delete_topics([topic]))
-        eventually(lambda: topic not in self.topics(), f"{topic} is deleted")
+
+        def is_deleted() -> bool:
+            # With ZooKeeper, the name stays taken for a while after the topic is no longer listed.
+            finish(self.admin.create_topics([NewTopic(topic, 1)], validate_only=True))
+            return topic not in self.topics()
+
+        eventually(is_deleted, f"{topic} is deleted")
 
     def add_acls(self, acls: Sequence[Acl]) -> None:
         finish(self.admin.create_acls([AclBinding(*acl) for acl in acls]))
@@ -85,9 +91,9 @@ class MirrorSite(Site):
     def consumer(self, group: str, settings: dict[str, object] | None = None) -> Any:
         return Consumer({**self.settings, "group.id": group, "auto.offset.reset": "earliest", "isolation.level": "read_committed", **(settings or {})})
 
-    def records(self, topic: str) -> list[Record]:
+    def records(self, topic: str, wait_ms: int = 20) -> list[Record]:
         """Reads the committed records up to the end, ordered by partition and offset."""
-        consumer = self.consumer("inspector", {"enable.auto.commit": False, "enable.partition.eof": True, "check.crcs": True, "fetch.wait.max.ms": 20})
+        consumer = self.consumer("inspector", {"enable.auto.commit": False, "enable.partition.eof": True, "check.crcs": True, "fetch.wait.max.ms": wait_ms})
         unfinished, records = set(self.partitions(topic)), []
         consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in unfinished])
         try:

@@ -10,7 +10,7 @@ from typing import Any
 from harness.transactions import flink
 
 from .case import KafkaTest
-from .install import CLIENTS, FLINK_CLASSPATH, LAYOUT
+from .install import CLIENTS, FIRST_PORT, FLINK_CLASSPATH, LAYOUT
 from .sites import MirrorSite, eventually, numbered
 from .traffic import Writer
 
@@ -38,7 +38,7 @@ class Flink(ProcessorTest):
         self.mirror(prefix)
 
     def start_job(self, site: MirrorSite, restored: str | None = None) -> Any:
-        settings = {**flink.SETTINGS, "execution.checkpointing.dir": (self.directory / "checkpoints").as_uri(), "rest.bind-port": "24010-24019"}
+        settings = {**flink.SETTINGS, "execution.checkpointing.dir": (self.directory / "checkpoints").as_uri(), "rest.bind-port": f"{FIRST_PORT + 10}-{FIRST_PORT + 19}"}
         if restored:
             settings["execution.state-recovery.path"] = restored
         job = self.start_driver("flink-floe" if restored else "flink-kafka", (*flink.JAVA, "-cp", f"{FLINK_CLASSPATH}:{LOGGER}", "FlinkSums"), site)

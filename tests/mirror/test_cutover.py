@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from confluent_kafka import KafkaException
 
 from .case import KafkaTest, report
-from .install import CLIENTS
+from .install import CLIENTS, KAFKA
 from .sites import LIMIT_S, eventually, numbered, send
 from .traffic import Reader, Writer
 
@@ -25,7 +25,7 @@ class Cutover(KafkaTest):
         topics = orders, clicks = "load-orders", "load-clicks"
         floe = self.floe
         writers = [Writer(f"writer-{number}", orders, PARTITIONS, 300) for number in range(3)]
-        early, late = Reader("load-early", orders), Reader("load-late", orders, {"group.protocol": "consumer"})
+        early, late = Reader("load-early", orders), Reader("load-late", orders, {"group.protocol": "consumer" if KAFKA >= (4, 0) else "classic"})
         for topic in topics:
             self.kafka.create(topic, PARTITIONS)
         applications: list[Writer | Reader] = [*writers, early, late]

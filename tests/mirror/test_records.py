@@ -13,7 +13,7 @@ from harness.records import encoded
 from . import segments
 from .broker import RETENTION_HOURS
 from .case import KafkaTest, report
-from .install import CLIENTS, READERS
+from .install import CLIENTS, KAFKA, READERS
 from .sites import LIMIT_S, Record, eventually, finish, numbered, send
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -55,6 +55,9 @@ class Records(KafkaTest):
     def write_compacted(self, topic: str) -> None:
         """Waits until Kafka has removed all replaced records, aborted records and tombstones."""
         self.kafka.create(topic, 1, {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "100"})
+        if KAFKA < (3, 1):
+            # These brokers remove a tombstone only if a later segment is clean, so the cleaner must not merge all of them.
+            self.kafka.set_config(topic, "segment.bytes", "2000")
         self.write_transactions(topic)
         producer, fillers = self.kafka.producer({"compression.type": "lz4"}), itertools.count()
         for step in (1, 2, 3):
@@ -131,7 +134,7 @@ class Records(KafkaTest):
         self.assertEqual(results, {altered: ("different", 0, 321), intact: ("equal", None, None)})
 
     def test_an_open_transaction_delays_later_records(self) -> None:
-        topic = "open-orders"
+        topic = "undecided-orders"
         self.kafka.create(topic)
         self.kafka.write(topic, numbered("before", 5))
         producer = self.kafka.producer({"transactional.id": topic, "transaction.timeout.ms": 600_000})
@@ -139,7 +142,7 @@ class Records(KafkaTest):
         producer.begin_transaction()
         send(producer, topic, [{"value": "undecided"}])
         self.kafka.write(topic, numbered("after", 5))
-        self.mirror("open-")
+        self.mirror("undecided-")
         eventually(lambda: "transaction at offset 5 is open" in str(self.floe.mirrored()[topic]["detail"]), "the status names the transaction")
         eventually(lambda: self.floe.site.ends(topic) == [5], "the records before the transaction are copied")
         producer.commit_transaction(LIMIT_S)

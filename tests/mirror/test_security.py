@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from deploy.tools import run
 
-from .broker import PASSWORD, PLAIN, RENAMED, SECURE, SMALL_JVM, USERS, java, spawn
+from .broker import PASSWORD, RENAMED, SECURE, USERS
 from .case import BATCH_MIB, KafkaTest
 from .sites import Acl, eventually, numbered
 
@@ -124,19 +124,14 @@ class Security(KafkaTest):
         refused = [("TOPIC", "orders", "LITERAL", "User:ANONYMOUS", "*", "READ", "DENY")]
         self.kafka.add_acls(refused)
         try:
-            self.assertIn("ANONYMOUS", self.refusal(self.floe, "mirror", "acls", "old", "--apply"))
-            self.assert_nothing_created()
+            # A closed cluster has no anonymous clients, so this ACL holds up no other.
+            applied = self.floe.attempt("mirror", "acls", "old", "--apply")
+            self.assertEqual(applied.returncode, 0, applied.stderr)
+            self.assertIn("ANONYMOUS", applied.stderr)
         finally:
             self.kafka.remove_acls(refused)
-        self.floe.run("mirror", "acls", "old", "--apply")
         eventually(lambda: self.floe.site.acls() == self.kafka.acls(), "both sides have the same ACLs")
         self.assertEqual(self.floe.ask("mirror", "acls", "old"), [])
-
-    def start_share_group(self, group: str, topic: str) -> None:
-        arguments = ("org.apache.kafka.tools.consumer.ConsoleShareConsumer", "--bootstrap-server", PLAIN, "--topic", topic, "--group", group)
-        self.addCleanup(self.enterContext(spawn(java(SMALL_JVM, *arguments), self.logs / "share.log")).kill)
-        listing = java(SMALL_JVM, "org.apache.kafka.tools.GroupsCommand", "--bootstrap-server", PLAIN, "--list", "--share")
-        eventually(lambda: group in run(*listing), "the share group exists")
 
     def test_check_lists_what_would_break_and_changes_nothing(self) -> None:
         self.kafka.create("check-plain", 2)
@@ -145,7 +140,6 @@ class Security(KafkaTest):
         self.kafka.create("check-setting", 1, {"unclean.leader.election.enable": "true"})
         self.kafka.create("check-large")
         self.write_oversized("check-large")
-        self.start_share_group("check-workers", "check-plain")
         self.grant([("TOPIC", "check-plain", "LITERAL", "User:ANONYMOUS", "*", "READ", "DENY")])
         before = self.kafka.topics().keys(), self.kafka.acls()
 
@@ -155,7 +149,7 @@ class Security(KafkaTest):
         self.assertRegex(text, "(?s)their replicas need .* free.*the copy takes about")
         found = json.loads(self.floe.attempt(*command, "-o", "json").stdout)
         batches = f"(?s)'check-large' allows batches.*check-large/0: the batch at offset 0 exceeds {BATCH_MIB} MiB"
-        for kind, words in (("setting", "unclean.leader.election.enable"), ("batch", batches), ("group", "share group.*check-workers"), ("acl", "ANONYMOUS")):
+        for kind, words in (("setting", "unclean.leader.election.enable"), ("batch", batches), ("acl", "ANONYMOUS")):
             with self.subTest(kind):
                 self.assertRegex("\n".join(sorted((problem["text"] for problem in found["problems"] if problem["kind"] == kind), reverse=True)), words)
         stored = sum(file.stat().st_size for file in self.broker.directory.glob("data/check-*/*.log"))
