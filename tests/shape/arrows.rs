@@ -60,6 +60,10 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["rpc", "record", "access", "env", "model", "tls"],
     ),
     ("web", &["env"]),
+    (
+        "apps",
+        &["client", "token", "web", "access", "env", "model"],
+    ),
     ("schema-formats", &["model"]),
     ("http-auth", &["broker", "web", "access", "env"]),
     (
@@ -78,6 +82,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "console",
         &[
+            "apps",
             "broker",
             "client",
             "registry",
@@ -88,7 +93,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "env",
         ],
     ),
-    ("demo", &["client", "web", "record", "env", "model"]),
+    ("demo", &["apps", "client", "web", "record", "env", "model"]),
     ("jepsen", &["client", "kafka-codec", "env", "model"]),
     ("jepsen-real", &["jepsen", "client", "env", "model"]),
     (
@@ -113,6 +118,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
+            "apps",
             "broker",
             "kafka",
             "console",

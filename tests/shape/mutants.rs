@@ -51,3 +51,13 @@ fn every_planted_bug_applies_to_the_sources_and_is_listed() {
         "see 'Planted bugs' in jepsen-like/README.md: {wrong:#?}"
     );
 }
+
+#[test]
+fn the_planted_bugs_of_the_app_server_apply() {
+    if Command::new("git").arg("--version").output().is_err() {
+        return floe_testkit::skip("git is not installed");
+    }
+
+    let patch = fs::read(root().join("crates/apps/planted.patch")).unwrap();
+    assert_eq!(misfit(&patch), None);
+}

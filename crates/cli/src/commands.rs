@@ -4,6 +4,7 @@
 //! `arguments`.
 
 pub(crate) mod apply;
+pub(crate) mod apps;
 pub(crate) mod bench;
 pub(crate) mod chaos;
 pub(crate) mod completions;
@@ -91,6 +92,9 @@ pub(crate) enum Command {
     /// List, add, check, delete and import the schemas of the schema registry
     #[command(subcommand)]
     Schema(schema::SchemaCommand),
+    /// Serve phones and browsers, which write and watch single keys with tokens
+    #[command(subcommand)]
+    Apps(apps::AppsCommand),
     /// Run the schema parsers for the parent process
     #[command(hide = true)]
     SchemaParser,

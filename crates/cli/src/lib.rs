@@ -112,6 +112,7 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         Command::Schema(command) => Box::pin(commands::schema::run(command)).await,
         Command::Apply(args) => Box::pin(commands::apply::run(args)).await,
         Command::Export(args) => Box::pin(commands::apply::export::run(args)).await,
+        Command::Apps(command) => Box::pin(commands::apps::run(command)).await,
         Command::Transaction(command) => transaction::run(command).await,
         Command::Cluster(command) => cluster::run(command).await,
         Command::Doctor(args) => doctor::run(args).await,

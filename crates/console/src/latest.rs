@@ -1,6 +1,6 @@
 //! The route `topics/T/latest`: gets the newest record of a key, lists a prefix, or streams changes.
 
-mod shared;
+mod source;
 mod stream;
 
 use std::sync::Arc;

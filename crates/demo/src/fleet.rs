@@ -10,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::failovers::Waits;
 use crate::groups::Audit;
-use crate::story::TOPIC;
+use crate::map::TRACKED_COURIERS;
+use crate::story::{DELIVERIES, TOPIC};
 use crate::strip::LatencyChart;
 use crate::{DemoOptions, Positions};
 
@@ -76,22 +77,26 @@ pub(crate) async fn ride(
         .linger(Duration::from_millis(5))
         .build()
         .await?;
+    let deliveries = client.producer(DELIVERIES).build().await?;
+
     let (sent, arrivals) = mpsc::channel(IN_FLIGHT_MAX);
     let ledger = keep_account(env.clone(), arrivals, failed_at, progress, strip);
     let ledger = env.spawn.task(ledger);
-    let outcome = send_positions(env, &producer, plan, sent, stop).await;
+    let outcome = send_positions(env, &producer, &deliveries, plan, sent, stop).await;
     let account = ledger.await.unwrap_or_else(|_| FleetAccount {
         progress: FleetProgress::default(),
         acked: Audit::default(),
     });
     // Every delivery was awaited above, so closing cannot report a new failure.
     drop(producer.close().await);
+    drop(deliveries.close().await);
     outcome.map(|()| account)
 }
 
 async fn send_positions(
     env: &Env,
     producer: &Producer,
+    deliveries: &Producer,
     plan: FleetPlan,
     sent: mpsc::Sender<SentRecord>,
     stop: CancellationToken,
@@ -113,6 +118,13 @@ async fn send_positions(
             let Some(position) = positions.next() else {
                 return Ok(());
             };
+
+            if position.courier < TRACKED_COURIERS {
+                // These copies are not verified, because the next position replaces a failed one.
+                let copy = Record::new(position.to_json()).key(position.delivery_key());
+                drop(deliveries.enqueue(copy).await);
+            }
+
             let record = Record::new(position.to_json()).key(position.key());
             let at = env.clock.now();
             let delivery = producer.enqueue(record).await?;

@@ -5,6 +5,7 @@
 //! positions that the consumer group [`MAP_GROUP`] has read, so pausing that group freezes the map. One task serves all
 //! browsers.
 
+mod customers;
 mod follow;
 mod places;
 mod streets;
@@ -12,6 +13,7 @@ mod viewers;
 
 use std::io;
 
+use floe_apps::AppServer;
 use floe_client::Client;
 use floe_env::{Env, Listener};
 use floe_web::{Answer, Assets, Document, Event, Guards, Handler, Method, Request, Server};
@@ -21,13 +23,15 @@ use serde_json::json;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
+use self::customers::Customers;
+pub(crate) use self::customers::TRACKED_COURIERS;
 use self::follow::Follower;
 pub(crate) use self::places::CourierPositions;
 use self::streets::Streets;
 use self::viewers::{Viewer, Viewers};
 use crate::controls::{Action, ControlError, ControlRequest};
 use crate::strip::LatencyChart;
-use crate::{DemoOptions, Report, Snapshot};
+use crate::{DemoError, DemoOptions, Report, Snapshot};
 
 /// The consumer group whose positions the map shows.
 pub(crate) const MAP_GROUP: &str = "customer-ui";
@@ -41,6 +45,9 @@ const PAGE: &[(&str, &[u8])] = assets![
     "follow.js",
     "zoom.js",
     "icon.svg",
+    "customer.html",
+    "customer.css",
+    "customer.js",
 ];
 /// How many events a browser may fall behind before it is disconnected and must reconnect.
 const EVENTS_MAX: usize = 64;
@@ -78,6 +85,7 @@ pub(crate) fn local_addr(listener: &dyn Listener) -> std::net::SocketAddr {
 /// A map that is served.
 pub(crate) struct Map {
     server: Server,
+    app_server: AppServer,
     news: watch::Sender<Event>,
     places: watch::Sender<CourierPositions>,
     tasks: JoinSet<()>,
@@ -85,13 +93,17 @@ pub(crate) struct Map {
 
 impl Map {
     /// Starts serving the map. The returned receiver yields the button presses.
-    pub(crate) fn start(
+    pub(crate) async fn start(
         env: &Env,
         listener: Box<dyn Listener>,
         options: &DemoOptions,
         client: Client,
         strip: watch::Receiver<LatencyChart>,
-    ) -> (Self, mpsc::Receiver<ControlRequest>) {
+    ) -> Result<(Self, mpsc::Receiver<ControlRequest>), DemoError> {
+        let map_addr = listener.local_addr();
+        let (customers, app_server) =
+            Customers::start(env, client.clone(), map_addr, options).await?;
+
         let streets = Streets::helsinki().expect("the bundled extract is tested");
         let places = watch::Sender::new(CourierPositions::new(streets.frame(), options.couriers));
         let news = watch::Sender::new(Event::new("news", "null"));
@@ -114,8 +126,11 @@ impl Map {
             hosts_advice: "use its IP address, or start the demo with --map NAME:PORT",
             takes_any_host: |_| false,
         };
-        let assets = Assets::new(PAGE).with("streets.json", streets.into_json());
+        let assets = Assets::new(PAGE)
+            .with("streets.json", streets.into_json())
+            .trusting_port(app_server.local_addr().port());
         let pages = Pages {
+            customers,
             arrivals,
             followers,
             orders,
@@ -123,11 +138,12 @@ impl Map {
         let server = Server::start(listener, pages, assets, guards, env);
         let map = Self {
             server,
+            app_server,
             news,
             places,
             tasks,
         };
-        (map, ordered)
+        Ok((map, ordered))
     }
 
     /// Returns the positions that the map shows, for the consumer group that updates them.
@@ -153,10 +169,12 @@ impl Map {
         drop(self.news);
         while self.tasks.join_next().await.is_some() {}
         self.server.shutdown().await;
+        self.app_server.shutdown().await;
     }
 }
 
 struct Pages {
+    customers: Customers,
     arrivals: mpsc::Sender<Viewer>,
     followers: mpsc::Sender<Follower>,
     orders: mpsc::Sender<ControlRequest>,
@@ -172,7 +190,17 @@ impl Handler for Pages {
                 ["api", "couriers", courier] if request.is_read_only() => {
                     return self.follow(courier).await;
                 }
-                [""] | ["api", "events"] | ["api", "couriers", _] => {
+                ["customer"] if request.is_read_only() => return Answer::Asset("customer.html"),
+                ["api", "delivery"] if request.is_read_only() => {
+                    return self.customers.assign().await.into();
+                }
+                ["api", "deliveries", delivery, "token"] if request.is_read_only() => {
+                    return self.customers.token(delivery).into();
+                }
+                ["" | "customer"]
+                | ["api", "events" | "delivery"]
+                | ["api", "couriers", _]
+                | ["api", "deliveries", _, "token"] => {
                     return Document::not_allowed("GET, HEAD").into();
                 }
                 ["api", "nodes", node, "kill"] => match node.parse() {

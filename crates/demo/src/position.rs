@@ -53,6 +53,12 @@ impl Position {
         format!("courier-{courier}")
     }
 
+    /// The key of the current delivery's records.
+    pub(crate) fn delivery_key(&self) -> String {
+        let order_of_courier = self.order & u64::from(u32::MAX);
+        format!("delivery-{}-{order_of_courier}", self.courier)
+    }
+
     /// The record's value.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {

@@ -26,6 +26,8 @@ use crate::snapshot::{Failover, GroupLine, NodeLine, Snapshot};
 use crate::strip::LatencyChart;
 
 pub(crate) const TOPIC: &str = "courier.location";
+/// The positions that customers watch, keyed by delivery.
+pub(crate) const DELIVERIES: &str = "delivery.location";
 pub(crate) const PARTITIONS: u32 = 12;
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const SHOW_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,6 +47,9 @@ pub enum DemoError {
         /// The error from binding the address.
         source: std::io::Error,
     },
+    /// The server of the customer's page did not start.
+    #[error("cannot start the demo's app server")]
+    AppServer(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The cluster did not run.
     #[error(transparent)]
     Nodes(#[from] NodesError),
@@ -77,17 +82,22 @@ pub async fn run(
     let url = map::url_of(&*listener);
     let mut nodes = Nodes::start(program, options.console, env).await?;
     let client = connect(env, &mut nodes).await?;
-    client
-        .admin()
-        .timeout(START_TIMEOUT)
-        .create_topic(TOPIC)
-        .partitions(PARTITIONS)
-        .config("key.index.enable", "true")
-        .send()
-        .await?;
+
+    for (topic, partitions) in [(TOPIC, PARTITIONS), (DELIVERIES, 1)] {
+        client
+            .admin()
+            .timeout(START_TIMEOUT)
+            .create_topic(topic)
+            .partitions(partitions)
+            .config("key.index.enable", "true")
+            .send()
+            .await?;
+    }
+
     let mut senders = Senders::start(env, &client).await?;
     let strip = watch::Sender::new(LatencyChart::default());
-    let (map, orders) = Map::start(env, listener, options, client.clone(), strip.subscribe());
+    let (map, orders) =
+        Map::start(env, listener, options, client.clone(), strip.subscribe()).await?;
     let mut story = Story::begin(env, nodes, client, options, &stop, strip, &map);
     let mut show = |mut snapshot: Snapshot| {
         snapshot.map.clone_from(&url);

@@ -9,6 +9,9 @@ use serde_json::Value;
 
 use crate::jwt::{Claims, excerpt};
 
+/// The claim that lists the keys which a client of an app server may use.
+pub const GRANTS_CLAIM: &str = "floe_grants";
+
 /// The claims that a token must have, and those that identify its holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimRules {
@@ -122,11 +125,11 @@ fn time_ms(claims: &Claims, name: &str) -> Result<Option<i64>, TokenError> {
     Ok(Some((seconds * 1000.0) as i64))
 }
 
-fn missing(claim: &str) -> TokenError {
+pub(crate) fn missing(claim: &str) -> TokenError {
     unusable(claim, "is missing")
 }
 
-fn unusable(claim: &str, problem: &'static str) -> TokenError {
+pub(crate) fn unusable(claim: &str, problem: &'static str) -> TokenError {
     let claim = claim.to_owned();
     TokenError::Claim { claim, problem }
 }

@@ -28,7 +28,12 @@ pub(crate) struct KeySet {
     pub(crate) canonical: Arc<PublicKeys>,
 }
 
+/// Identifies the public key that has signed a token, by its canonical form.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Signer(Arc<str>);
+
 struct Key {
+    signer: Signer,
     id: Option<String>,
     algorithm: Algorithm,
     public: DecodingKey,
@@ -79,7 +84,7 @@ impl KeySet {
     fn of(published: impl Iterator<Item = Result<Jwk, serde_json::Error>>) -> Self {
         let usable = published.flatten().filter_map(|jwk| {
             let canonical = serde_json::to_string(&jwk).ok()?;
-            Some((jwk.into_key()?, canonical))
+            Some((jwk.into_key(Signer(canonical.as_str().into()))?, canonical))
         });
         let (keys, canonical): (Vec<Key>, PublicKeys) = usable.unzip();
         let canonical = Arc::new(canonical);
@@ -96,8 +101,12 @@ impl KeySet {
         ids.map(Option::unwrap_or_default).collect()
     }
 
-    /// Checks that one of the keys signed the token.
-    pub(crate) fn verify(&self, jwt: &Jwt<'_>) -> Result<(), TokenError> {
+    pub(crate) fn contains(&self, signer: &Signer) -> bool {
+        self.keys.iter().any(|key| key.signer == *signer)
+    }
+
+    /// Finds the key that signed the token.
+    pub(crate) fn verify(&self, jwt: &Jwt<'_>) -> Result<Signer, TokenError> {
         let has_id = |key: &&Key| key.id.is_none() || jwt.key_id.is_none() || key.id == jwt.key_id;
         let mut candidates: Vec<&Key> = self.keys.iter().filter(has_id).collect();
         if candidates.is_empty() {
@@ -110,20 +119,20 @@ impl KeySet {
             let found = excerpt(&jwt.algorithm);
             return Err(TokenError::Algorithm { found });
         }
-        let has_signed = |key: &Key| {
+        let has_signed = |key: &&Key| {
             let signed = jwt.signed.as_bytes();
             jsonwebtoken::crypto::verify(jwt.signature, signed, &key.public, key.algorithm)
                 .unwrap_or(false)
         };
-        match candidates.into_iter().take(CANDIDATES_MAX).any(has_signed) {
-            true => Ok(()),
-            false => Err(TokenError::Signature),
+        match candidates.into_iter().take(CANDIDATES_MAX).find(has_signed) {
+            Some(key) => Ok(key.signer.clone()),
+            None => Err(TokenError::Signature),
         }
     }
 }
 
 impl Jwk {
-    fn into_key(self) -> Option<Key> {
+    fn into_key(self, signer: Signer) -> Option<Key> {
         use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
         if !self.is_for_signatures() {
             return None;
@@ -142,6 +151,7 @@ impl Jwk {
             None => *possible.first()?,
         };
         possible.contains(&algorithm).then_some(Key {
+            signer,
             id: self.kid,
             algorithm,
             public,

@@ -23,6 +23,8 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum KeySource {
     /// A file with a JSON Web Key Set.
     File(PathBuf),
+    /// The text of a JSON Web Key Set.
+    Inline(String),
     /// A URL that serves a JSON Web Key Set.
     Url {
         /// The URL.
@@ -115,6 +117,7 @@ impl KeySource {
                 let reading = move || read_file(&*machine.vfs, &path);
                 env.spawn.blocking(reading).await?
             }
+            Self::Inline(text) => Ok(KeySet::parse(text.as_bytes())?),
             Self::Url { url, .. } => {
                 // The files are read for every download, so that they can be replaced while the node runs.
                 let source = self.clone();
@@ -155,6 +158,7 @@ impl fmt::Display for KeySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(path) => write!(f, "{}", path.display()),
+            Self::Inline(_) => f.write_str("in memory"),
             Self::Url { url, .. } => write!(f, "{url}"),
         }
     }

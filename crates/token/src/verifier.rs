@@ -24,9 +24,9 @@ use floe_env::{Env, timer_deadline};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep_until, timeout, timeout_at};
 
-use crate::claims::ClaimRules;
+use crate::claims::{ClaimRules, GRANTS_CLAIM, missing, unusable};
 use crate::jwt::Jwt;
-use crate::key_set::KeySet;
+use crate::key_set::{KeySet, Signer};
 use crate::source::{KeySource, LoadError, read_file};
 use crate::token_type;
 
@@ -54,6 +54,17 @@ pub struct VerifierSettings {
     pub age_max: Duration,
     /// Whether clients may send tokens over connections without TLS.
     pub allows_plaintext: bool,
+}
+
+/// A verified token for an app server.
+#[derive(Debug)]
+pub struct AppToken {
+    /// The user, and the times that the caller must check.
+    pub identity: VerifiedToken,
+    /// The value of [`GRANTS_CLAIM`].
+    pub grants: serde_json::Value,
+    /// The key for [`Verifier::trusts`].
+    pub signer: Signer,
 }
 
 /// Verifies the tokens of one identity provider. [`Verifier::follow`] must be running.
@@ -96,6 +107,7 @@ impl Verifier {
     pub fn new(settings: VerifierSettings, env: &Env) -> Result<Self, LoadError> {
         let set = match &settings.source {
             KeySource::File(path) => Some(with_keys(read_file(&*env.vfs, path)?)?),
+            KeySource::Inline(text) => Some(with_keys(KeySet::parse(text.as_bytes())?)?),
             KeySource::Url { .. } => settings.source.prepare_download(env).map(|_| None)?,
         };
         let keys = Keys {
@@ -179,7 +191,63 @@ impl Verifier {
     async fn verify_token(&self, token: &Secret) -> Result<VerifiedToken, TokenError> {
         let jwt = Jwt::parse(token.expose())?;
         self.settings.rules.check_issuer(&jwt.claims)?;
+
+        // With a shared issuer and audience, every customer of an application would otherwise be a user of the cluster.
+        if jwt.claims.contains_key(GRANTS_CLAIM) {
+            return Err(unusable(
+                GRANTS_CLAIM,
+                "makes it valid only for app servers",
+            ));
+        }
+
         self.verify_signature(&jwt).await?;
+        self.identify(&jwt)
+    }
+
+    /// Checks the signature and the claims of an app server's token, except its times and the content of its grants.
+    ///
+    /// # Errors
+    /// The token is invalid, or the keys are not available.
+    pub async fn verify_app_token(&self, token: &[u8]) -> Result<AppToken, TokenError> {
+        let mut jwt = Jwt::parse(token)?;
+        self.settings.rules.check_issuer(&jwt.claims)?;
+
+        let keys = self.in_use(&self.keys.borrow());
+        let signer = match keys.verify(&jwt) {
+            Ok(signer) => signer,
+            Err(TokenError::UnknownKey { .. }) => {
+                // Parsed claims can be a hundred times larger than their text, and anybody can make tokens wait here.
+                jwt.claims.clear();
+                let signer = self.verify_signature(&jwt).await?;
+                jwt = Jwt::parse(token)?;
+                signer
+            }
+            Err(error) => {
+                // Unlike Kafka clients, these retry, so a forgery need not wait for the reload.
+                self.reload_wanted.notify_one();
+                return Err(error);
+            }
+        };
+
+        let identity = self.identify(&jwt)?;
+        let grants = jwt
+            .claims
+            .remove(GRANTS_CLAIM)
+            .ok_or_else(|| missing(GRANTS_CLAIM))?;
+        Ok(AppToken {
+            identity,
+            grants,
+            signer,
+        })
+    }
+
+    /// Whether a key is still in use.
+    #[must_use]
+    pub fn trusts(&self, signer: &Signer) -> bool {
+        self.in_use(&self.keys.borrow()).contains(signer)
+    }
+
+    fn identify(&self, jwt: &Jwt<'_>) -> Result<VerifiedToken, TokenError> {
         let rules = &self.settings.rules;
         token_type::check(
             jwt.media_type.as_deref(),
@@ -204,12 +272,13 @@ impl Verifier {
     }
 
     /// Any failure can mean that the keys are outdated, because a provider may reuse a key id or omit it.
-    async fn verify_signature(&self, jwt: &Jwt<'_>) -> Result<(), TokenError> {
+    async fn verify_signature(&self, jwt: &Jwt<'_>) -> Result<Signer, TokenError> {
         let mut updates = self.keys.subscribe();
         let mut keys = updates.borrow_and_update().clone();
         let mut tried = self.in_use(&keys);
-        let Err(mut error) = tried.verify(jwt) else {
-            return Ok(());
+        let mut error = match tried.verify(jwt) {
+            Ok(signer) => return Ok(signer),
+            Err(error) => error,
         };
         let (needed, deadline) = (keys.last_begun + 1, timer_deadline(RELOAD_WAIT));
         self.reload_wanted.notify_one();
@@ -221,7 +290,7 @@ impl Verifier {
             let set = self.in_use(&keys);
             if !Arc::ptr_eq(&set, &tried) {
                 match set.verify(jwt) {
-                    Ok(()) => return Ok(()),
+                    Ok(signer) => return Ok(signer),
                     Err(newer) => (error, tried) = (newer, set),
                 }
             }
@@ -270,7 +339,7 @@ impl TokenVerifier for Verifier {
         let flag = |is_set: bool| Fingerprint::of([is_set.to_string()]);
         let source = match self.source() {
             // The path may differ between nodes, but the keys may not.
-            KeySource::File(_) => {
+            KeySource::File(_) | KeySource::Inline(_) => {
                 let set = self.in_use(&self.keys.borrow());
                 ("jwks_file", Fingerprint::of(set.canonical.iter()))
             }
@@ -292,7 +361,7 @@ impl TokenVerifier for Verifier {
 
     fn downloader(&self) -> Option<&dyn KeyDownloader> {
         match self.source() {
-            KeySource::File(_) => None,
+            KeySource::File(_) | KeySource::Inline(_) => None,
             KeySource::Url { .. } => Some(self),
         }
     }
@@ -301,7 +370,7 @@ impl TokenVerifier for Verifier {
 impl KeyDownloader for Verifier {
     fn source_id(&self) -> Fingerprint {
         let url = match self.source() {
-            KeySource::File(_) => None,
+            KeySource::File(_) | KeySource::Inline(_) => None,
             KeySource::Url { url, .. } => Some(url.parts()),
         };
         let issuer = self.settings.rules.issuer.as_str();

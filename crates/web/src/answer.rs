@@ -19,7 +19,7 @@ use crate::{Event, EventStream};
 
 const JSON_TYPE: &str = "application/json";
 /// The content security policy: pages run only their own scripts, cannot inject HTML, and cannot be framed.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+pub(crate) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'";
 
@@ -51,9 +51,9 @@ impl From<Document> for Answer {
 /// A complete response with a status, headers and a body. It is marked as not cacheable.
 #[derive(Clone, Debug)]
 pub struct Document {
-    status: StatusCode,
-    headers: Vec<(HeaderName, HeaderValue)>,
-    body: Bytes,
+    pub(crate) status: StatusCode,
+    pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
+    pub(crate) body: Bytes,
 }
 
 impl Document {
@@ -132,7 +132,9 @@ impl Document {
 /// Adds the security headers that every response must have.
 pub(crate) fn protect(response: &mut Response<Body>) {
     let headers = response.headers_mut();
-    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    headers
+        .entry(CONTENT_SECURITY_POLICY)
+        .or_insert(HeaderValue::from_static(POLICY));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));
 }

@@ -15,11 +15,13 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use floe_env::{OpenMode, Vfs};
 use http_body_util::{BodyExt as _, Full};
-use hyper::header::{CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, HeaderValue, VARY};
+use hyper::header::{
+    CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, VARY,
+};
 use hyper::{Response, StatusCode};
 
 use crate::Document;
-use crate::answer::Body;
+use crate::answer::{Body, POLICY};
 
 const ROOT: &str = "/assets/";
 const FOR_EVER: &str = "public, max-age=31536000, immutable";
@@ -53,6 +55,8 @@ pub struct Assets {
     files: BTreeMap<&'static str, Bytes>,
     /// Directories that override the embedded files during development, so that an edit shows after a reload.
     edited: Vec<PathBuf>,
+    /// Replaces the default content security policy of the pages.
+    policy: Option<HeaderValue>,
     packed: OnceLock<PackedAssets>,
 }
 
@@ -79,6 +83,7 @@ impl Assets {
         Self {
             files: files.collect(),
             edited: edited.iter().flat_map(std::env::split_paths).collect(),
+            policy: None,
             packed: OnceLock::new(),
         }
     }
@@ -90,6 +95,18 @@ impl Assets {
         self
     }
 
+    /// Lets the pages import scripts from a second port, and connect to it. The policy names no host, because a server
+    /// on a wildcard address has many.
+    #[must_use]
+    pub fn trusting_port(mut self, port: u16) -> Self {
+        let policy = POLICY
+            .replace("script-src", &format!("script-src *:{port}"))
+            .replace("connect-src", &format!("connect-src *:{port}"));
+
+        self.policy = HeaderValue::try_from(policy).ok();
+        self
+    }
+
     /// Serves an HTML page for a request to `path`. The page must not be cached, because it contains the hashed URLs
     /// of the other files.
     pub(crate) fn page(&self, name: &str, path: &str, vfs: &dyn Vfs) -> Response<Body> {
@@ -98,7 +115,14 @@ impl Assets {
         };
         let folder = format!("{}{ROOT}{}/", relative_root(path), self.packed().hash);
         let text = String::from_utf8_lossy(&bytes).replace(ROOT, &folder);
-        respond(name, text.into(), false, NEVER)
+
+        let mut response = respond(name, text.into(), false, NEVER);
+        if let Some(policy) = &self.policy {
+            response
+                .headers_mut()
+                .insert(CONTENT_SECURITY_POLICY, policy.clone());
+        }
+        response
     }
 
     /// Serves a file under `/assets/`. Returns `None` for any other path.

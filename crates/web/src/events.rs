@@ -62,6 +62,18 @@ impl Event {
         Self(bytes.into())
     }
 
+    /// Sets how long a browser waits before it connects again.
+    #[must_use]
+    pub fn retry(delay: Duration) -> Self {
+        Self(format!("retry: {}\n\n", delay.as_millis()).into())
+    }
+
+    /// The event as it is sent.
+    #[must_use]
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     fn with_lines(head: &str, data: &str) -> Self {
         let mut text = head.to_owned();
         for line in data.replace("\r\n", "\n").split(['\n', '\r']) {
@@ -75,7 +87,7 @@ impl Event {
 }
 
 /// Events that a connection polls for only when it can take another one.
-pub struct EventStream(BoxStream<'static, Event>);
+pub struct EventStream(pub(crate) BoxStream<'static, Event>);
 
 impl EventStream {
     /// Wraps a stream, which is dropped when its connection closes.

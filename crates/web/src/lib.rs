@@ -1,5 +1,5 @@
 //! The HTTP server behind the console, the schema registry and the demo, with limits, cross-origin protection, embedded assets and
-//! server-sent events. The module [`client`] downloads documents from other servers.
+//! server-sent events. The module [`client`] downloads documents from other servers, and [`public`] is the server for the internet.
 //!
 //! It is independent of the rest of Floe. A [`Handler`] answers each [`Request`] with a [`Document`], a page
 //! from its [`Assets`], or a stream of [`Event`]s. Pages are plain ES modules without a build step, and share
@@ -15,6 +15,7 @@ mod assets;
 pub mod client;
 mod events;
 mod guards;
+pub mod public;
 mod request;
 mod request_body;
 mod server;

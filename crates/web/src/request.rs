@@ -99,6 +99,19 @@ impl Request {
         named.map(|(_, value)| value.into_owned()).collect()
     }
 
+    /// Like [`parameters`](Self::parameters), but keeps bytes that are not UTF-8.
+    pub fn parameter_bytes(&self, name: &str) -> impl Iterator<Item = Vec<u8>> {
+        let pairs = self.head.uri.query().unwrap_or_default().split('&');
+
+        pairs.filter_map(move |pair| {
+            let value = pair
+                .strip_prefix(name)?
+                .strip_prefix('=')?
+                .replace('+', " ");
+            Some(percent_decode_str(&value).collect())
+        })
+    }
+
     /// A header, if it is text.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {

@@ -34,6 +34,14 @@ impl MemoryBound {
     /// The smallest bound. The limits for a lower one would not fit the largest requests.
     pub const TOTAL_BYTES_MIN: u64 = 256 * MIB;
 
+    /// A bound of this size.
+    #[must_use]
+    pub fn of(total_bytes: u64) -> Self {
+        Self {
+            total_bytes: Some(total_bytes),
+        }
+    }
+
     /// The bound, if there is one.
     #[must_use]
     pub fn total_bytes(self) -> Option<u64> {

@@ -110,7 +110,7 @@ fn note_unreachable_pages(options: &DemoOptions) {
         .any(|host| options.map.starts_with(host))
     {
         say(
-            "note: to open the map from outside this container, add --map 0.0.0.0:9390 and publish that port",
+            "note: to open the map from outside this container, add --map 0.0.0.0:9390 and publish 9390-9391",
         );
     }
 
@@ -193,6 +193,7 @@ fn with_advice(error: &DemoError) -> CommandError {
             shown.next("use an address of this machine:  floe demo --map 127.0.0.1:9390")
         }
         DemoError::Nodes(NodesError::Start { .. })
+        | DemoError::AppServer(_)
         | DemoError::Client(_)
         | DemoError::Interrupted => shown,
     }

@@ -1,7 +1,7 @@
 //! `floe health-check`: the health check of the container image.
 //!
 //! An image has one check for every command that it can run, so this one reads the container's command line. It runs
-//! `floe node ready` for the node that this line starts, whatever its directory and ports are.
+//! `floe node ready` for the node that this line starts, whatever its directory and ports are, or `floe apps ready`.
 //!
 //! Invariants:
 //! - A container that runs no known node, such as a consumer, is healthy.
@@ -11,6 +11,7 @@ use std::path::Path;
 
 use clap::Parser as _;
 
+use super::apps::{self, AppsCommand};
 use super::operations::node;
 use super::{Cli, Command};
 use crate::arguments::without_repeated_name;
@@ -37,6 +38,9 @@ async fn check() -> Result<(), CommandError> {
             load(&args.settings)?.text(&keys::DATA_DIR)
         )),
         Some(Command::Dev(args)) => args.first_server().map(|addr| format!("--server={addr}")),
+        Some(Command::Apps(AppsCommand::Serve(args))) => {
+            return apps::check_ready(&args.settings).await;
+        }
         _ => None,
     };
 

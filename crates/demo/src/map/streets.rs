@@ -72,6 +72,7 @@ impl Streets {
         let eateries = eateries.map(|(_, lon, lat)| place(*lon, *lat));
         let document = json!({
             "attribution": extract.attribution,
+            "bbox": extract.bbox,
             "size": place(east, south),
             "ways": ways.collect::<Vec<_>>(),
             "eateries": eateries.collect::<Vec<_>>(),

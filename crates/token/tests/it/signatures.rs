@@ -92,3 +92,49 @@ fn a_file_without_a_usable_key_prevents_the_start() {
     let refused = Verifier::new(settings, &Env::real().unwrap());
     assert!(matches!(refused, Err(LoadError::NoKeys)));
 }
+
+#[tokio::test]
+async fn a_token_works_either_on_nodes_or_on_app_servers() {
+    let pem = floe_token::SigningKey::generate()
+        .unwrap()
+        .to_pem()
+        .unwrap();
+    let key = floe_token::SigningKey::from_pem(&pem).unwrap();
+    let (node, _file) = with_file(&key.key_set());
+
+    let settings = settings(KeySource::Inline(key.key_set()), NEVER);
+    let rules = &settings.rules;
+    let mut claims =
+        json!({"iss": rules.issuer, "aud": rules.audiences, "sub": "ann", "exp": 1e11});
+    let app_server = Verifier::new(settings, &Env::real().unwrap()).unwrap();
+
+    let token = key.sign(&claims).unwrap();
+    assert_eq!(node.user(&token).await.as_deref(), Ok("ann"));
+    let refusal = app_server
+        .verify_app_token(token.as_bytes())
+        .await
+        .unwrap_err();
+    assert!(
+        refusal.to_string().contains("'floe_grants' is missing"),
+        "{refusal}"
+    );
+
+    for grants in [json!([]), json!(null), json!([{"topic": "t"}])] {
+        claims["floe_grants"] = grants.clone();
+        let token = key.sign(&claims).unwrap();
+
+        let refusal = node.user(&token).await.unwrap_err();
+        assert!(
+            refusal.to_string().contains("only for app servers"),
+            "{refusal}"
+        );
+        assert_eq!(
+            app_server
+                .verify_app_token(token.as_bytes())
+                .await
+                .unwrap()
+                .grants,
+            grants
+        );
+    }
+}

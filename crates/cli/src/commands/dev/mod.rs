@@ -3,6 +3,7 @@
 //! Invariant: nothing is written to stdout before the cluster is ready, so a test fixture only waits for one line.
 
 mod advertised;
+mod apps;
 mod interfaces;
 mod overrides;
 mod ports;
@@ -62,6 +63,12 @@ pub(crate) struct DevArgs {
     /// Port of the schema registry [default: 8081, or a free port if that is taken or other ports are chosen]
     #[arg(long, value_name = "PORT")]
     schemas_port: Option<u16>,
+    /// Also run an app server for phones and browsers, which exposes all topics to all origins
+    #[arg(long)]
+    apps: bool,
+    /// Port of the app server [default: 9792, or a free port if other ports are chosen]
+    #[arg(long, value_name = "PORT", requires = "apps")]
+    apps_port: Option<u16>,
     /// Number of nodes, from 1 to 3
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=3), value_name = "N")]
     nodes: u16,
@@ -140,7 +147,8 @@ fn elsewhere(args: &DevArgs) -> String {
         .iter()
         .map(|it| format!(" --set {}", program::quoted(it)));
     let given: String = file.chain(set).collect();
-    format!("floe dev{given} --base-port {base_port}{dir}{nodes}{interfaces}")
+    let apps = if args.apps { " --apps" } else { "" };
+    format!("floe dev{given} --base-port {base_port}{dir}{nodes}{interfaces}{apps}")
 }
 
 fn settings(
@@ -270,12 +278,14 @@ async fn run_nodes(
 
     interfaces::warn_if_unreachable(args, &plan)?;
 
+    let apps = apps::start(args, &plan, dir, env).await?;
     let registry = nodes.iter().find_map(RunningNode::schemas_addr);
     welcome::print(
         args,
         &plan,
         advertised.as_deref(),
         registry.map_or(0, |addr| addr.port()),
+        apps.as_ref(),
     )?;
     let failures = nodes.iter().map(|serving| Box::pin(serving.node.failed()));
     let (reason, index, _) = futures::future::select_all(failures).await;

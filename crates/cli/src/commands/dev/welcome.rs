@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::DevArgs;
+use super::apps::DevApps;
 use super::ports::{PortPlan, Ports};
 use crate::arguments::OutputForm;
 use crate::connect::profiles;
@@ -19,6 +20,11 @@ struct Addresses<'a> {
     console: &'a str,
     /// The value for `schema.registry.url`.
     schema_registry: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    apps_url: Option<&'a str>,
+    /// The value for `floe apps token --config`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    apps_config: Option<&'a str>,
 }
 
 pub(super) fn print(
@@ -26,6 +32,7 @@ pub(super) fn print(
     plan: &PortPlan,
     advertised: Option<&str>,
     registry_port: u16,
+    apps: Option<&DevApps>,
 ) -> Result<(), CommandError> {
     let all = |port: fn(&Ports) -> u16| -> Vec<String> {
         let ports = plan.nodes.iter().map(port);
@@ -43,6 +50,8 @@ pub(super) fn print(
             server: native.join(","),
             console: &console,
             schema_registry: &registry,
+            apps_url: apps.map(|apps| apps.url.as_str()),
+            apps_config: apps.map(|apps| apps.config.as_str()),
         })?;
         return out.flush();
     }
@@ -59,6 +68,14 @@ pub(super) fn print(
     }
     out.line(&format!("web console:  {console}"))?;
     out.line(&format!("schema registry:  {registry}"))?;
+    if let Some(apps) = apps {
+        out.line(&format!("app server:  {}", apps.url))?;
+        out.line(&format!(
+            "  sign a token:  {} apps token --config {} --user ann --write TOPIC/KEY",
+            program::name(),
+            program::quoted(&apps.config)
+        ))?;
+    }
     if args.dir.is_none() {
         out.line("the data is temporary and is deleted on exit; to keep it, start with --dir DIR")?;
     }

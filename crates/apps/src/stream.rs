@@ -1,0 +1,238 @@
+//! One client's stream of events. Its connection polls it, so it needs no task.
+//!
+//! Invariant: the token is checked before every event, and a timer ends a quiet stream when the token expires.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use floe_client::{Change, Error, PartitionIndex, Table, TopicName, WatchBuilder, WatchCursor};
+use floe_env::timer_deadline;
+use floe_web::{Event, EventStream, StatusCode};
+use futures::future::BoxFuture;
+use futures::stream::{self, Stream, StreamExt as _};
+use serde_json::json;
+use tokio::time::Sleep;
+use tokio_util::sync::WaitForCancellationFutureOwned;
+
+use crate::budget::Share;
+use crate::documents::event_of;
+use crate::refusal::Refusal;
+use crate::service::Service;
+use crate::tokens::Bearer;
+use crate::users::UserStream;
+use crate::watches::{Source, TopicKey, Update, Updates, records_of, watch_prefix};
+
+/// Scripts cannot see comments, so this event tells them that the connection is alive.
+const PING_INTERVAL: Duration = Duration::from_secs(15);
+/// The clients of a failed server reconnect spread over this time.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_SPREAD: Duration = Duration::from_secs(3);
+/// A watched key counts once for each of these, because every request to the cluster repeats it.
+const KEY_WEIGHT_BYTES: usize = 128;
+/// The records that one prefix, or one group of keys, reads ahead.
+const PAGES_BYTES_MAX: u32 = 512 << 10;
+
+/// What a client is allowed to watch.
+pub(crate) enum Selection {
+    Keys(Vec<TopicKey<TopicName>>),
+    Prefix {
+        topic: TopicName,
+        prefix: Bytes,
+        cursor: WatchCursor,
+    },
+}
+
+pub(crate) fn open(
+    service: &Arc<Service>,
+    bearer: &Bearer,
+    selection: Selection,
+) -> Result<EventStream, Refusal> {
+    let time_left = service.tokens.time_left(bearer)?;
+    let of_user = service.users.open_stream(&bearer.identity.user)?;
+    let of_server = service
+        .budgets
+        .streams
+        .take(1)
+        .ok_or_else(|| Refusal::busy("streams"))?;
+    let (updates, of_watches) = subscribe(service, selection)?;
+
+    let events = ClientEvents {
+        service: Arc::clone(service),
+        bearer: bearer.clone(),
+        updates,
+        timer: Box::pin(tokio::time::sleep(time_left.min(PING_INTERVAL))),
+        stopping: Box::pin(service.stopping.clone().cancelled_owned()),
+        is_ended: false,
+        _of_user: of_user,
+        _shares: [of_server, of_watches],
+    };
+    Ok(EventStream::new(
+        stream::iter([retry(service)]).chain(events),
+    ))
+}
+
+/// A stream that only tells its client why and when to try again.
+pub(crate) fn refused(service: &Service, refusal: &Refusal) -> EventStream {
+    EventStream::new(stream::iter([retry(service), refusal.end_event()]))
+}
+
+fn retry(service: &Service) -> Event {
+    Event::retry(service.env.rng.jitter(RETRY_MIN, RETRY_SPREAD))
+}
+
+fn subscribe(service: &Arc<Service>, selection: Selection) -> Result<(Updates, Share), Refusal> {
+    let source_of = |topic| TopicSource {
+        service: Arc::clone(service),
+        topic,
+    };
+
+    match selection {
+        Selection::Prefix {
+            topic,
+            prefix,
+            cursor,
+        } => {
+            let share = service
+                .budgets
+                .watched_prefixes
+                .take(1)
+                .ok_or_else(|| Refusal::busy("watched prefixes"))?;
+            Ok((
+                watch_prefix(Box::new(source_of(topic)), prefix, cursor),
+                share,
+            ))
+        }
+        Selection::Keys(keys) => {
+            let busy = || Refusal::busy("watched keys");
+            let weight = keys
+                .iter()
+                .map(|named| 1 + named.key.len() / KEY_WEIGHT_BYTES)
+                .sum();
+            let share = service.budgets.watched_keys.take(weight).ok_or_else(busy)?;
+            let subscription = service.watches.subscribe(keys).ok_or_else(busy)?;
+
+            for topic in subscription.new_topics {
+                let source = source_of(topic);
+                service
+                    .spawn(async move { source.service.watches.run(&source.topic, &source).await });
+            }
+            Ok((subscription.updates, share))
+        }
+    }
+}
+
+struct ClientEvents {
+    service: Arc<Service>,
+    bearer: Bearer,
+    updates: Updates,
+    /// Expires for the next ping, or with the token.
+    timer: Pin<Box<Sleep>>,
+    stopping: Pin<Box<WaitForCancellationFutureOwned>>,
+    is_ended: bool,
+    _of_user: UserStream,
+    _shares: [Share; 2],
+}
+
+impl ClientEvents {
+    fn poll_update(&mut self, context: &mut Context<'_>) -> Poll<Result<Update, Refusal>> {
+        if self.stopping.as_mut().poll(context).is_ready() {
+            let reason = "the server is stopping; connect again";
+            return Poll::Ready(Err(Refusal::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "stopping",
+                reason,
+            )));
+        }
+
+        if self.timer.as_mut().poll(context).is_ready() {
+            let delay = self.time_left()?.min(PING_INTERVAL);
+            self.timer.as_mut().reset(timer_deadline(delay));
+            return Poll::Ready(Ok(Update::Event(Event::new("ping", "{}"))));
+        }
+
+        let update = ready!(self.updates.poll_next_unpin(context));
+        self.time_left()?;
+        if matches!(update, Some(Update::Event(_))) {
+            self.service.metrics.events.inc();
+        }
+        Poll::Ready(update.ok_or_else(|| Refusal::unavailable("the topic")))
+    }
+
+    fn time_left(&self) -> Result<Duration, Refusal> {
+        self.service.tokens.time_left(&self.bearer)
+    }
+}
+
+impl Stream for ClientEvents {
+    type Item = Event;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Event>> {
+        if self.is_ended {
+            return Poll::Ready(None);
+        }
+
+        let end = match ready!(self.poll_update(context)) {
+            Ok(Update::Event(event)) => return Poll::Ready(Some(event)),
+            Ok(Update::End(end)) => end,
+            Err(refusal) => refusal.end_event(),
+        };
+        self.is_ended = true;
+        Poll::Ready(Some(end))
+    }
+}
+
+struct TopicSource {
+    service: Arc<Service>,
+    topic: TopicName,
+}
+
+impl Source for TopicSource {
+    fn open(&self) -> BoxFuture<'_, Result<Table, Error>> {
+        Box::pin(self.service.open_table(&self.topic))
+    }
+
+    fn watch(&self, table: &Table) -> WatchBuilder {
+        table.watch().pages_bytes_max(PAGES_BYTES_MAX)
+    }
+
+    fn slows_large_groups(&self) -> bool {
+        !self.service.has_default_partitioner(&self.topic)
+    }
+
+    fn events<'a>(&'a self, changes: &'a [Change]) -> BoxFuture<'a, Vec<Event>> {
+        Box::pin(async move {
+            let mut decoded = Vec::new().into_iter();
+            if let Some(schemas) = self.service.schemas_of(&self.topic) {
+                decoded = schemas.decode(&records_of(changes)).await.into_iter();
+            }
+
+            let mut events = Vec::with_capacity(changes.len());
+            for change in changes {
+                let json = match change {
+                    Change::Record(_) => decoded.next().flatten(),
+                    _ => None,
+                };
+                events.push(event_of(self.topic.as_str(), change, json.as_deref()));
+            }
+            events
+        })
+    }
+
+    fn unavailable(&self, partitions: &[PartitionIndex]) -> Event {
+        Event::json(
+            "unavailable",
+            &json!({ "topic": self.topic.as_str(), "partitions": partitions }),
+        )
+    }
+
+    fn end(&self, error: Error) -> Event {
+        let mut refusal = Refusal::of_read(&error);
+        self.service.metrics.count_refusal(refusal.code);
+
+        refusal.reason = format!("cannot watch '{}': {}", self.topic, refusal.reason);
+        refusal.end_event()
+    }
+}

@@ -1,0 +1,120 @@
+// jose, eventsource and floe.js against a real server. The arguments are its URL and the signing key's file.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { EventSource } from "eventsource";
+import { SignJWT, importPKCS8 } from "jose";
+
+import { connect } from "./floe.js";
+
+const [url, keyFile] = process.argv.slice(2);
+const signingKey = await importPKCS8(readFileSync(keyFile, "utf8"), "ES256");
+const TOPIC = "positions";
+
+function sign(prefix, allow = ["read", "write", "delete"]) {
+  const grants = [TOPIC, "missing"].map((topic) => ({ topic, prefix, allow }));
+  const claims = { iss: "floe-apps", aud: "floe-apps", sub: prefix, floe_grants: grants };
+  return new SignJWT(claims).setProtectedHeader({ alg: "ES256" }).setExpirationTime("10m").sign(signingKey);
+}
+
+function client(context, token) {
+  const floe = connect({ url, token });
+  context.after(floe.close);
+  return floe;
+}
+
+async function until(holds) {
+  for (let tries = 0; !holds(); tries += 1) {
+    assert(tries < 3000, `never true: ${holds}`);
+    await sleep(10);
+  }
+}
+
+test("an EventSource accepts only a read-only token in its URL", async (context) => {
+  const open = (token) => new EventSource(`${url}/v1/watch?key=${TOPIC}/a/1&access_token=${token}`);
+  const source = open(await sign("a/", ["read"]));
+  context.after(() => source.close());
+  await once(source, "deleted");
+
+  const [[event]] = await Promise.all([once(source, "record"), client(context, await sign("a/")).send(TOPIC, "a/1", "here")]);
+  assert.equal(JSON.parse(event.data).value, "here");
+
+  const [refusal] = await once(open(await sign("a/")), "error");
+  assert.equal(refusal.code, 401);
+});
+
+test("text, JSON, bytes and tombstones arrive under any key", async (context) => {
+  const floe = client(context, () => sign("b/"));
+  const key = "b/ +&=%#?\n\u2028é🚲";
+  let seen;
+  floe.watch(TOPIC, key, (record) => (seen = record.value ?? record.value_hex), { onDelete: () => (seen = null) });
+
+  for (const [value, stored] of [[key, key], ["", ""], [{ a: [1] }, '{"a":[1]}'], [new Uint8Array([255, 0]), "ff00"], [null, null]]) {
+    await floe.send(TOPIC, key, value);
+    const record = await floe.get(TOPIC, key);
+    assert.equal(record && (record.value ?? record.value_hex), stored);
+    await until(() => seen === stored);
+  }
+
+  for (const value of [undefined, NaN, new Map(), new Blob(["a"]), new Float32Array(1), { at: Promise.resolve(1) }]) {
+    await assert.rejects(floe.send(TOPIC, key, value), TypeError);
+  }
+});
+
+test("a burst keeps its order, and a refused record fails no other", async (context) => {
+  const token = context.mock.fn(() => sign("c/"));
+  const floe = client(context, token);
+  const sends = Array.from({ length: 300 }, (_, index) => floe.send(TOPIC, index === 150 ? "other" : "c/1", index));
+  const outcomes = await Promise.allSettled(sends);
+
+  const [refused] = outcomes.splice(150, 1);
+  assert.equal(refused.reason.code, "denied");
+  assert.equal(token.mock.callCount(), 2);
+  outcomes.forEach((outcome, index) => assert.equal(outcome.value?.offset, outcomes[0].value.offset + index, outcome.reason));
+});
+
+test("a refused key ends no other watch", async (context) => {
+  const floe = client(context, () => sign("d/"));
+  const seen = [];
+  await floe.send(TOPIC, "d/1", "one");
+
+  for (const [topic, key] of [[TOPIC, "d/".padEnd(2000)], [TOPIC, "other"], ["missing", "d/1"], [TOPIC, "d/1"]]) {
+    floe.watch(topic, key, (record) => seen.push(record.value), { onError: (error) => seen.push(error.code) });
+  }
+  await until(() => seen.length === 4);
+  assert.deepEqual(seen.sort(), ["denied", "one", "too_large", "unknown_topic"]);
+
+  await floe.send(TOPIC, "d/1", "two");
+  await until(() => seen[4] === "two");
+});
+
+test("a new delivery gets a new token", async (context) => {
+  let prefix = "e/1";
+  const floe = client(context, () => sign(prefix));
+  await floe.send(TOPIC, "e/1", "one");
+
+  prefix = "e/2";
+  await floe.send(TOPIC, "e/2", "two");
+
+  prefix = "e/";
+  const record = await new Promise((resolve, onError) => floe.watch(TOPIC, "e/1", resolve, { onError }));
+  assert.equal(record.value, "one");
+});
+
+test("a prefix reports its current keys and their changes", async (context) => {
+  const floe = client(context, () => sign("f/"));
+  const seen = [];
+  await floe.send(TOPIC, "f/1", "one");
+
+  const options = { onRestart: () => seen.push("restart"), onDelete: ({ key }) => seen.push(`no ${key}`) };
+  floe.watchPrefix(TOPIC, "f/", ({ key }) => seen.push(key), options);
+  await until(() => seen.length === 2);
+
+  await floe.send(TOPIC, "f/1", null);
+  await until(() => seen.length === 3);
+  assert.deepEqual(seen, ["restart", "f/1", "no f/1"]);
+});
