@@ -22,12 +22,19 @@ services:
       file: packaging/compose/single.yaml
       service: floe
 
+  # `docker compose --profile apps up` adds the server for phones and browsers. It uses the image that the node's service builds.
+  floe-apps:
+    image: floe:${FLOE_BUILD_PROFILE:-dev}
+    extends:
+      file: packaging/compose/single.yaml
+      service: floe-apps
+
   demo:
     <<: *from-source
     profiles: [demo]
     command: [demo, --map, "0.0.0.0:9390", --console, "0.0.0.0:9395"]
     ports:
-      - 127.0.0.1:9390:9390
+      - 127.0.0.1:9390-9391:9390-9391
       - 127.0.0.1:9395-9397:9395-9397
     # An init process reaps the nodes that the demo kills.
     init: true
@@ -36,3 +43,4 @@ services:
 
 volumes:
   data:
+  floe-apps:

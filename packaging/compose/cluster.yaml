@@ -106,7 +106,33 @@ services:
     read_only: true
     depends_on: [floe-1, floe-2, floe-3]
 
+  # `docker compose --profile apps up` adds the server for phones and browsers, on http://127.0.0.1:9792.
+  floe-apps:
+    profiles: [apps]
+    image: ${FLOE_IMAGE:-floe}
+    pull_policy: never
+    # The first start generates a signing key, and exposes all topics to all origins. behind_proxy permits plain HTTP.
+    command: [apps, serve, --init, --set, "listen=0.0.0.0:9792", --set, behind_proxy=true]
+    environment:
+      FLOE_SERVER: floe-1:9192,floe-2:9192,floe-3:9192
+      FLOE_APPS_CONFIG: /var/lib/floe/apps.toml
+    ports:
+      - 127.0.0.1:9792:9792
+    volumes:
+      - floe-apps:/var/lib/floe
+    read_only: true
+    restart: unless-stopped
+    stop_grace_period: 30s
+    depends_on: [floe-1, floe-2, floe-3]
+    healthcheck:
+      test: [CMD, floe, apps, ready]
+      interval: 5s
+      timeout: 5s
+      retries: 3
+      start_period: 2m
+
 volumes:
   data-1:
   data-2:
   data-3:
+  floe-apps:

@@ -198,3 +198,31 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The newest backup is {{ $value | humanizeDuration }} old. Run floe doctor.
+
+  # Without a mirror, these metrics have no series.
+  - name: floe-mirrors
+    rules:
+      - alert: FloeMirrorStopped
+        expr: sum by (job, mirror) (floe_mirror_partitions{state="stopped"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The mirror {{ $labels.mirror }} has stopped in {{ $value }} partitions. Run floe mirror status.
+      - alert: FloeMirrorBehind
+        expr: max by (job, mirror) (floe_mirror_behind_seconds) > 1 * 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A failover of the mirror {{ $labels.mirror }} could lose the records of {{ $value | humanizeDuration }} or more.
+      - alert: FloeMirrorOffsetsOld
+        expr: max by (job, mirror) (floe_mirror_offsets_age_seconds) > 1 * 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: After a failover of the mirror {{ $labels.mirror }}, consumers would repeat the work of {{ $value | humanizeDuration }}.
+      - alert: FloeMirrorIncomplete
+        expr: max by (job, mirror) (floe_mirror_problems) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Topics, settings, queues, schemas or ACLs do not follow the source of the mirror {{ $labels.mirror }}. Run floe mirror status.

@@ -220,6 +220,30 @@ tests:
           - {labels: '{alertname="FloeQueueJobsDeleted", job="floe"}', value: 1}
           - {labels: '{alertname="FloeQueueJobsDiscarded", job="floe"}', value: 1}
 
+  - name: mirrors
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 0x20}
+      - {series: 'floe_mirror_partitions{job="floe", instance="a", mirror="east", state="stopped"}', values: 1x20}
+      - {series: 'floe_mirror_partitions{job="floe-ok", instance="b", mirror="east", state="stopped"}', values: 0x20}
+      - {series: 'floe_mirror_partitions{job="floe-ok", instance="b", mirror="east", state="following"}', values: 9x20}
+      - {series: 'floe_mirror_behind_seconds{job="floe", instance="a", mirror="east", topic="orders"}', values: 0+60x20}
+      - {series: 'floe_mirror_behind_seconds{job="floe-ok", instance="b", mirror="east", topic="orders"}', values: 0x17 90x2}
+      - {series: 'floe_mirror_offsets_age_seconds{job="floe", instance="a", mirror="east"}', values: 0+60x20}
+      - {series: 'floe_mirror_offsets_age_seconds{job="floe-ok", instance="b", mirror="east"}', values: 5x20}
+      # The controller changes.
+      - {series: 'floe_mirror_problems{job="floe", instance="a", mirror="east"}', values: 1x9 stale}
+      - {series: 'floe_mirror_problems{job="floe", instance="c", mirror="east"}', values: _x10 1x10}
+      - {series: 'floe_mirror_problems{job="floe-ok", instance="b", mirror="east"}', values: 0x17 1x2}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="FloeMirrorStopped", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeMirrorBehind", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeMirrorOffsetsOld", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeMirrorIncomplete", job="floe"}', value: 1}
+
   - name: no bucket
     interval: 1m
     input_series:

@@ -18,7 +18,14 @@ Values = dict[str, Any]
 SMALL = {"storage.journal_size": "64 MiB", "storage.journal_segment_size": "16 MiB", "storage.disk_reserve": "64 MiB"}
 SECURED: Values = {"tls": {"secretName": "floe-tls"}, "access": {"closed": True, "firstUserSecretName": "floe-admin"}}
 REGISTRY: Values = {"schemaRegistry": {"enabled": True}}
-# Together with BUCKETS and a restore, these values reach every branch of the templates.
+APPS: Values = {
+    "enabled": True,
+    "keysSecretName": "floe-apps-keys",
+    "origins": ["https://shop.example.com"],
+    "topics": {"positions": {"assume_default_partitioner": True}, "courier.chat": {}},
+    "settings": {"limits.watched_keys": 1000000},
+}
+# Together with BUCKETS, APP_SERVERS and a restore, these values reach every branch of the templates.
 VARIANTS: dict[str, Values] = {
     "default": {},
     "single": {"replicas": 1, "seedNodes": 1, "spread": {"hosts": "preferred", "zones": "required"}},
@@ -43,6 +50,13 @@ VARIANTS: dict[str, Values] = {
         "priorityClassName": "high",
         "extraVolumes": [{"name": "keys", "secret": {"secretName": "floe-admin"}}],
         "extraVolumeMounts": [{"name": "keys", "mountPath": "/etc/floe/keys", "readOnly": True}],
+    },
+}
+APP_SERVERS: dict[str, Values] = {
+    "apps": {"apps": APPS},
+    "public-apps": {
+        **VARIANTS["load-balancer"],
+        "apps": {**APPS, "userSecretName": "floe-apps", "tlsSecretName": "live", "service": {"type": "LoadBalancer", "port": 443, "annotations": {"team": "orders"}}},
     },
 }
 S3: Values = {"url": "s3://orders/floe", "region": "eu-west-1", "caSecretName": "floe-s3-ca"}

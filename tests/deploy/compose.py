@@ -107,6 +107,7 @@ class ComposeTest(EngineTest):
         self.assertNotIn("note:", self.output(demo))
 
         self.assertIn("<canvas", get("http://localhost:9390"))
+        self.assertIn("export function connect", get(f"http://localhost:{json.loads(get('http://localhost:9390/api/delivery'))['port']}/v1/floe.js"))
         for port in (9395, 9396, 9397):
             self.assertEqual(len(json.loads(get(f"http://127.0.0.1:{port}/api/v1/cluster"))["nodes"]), 3)
 

@@ -62,7 +62,7 @@ def create_volume(path: Path, pod: Any) -> Path:
 
 
 class Pod:
-    """One pod of the StatefulSet. `_probe` is the kubelet's loop."""
+    """One pod of the StatefulSet or the Deployment. `_probe` is the kubelet's loop."""
 
     def __init__(self, template: Any, labels: dict[str, str], container: Container, faults: list[str]) -> None:
         self.template, self.labels, self.container = template, labels, container
@@ -141,7 +141,7 @@ class Kubernetes:
     """One release of the chart. `images` maps image names to root directories."""
 
     def __init__(self, directory: Path, logs: Path, images: dict[str, Path], secrets: Secrets) -> None:
-        self.directory, self._logs, self.images, self._secrets = directory, logs, images, secrets
+        self.directory, self._logs, self.images, self.secrets = directory, logs, images, secrets
         self.network = Network(directory)
         self.dns = Dns(self.network.address_of)
         for image in images.values():
@@ -221,6 +221,25 @@ class Kubernetes:
         if pod in self._endpoints(self.stateful_set["spec"]["serviceName"]):
             self.network.name(self._name_of(pod), pod.container.address)
 
+    def create_deployed_pod(self, objects: list[Any]) -> Pod:
+        """Creates one pod of the Deployment, which the caller starts and removes."""
+        [deployment] = of_kind(objects, "Deployment")
+        template = deployment["spec"]["template"]
+        volume = partial(self.volume, deployment["metadata"]["name"], template["spec"])
+
+        config_maps = {one["metadata"]["name"]: one["data"] for one in of_kind(objects, "ConfigMap")}
+        for one in template["spec"]["volumes"]:
+            if "configMap" in one:
+                for file, text in config_maps[one["configMap"]["name"]].items():
+                    (volume(one["name"]) / file).write_text(text)
+
+        for variable in template["spec"]["containers"][0]["env"]:
+            if reference := variable.get("valueFrom", {}).get("secretKeyRef"):
+                variable["value"] = self.secrets[reference["name"]][reference["key"]]
+
+        spec = container_spec(deployment["metadata"]["name"], template, self.images, volume)
+        return Pod(template, template["metadata"]["labels"], Container(spec, self.network, self.directory / spec.host_name), self.faults)
+
     def replace(self, ordinal: int, deletes_claim: bool = False) -> tuple[float, float]:
         """Deletes a pod, and creates it again at a new address. Returns the interval in which its node was down."""
         name = self.pods[ordinal].name
@@ -247,7 +266,10 @@ class Kubernetes:
             (path / "lost+found").mkdir(mode=0o700, exist_ok=True)
         else:
             secret = volumes[name]["secret"]
-            for key, text in self._secrets[secret["secretName"]].items():
+            files = self.secrets[secret["secretName"]]
+            if "items" in secret:
+                files = {item["path"]: files[item["key"]] for item in secret["items"]}
+            for key, text in files.items():
                 (path / key).write_text(text)
                 (path / key).chmod(secret.get("defaultMode", 0o644))
         return path

@@ -5,7 +5,7 @@ from typing import Any
 
 from drills.cluster import until
 
-from .chart import BUCKETS, NAMESPACE, VARIANTS, of_kind, render
+from .chart import APP_SERVERS, BUCKETS, NAMESPACE, VARIANTS, of_kind, render
 from .control_plane import PODS, ControlPlaneTest
 
 DRY_RUN = "?dryRun=All&fieldValidation=Strict"
@@ -78,7 +78,7 @@ class ApiServer(ControlPlaneTest):
     def test_the_objects_are_valid_and_the_pods_meet_the_restricted_standard(self) -> None:
         metadata = {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}
         self.assertEqual(self.request("/api/v1/namespaces", {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})[0], 201)
-        for name, values in (VARIANTS | BUCKETS).items():
+        for name, values in (VARIANTS | BUCKETS | APP_SERVERS).items():
             objects = render(values)
             [stateful_set] = of_kind(objects, "StatefulSet")
             spec = stateful_set["spec"]["template"]["spec"]
@@ -87,7 +87,8 @@ class ApiServer(ControlPlaneTest):
             # PodMonitor is a custom resource of the Prometheus Operator.
             [job] = of_kind(objects, "Job")
             init = {**pod, "metadata": {"name": "floe-init"}, "spec": job["spec"]["template"]["spec"]}
-            for one in [pod, init, *(one for one in objects if one["kind"] != "PodMonitor")]:
+            servers = [{**pod, "spec": deployment["spec"]["template"]["spec"]} for deployment in of_kind(objects, "Deployment")]
+            for one in [pod, init, *servers, *(one for one in objects if one["kind"] != "PodMonitor")]:
                 with self.subTest(variant=name, kind=one["kind"]):
                     status, answer = self.create(one)
                     self.assertEqual(status, 201, answer)

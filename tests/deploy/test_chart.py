@@ -2,10 +2,11 @@
 
 import json
 import re
+import tomllib
 import unittest
 from typing import Any
 
-from .chart import BUCKETS, CHART, IMAGE, REGISTRY, ROLE, S3, SECURED, VARIANTS, Values, of_kind, render
+from .chart import APP_SERVERS, APPS, BUCKETS, CHART, IMAGE, REGISTRY, ROLE, S3, SECURED, VARIANTS, Values, of_kind, render
 from .tools import ROOT, run
 
 NODE_PORT = {"enabled": True, "authentication": ["scram"]}
@@ -45,6 +46,11 @@ WRONG: list[tuple[Values, str]] = [
     ({"schemaRegistry": {"port": 8081}}, "port"),
     ({"settings": {"auto_create": False}}, "is not a whole key"),
     ({"settings": {"topics": {"auto_create": False}}}, "is not a whole key"),
+    ({"apps": {"enabled": True}}, "apps.topics must name"),
+    ({"apps": {**APPS, "keysSecretName": ""}}, "either apps.keysSecretName or"),
+    ({**SECURED, "apps": APPS}, "apps.userSecretName is required"),
+    ({"apps": {**APPS, "service": {"type": "LoadBalancer"}}}, "would expose tokens without TLS"),
+    ({"apps": {**APPS, "settings": {"listen": "0.0.0.0:1"}}}, "the chart sets it"),
     ({"remote": {"url": "orders"}}, "url"),
     ({"remote": {**S3, "keySecretName": "keys", "endpoint": "https://id:secret@s3.example.com"}}, "endpoint"),
     ({"remote": {**S3, "credentials": "environment"}}, "credentials"),
@@ -91,7 +97,7 @@ def mounted_secrets(pod: Any) -> dict[str, str]:
 
 class Chart(unittest.TestCase):
     def test_every_variant_passes_helm_lint(self) -> None:
-        for name, values in (VARIANTS | BUCKETS).items():
+        for name, values in (VARIANTS | BUCKETS | APP_SERVERS).items():
             with self.subTest(name):
                 self.assertIn("0 chart(s) failed", run("helm", "lint", "--strict", CHART, "--values", "-", text=json.dumps(IMAGE | values)))
 
@@ -261,6 +267,30 @@ class Bucket(unittest.TestCase):
         values = BUCKETS["plain-http"]
         missing = dict.fromkeys(BUCKETS["keys"]["remote"])
         self.assertEqual(render({"remote": missing | values["remote"], "serviceAccount": None}), render(values))
+
+
+class AppServers(unittest.TestCase):
+    def test_they_change_no_other_object_and_no_selector_mixes_them_with_nodes(self) -> None:
+        objects = render(APP_SERVERS["public-apps"])
+        self.assertEqual([one for one in objects if one["metadata"]["name"] != "floe-apps"], render(VARIANTS["load-balancer"]))
+
+        [deployment] = of_kind(objects, "Deployment")
+        labels = deployment["spec"]["template"]["metadata"]["labels"]
+        for one in objects:
+            if selector := one.get("spec", {}).get("selector"):
+                self.assertEqual(selector.get("matchLabels", selector).items() <= labels.items(), one["metadata"]["name"] == "floe-apps")
+
+    def test_a_public_server_has_tls_and_hides_its_private_port(self) -> None:
+        own = {one["kind"]: one for one in render(APP_SERVERS["public-apps"]) if one["metadata"]["name"] == "floe-apps"}
+        config = tomllib.loads(own["ConfigMap"]["data"]["apps.toml"])
+
+        self.assertEqual((config["behind_proxy"], config["tls"]["key"], config["topics"]), (False, "/etc/floe/tls/tls.key", APPS["topics"]))
+        self.assertEqual(own["Service"]["spec"]["ports"], [{"name": "public", "port": 443, "targetPort": "public"}])
+
+    def test_the_reused_values_of_an_older_release_get_the_same_defaults(self) -> None:
+        missing = dict.fromkeys(["replicas", "userSecretName", "tlsSecretName", "behindProxy", "service", "resources"])
+        self.assertEqual(render({"apps": missing | APPS}), render({"apps": APPS}))
+        self.assertEqual(render({"apps": None}), render({}))
 
 
 class Restore(unittest.TestCase):

@@ -5,6 +5,7 @@ import subprocess
 
 from drills.cluster import until
 
+from .app_client import CREATE_TOPIC, SIGN_TOKEN, check_round_trip
 from .compose import ComposeTest
 from .tools import LIMIT_S, PACKAGING, ROOT, floe_binary, run
 
@@ -59,6 +60,28 @@ class Compose(ComposeTest):
         self.await_healthy()
         self.check_clients({"127.0.0.1:9092", "127.0.0.1:9093", "127.0.0.1:9094"})
         self.check_registry()
+
+    def check_app_server(self) -> None:
+        self.await_healthy()
+        server = self.containers["floe-apps"]
+        run(floe_binary(), *CREATE_TOPIC)
+
+        token = server.execute("floe", *SIGN_TOKEN)
+        check_round_trip("http://127.0.0.1:9792", token, "first")
+
+        self.assertEqual(server.stop(grace_s=30), 0)
+        self.start("floe-apps")
+        self.await_healthy()
+        check_round_trip("http://127.0.0.1:9792", token, "the key is kept")
+
+    def test_the_app_server_of_a_clone(self) -> None:
+        self.up(self.parse(ROOT / "compose.yaml", "floe-apps"))
+        self.assertEqual(self.services["floe-apps"]["image"], self.services["floe"]["image"])
+        self.check_app_server()
+
+    def test_the_app_server_of_three_nodes(self) -> None:
+        self.up(self.parse(CLUSTER, "floe-apps"))
+        self.check_app_server()
 
     def test_scripts_that_run_init_still_succeed(self) -> None:
         self.up(self.parse(CLUSTER))

@@ -3,6 +3,7 @@
 import json
 import math
 import os
+import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -12,7 +13,8 @@ from typing import Any
 
 from drills.cluster import until
 
-from .chart import BUCKETS, REGISTRY, SECURED, SMALL, VARIANTS, Values
+from .app_client import CREATE_TOPIC, SIGN_TOKEN, check_round_trip
+from .chart import APPS, BUCKETS, REGISTRY, SECURED, SMALL, VARIANTS, Values
 from .container import build_image
 from .kubernetes import DOMAIN, Kubernetes
 from .network import HOST_ADDRESS
@@ -76,6 +78,27 @@ class Pods(DeployTest):
             writing_natively("orders", ["--server", NATIVE_OUTSIDE, *options]),
         ):
             yield inside, outside
+
+    def test_an_app_server_connects_to_a_closed_cluster_without_any_private_key(self) -> None:
+        values = {**SECURED, **VARIANTS["single"], "settings": SMALL}
+        self.cluster.apply(values)
+        self.floe(*CREATE_TOPIC)
+        [password] = re.findall(r"(?m)^password +(\S+)$", self.floe("user", "create", "apps"))
+        self.floe("acl", "add", "--allow", "apps", "--operation", "read", "--operation", "write", "--topic", "positions")
+
+        config = self.directory / "backend" / "apps.toml"
+        run(floe_binary(), "apps", "init", "--config", config)
+        self.cluster.secrets["floe-apps-keys"] = {file.name: file.read_text() for file in config.parent.iterdir()}
+        self.cluster.secrets["floe-apps"] = {"username": "apps", "password": password}
+
+        pod = self.cluster.create_deployed_pod(self.cluster.define({**values, "apps": {**APPS, "userSecretName": "floe-apps"}}))
+        self.addCleanup(pod.container.remove)
+        self.addCleanup(pod.ignore_probes)
+        pod.start(self.logs)
+        until(lambda: pod.is_ready or bool(self.cluster.faults), "the app server is ready")
+
+        check_round_trip("http://{}:{}".format(*pod.port("public")), run(floe_binary(), *SIGN_TOKEN, "--config", config), "here")
+        self.assertEqual({file.name for mount in pod.container.spec.mounts for file in mount.source.glob("*.*")}, {"apps.toml", "keys.json", "ca.crt"})
 
     def test_the_settings_of_every_variant_pass_the_check(self) -> None:
         for name, values in VARIANTS.items():

@@ -21,6 +21,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from drills.cluster import Cluster, until
 
+from .app_client import CREATE_TOPIC, SIGN_TOKEN, check_round_trip
+from .engine import is_served
 from .kafka_site import Site
 from .page import Page, client_settings, secured_cluster, start
 from .tools import PACKAGING, ROOT, DeployTest, floe_binary, run
@@ -34,15 +36,16 @@ PARTITIONS, READ, UNREAD = 10, 3, 7
 # The queries of these panels may be zero in a healthy cluster without running consumers. All others must be positive.
 MAY_BE_ZERO = {"Errors", "Warnings", "Offline partitions", "Under-replicated", "Partitions with problems", "Produce requests waiting for memory", "Members", "Client connections"}
 MAY_BE_ZERO |= {"Upload backlog", "Failed bucket requests per minute", "Memory for the bucket", "Failed and lost jobs per minute"}
+MAY_BE_ZERO |= {"Time behind the source", "Mirror lag", "Mirror problems"}
 # The public key of an identity provider that issues no token.
 KEY_SET = {"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "1", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}
 
 
-def dashboard_queries() -> list[tuple[str, str]]:
-    """Returns each query with the title of its panel, after replacing Grafana's variables."""
+def dashboard_queries(of_apps: bool = False) -> list[tuple[str, str]]:
+    """Returns each query of the nodes or the app servers with the title of its panel, after replacing Grafana's variables."""
     panels = json.loads((PACKAGING / "monitoring" / "dashboard.json").read_text())["panels"]
     queries = [(panel["title"], target["expr"]) for panel in panels for target in panel.get("targets", [])]
-    return [(title, query.replace("$job", "floe").replace("$__rate_interval", "5m")) for title, query in queries]
+    return [(title, query.replace("$job", "floe").replace("$__rate_interval", "5m")) for title, query in queries if ("$job-apps" in query) == of_apps]
 
 
 def shortened_rules() -> str:
@@ -64,7 +67,7 @@ class Rules(unittest.TestCase):
 class Monitored(DeployTest):
     """A secured cluster, and a Prometheus with the page's user and job."""
 
-    def monitor(self, cluster: Cluster, nodes: Sequence[int], rules: str) -> None:
+    def monitor(self, cluster: Cluster, nodes: Sequence[int], rules: str, other_jobs: str = "") -> None:
         self.cluster = cluster
         self.addCleanup(cluster.end)
         start(cluster, nodes)
@@ -75,7 +78,7 @@ class Monitored(DeployTest):
         page.run("floe acl add")
         (self.directory / ALERTS.name).write_text(rules)
         file = self.directory / "prometheus.yml"
-        file.write_text("\n".join(["global: {evaluation_interval: 2s}", *page.blocks("yaml")]))
+        file.write_text("\n".join(["global: {evaluation_interval: 2s}", *page.blocks("yaml"), other_jobs]))
         self.spawn("prometheus", "prometheus", f"--config.file={file}", f"--storage.tsdb.path={self.directory / 'tsdb'}", f"--web.listen-address={PROMETHEUS}")
         until(self.is_scraping, "Prometheus scrapes all nodes", pause_s=0.5)
 
@@ -90,7 +93,7 @@ class Monitored(DeployTest):
 
     def is_scraping(self) -> bool:
         try:
-            return self.values("sum(up)") == [len(self.cluster.nodes)]
+            return self.values('sum(up{job="floe"})') == [len(self.cluster.nodes)]
         except OSError:
             return False
 
@@ -121,7 +124,20 @@ class Monitored(DeployTest):
 class Healthy(Monitored):
     def setUp(self) -> None:
         super().setUp()
-        self.monitor(secured_cluster(self.directory, NODES, "limits.memory=512 MiB", *self.create_bucket()), NODES, ALERTS.read_text())
+        self.sources = self.directory / "sources"
+        self.sources.mkdir()
+        self.monitor(secured_cluster(self.directory, NODES, "limits.memory=512 MiB", f"mirror.sources={self.sources}", *self.create_bucket()), NODES, ALERTS.read_text())
+
+    def mirror_another_cluster(self) -> None:
+        source = Cluster(str(floe_binary()), self.sources, 20500)
+        self.addCleanup(source.end)
+        source.settings.append("storage.journal_size=256 MiB")
+        source.start(1, seeds=[1])
+        source.run("topic", "create", "visits")
+        run(*source.command("produce", "visits"), text="espresso\n")
+
+        (self.sources / "old.toml").write_text(f'bootstrap = ["{source.address(1, "kafka")}"]')
+        self.cluster.run("mirror", "add", "old", "--topics", "visits")
 
     def write_to_each_partition(self, count: int) -> None:
         lines = [json.dumps({"partition": partition, "value": "espresso"}) + "\n" for partition in range(PARTITIONS)] * count
@@ -152,6 +168,7 @@ class Healthy(Monitored):
         self.write_to_each_partition(1)
         self.fill_tiered_topic()
         until(self.has_read_from_bucket, "a consumer reads from the bucket", pause_s=1)
+        self.mirror_another_cluster()
         for title, query in dashboard_queries():
             until(lambda: bool(self.values(query)), f"the panel '{title}' has data", limit_s=20)
             if title not in MAY_BE_ZERO and "follower" not in query:
@@ -170,6 +187,32 @@ class Healthy(Monitored):
         self.await_panel("Consumer lag", PARTITIONS * (UNREAD + 1))
         expected = {"FloeNodeDown", "FloeUnderReplicatedPartitions", "FloeWarning"}
         until(lambda: expected <= {alert["labels"]["alertname"] for alert in self.get("alerts")["alerts"]}, f"{expected} are pending")
+
+
+class AppServers(Monitored):
+    def test_every_panel_shows_the_traffic(self) -> None:
+        job = '  - {job_name: floe-apps, scrape_interval: 1s, static_configs: [{targets: ["127.0.0.1:9793"]}]}'
+        self.monitor(secured_cluster(self.directory, NODES[:3]), NODES[:3], ALERTS.read_text(), job)
+        self.cluster.run(*CREATE_TOPIC)
+
+        config = self.directory / "apps.toml"
+        self.spawn("apps", *self.cluster.command("apps", "serve", "--init", "--config", config))
+        self.await_value("floe_apps_ready", 1)
+
+        url = "http://127.0.0.1:9792"
+        token = run(floe_binary(), *SIGN_TOKEN, "--config", config).strip()
+        watch = urllib.request.Request(f"{url}/v1/watch?key=positions/delivery-17", headers={"Authorization": f"Bearer {token}"})
+        self.enterContext(urllib.request.urlopen(watch, timeout=30))
+
+        def shows_traffic(query: str) -> bool:
+            check_round_trip(url, token, "here")
+            self.assertFalse(is_served(watch.full_url), "a request without a token is refused")
+            return any(value > 0 for value in self.values(query))
+
+        queries = [query for _, query in dashboard_queries(of_apps=True)]
+        self.assertTrue(queries)
+        for query in queries:
+            until(lambda: shows_traffic(query), f"{query} shows activity", limit_s=20, pause_s=0.5)
 
 
 class Recovering(Monitored):

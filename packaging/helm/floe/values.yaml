@@ -93,6 +93,35 @@ serviceAccount:
 schemaRegistry:
   enabled: false
 
+# App servers for phones and browsers, behind the Service NAME-apps. See docs/app-server.md.
+apps:
+  enabled: false
+  replicas: 2
+  # The exposed topics with their settings, such as `positions: {assume_default_partitioner: true}`.
+  topics: {}
+  # The origins of your pages, such as https://shop.example.com.
+  origins: []
+  # A Secret with the keys.json of `floe apps init`. The alternative is oauth.jwks_url in apps.settings.
+  keysSecretName: ""
+  # A Secret with the keys username and password, of a user that can read and write the topics. access.closed requires it.
+  userSecretName: ""
+  # A Secret with the keys tls.crt and tls.key for your public host name. Without it, an Ingress must provide TLS.
+  tlsSecretName: ""
+  # Confirms that a proxy with TLS is in front of a Service of the type NodePort or LoadBalancer.
+  behindProxy: false
+  service:
+    type: ClusterIP
+    port: 9792
+    annotations: {}
+  # A server derives its limits from the memory limit, which allows 32 connections per MiB.
+  resources:
+    requests:
+      cpu: 500m
+    limits:
+      memory: 512Mi
+  # Further settings by their whole keys, such as `limits.user_requests: 50`.
+  settings: {}
+
 # A listener and a Service per node for clients outside Kubernetes.
 external:
   enabled: false
