@@ -183,7 +183,7 @@ async fn list(
     // Ask for one more record, to learn whether there is another page.
     let mut builder = table.list().prefix(prefix).limit(limit + 1);
     // The next request may reach a node of an older release, which would refuse the longer cursor.
-    if level >= Level::COMPATIBILITY {
+    if level >= Level::TOPIC_DEFAULTS {
         builder = builder.include_moved_keys();
     }
     if let Some(after) = request.parameter("after") {

@@ -337,7 +337,7 @@ mod tests {
     #[test]
     fn a_directory_of_a_higher_level_says_so_where_the_first_release_looks() {
         let sealed = NodeMeta {
-            level: Level::OPERATIONS,
+            level: Level::REASSIGNMENT,
             ..META
         };
         let bytes = encode(&sealed);

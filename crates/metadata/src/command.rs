@@ -411,7 +411,7 @@ impl Command {
             | Self::ExpireBackups { .. }
             | Self::CopyAcls { .. }
             | Self::MarkUnreadable { .. }
-            | Self::MarkReadable { .. } => Level::INTEGRITY,
+            | Self::MarkReadable { .. } => Level::CONSISTENT_BACKUPS,
             Self::EditSchemas(edit) => edit.level(),
             Self::EditMirror { .. } => Level::MIRRORS,
             Self::EditShareGroup { edits, .. } => edits
@@ -451,15 +451,15 @@ impl Command {
             | Self::SetDesiredState { .. }
             | Self::RemoveNode { .. }
             | Self::SetBalancing { .. }
-            | Self::SetMoveRate { .. } => Level::OPERATIONS,
+            | Self::SetMoveRate { .. } => Level::REASSIGNMENT,
             Self::AlterAccess { .. } => Level::ACCESS,
-            Self::ChangeOwnPassword { .. } => Level::FIFTH,
-            Self::AlterAccessWithRanges { .. } => Level::SIXTH,
+            Self::ChangeOwnPassword { .. } => Level::PASSWORD_CHANGES,
+            Self::AlterAccessWithRanges { .. } => Level::ACL_RANGES,
             Self::WaiveCompactionOptIn => Level::TABLES,
-            Self::RegisterListeners { .. } => Level::PLATFORM,
-            Self::ReportRestored { .. } => Level::SAFETY,
-            Self::StoreTokenKeys { .. } => Level::SAFETY,
-            Self::EditTopicDefaults { .. } => Level::COMPATIBILITY,
+            Self::RegisterListeners { .. } => Level::LISTENERS,
+            Self::ReportRestored { .. } => Level::BUDGETS_AND_REPAIR,
+            Self::StoreTokenKeys { .. } => Level::BUDGETS_AND_REPAIR,
+            Self::EditTopicDefaults { .. } => Level::TOPIC_DEFAULTS,
             Self::RecordBucket { .. } | Self::RecordBackup { .. } | Self::RecordTakeover { .. } => {
                 Level::TIERED
             }

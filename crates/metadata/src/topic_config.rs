@@ -425,7 +425,7 @@ fn canonical(
     level: Level,
 ) -> Result<String, ConfigError> {
     let mut row = *row;
-    if row.key == table::MAX_MESSAGE_BYTES && level < Level::COMPATIBILITY {
+    if row.key == table::MAX_MESSAGE_BYTES && level < Level::TOPIC_DEFAULTS {
         // Refusals are part of the state, so they must name the same range as on older nodes.
         let max = LEGACY_BATCH_BYTES_MAX as i32;
         row.kind = SettingKind::Int { min: 0, max };

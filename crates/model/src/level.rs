@@ -6,34 +6,34 @@ use serde::{Deserialize, Serialize};
 
 /// A feature level: one version number for replicated commands, messages between nodes, and files.
 /// Data of a level is written only after every node supports that level. Each build reads all
-/// levels up to its newest.
+/// levels up to its newest. A level that enables several features is named after the main one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Level(pub u32);
 
 impl Level {
-    /// That of the first release.
+    /// The level of the first release.
     pub const FIRST: Self = Self(1);
     /// Adds automatic management of metadata voters, replica reassignment, and node
     /// decommissioning.
-    pub const OPERATIONS: Self = Self(2);
-    /// The topic settings that came with Kafka 4.4.
-    pub const THIRD: Self = Self(3);
+    pub const REASSIGNMENT: Self = Self(2);
+    /// Adds the topic settings of Kafka 4.4.
+    pub const KAFKA_TOPIC_SETTINGS: Self = Self(3);
     /// Adds users, ACLs and quotas.
     pub const ACCESS: Self = Self(4);
     /// Users can change their own passwords.
-    pub const FIFTH: Self = Self(5);
+    pub const PASSWORD_CHANGES: Self = Self(5);
     /// ACLs can apply to address ranges.
-    pub const SIXTH: Self = Self(6);
+    pub const ACL_RANGES: Self = Self(6);
     /// Adds log compaction and the key index.
     pub const TABLES: Self = Self(7);
     /// Adds transactions.
     pub const TRANSACTIONS: Self = Self(8);
     /// Adds the addresses of named listeners.
-    pub const PLATFORM: Self = Self(9);
+    pub const LISTENERS: Self = Self(9);
     /// Adds budgets for replicated state, and recovery from damaged disks and restored volumes.
-    pub const SAFETY: Self = Self(10);
+    pub const BUDGETS_AND_REPAIR: Self = Self(10);
     /// Adds cluster-wide topic defaults, batches of up to 16 MiB, and leader epochs that continue in a re-created topic.
-    pub const COMPATIBILITY: Self = Self(11);
+    pub const TOPIC_DEFAULTS: Self = Self(11);
     /// Large entries are written only to their segment, and the journal refers to them.
     pub const WRITE_ONCE: Self = Self(12);
     /// Adds tiered storage.
@@ -45,9 +45,27 @@ impl Level {
     /// Adds the schema registry, and relayed heartbeats of share consumers.
     pub const SCHEMAS: Self = Self(16);
     /// Adds consistent backups, the restore of single topics, and stricter checks of a node's files.
-    pub const INTEGRITY: Self = Self(17);
+    pub const CONSISTENT_BACKUPS: Self = Self(17);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::INTEGRITY;
+    pub const NEWEST: Self = Self::CONSISTENT_BACKUPS;
+}
+
+// `floe-client` re-exports `Level`, so the released names remain as aliases.
+impl Level {
+    /// An alias of [`Self::REASSIGNMENT`].
+    pub const OPERATIONS: Self = Self::REASSIGNMENT;
+    /// An alias of [`Self::KAFKA_TOPIC_SETTINGS`].
+    pub const THIRD: Self = Self::KAFKA_TOPIC_SETTINGS;
+    /// An alias of [`Self::PASSWORD_CHANGES`].
+    pub const FIFTH: Self = Self::PASSWORD_CHANGES;
+    /// An alias of [`Self::ACL_RANGES`].
+    pub const SIXTH: Self = Self::ACL_RANGES;
+    /// An alias of [`Self::LISTENERS`].
+    pub const PLATFORM: Self = Self::LISTENERS;
+    /// An alias of [`Self::BUDGETS_AND_REPAIR`].
+    pub const SAFETY: Self = Self::BUDGETS_AND_REPAIR;
+    /// An alias of [`Self::TOPIC_DEFAULTS`].
+    pub const COMPATIBILITY: Self = Self::TOPIC_DEFAULTS;
 }
 
 impl Default for Level {

@@ -438,7 +438,7 @@ mod tests {
                 at_ms,
             },
             Command::RaiseLevel {
-                level: Level::COMPATIBILITY,
+                level: Level::TOPIC_DEFAULTS,
                 at_ms,
             },
             create(old),

@@ -224,7 +224,7 @@ fn plans(
         let set = &partition.replica_set;
         let is_only = set.replicas.len() == 1 && set.moving.is_none();
         // The peers could not read a gap, and marking the directory would cut this node off from them.
-        let is_mixed = has_peers && found.level < Level::SAFETY;
+        let is_mixed = has_peers && found.level < Level::BUDGETS_AND_REPAIR;
         let gaps = match (is_mixed, is_only) {
             (true, true) if damage.is_in_files() => {
                 return Err(RepairError::LevelTooLow(

@@ -18,7 +18,7 @@ use super::readable;
 pub async fn accept_restore(journal: &Journal) -> io::Result<()> {
     let metadata = readable(journal, RaftGroupId::METADATA);
     // Older builds would not skip the ids, and their metadata would diverge.
-    if let Some(log) = metadata.filter(|_| journal.level() >= Level::SAFETY) {
+    if let Some(log) = metadata.filter(|_| journal.level() >= Level::BUDGETS_AND_REPAIR) {
         let (replica, first_new) = (
             survivor::replica_of(&log)?,
             journal.starts().outdated_below(),

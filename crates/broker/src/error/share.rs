@@ -23,7 +23,10 @@ pub enum ShareError {
     )]
     BelowLevel,
     /// The replicas cannot store the position of a redrive yet.
-    #[error("this kind of redrive requires feature level {}", Level::INTEGRITY)]
+    #[error(
+        "this kind of redrive requires feature level {}",
+        Level::CONSISTENT_BACKUPS
+    )]
     RedriveBelowLevel,
     /// No record can be reopened until consumers have finished some.
     #[error("the queue has too many open records in this partition; let its consumers finish some")]

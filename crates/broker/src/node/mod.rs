@@ -332,7 +332,8 @@ fn identity(
 
 fn raft_config(config: &NodeConfig, journal: &Journal) -> RaftConfig {
     RaftConfig {
-        checks_start: config.level_newest >= Level::SAFETY && !journal.starts().is_first_start(),
+        checks_start: config.level_newest >= Level::BUDGETS_AND_REPAIR
+            && !journal.starts().is_first_start(),
         beat_interval: config.raft.beat_interval,
         suspect_after: config.raft.suspect_after,
         fence_after: config.raft.fence_after,

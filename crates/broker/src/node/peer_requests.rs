@@ -106,7 +106,7 @@ impl ClusterHandler for PeerRequestHandler {
                     Ok(ClusterReply::Replicas(inventory::stored_here(core, from)))
                 }
                 ClusterRequest::LogPositions { groups } => {
-                    let positions = log_positions::led_here(core, &groups);
+                    let positions = log_positions::of_local_leaders(core, &groups);
                     Ok(ClusterReply::LogPositions(positions))
                 }
                 ClusterRequest::CleanerState { group } => Ok(ClusterReply::CleanerState(

@@ -7,7 +7,7 @@
 //! - A budget only decides what a leader proposes. Applying an entry never fails, and any stored state can be loaded.
 //! - The last eighth of a budget is divided evenly among the node's replicas, so that the clients of one topic cannot
 //!   lock out those of all others.
-//! - Nothing is refused below [`Level::SAFETY`](floe_model::Level::SAFETY), because producers cannot be evicted there.
+//! - Nothing is refused below [`Level::BUDGETS_AND_REPAIR`](floe_model::Level::BUDGETS_AND_REPAIR), because producers cannot be evicted there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -103,7 +103,7 @@ impl Partition {
     pub(crate) fn is_gap_due(&self, epoch: LeaderEpoch) -> bool {
         let base = self.raft.base_term();
         if !is_after_loss(base, epoch.term())
-            || self.log().level() < Level::SAFETY
+            || self.log().level() < Level::BUDGETS_AND_REPAIR
             || self.is_mirrored()
         {
             return false;
@@ -214,7 +214,9 @@ impl Partition {
             return;
         }
         let intact_until = self.state.lock().intact_until(base);
-        if is_after_loss(intact_until, epoch.term()) && self.log().level() >= Level::SAFETY {
+        if is_after_loss(intact_until, epoch.term())
+            && self.log().level() >= Level::BUDGETS_AND_REPAIR
+        {
             // The lost end may have contained the gaps of earlier losses.
             let terms = epoch.term().0 - intact_until.0;
             let losses = (terms + TERMS_AFTER_LOSS / 2) / TERMS_AFTER_LOSS;

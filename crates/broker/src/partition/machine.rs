@@ -132,9 +132,9 @@ impl StateMachine for PartitionMachine {
         self.publish(PartitionEvent::SnapshotTaken);
         let level = self.metadata.state().level();
         let state = self.state.lock();
-        if level >= Level::COMPATIBILITY {
+        if level >= Level::TOPIC_DEFAULTS {
             snapshot::encode_with_forgotten(&state, self.saved_before)
-        } else if level >= Level::SAFETY {
+        } else if level >= Level::BUDGETS_AND_REPAIR {
             snapshot::encode_omitting(&state, self.saved_before)
         } else {
             snapshot::encode(&state)

@@ -305,7 +305,8 @@ async fn the_policy_can_change_both_ways_and_retention_deletes_compacted_segment
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_from_before_level_7_is_compacted_only_after_an_opt_in() {
-    let mut cluster = Cluster::start_with(1, |config| config.level_newest = Level::SIXTH).await;
+    let mut cluster =
+        Cluster::start_with(1, |config| config.level_newest = Level::ACL_RANGES).await;
     let key = key_of(&create(&cluster.broker(1), "table", &EAGER).await, 0);
     put(&cluster, key, &[("a", Some("1")), ("a", Some("2"))]).await;
     cluster.stop_node(NodeId(1)).await;
@@ -440,7 +441,7 @@ async fn compaction_and_retention_pass_the_gaps_of_a_repair() {
     let (mut cluster, node) = (Cluster::start_with(1, often).await, NodeId(1));
     // After a restart, a new cluster would wait a day before it raises its level.
     eventually("the newest feature level", || async {
-        cluster.broker(1).metadata_state().level() >= Level::SAFETY
+        cluster.broker(1).metadata_state().level() >= Level::BUDGETS_AND_REPAIR
     })
     .await;
     let topic = create(&cluster.broker(1), "table", &[]).await;

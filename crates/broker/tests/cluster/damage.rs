@@ -26,7 +26,7 @@ const IN_HEADER: u64 = 10;
 async fn before_feature_level_10_a_leader_that_cannot_read_its_disk_lets_another_lead() {
     let cluster = Cluster::start_with(3, |config| {
         small_segments(config);
-        config.level_newest = Level::PLATFORM;
+        config.level_newest = Level::LISTENERS;
     })
     .await;
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;

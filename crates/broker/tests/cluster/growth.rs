@@ -109,7 +109,7 @@ async fn a_voter_that_stays_away_is_succeeded() {
     cluster.ready().await;
     // With a dead node in it a cluster stays at its level for a day.
     eventually("the level at which voters follow", || async {
-        cluster.broker(1).metadata_state().level() >= Level::OPERATIONS
+        cluster.broker(1).metadata_state().level() >= Level::REASSIGNMENT
     })
     .await;
     cluster.kill_node(NodeId(2)).await;

@@ -149,19 +149,19 @@ async fn a_new_single_node_finishes_raising_its_level_after_a_crash() {
 
 /// A build that reads up to the level before topics had the newest settings.
 fn former(config: &mut NodeConfig) {
-    config.level_newest = Level::OPERATIONS;
+    config.level_newest = Level::REASSIGNMENT;
 }
 
 /// A build that reads up to the level before there were users.
 fn without_users(config: &mut NodeConfig) {
-    config.level_newest = Level::THIRD;
+    config.level_newest = Level::KAFKA_TOPIC_SETTINGS;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_of_level_3_open_and_take_users_once_the_level_rises() {
     let mut cluster = Cluster::start_with(3, without_users).await;
     eventually("the level before", || async {
-        cluster.broker(1).metadata_state().level() == Level::THIRD
+        cluster.broker(1).metadata_state().level() == Level::KAFKA_TOPIC_SETTINGS
     })
     .await;
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
@@ -212,7 +212,7 @@ async fn directories_of_level_3_open_and_take_users_once_the_level_rises() {
 async fn directories_of_the_level_before_open_and_take_new_settings_once_the_level_rises() {
     let mut cluster = Cluster::start_with(3, former).await;
     eventually("the level before", || async {
-        cluster.broker(1).metadata_state().level() == Level::OPERATIONS
+        cluster.broker(1).metadata_state().level() == Level::REASSIGNMENT
     })
     .await;
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;

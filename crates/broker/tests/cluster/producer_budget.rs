@@ -51,7 +51,7 @@ async fn new_producers_wait_for_a_full_follower_and_known_ones_continue() {
         }
     })
     .await;
-    at_level(&cluster, Level::SAFETY).await;
+    at_level(&cluster, Level::BUDGETS_AND_REPAIR).await;
     let leader = cluster.broker(1);
     let topic = create_topic(&leader, "orders", 2).await;
     let (flooded, other) = (key_of(&topic, 0), key_of(&topic, 1));
@@ -86,7 +86,7 @@ async fn new_producers_wait_for_a_full_follower_and_known_ones_continue() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_budget_holds_after_a_restart_and_a_deleted_topic_frees_it() {
     let mut cluster = Cluster::start_with(1, small_budget).await;
-    at_level(&cluster, Level::SAFETY).await;
+    at_level(&cluster, Level::BUDGETS_AND_REPAIR).await;
     let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
     fill(&cluster.leader(key).await.1, key).await;
     cluster.kill_node(NodeId(1)).await;
@@ -115,7 +115,7 @@ async fn an_idle_partition_evicts_on_every_replica() {
         config.producer_idle_min = Duration::from_secs(1);
     })
     .await;
-    at_level(&cluster, Level::SAFETY).await;
+    at_level(&cluster, Level::BUDGETS_AND_REPAIR).await;
     let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
     let identity = cluster.broker(1).init_producer().await.unwrap();
     cluster
@@ -163,7 +163,7 @@ async fn below_its_feature_level_the_budget_neither_refuses_nor_evicts() {
     let cluster = Cluster::start_with(1, |config| {
         small_budget(config);
         config.producer_idle_min = Duration::from_millis(15);
-        config.level_newest = Level::PLATFORM;
+        config.level_newest = Level::LISTENERS;
     })
     .await;
     let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);

@@ -363,7 +363,7 @@ async fn directories_of_format_11_open_whole_and_write_once_only_after_an_upgrad
     })
     .await;
     let (key, record) = (table_key(&cluster), batch(&["c"], None));
-    assert_eq!(cluster.broker(1).feature_level(), Level::COMPATIBILITY);
+    assert_eq!(cluster.broker(1).feature_level(), Level::TOPIC_DEFAULTS);
     let nodes_writing_once = || {
         let brokers = cluster.brokers().into_iter();
         brokers.filter(|it| it.bytes_written_once() > 0).count()
@@ -404,7 +404,7 @@ async fn directories_of_format_10_open_whole_and_take_defaults_after_an_upgrade(
     let broker = cluster.broker(1);
     assert_eq!(
         broker.metadata_state().level(),
-        Level::SAFETY,
+        Level::BUDGETS_AND_REPAIR,
         "nodes can still go back"
     );
     let records = read_all(&cluster, table_key(&cluster)).await;
@@ -481,7 +481,7 @@ async fn directories_of_format_6_open_whole_and_need_the_opt_in_after_an_upgrade
     let cluster = Cluster::start_on(unpacked(FORMAT_6), 3, with_small_journal).await;
     let broker = cluster.broker(1);
     let level = broker.metadata_state().level();
-    assert_eq!(level, Level::SIXTH, "nodes can still go back");
+    assert_eq!(level, Level::ACL_RANGES, "nodes can still go back");
     let access = broker.access();
     let hosts: Vec<_> = access.acls().map(|acl| acl.host.to_string()).collect();
     assert_eq!(hosts, ["10.0.0.0/8"; 3]);
@@ -509,7 +509,7 @@ async fn directories_of_format_5_open_whole() {
     let broker = cluster.broker(1);
     assert_eq!(
         broker.metadata_state().level(),
-        Level::FIFTH,
+        Level::PASSWORD_CHANGES,
         "nodes can still go back"
     );
     assert_eq!(digest(&cluster, "orders").await, (3, 0xe71f_a219_0541_574b));
@@ -544,7 +544,11 @@ async fn directories_of_format_4_open_whole() {
 async fn directories_of_format_3_open_whole() {
     let cluster = Cluster::start_on(unpacked(FORMAT_3), 3, as_they_were).await;
     let state = cluster.broker(1).metadata_state();
-    assert_eq!(state.level(), Level::THIRD, "nodes can still go back");
+    assert_eq!(
+        state.level(),
+        Level::KAFKA_TOPIC_SETTINGS,
+        "nodes can still go back"
+    );
     let found = digest(&cluster, "orders").await;
     assert_eq!(found, (600, 0x8df8_ef24_b86e_1165));
     let expected = [0, 0, 600].map(Offset);

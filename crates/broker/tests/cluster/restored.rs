@@ -364,7 +364,7 @@ async fn members_that_joined_after_the_snapshot_detect_the_restore() {
 async fn among_older_releases_a_restored_node_still_stops_voting() {
     fn older(config: &mut NodeConfig) {
         if config.node_id != TWO {
-            config.level_newest = Level::PLATFORM;
+            config.level_newest = Level::LISTENERS;
         }
     }
     let mut cluster = Cluster::start_with(3, older).await;

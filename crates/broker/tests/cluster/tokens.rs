@@ -172,7 +172,7 @@ async fn below_level_10_an_outage_of_the_provider_holds_back_a_rolling_restart()
     let provider = Provider::start().await;
     let mut cluster = Cluster::start_with(3, |config| {
         with_provider(config);
-        config.level_newest = Level::PLATFORM;
+        config.level_newest = Level::LISTENERS;
     })
     .await;
     let broker = cluster.broker(3);

@@ -376,7 +376,9 @@ fn worst_partition_findings<'a>(
 /// of a single-node cluster is never listed, because it has no followers.
 fn without_lag_reports(levels: &[NodeLevel], told: &[NodeFindings]) -> Vec<UncheckedNode> {
     let older = levels.iter().filter(|one| {
-        let is_older = one.newest.is_some_and(|newest| newest < Level::FIFTH);
+        let is_older = one
+            .newest
+            .is_some_and(|newest| newest < Level::PASSWORD_CHANGES);
         is_older && levels.len() > 1 && told.iter().any(|told| told.node == one.node)
     });
     let unknown = older.map(|one| UncheckedNode {
@@ -487,11 +489,12 @@ mod tests {
 
     #[test]
     fn a_node_that_reports_no_lag_is_listed_as_unknown_unless_it_is_alone() {
-        let levels = [(1, Level::ACCESS), (2, Level::FIFTH)].map(|(node, newest)| NodeLevel {
-            node: NodeId(node),
-            newest: Some(newest),
-            build: String::new(),
-        });
+        let levels =
+            [(1, Level::ACCESS), (2, Level::PASSWORD_CHANGES)].map(|(node, newest)| NodeLevel {
+                node: NodeId(node),
+                newest: Some(newest),
+                build: String::new(),
+            });
         let all = [told(1, true, &[]), told(2, true, &[])];
         let unknown = without_lag_reports(&levels, &all);
         assert_eq!(unknown.len(), 1);

@@ -254,7 +254,7 @@ async fn a_list_has_the_keys_that_move_to_a_partition_that_it_has_passed() {
     let served = serve().await;
     let producer = create_table(&served, &[]).await;
     floe_test_cluster::eventually("the newest feature level", async || {
-        served.node.broker().feature_level() >= floe_model::Level::COMPATIBILITY
+        served.node.broker().feature_level() >= floe_model::Level::TOPIC_DEFAULTS
     })
     .await;
     let now_ms = served.env.clock.wall_ms();

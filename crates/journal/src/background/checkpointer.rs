@@ -241,7 +241,7 @@ impl Checkpointer {
         let level = node.meta.now().level;
         let (live, deleted, lost) = {
             let mut groups = node.groups.lock();
-            if level >= Level::INTEGRITY {
+            if level >= Level::CONSISTENT_BACKUPS {
                 groups.shrink_deleted();
             }
             let live: Vec<Arc<RaftGroupCore>> = groups.live.values().cloned().collect();

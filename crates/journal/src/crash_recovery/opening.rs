@@ -216,7 +216,9 @@ fn prepare(
         vfs.create_dir_all(&made).map_err(io)?;
     }
     let mode = match opener {
-        Opener::Node if config.heals && meta.level >= Level::SAFETY => RecoveryMode::Healing,
+        Opener::Node if config.heals && meta.level >= Level::BUDGETS_AND_REPAIR => {
+            RecoveryMode::Healing
+        }
         Opener::Node => RecoveryMode::Normal,
         Opener::Repair(mode) => mode,
     };

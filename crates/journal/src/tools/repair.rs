@@ -380,10 +380,10 @@ fn mend_all(
     if mendings
         .iter()
         .any(|(.., mending)| mending.first_gap.is_some())
-        && store.meta.level < Level::SAFETY
+        && store.meta.level < Level::BUDGETS_AND_REPAIR
     {
         let mut meta = store.meta;
-        meta.level = Level::SAFETY;
+        meta.level = Level::BUDGETS_AND_REPAIR;
         node_meta::write(vfs, dir, &meta).map_err(failed)?;
     }
     marks::write(vfs, dir, &marks).map_err(failed)?;

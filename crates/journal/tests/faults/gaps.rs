@@ -52,7 +52,7 @@ fn lost_in_repair(vfs: &SimVfs, records: i64) -> Vec<i64> {
             (log.is_damaged(), log.next_offset()),
             (None, Offset(records))
         );
-        assert!(reported.is_empty() || journal.level() == Level::SAFETY);
+        assert!(reported.is_empty() || journal.level() == Level::BUDGETS_AND_REPAIR);
         let end = records.cast_unsigned();
         append(&log, end, 10).await.unwrap();
         applied(&log, end);

@@ -69,7 +69,7 @@ fn crashed_disk() -> SimVfs {
 
 #[test]
 fn large_entries_are_written_once_from_feature_level_12_on() {
-    for (level, percents) in [(Level::COMPATIBILITY, 0..1), (Level::WRITE_ONCE, 90..100)] {
+    for (level, percents) in [(Level::TOPIC_DEFAULTS, 0..1), (Level::WRITE_ONCE, 90..100)] {
         let vfs = disk();
         life(&vfs, async |env| {
             let journal = open_with(env, level, 1 << 20).await;

@@ -16,7 +16,7 @@ pub(super) fn alter(
     edits: Vec<impl Into<AccessChange>>,
     seed: [u8; 32],
 ) -> Change {
-    let users_max = match state.level() >= Level::FIFTH {
+    let users_max = match state.level() >= Level::PASSWORD_CHANGES {
         true => USERS_MAX,
         false => USERS_MAX_BEFORE_LEVEL_5,
     };

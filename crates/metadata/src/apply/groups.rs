@@ -303,7 +303,9 @@ pub(super) fn delete(
             next_token,
         },
     );
-    if state.level() >= Level::SAFETY && state.retired_groups.size() > RETIRED_GROUPS_MAX {
+    if state.level() >= Level::BUDGETS_AND_REPAIR
+        && state.retired_groups.size() > RETIRED_GROUPS_MAX
+    {
         forget_retired(state);
     }
     Ok((MetadataEffect::Done, Reach::Facts))

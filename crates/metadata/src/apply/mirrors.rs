@@ -250,7 +250,7 @@ fn begin(
     };
     mirrors.topics.insert_mut(topic_id, topic);
 
-    if state.level() >= Level::INTEGRITY {
+    if state.level() >= Level::CONSISTENT_BACKUPS {
         state.inherit_queues(topic_id);
     }
 }

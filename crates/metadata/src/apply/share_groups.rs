@@ -60,7 +60,7 @@ impl ShareEdit {
     /// The lowest feature level at which this edit may be written to the log.
     pub(crate) fn level(&self) -> Level {
         match self {
-            Self::Follow { .. } => Level::INTEGRITY,
+            Self::Follow { .. } => Level::CONSISTENT_BACKUPS,
             _ => Level::QUEUES,
         }
     }
@@ -218,10 +218,10 @@ fn configure(
 
     // Older nodes refuse these as unknown, and all replicas must decide alike.
     for key in INTEGRITY_SETTINGS {
-        if state.level() < Level::INTEGRITY && settings.overrides().contains_key(key) {
+        if state.level() < Level::CONSISTENT_BACKUPS && settings.overrides().contains_key(key) {
             return Err(refuse(format!(
                 "{key} requires feature level {}; upgrade all nodes, and run floe cluster upgrade",
-                Level::INTEGRITY
+                Level::CONSISTENT_BACKUPS
             )));
         }
     }

@@ -69,7 +69,7 @@ impl World {
             at_ms: 1,
         });
         world.does(Command::RaiseLevel {
-            level: Level::OPERATIONS,
+            level: Level::REASSIGNMENT,
             at_ms: 1,
         });
         world

@@ -62,7 +62,7 @@ impl State {
 
     /// Remembers how far the epochs of a deleted topic have come.
     pub(crate) fn retire_terms(&mut self, topic: &Topic) {
-        if self.level() < Level::COMPATIBILITY {
+        if self.level() < Level::TOPIC_DEFAULTS {
             return;
         }
         let leaders = topic

@@ -66,7 +66,7 @@ impl State {
     /// The whole state as bytes.
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
-        if self.level() < Level::OPERATIONS {
+        if self.level() < Level::REASSIGNMENT {
             let mut bytes = vec![WITH_ANSWERS];
             bytes.extend(versioned::encode(&(self, &self.answered)));
             return bytes;
@@ -80,19 +80,19 @@ impl State {
         if self.level() >= Level::ACCESS {
             sections.push((ACCESS, versioned::encode(&self.access)));
         }
-        if self.level() >= Level::SIXTH {
+        if self.level() >= Level::ACL_RANGES {
             sections.push((RANGE_ACLS, versioned::encode(&self.access.range_acls())));
         }
         if self.level() >= Level::TABLES {
             sections.push((COMPACTION, versioned::encode(&self.compacted_groups_from)));
         }
-        if self.level() >= Level::PLATFORM {
+        if self.level() >= Level::LISTENERS {
             sections.push((LISTENERS, versioned::encode(&*self.listeners)));
         }
         if !self.topic_defaults.is_empty() {
             sections.push((TOPIC_DEFAULTS, versioned::encode(&*self.topic_defaults)));
         }
-        if self.level() >= Level::SAFETY {
+        if self.level() >= Level::BUDGETS_AND_REPAIR {
             sections.push((TOKEN_KEYS, versioned::encode(&*self.token_keys)));
         }
         if let Some(forgotten) = &self.forgotten_groups {
@@ -212,9 +212,9 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     match (bytes.len(), state, answered, operations) {
         (0, Some(_), Some(_), Some(operations))
             if (access.is_none() && operations.level >= Level::ACCESS)
-                || (range_acls.is_none() && operations.level >= Level::SIXTH)
-                || (listeners.is_none() && operations.level >= Level::PLATFORM)
-                || (token_keys.is_none() && operations.level >= Level::SAFETY)
+                || (range_acls.is_none() && operations.level >= Level::ACL_RANGES)
+                || (listeners.is_none() && operations.level >= Level::LISTENERS)
+                || (token_keys.is_none() && operations.level >= Level::BUDGETS_AND_REPAIR)
                 || (compaction.is_none() && operations.level >= Level::TABLES) =>
         {
             Err(DecodeError::Empty)

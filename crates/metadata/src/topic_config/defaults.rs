@@ -25,7 +25,7 @@ const PARTITIONS: Setting = Setting {
     },
     default: "1",
     effect: Effect::Honoured,
-    since: Level::COMPATIBILITY,
+    since: Level::TOPIC_DEFAULTS,
     doc: "The number of partitions of a topic that is created automatically, or by a Kafka client that gives no number.",
 };
 

@@ -157,7 +157,7 @@ pub const SETTINGS: &[Setting] = &[
         LEVEL,
     ),
     since(
-        Level::INTEGRITY,
+        Level::CONSISTENT_BACKUPS,
         topic_only(honoured(
             KEY_VALIDATION,
             "",
@@ -167,7 +167,7 @@ pub const SETTINGS: &[Setting] = &[
         )),
     ),
     since(
-        Level::INTEGRITY,
+        Level::CONSISTENT_BACKUPS,
         topic_only(honoured(
             KEY_STRATEGY,
             "",
@@ -177,7 +177,7 @@ pub const SETTINGS: &[Setting] = &[
         )),
     ),
     since(
-        Level::INTEGRITY,
+        Level::CONSISTENT_BACKUPS,
         topic_only(honoured(
             VALUE_VALIDATION,
             "",
@@ -187,7 +187,7 @@ pub const SETTINGS: &[Setting] = &[
         )),
     ),
     since(
-        Level::INTEGRITY,
+        Level::CONSISTENT_BACKUPS,
         topic_only(honoured(
             VALUE_STRATEGY,
             "",
@@ -205,7 +205,7 @@ pub const SETTINGS: &[Setting] = &[
          in milliseconds.",
     ),
     since(
-        Level::THIRD,
+        Level::KAFKA_TOPIC_SETTINGS,
         topic_only(honoured(
             DEAD_LETTERS,
             "",
@@ -281,7 +281,7 @@ pub const SETTINGS: &[Setting] = &[
          even on an idle topic.",
     ),
     since(
-        Level::THIRD,
+        Level::KAFKA_TOPIC_SETTINGS,
         honoured(
             MAX_DECOMPRESSED_MESSAGE_BYTES,
             MAX_DECOMPRESSED_MESSAGE_BYTES,
@@ -371,7 +371,7 @@ pub const SETTINGS: &[Setting] = &[
         "No effect: the journal is preallocated, and partition segments are not.",
     ),
     since(
-        Level::THIRD,
+        Level::KAFKA_TOPIC_SETTINGS,
         honoured(
             REMOTE_COPY_LAG_BYTES,
             "log.remote.copy.lag.bytes",
@@ -382,7 +382,7 @@ pub const SETTINGS: &[Setting] = &[
         ),
     ),
     since(
-        Level::THIRD,
+        Level::KAFKA_TOPIC_SETTINGS,
         honoured(
             REMOTE_COPY_LAG_MS,
             "log.remote.copy.lag.ms",

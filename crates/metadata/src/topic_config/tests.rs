@@ -67,7 +67,7 @@ fn every_key_of_kafka_is_known_once_and_its_default_is_legal_on_any_topic() {
     );
     for (place, row) in SETTINGS.iter().enumerate() {
         assert_eq!(
-            canonical(row, row.default, 1, Level::COMPATIBILITY).as_deref(),
+            canonical(row, row.default, 1, Level::TOPIC_DEFAULTS).as_deref(),
             Ok(row.default),
             "{}",
             row.key
@@ -249,7 +249,7 @@ fn the_kept_form_is_a_map_of_strings() {
 fn a_setting_is_unknown_below_its_level_and_the_refusal_says_what_to_do() {
     let key = "remote.copy.lag.ms";
     let given = || BTreeMap::from([(key.to_owned(), "5".to_owned())]);
-    let refused = TopicConfig::new(given(), 3, Level::OPERATIONS).unwrap_err();
+    let refused = TopicConfig::new(given(), 3, Level::REASSIGNMENT).unwrap_err();
     let unknown = ConfigError::UnknownKey {
         key: key.to_owned(),
     };
@@ -257,8 +257,8 @@ fn a_setting_is_unknown_below_its_level_and_the_refusal_says_what_to_do() {
     assert!(refused.to_string().ends_with("floe cluster upgrade"));
     let reset = BTreeMap::from([(key.to_owned(), ConfigEdit::Reset)]);
     let plain = TopicConfig::default();
-    assert_eq!(plain.edited(reset, 3, Level::OPERATIONS), Err(unknown));
-    assert!(TopicConfig::new(given(), 3, Level::THIRD).is_ok());
+    assert_eq!(plain.edited(reset, 3, Level::REASSIGNMENT), Err(unknown));
+    assert!(TopicConfig::new(given(), 3, Level::KAFKA_TOPIC_SETTINGS).is_ok());
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn requiring_a_schema_needs_its_level_and_excludes_dead_letters() {
         let key = key.to_owned();
         assert_eq!(at(Level::SCHEMAS), Err(ConfigError::UnknownKey { key }));
         assert_eq!(
-            at(Level::INTEGRITY).unwrap().check_dead_letters(),
+            at(Level::CONSISTENT_BACKUPS).unwrap().check_dead_letters(),
             Err("it requires a schema")
         );
     }

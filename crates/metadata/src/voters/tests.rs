@@ -32,7 +32,7 @@ fn cluster(founders: u32, nodes: u32) -> State {
         let node = registration(id);
         apply(&mut state, Command::RegisterNode { node, at_ms: 2 }).unwrap();
     }
-    let level = Level::OPERATIONS;
+    let level = Level::REASSIGNMENT;
     apply(&mut state, Command::RaiseLevel { level, at_ms: 3 }).unwrap();
     state
 }

@@ -290,9 +290,9 @@ mod tests {
         let (old, new) = (CancellationToken::new(), CancellationToken::new());
         connections.identified(&peer(), Channel::Data, &old);
         let mut newer = peer();
-        (newer.node_id, newer.levels.newest) = (NodeId(3), Level::OPERATIONS);
+        (newer.node_id, newer.levels.newest) = (NodeId(3), Level::REASSIGNMENT);
         connections.identified(&newer, Channel::Data, &new);
-        connections.end_below(Level::OPERATIONS);
+        connections.end_below(Level::REASSIGNMENT);
         assert!(old.is_cancelled() && !new.is_cancelled());
     }
 }

@@ -156,7 +156,7 @@ pub(super) async fn reports_of(
     node: NodeId,
     groups: Vec<RaftGroupId>,
 ) -> Option<Vec<Option<LogReport>>> {
-    if core.links.process_at(node)?.levels.newest < Level::SAFETY {
+    if core.links.process_at(node)?.levels.newest < Level::BUDGETS_AND_REPAIR {
         return Some(vec![None; groups.len()]);
     }
     let link = core.links.get(node)?;
@@ -228,7 +228,7 @@ async fn step(
             is_loss_possible,
         } => {
             let jump = match (is_loss_possible, keeps_gaps(replica, mark, answers)) {
-                (true, _) if core.journal.level() >= Level::SAFETY => TERMS_AFTER_LOSS,
+                (true, _) if core.journal.level() >= Level::BUDGETS_AND_REPAIR => TERMS_AFTER_LOSS,
                 (false, false) => 0,
                 _ => TERMS_AHEAD,
             };

@@ -312,7 +312,7 @@ async fn a_partition_with_a_damaged_snapshot_stays_closed_for_the_healer() {
     drop(group);
     cluster.nodes[&node]
         .journal
-        .seal(floe_model::Level::SAFETY)
+        .seal(floe_model::Level::BUDGETS_AND_REPAIR)
         .await
         .unwrap();
     cluster.stop(node).await;

@@ -317,9 +317,9 @@ mod tests {
         for (level, last) in [
             (Level::FIRST, "CurrentTopic"),
             (Level::ACCESS, "AlterAccess"),
-            (Level::PLATFORM, "NodeTraffic"),
+            (Level::LISTENERS, "NodeTraffic"),
             (Level::SCHEMAS, "SchemaRegistry"),
-            (Level::INTEGRITY, "MarkRedrive"),
+            (Level::CONSISTENT_BACKUPS, "MarkRedrive"),
         ] {
             assert_eq!(names()[added_during(level).end - 1], last);
         }
@@ -333,9 +333,9 @@ mod tests {
 
         for (level, announced, has_method) in [
             (Level::NEWEST, Some(50), false),
-            (Level::PLATFORM, Some(51), true),
+            (Level::LISTENERS, Some(51), true),
             (Level::TRANSACTIONS, None, false),
-            (Level::SAFETY, None, true),
+            (Level::BUDGETS_AND_REPAIR, None, true),
         ] {
             let node = node(level, announced).unwrap();
             for _ in 0..=PROBE_CLOSURES {
@@ -346,7 +346,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_failed_probe_counts_for_a_while_and_for_one_process() {
-        let mut node = node(Level::PLATFORM, None).unwrap();
+        let mut node = node(Level::LISTENERS, None).unwrap();
         let fails_probe = async |node: &OlderNode| {
             assert_eq!(tokio::join!(is_sent(node), is_sent(node)), (true, true));
             assert!(is_sent(node).await);

@@ -13,11 +13,11 @@ const OLD: Levels = Levels {
 };
 const NEW: Levels = Levels {
     sealed: Level::FIRST,
-    newest: Level::OPERATIONS,
+    newest: Level::REASSIGNMENT,
 };
 const RISEN: Levels = Levels {
-    sealed: Level::OPERATIONS,
-    newest: Level::OPERATIONS,
+    sealed: Level::REASSIGNMENT,
+    newest: Level::REASSIGNMENT,
 };
 
 fn node(id: u32, levels: Levels) -> PeerIdentity {
@@ -85,7 +85,7 @@ async fn a_marked_disk_and_an_old_build_refuse_each_other_in_words_that_the_old_
 async fn a_node_takes_nothing_from_a_marked_disk_before_its_own_is_marked() {
     let peer = peer_node("127.0.0.1:0", node(2, RISEN), answer).await;
     let (me, link) = link_to(NEW, &peer.addr.to_string());
-    let level = Level::OPERATIONS;
+    let level = Level::REASSIGNMENT;
     let behind = |state: &LinkState| {
         let unsealed = Refusal::Unsealed { level };
         matches!(state, LinkState::Down { refusal: Some(refusal), .. } if *refusal == unsealed)

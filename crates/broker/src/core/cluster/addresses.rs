@@ -46,11 +46,11 @@ impl Core {
         if config.named_listeners.is_empty() {
             return false;
         }
-        if state.level() >= Level::PLATFORM {
+        if state.level() >= Level::LISTENERS {
             return *state.listeners_of(config.node_id) != config.listener_addresses();
         }
         let formed_at_ms = state.formation().map_or(0, |formed| formed.formed_at_ms);
         let is_new = self.env.clock.wall_ms().abs_diff(formed_at_ms) < NEW_CLUSTER_MS;
-        is_new && config.level_newest >= Level::PLATFORM && !config.is_upgrade_manual
+        is_new && config.level_newest >= Level::LISTENERS && !config.is_upgrade_manual
     }
 }

@@ -16,7 +16,7 @@ pub(crate) const ANSWER: Duration = Duration::from_secs(2);
 const GROUPS_MAX: usize = 8192;
 
 /// Returns the commit index and high watermark of each Raft group in `groups` that this node leads.
-pub(crate) fn led_here(core: &Core, groups: &[RaftGroupId]) -> Vec<LogPosition> {
+pub(crate) fn of_local_leaders(core: &Core, groups: &[RaftGroupId]) -> Vec<LogPosition> {
     let position = |&group: &RaftGroupId| {
         let raft = core.raft.group(group)?;
         let (role, partition) = (raft.role(), core.partitions.by_group(group));
@@ -43,7 +43,8 @@ pub(crate) fn led_here(core: &Core, groups: &[RaftGroupId]) -> Vec<LogPosition> 
 /// Whether the node's build knows the request.
 pub(crate) fn is_supported_by(core: &Core, node: NodeId) -> bool {
     let process = || core.raft.process_at(node);
-    node == core.config.node_id || process().is_some_and(|it| it.levels.newest >= Level::FIFTH)
+    node == core.config.node_id
+        || process().is_some_and(|it| it.levels.newest >= Level::PASSWORD_CHANGES)
 }
 
 /// Asks `node` for the commit index and high watermark of each given Raft group that it leads. Returns `None` if the

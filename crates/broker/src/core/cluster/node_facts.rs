@@ -63,7 +63,7 @@ pub(crate) async fn broadcast(core: &Core) {
 
 async fn exchange(core: &Core, peer: NodeId) {
     let process = core.raft.process_at(peer);
-    if process.is_none_or(|process| process.levels.newest < Level::OPERATIONS) {
+    if process.is_none_or(|process| process.levels.newest < Level::REASSIGNMENT) {
         return;
     }
     let facts = encoded(core);

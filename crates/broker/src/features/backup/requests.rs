@@ -105,8 +105,8 @@ impl Backups {
             .store()
             .ok_or_else(|| Error::invalid_request(NO_BUCKET))?;
 
-        core.await_automatic_level(Level::INTEGRITY).await;
-        if core.feature_level() < Level::INTEGRITY {
+        core.await_automatic_level(Level::CONSISTENT_BACKUPS).await;
+        if core.feature_level() < Level::CONSISTENT_BACKUPS {
             return Err(Error::invalid_request(
                 "a backup on request requires feature level 17; upgrade all nodes, and run floe cluster upgrade",
             ));

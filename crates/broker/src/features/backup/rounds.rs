@@ -185,7 +185,7 @@ impl<'a> Writer<'a> {
             },
             previous: &previous,
             lost_copies: &lost_copies,
-            supports_cuts: state.level() >= Level::INTEGRITY,
+            supports_cuts: state.level() >= Level::CONSISTENT_BACKUPS,
             grace: GRACE_MAX.min(patience / 2),
         };
         let mut assembled = Box::pin(assemble(&collector, store, pending, patience)).await?;

@@ -22,7 +22,7 @@ pub(crate) async fn register(core: &Core) {
         let registered = core.metadata.wait_for(|view| {
             let recorded = view.state.node(me.node_id);
             recorded.is_some_and(|node| node.registration == *me)
-                && (listeners.is_empty() || view.state.level() >= Level::PLATFORM)
+                && (listeners.is_empty() || view.state.level() >= Level::LISTENERS)
         });
         if *registered.await.state.listeners_of(me.node_id) == listeners {
             return;

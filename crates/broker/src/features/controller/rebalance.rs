@@ -19,7 +19,7 @@ use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 pub(crate) async fn step(controller: &Controller) {
     let core = &controller.core;
     let state = core.metadata.state();
-    if state.level() < Level::OPERATIONS {
+    if state.level() < Level::REASSIGNMENT {
         return;
     }
     if plan::has_cause(&state, &inventory::facts(core, &state)) {

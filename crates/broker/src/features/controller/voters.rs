@@ -8,7 +8,7 @@ use crate::features::replicas::reconfiguration::is_metadata_settled;
 use crate::metadata::METADATA_TIMEOUT;
 
 pub(super) async fn step(core: &Core, state: &State) {
-    if state.level() < Level::OPERATIONS || !is_metadata_settled(core, state) {
+    if state.level() < Level::REASSIGNMENT || !is_metadata_settled(core, state) {
         return;
     }
     // A node normally becomes a voter only after it has been running for a probation period. The probation is skipped

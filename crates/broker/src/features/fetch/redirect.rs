@@ -88,7 +88,7 @@ fn can_serve(core: &Core, node: NodeId) -> bool {
 
 /// Whether the build that runs on `node` knows read leases.
 pub(super) fn supports_leases(core: &Core, node: NodeId) -> bool {
-    let knows = |level: Level| level >= Level::PLATFORM;
+    let knows = |level: Level| level >= Level::LISTENERS;
     let process = core.raft.process_at(node);
     knows(core.config.level_newest) && process.is_some_and(|it| knows(it.levels.newest))
 }

@@ -93,7 +93,7 @@ async fn forget_deleted(core: &Core, coordinator: &Coordinator) {
         return;
     };
     let is_due = coordinator.state.lock().deleted_groups() > DELETED_GROUPS_MAX
-        && core.metadata.state().level() >= Level::SAFETY;
+        && core.metadata.state().level() >= Level::BUDGETS_AND_REPAIR;
     let command = offsets::Command::ForgetDeleted;
     if is_due && let Err(failure) = coordinator.command(epoch, &command).await {
         tracing::debug!(index = coordinator.replica.index, %failure, "failed to forget deleted consumer groups");

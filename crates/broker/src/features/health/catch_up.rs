@@ -174,7 +174,7 @@ async fn ask_for_targets(
     }
     // Older versions of Floe cannot return commit indexes. Such a peer reports only whether any replica on this node
     // lags, and a peer that runs the first release reports nothing.
-    if core.raft.process_at(peer)?.levels.newest >= Level::OPERATIONS {
+    if core.raft.process_at(peer)?.levels.newest >= Level::REASSIGNMENT {
         let request = ClusterRequest::NodesBehind;
         let reply = core.raft.cluster_call(peer, request, log_positions::ANSWER);
         let Ok(ClusterReply::NodesBehind { nodes }) = reply.await else {

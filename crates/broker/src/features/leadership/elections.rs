@@ -75,7 +75,7 @@ impl Leadership {
         let process = self.core.raft.process_at(node);
         if node == self.core.config.node_id {
             self.chosen_groups.lock().extend(groups);
-        } else if process.is_some_and(|process| process.levels.newest >= Level::OPERATIONS) {
+        } else if process.is_some_and(|process| process.levels.newest >= Level::REASSIGNMENT) {
             let request = ClusterRequest::KeepLeaders { groups };
             if let Err(error) = self.core.raft.cluster_call(node, request, TRANSFER).await {
                 tracing::warn!(%node, %error, "could not pin the chosen leader; leadership may return to the preferred replicas");

@@ -202,7 +202,7 @@ impl Mirroring {
 
     /// Confirmed metadata, after a new cluster has had a moment to reach the feature levels that mirrors use.
     pub(super) async fn settled_metadata(&self) -> Result<std::sync::Arc<State>, Error> {
-        let level = Level::INTEGRITY.min(self.core.config.level_newest);
+        let level = Level::CONSISTENT_BACKUPS.min(self.core.config.level_newest);
         self.core.await_automatic_level(level).await;
         self.core.confirmed_metadata().await
     }

@@ -109,9 +109,13 @@ impl Link {
             let topic = layout.topics.get(&name)?;
             let found = match settings.remove(name.as_str()) {
                 // An older leader would not find the topic at the source.
-                _ if name.as_str().starts_with("__") && state.level() < Level::INTEGRITY => Err(
-                    format!("copying the topic '{name}' requires feature level 17"),
-                ),
+                _ if name.as_str().starts_with("__")
+                    && state.level() < Level::CONSISTENT_BACKUPS =>
+                {
+                    Err(format!(
+                        "copying the topic '{name}' requires feature level 17"
+                    ))
+                }
                 Some(found) => found.map_err(|error| error.to_string()),
                 None => Err(format!("the source has not described the topic '{name}'")),
             };

@@ -194,7 +194,7 @@ impl Settings {
                 return self.configs.extend(wanted);
             }
             Ok(_) => "until this cluster's registry has a subject for it",
-            Err(_) if state.level() < Level::INTEGRITY => "below feature level 17",
+            Err(_) if state.level() < Level::CONSISTENT_BACKUPS => "below feature level 17",
             Err(_) => "with a strategy that Floe does not support",
         };
 

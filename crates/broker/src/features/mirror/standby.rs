@@ -89,10 +89,10 @@ impl Mirroring {
 
     /// What the mirror does not even try to copy. That is no fault, because the source may have none of it.
     pub(crate) async fn omissions(&self, name: &MirrorName) -> Vec<String> {
-        if self.core.metadata.state().level() < Level::INTEGRITY {
+        if self.core.metadata.state().level() < Level::CONSISTENT_BACKUPS {
             return vec![format!(
                 "queues and schemas are not copied below feature level {}",
-                Level::INTEGRITY
+                Level::CONSISTENT_BACKUPS
             )];
         }
 
@@ -220,8 +220,8 @@ async fn examine_queues(
             (Ok(starts), _) if !starts.iter().any(|it| is_selected(&it.topic)) => continue,
             (Err(error), _) => error.to_string(),
             (_, Err(_)) => "Floe does not accept its name".to_owned(),
-            _ if state.level() < Level::INTEGRITY => {
-                format!("that requires feature level {}", Level::INTEGRITY)
+            _ if state.level() < Level::CONSISTENT_BACKUPS => {
+                format!("that requires feature level {}", Level::CONSISTENT_BACKUPS)
             }
             (Ok(_), Ok(name)) => {
                 let mut remarks = Vec::new();

@@ -95,7 +95,7 @@ impl Operations {
         let controller = core
             .live_controller()
             .and_then(|it| core.raft.process_at(it));
-        if controller.is_some_and(|process| process.levels.newest < Level::FIFTH) {
+        if controller.is_some_and(|process| process.levels.newest < Level::PASSWORD_CHANGES) {
             let moves = &mut forecast.moves;
             moves.retain(|one| !matches!(one.cause, Cause::Replicas | Cause::Leaders));
         }

@@ -116,7 +116,7 @@ impl Operations {
     fn understands_turns(&self, node: NodeId) -> bool {
         let process = || self.core.raft.process_at(node);
         node == self.core.config.node_id
-            || process().is_some_and(|process| process.levels.newest >= Level::OPERATIONS)
+            || process().is_some_and(|process| process.levels.newest >= Level::REASSIGNMENT)
     }
 
     /// Asks every leader whether all replicas on nodes other than `leaving` are in sync.

@@ -22,7 +22,7 @@ impl Queues {
         let settings = state.shares().settings(&group);
         beat.client.session_timeout_ms = settings.session_timeout_ms;
         // An older coordinator cannot read a stored assignment.
-        beat.is_assignable &= state.level() >= Level::INTEGRITY;
+        beat.is_assignable &= state.level() >= Level::CONSISTENT_BACKUPS;
         let interval_ms = settings.heartbeat_interval_ms;
         drop(state);
         Ok((self.groups.share_heartbeat(group, beat).await?, interval_ms))

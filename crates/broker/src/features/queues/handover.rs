@@ -21,7 +21,7 @@ impl Queues {
         group: RaftGroupId,
     ) -> Option<BoxFuture<'static, ()>> {
         let led = self.led.lock().get(&group).cloned()?;
-        if self.core.metadata.state().level() < Level::INTEGRITY || !led.is_current() {
+        if self.core.metadata.state().level() < Level::CONSISTENT_BACKUPS || !led.is_current() {
             return None;
         }
 

@@ -45,7 +45,7 @@ impl Queues {
         self: &Arc<Self>,
         request: &QueueRedrive,
     ) -> Result<QueueRedriven, Error> {
-        if self.core.metadata.state().level() < Level::INTEGRITY {
+        if self.core.metadata.state().level() < Level::CONSISTENT_BACKUPS {
             return Err(ShareError::RedriveBelowLevel.into());
         }
         let last_letter = request.letters.iter().map(|it| it.letter_offset).max();

@@ -34,7 +34,7 @@ async fn report_pressure(core: &Core) {
     let mut reported = pressures(&budgets.usage());
     let mut next_warning = Duration::ZERO;
     loop {
-        let is_enforced = core.metadata.state().level() >= Level::SAFETY;
+        let is_enforced = core.metadata.state().level() >= Level::BUDGETS_AND_REPAIR;
         budgets.set_enforced(is_enforced);
         budgets.retain_peers(|peer| core.is_alive(peer));
         let pressure = pressures(&budgets.usage());

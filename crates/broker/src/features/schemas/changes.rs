@@ -341,7 +341,9 @@ impl Registry {
         version: SchemaVersion,
     ) -> Result<SchemaVersion, RegistryFailure> {
         check_import_mode(schemas, &version.subject)?;
-        self.core.await_automatic_level(Level::INTEGRITY).await;
+        self.core
+            .await_automatic_level(Level::CONSISTENT_BACKUPS)
+            .await;
 
         let edit = SchemaEdit::Undelete {
             subject: version.subject.clone(),

@@ -84,7 +84,7 @@ pub(crate) async fn run(security: Arc<Security>) {
         match step {
             Step::Download => downloader.request_download(),
             Step::FallBack { keys, age } => downloader.fall_back_on(keys, age, began_at),
-            Step::Store(keys) if state.level() >= Level::SAFETY => {
+            Step::Store(keys) if state.level() >= Level::BUDGETS_AND_REPAIR => {
                 let command = Command::StoreTokenKeys { source, keys };
                 // The next round finds out from the metadata whether to try again.
                 drop(core.propose_once(&command, METADATA_TIMEOUT).await);
@@ -155,7 +155,7 @@ impl Security {
 
     /// Waits briefly until the latest download is stored, so that a key that was refused stays refused after a crash.
     pub(crate) async fn await_stored_keys(&self) {
-        if self.core.metadata.state().level() >= Level::SAFETY {
+        if self.core.metadata.state().level() >= Level::BUDGETS_AND_REPAIR {
             let (shared, latest) = (&self.tokens, self.latest_key_download());
             shared.has_downloaded.notify_one();
             let mut stored = shared.stored_download.subscribe();

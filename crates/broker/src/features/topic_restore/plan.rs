@@ -66,7 +66,7 @@ pub(crate) async fn expire_backups(
     known: &State,
     oldest: Stamp,
 ) -> Result<Vec<Vec<u8>>, Error> {
-    if core.confirmer.confirm(METADATA_TIMEOUT).await?.level() < Level::INTEGRITY {
+    if core.confirmer.confirm(METADATA_TIMEOUT).await?.level() < Level::CONSISTENT_BACKUPS {
         return Ok(Vec::new());
     }
 

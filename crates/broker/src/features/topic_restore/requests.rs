@@ -26,7 +26,9 @@ impl TopicRestores {
     /// Begins a restore unless it is a dry run, and returns what it brings back.
     pub(crate) async fn begin(&self, request: &RestoreTopic) -> Result<TopicRestore, Error> {
         let store = self.store()?;
-        self.core.await_automatic_level(Level::INTEGRITY).await;
+        self.core
+            .await_automatic_level(Level::CONSISTENT_BACKUPS)
+            .await;
 
         let _turn = self.planning.lock().await;
         if let Some(report) = self.check_request(request).await? {
@@ -75,10 +77,10 @@ impl TopicRestores {
     /// Checks that the topic can be restored. Returns a report if the requested restore has already begun.
     async fn check_request(&self, request: &RestoreTopic) -> Result<Option<TopicRestore>, Error> {
         let state = self.core.confirmed_metadata().await?;
-        if state.level() < Level::INTEGRITY {
+        if state.level() < Level::CONSISTENT_BACKUPS {
             return Err(MetadataRefusal::BelowLevel {
                 current: state.level(),
-                wanted: Level::INTEGRITY,
+                wanted: Level::CONSISTENT_BACKUPS,
             }
             .into());
         }

@@ -67,11 +67,11 @@ impl TopicCatalog {
     ) -> Result<(), Error> {
         let only_removes = edits.values().all(|edit| *edit == ConfigEdit::Reset);
         if !only_removes {
-            self.core.await_level(Level::COMPATIBILITY).await;
+            self.core.await_level(Level::TOPIC_DEFAULTS).await;
         }
         let state = self.core.confirmed_metadata().await?;
         // Tools remove settings that were never set, which succeeds at any level.
-        if only_removes && state.level() < Level::COMPATIBILITY {
+        if only_removes && state.level() < Level::TOPIC_DEFAULTS {
             return Ok(());
         }
         self.carry_out(&Command::EditTopicDefaults { replace, edits }, intent)
@@ -85,7 +85,7 @@ impl TopicCatalog {
         edits: BTreeMap<String, ConfigEdit>,
     ) -> Result<Vec<StricterCleanup>, Error> {
         let edits = resolve_names(edits)?;
-        self.core.await_level(Level::COMPATIBILITY).await;
+        self.core.await_level(Level::TOPIC_DEFAULTS).await;
         let before = self.core.confirmed_metadata().await?;
         let (mut after, replace) = (State::clone(&before), false);
         apply(&mut after, Command::EditTopicDefaults { replace, edits })

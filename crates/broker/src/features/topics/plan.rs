@@ -40,7 +40,7 @@ impl TopicCatalog {
         let known = settings.keys().filter_map(|key| setting(key));
         let levels = known.map(|row| match row.key {
             // The range of this setting depends on the level.
-            "max.message.bytes" => Level::COMPATIBILITY.min(config.level_newest),
+            "max.message.bytes" => Level::TOPIC_DEFAULTS.min(config.level_newest),
             REMOTE_STORAGE => Level::TIERED.min(config.level_newest),
             _ => row.since,
         });

@@ -16,7 +16,7 @@ pub(crate) struct HeldBack {
 }
 
 /// The partitions with an open transaction that this node leads, oldest transaction first.
-pub(crate) fn led_here(core: &Core) -> Vec<HeldBack> {
+pub(crate) fn of_local_leaders(core: &Core) -> Vec<HeldBack> {
     let now_ms = core.clock.wall_ms();
     let partitions = core.partitions.all();
     let transactional = partitions.iter().filter(|one| one.has_transactions());

@@ -67,7 +67,7 @@ pub(crate) async fn run(transactions: Arc<Transactions>) {
 
 fn has_lost_entries(state: &State) -> bool {
     let mut partitions = state.offsets_partitions();
-    state.level() >= Level::SAFETY
+    state.level() >= Level::BUDGETS_AND_REPAIR
         && partitions.any(|one| is_after_loss(Term(0), one.coordinator_epoch.term()))
 }
 

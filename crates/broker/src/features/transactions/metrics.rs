@@ -23,7 +23,7 @@ pub(crate) fn add(transactions: &Transactions, to: &mut Registry) {
         "Transactions that this node coordinates and that are open or still being completed",
         ConstGauge::new(value(coordinated.unfinished.len())),
     );
-    let held_back = held_back::led_here(core);
+    let held_back = held_back::of_local_leaders(core);
     let oldest = held_back.iter().map(|one| one.open_for).max();
     to.register_with_unit(
         "transaction_oldest_open",

@@ -107,7 +107,7 @@ impl Feature for Transactions {
     }
 
     fn findings(&self, _state: &State, found: &mut Findings) {
-        let held_back = held_back::led_here(&self.core);
+        let held_back = held_back::of_local_leaders(&self.core);
         found.add(
             Subject::Other,
             findings::check(self.core.config.node_id, &held_back),

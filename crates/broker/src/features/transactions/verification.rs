@@ -130,7 +130,7 @@ async fn with_deleted_predecessor(
             candidates.push(added.topic_id);
         }
     }
-    if candidates.is_empty() || transactions.core.metadata.state().level() < Level::COMPATIBILITY {
+    if candidates.is_empty() || transactions.core.metadata.state().level() < Level::TOPIC_DEFAULTS {
         return refusal;
     }
     let state = transactions.core.confirmed_metadata().await?;

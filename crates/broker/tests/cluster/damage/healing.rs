@@ -18,7 +18,8 @@ async fn filled(cluster: &Cluster) -> PartitionKey {
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
     produce_quarters(cluster, key_of(&topic, 0), RECORDS).await;
     eventually("closed segments at feature level 10", || async {
-        let has_level = |broker: &Broker| broker.metadata_state().level() >= Level::SAFETY;
+        let has_level =
+            |broker: &Broker| broker.metadata_state().level() >= Level::BUDGETS_AND_REPAIR;
         let mut nodes = cluster.ids().into_iter();
         cluster.brokers().iter().all(has_level)
             && nodes.all(|node| cluster.segments(node, PARTITION).len() > 3)

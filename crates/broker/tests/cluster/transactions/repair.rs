@@ -37,7 +37,7 @@ pub(crate) async fn started(count: u32) -> Cluster {
         let brokers = cluster.brokers();
         brokers
             .iter()
-            .all(|one| one.metadata_state().level() >= Level::SAFETY)
+            .all(|one| one.metadata_state().level() >= Level::BUDGETS_AND_REPAIR)
     })
     .await;
     cluster

@@ -134,7 +134,7 @@ impl Healing {
 impl Node {
     /// Whether damage is healed from peers instead of stopping the replica.
     pub(crate) fn heals(&self) -> bool {
-        self.config.heals && self.meta.now().level >= Level::SAFETY
+        self.config.heals && self.meta.now().level >= Level::BUDGETS_AND_REPAIR
     }
 }
 

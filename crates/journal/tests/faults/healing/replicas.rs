@@ -42,7 +42,7 @@ impl Replica {
             ..config()
         };
         let journal = Journal::open(config, NodeId(1), &env).await.ok()?;
-        journal.seal(Level::SAFETY).await.ok()?;
+        journal.seal(Level::BUDGETS_AND_REPAIR).await.ok()?;
         let log = journal.create_group(GROUP, kind, Bytes::new()).await.ok()?;
         let vfs = vfs.clone();
         Some(Self { vfs, journal, log })

@@ -451,7 +451,7 @@ async fn a_throttle_of_moves_is_set_reported_and_taken_back() {
     ];
     let unlimited = i64::MAX.to_string();
     eventually("a cluster that knows throttles", async || {
-        cluster.broker(1).metadata_state().level() >= Level::OPERATIONS
+        cluster.broker(1).metadata_state().level() >= Level::REASSIGNMENT
     })
     .await;
     // Node, operation, value; then what the node reports, and from where.

@@ -33,7 +33,7 @@ fn raise(state: &mut State, level: Level) {
 #[test]
 fn users_wait_for_their_level_and_stand_in_the_snapshot_from_then_on() {
     let mut state = formed(1);
-    raise(&mut state, Level::THIRD);
+    raise(&mut state, Level::KAFKA_TOPIC_SETTINGS);
     let refused = apply(&mut state, first_superuser()).unwrap_err();
     assert!(refused.to_string().contains("floe cluster upgrade"));
     let before = state.snapshot();
@@ -107,7 +107,7 @@ fn a_change_of_ones_own_password_cannot_bring_a_deleted_user_back() {
     apply(&mut state, alter(set(1))).unwrap();
     let too_early = apply(&mut state, change(1, 2));
     assert!(matches!(too_early, Err(MetadataRefusal::BelowLevel { .. })));
-    raise(&mut state, Level::FIFTH);
+    raise(&mut state, Level::PASSWORD_CHANGES);
     apply(&mut state, change(1, 2)).unwrap();
     let stale = Err(MetadataRefusal::Access(EditRefusal::StaleCredential));
     assert_eq!(apply(&mut state, change(1, 3)), stale);
@@ -140,7 +140,7 @@ fn more_than_ten_thousand_users_require_level_five() {
             ..
         }))
     ));
-    raise(&mut state, Level::FIFTH);
+    raise(&mut state, Level::PASSWORD_CHANGES);
     apply(&mut state, command).unwrap();
 }
 
@@ -163,10 +163,10 @@ fn range_acls_require_level_six_and_survive_a_snapshot() {
         seed: [0; 32],
     };
     let mut state = formed(1);
-    raise(&mut state, Level::FIFTH);
+    raise(&mut state, Level::PASSWORD_CHANGES);
     let too_early = apply(&mut state, command.clone());
     assert!(matches!(too_early, Err(MetadataRefusal::BelowLevel { .. })));
-    raise(&mut state, Level::SIXTH);
+    raise(&mut state, Level::ACL_RANGES);
     apply(&mut state, command).unwrap();
     let snapshot = state.snapshot();
     let restored = State::from_snapshot(&snapshot).unwrap();

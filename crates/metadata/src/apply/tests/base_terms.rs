@@ -48,9 +48,9 @@ fn live(state: &mut State, name: &str, epoch: i32) -> u64 {
 
 #[test]
 fn only_a_deleted_name_starts_higher_and_only_from_level_11_on() {
-    let mut old = at_level(Level::SAFETY);
+    let mut old = at_level(Level::BUDGETS_AND_REPAIR);
     assert_eq!([7, 7].map(|epoch| live(&mut old, "a", epoch)), [0, 0]);
-    let mut state = at_level(Level::COMPATIBILITY);
+    let mut state = at_level(Level::TOPIC_DEFAULTS);
     let bases = [7, 0, 49_900, 1_000_003, i32::MAX, 1].map(|epoch| {
         state = State::from_snapshot(&state.snapshot()).unwrap();
         live(&mut state, "a", epoch)
@@ -61,7 +61,7 @@ fn only_a_deleted_name_starts_higher_and_only_from_level_11_on() {
 
 #[test]
 fn a_forgotten_name_still_starts_above_its_epochs() {
-    let mut state = at_level(Level::COMPATIBILITY);
+    let mut state = at_level(Level::TOPIC_DEFAULTS);
     live(&mut state, "a", 500);
     let size_bytes = state.snapshot().len();
     for number in 0..2048 {

@@ -191,7 +191,7 @@ fn the_metadata_replica_of_a_restored_node_is_replaced_only_after_its_removal() 
     let (mut state, group) = (formed(3), RaftGroupId::METADATA);
     let refused = apply(&mut state, restored(None));
     assert!(matches!(refused, Err(MetadataRefusal::BelowLevel { .. })));
-    let (level, at_ms) = (floe_model::Level::SAFETY, 2);
+    let (level, at_ms) = (floe_model::Level::BUDGETS_AND_REPAIR, 2);
     apply(&mut state, Command::RaiseLevel { level, at_ms }).unwrap();
     restart_node_2(&mut state, 50);
     let report = |state: &mut State, outdated| match apply(state, restored(outdated)) {

@@ -12,7 +12,7 @@ fn ids(nodes: &[u32]) -> Vec<NodeId> {
 /// Five nodes at level 2.
 fn five() -> State {
     let mut state = formed(5);
-    let level = Level::OPERATIONS;
+    let level = Level::REASSIGNMENT;
     apply(&mut state, Command::RaiseLevel { level, at_ms: 2 }).unwrap();
     state
 }

@@ -361,7 +361,7 @@ fn golden_bytes_of_a_snapshot() {
     assert_eq!((snapshot.len(), checksum), (673, 1_107_664_320_113_321_689));
     assert_eq!(State::from_snapshot(&snapshot).unwrap(), state);
     // At the next feature level, the same state is encoded in sections and includes the new fields.
-    let (level, at_ms) = (Level::OPERATIONS, 9);
+    let (level, at_ms) = (Level::REASSIGNMENT, 9);
     apply(&mut state, Command::RaiseLevel { level, at_ms }).unwrap();
     let desired = DesiredNodeState::Drain;
     let node_id = NodeId(1);

@@ -24,7 +24,7 @@ pub(super) fn command(id: u32, incarnation: u64, listeners: &[(&str, &str)]) -> 
 
 fn with_listener_on_node_2() -> State {
     let mut state = formed(3);
-    let (level, at_ms) = (Level::PLATFORM, 9);
+    let (level, at_ms) = (Level::LISTENERS, 9);
     apply(&mut state, Command::RaiseLevel { level, at_ms }).unwrap();
     apply(&mut state, command(2, 1, &[("x", "k:1")])).unwrap();
     state
@@ -42,7 +42,7 @@ fn listeners_are_refused_below_feature_level_9() {
     apply(&mut state, Command::RaiseLevel { level, at_ms }).unwrap();
     let refusal = MetadataRefusal::BelowLevel {
         current: level,
-        wanted: Level::PLATFORM,
+        wanted: Level::LISTENERS,
     };
     let outcome = apply(&mut state, command(1, 1, &[("x", "k:1")]));
     assert_eq!(outcome, Err(refusal));

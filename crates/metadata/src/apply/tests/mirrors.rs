@@ -140,7 +140,7 @@ fn with_copied_queue() -> State {
     ));
 
     let raise = Command::RaiseLevel {
-        level: Level::INTEGRITY,
+        level: Level::CONSISTENT_BACKUPS,
         at_ms: 9,
     };
     apply(&mut state, raise).unwrap();

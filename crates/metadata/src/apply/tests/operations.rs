@@ -7,7 +7,7 @@ use crate::{DesiredNodeState, apply_request};
 
 fn risen(nodes: u32) -> State {
     let mut state = formed(nodes);
-    let level = Level::OPERATIONS;
+    let level = Level::REASSIGNMENT;
     apply(&mut state, Command::RaiseLevel { level, at_ms: 2 }).unwrap();
     state
 }
@@ -29,7 +29,7 @@ fn a_level_never_falls() {
     let mut state = risen(1);
     let level = Level::FIRST;
     apply(&mut state, Command::RaiseLevel { level, at_ms: 3 }).unwrap();
-    assert_eq!(state.level(), Level::OPERATIONS);
+    assert_eq!(state.level(), Level::REASSIGNMENT);
 }
 
 #[test]

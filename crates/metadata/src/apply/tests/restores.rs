@@ -15,7 +15,7 @@ fn after_deletion() -> State {
     apply(
         &mut state,
         Command::RaiseLevel {
-            level: Level::INTEGRITY,
+            level: Level::CONSISTENT_BACKUPS,
             at_ms: 1,
         },
     )

@@ -33,7 +33,7 @@ fn after_many_deletions(level: Level) -> State {
 
 #[test]
 fn deleted_groups_are_forgotten_but_their_counters_never_go_back() {
-    let state = after_many_deletions(Level::SAFETY);
+    let state = after_many_deletions(Level::BUDGETS_AND_REPAIR);
     assert!(state.retired_groups.is_empty());
     let bytes = state.snapshot();
     assert!(to_hex(&bytes).contains("0c0003000000010602"));
@@ -50,7 +50,7 @@ fn deleted_groups_are_forgotten_but_their_counters_never_go_back() {
 
 #[test]
 fn no_deleted_group_is_forgotten_while_older_nodes_may_run() {
-    let state = after_many_deletions(Level::PLATFORM);
+    let state = after_many_deletions(Level::LISTENERS);
     assert_eq!(state.retired_groups.size(), RETIRED_GROUPS_MAX + 1);
     assert_eq!(state.forgotten_groups, None);
 }

@@ -31,13 +31,13 @@ fn key(state: &State, source: u8) -> Option<&str> {
 
 #[test]
 fn token_keys_are_refused_below_feature_level_10() {
-    let outcome = apply(&mut at_level(Level::PLATFORM), command(1, 1, "k"));
+    let outcome = apply(&mut at_level(Level::LISTENERS), command(1, 1, "k"));
     assert!(matches!(outcome, Err(MetadataRefusal::BelowLevel { .. })));
 }
 
 #[test]
 fn a_delayed_command_does_not_bring_back_a_withdrawn_key() {
-    let mut state = at_level(Level::SAFETY);
+    let mut state = at_level(Level::BUDGETS_AND_REPAIR);
     for (version, name) in [(1, "old"), (2, "new"), (2, "old"), (1, "old"), (4, "old")] {
         apply(&mut state, command(1, version, name)).unwrap();
     }
@@ -46,7 +46,7 @@ fn a_delayed_command_does_not_bring_back_a_withdrawn_key() {
 
 #[test]
 fn the_number_of_sources_and_the_size_of_their_keys_are_bounded() {
-    let mut state = at_level(Level::SAFETY);
+    let mut state = at_level(Level::BUDGETS_AND_REPAIR);
     for source in [2, 1, 3, 4, 5] {
         apply(&mut state, command(source, 1, "k")).unwrap();
     }
@@ -58,7 +58,7 @@ fn the_number_of_sources_and_the_size_of_their_keys_are_bounded() {
 
 #[test]
 fn golden_bytes_of_the_token_keys_section() {
-    let mut state = at_level(Level::SAFETY);
+    let mut state = at_level(Level::BUDGETS_AND_REPAIR);
     apply(&mut state, command(7, 1, "k")).unwrap();
     let snapshot = state.snapshot();
     let section = "0f000f00000001010707070707070707010e01016b";

@@ -38,7 +38,7 @@ fn config(state: &State, tag: u8) -> &TopicConfig {
 
 #[test]
 fn a_default_applies_to_old_and_new_topics_without_their_own_value() {
-    let mut state = at_level(Level::COMPATIBILITY);
+    let mut state = at_level(Level::TOPIC_DEFAULTS);
     let mut cursor = LayoutCursor::default();
     cursor.advance(&state);
     apply(&mut state, command("retention.ms", "5")).unwrap();
@@ -60,7 +60,7 @@ fn a_default_applies_to_old_and_new_topics_without_their_own_value() {
 
 #[test]
 fn settings_without_a_fixed_default_and_list_edits_follow_the_cluster() {
-    let mut state = at_level(Level::COMPATIBILITY);
+    let mut state = at_level(Level::TOPIC_DEFAULTS);
     for key in [
         "segment.bytes",
         "segment.ms",
@@ -86,7 +86,7 @@ fn settings_without_a_fixed_default_and_list_edits_follow_the_cluster() {
 
 #[test]
 fn defaults_are_valid_and_short() {
-    let mut state = at_level(Level::COMPATIBILITY);
+    let mut state = at_level(Level::TOPIC_DEFAULTS);
     let before = state.clone();
     for (key, value) in [
         ("key.index.enable", "true"),
@@ -105,7 +105,7 @@ fn defaults_are_valid_and_short() {
 
 #[test]
 fn defaults_and_large_batches_require_feature_level_11() {
-    let mut state = at_level(Level::SAFETY);
+    let mut state = at_level(Level::BUDGETS_AND_REPAIR);
     let outcome = apply(&mut state, command("retention.ms", "5"));
     assert!(matches!(outcome, Err(MetadataRefusal::BelowLevel { .. })));
     let raise = |state: &mut State| {
@@ -122,12 +122,12 @@ fn defaults_and_large_batches_require_feature_level_11() {
         max: 8 << 20,
     };
     assert_eq!(raise(&mut state), Err(as_released.into()));
-    raise(&mut at_level(Level::COMPATIBILITY)).unwrap();
+    raise(&mut at_level(Level::TOPIC_DEFAULTS)).unwrap();
 }
 
 #[test]
 fn golden_bytes_of_the_topic_defaults_section() {
-    let mut state = at_level(Level::COMPATIBILITY);
+    let mut state = at_level(Level::TOPIC_DEFAULTS);
     apply(&mut state, command("segment.ms", "5")).unwrap();
     let snapshot = state.snapshot();
     let section = "08000f00000001010a7365676d656e742e6d730135";

@@ -64,7 +64,7 @@ pub(crate) async fn restore(
         next_offset: offsets.end,
         ..PartitionState::default()
     };
-    if target.level >= Level::INTEGRITY {
+    if target.level >= Level::CONSISTENT_BACKUPS {
         state.restored_from = target.known;
     }
 

@@ -139,7 +139,7 @@ impl Silence {
 impl ActiveCoordinator {
     /// Begins to wait for the members of all loaded groups.
     pub(super) fn begin_silence(&mut self, state: &State) {
-        if state.level() < Level::COMPATIBILITY {
+        if state.level() < Level::TOPIC_DEFAULTS {
             return;
         }
         let members = self.groups.iter().flat_map(|(name, _)| {

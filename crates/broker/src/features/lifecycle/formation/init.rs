@@ -42,7 +42,7 @@ pub(crate) async fn init(lifecycle: &Lifecycle) -> Result<InitOutcome, Error> {
         return init_here(lifecycle).await;
     };
     let process = core.raft.process_at(founder);
-    if process.is_some_and(|process| process.levels.newest < Level::SAFETY) {
+    if process.is_some_and(|process| process.levels.newest < Level::BUDGETS_AND_REPAIR) {
         let reason = format!(
             "seed node {founder} runs an older release, which creates the cluster by itself"
         );

@@ -77,7 +77,7 @@ pub(in crate::features::lifecycle) async fn is_evident_from_metadata(core: &Core
         .filter(|it| *it != core.config.node_id);
     let is_older = controller
         .and_then(|it| core.raft.process_at(it))
-        .is_some_and(|it| it.levels.newest < Level::SAFETY);
+        .is_some_and(|it| it.levels.newest < Level::BUDGETS_AND_REPAIR);
     if !is_older || registered_start(core, &core.metadata.state()).is_none() {
         return false;
     }
@@ -119,7 +119,7 @@ async fn ask_peers(core: &Core) -> Evidence {
 }
 
 async fn ask(core: &Core, witness: NodeId) -> Option<Evidence> {
-    if core.raft.process_at(witness)?.levels.newest >= Level::SAFETY {
+    if core.raft.process_at(witness)?.levels.newest >= Level::BUDGETS_AND_REPAIR {
         let remembered = core.journal.starts().ranges().to_vec();
         let request = ClusterRequest::CheckStarts { remembered };
         match core.raft.cluster_call(witness, request, ANSWER).await {

@@ -76,7 +76,7 @@ async fn report_restored(
 ) -> Result<Option<ReplicaId>, NodeFailure> {
     let core = &lifecycle.core;
     // Every node marks its directory before the level rises, and a marked peer makes this node do so too.
-    let is_below_level = core.journal.level() < Level::SAFETY;
+    let is_below_level = core.journal.level() < Level::BUDGETS_AND_REPAIR;
     *lifecycle.restore.is_below_level.lock() = is_below_level;
     if is_below_level {
         return Ok(None);

@@ -141,7 +141,7 @@ impl AclDifferences {
             problems.push(problem("acl", true, text));
         }
 
-        if state.level() < Level::INTEGRITY && !self.missing.is_empty() {
+        if state.level() < Level::CONSISTENT_BACKUPS && !self.missing.is_empty() {
             let text = "ACLs that are copied below feature level 17 count as local, so a revocation does not remove them";
             problems.push(problem("acl", false, text));
         }

@@ -33,7 +33,7 @@ impl Standby {
             at_ms: 1,
         });
         standby.apply(Command::RaiseLevel {
-            level: Level::INTEGRITY,
+            level: Level::CONSISTENT_BACKUPS,
             at_ms: 1,
         });
         standby

@@ -48,7 +48,7 @@ impl<'a> View<'a> {
 
     /// Whether all nodes know how to copy queues, trims and deletions.
     pub(super) fn is_at_level(&self) -> bool {
-        self.state.level() >= Level::INTEGRITY
+        self.state.level() >= Level::CONSISTENT_BACKUPS
     }
 
     pub(super) fn includes(&self, topic_id: &TopicId) -> bool {

@@ -35,7 +35,7 @@ impl Mirrored {
         source_start: Offset,
     ) -> Result<(), Error> {
         // An older controller sends no trims.
-        if mirroring.core.metadata.state().level() < Level::INTEGRITY {
+        if mirroring.core.metadata.state().level() < Level::CONSISTENT_BACKUPS {
             return self.trim_before(source_start).await;
         }
 

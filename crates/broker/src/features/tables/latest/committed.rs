@@ -87,7 +87,7 @@ async fn find_after_commits(
         return changes::find(&tables.core, replica, request).await;
     }
     let writers = search.open_writers();
-    if !writers.is_empty() && tables.core.feature_level() >= Level::COMPATIBILITY {
+    if !writers.is_empty() && tables.core.feature_level() >= Level::TOPIC_DEFAULTS {
         let give_up_at = (!request.is_linearizable)
             .then(|| tables.core.env.clock.now() + OPTIONAL_QUESTIONS_LIMIT);
         for chunk in writers.chunks(CONCURRENT_QUESTIONS) {

@@ -93,7 +93,7 @@ async fn compaction_keeps_what_a_repair_has_aborted_until_its_transaction_has_ti
     })
     .await;
     eventually("the newest feature level", async || {
-        cluster.broker(1).metadata_state().level() >= Level::SAFETY
+        cluster.broker(1).metadata_state().level() >= Level::BUDGETS_AND_REPAIR
     })
     .await;
     let key = key_of(&create(&cluster.broker(1), "table", &COMPACTED).await, 0);

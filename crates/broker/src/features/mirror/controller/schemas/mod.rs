@@ -121,7 +121,7 @@ async fn pass(
     known: &mut Known,
 ) -> Result<Vec<String>, String> {
     let core = &mirroring.core;
-    if core.metadata.state().level() < Level::INTEGRITY {
+    if core.metadata.state().level() < Level::CONSISTENT_BACKUPS {
         return Ok(Vec::new());
     }
     let Some(source) = mirroring.source_registry(name).await? else {
