@@ -2,7 +2,7 @@
 
     python training.py PROGRAM
 
-The program writes its profiles where $LLVM_PROFILE_FILE says. The loads differ from those of scripts/compare in
+The program writes its profiles where $LLVM_PROFILE_FILE says. The loads differ from those of scripts/bench compare in
 their producers, records and partition counts, so that it measures what other applications gain.
 
 Invariant: a record that does not arrive fails the training, because a profile of failures would optimize the wrong code.

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from drills.cluster import check, until
+from launcher.cluster import check, until
 
 from .guide import blocks
 from .servers import PROXY_PORT, AppServer

@@ -18,8 +18,8 @@ from typing import Any, ClassVar
 import jwt
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from deploy.tools import run
-from drills.cluster import Cluster, check, until
 from launcher import floe_binary
+from launcher.cluster import Cluster, check, until
 
 CACHE = Path(os.environ["FLOE_APPS_CACHE"])
 # The nodes use the first 50 ports, and each app server two of the next 30.

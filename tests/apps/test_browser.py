@@ -6,7 +6,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, ClassVar
 
 from browser.browser import LIMIT_MS, chromium
-from drills.cluster import until
+from launcher.cluster import until
 
 from .nginx import nginx
 from .servers import ORIGIN, PAGE_PORT, TOPIC, AppsTest, grant

@@ -14,8 +14,8 @@ from typing import Any
 import httpx
 from confluent_kafka import Consumer, TopicPartition
 from deploy.tools import run
-from drills.cluster import until
 from httpx_sse import connect_sse
+from launcher.cluster import until
 
 from .nginx import nginx
 from .servers import CACHE, LIMIT_S, TOPIC, AppServer, AppsTest, bearer, grant

@@ -5,8 +5,8 @@ import subprocess
 import urllib.request
 
 from deploy.tools import run
-from drills.cluster import until
 from launcher import floe_binary
+from launcher.cluster import until
 
 from apps.servers import LIMIT_S, TOPIC, Backend, bearer, grant
 from apps.wire import WireTest, request

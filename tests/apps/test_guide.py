@@ -11,8 +11,8 @@ from pathlib import Path
 
 from browser.browser import Visitor, chromium
 from deploy.tools import run
-from drills.cluster import until
 from launcher import address, floe_binary
+from launcher.cluster import until
 
 from .guide import blocks
 from .servers import BASE_PORT, CACHE, ORIGIN, PAGE_PORT, is_served, keep_logs

@@ -9,7 +9,7 @@ import time
 from collections import Counter
 
 from deploy.tools import run
-from drills.cluster import until
+from launcher.cluster import until
 
 from apps.servers import LIMIT_S, TOPIC
 from apps.wire import POST, WireTest, request

@@ -6,8 +6,8 @@ import unittest
 from pathlib import Path
 
 from deploy.page import PASSWORD, secured_cluster, start
-from drills.cluster import Cluster
 from launcher import PORTS_PER_NODE, free_base_port
+from launcher.cluster import Cluster
 
 from browser.browser import Visitor, chromium
 from browser.dev import HOSTILE

@@ -6,8 +6,8 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from drills.cluster import Cluster
 from launcher import free_base_port
+from launcher.cluster import Cluster
 
 from browser.browser import Visitor, chromium
 from browser.dev import Dev

@@ -8,8 +8,8 @@ import unittest
 from pathlib import Path
 
 from deploy.page import PASSWORD, secured_cluster, start
-from drills.cluster import Cluster
 from launcher import PORTS_PER_NODE, free_base_port
+from launcher.cluster import Cluster
 from playwright.sync_api import Browser
 
 from browser.browser import Visitor, chromium

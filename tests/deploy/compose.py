@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from drills.cluster import until
+from launcher.cluster import until
 
 from .container import Container
 from .engine import EngineTest, get, is_served

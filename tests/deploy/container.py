@@ -12,12 +12,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from drills.cluster import until
+from launcher.cluster import until
 
 from .network import Network
 from .tools import run
 
-IMAGE_USER_ID = 10001
 ENTRYPOINT = "/usr/bin/floe"
 DEVICES = ("/dev/null", "/dev/urandom")
 

@@ -7,7 +7,7 @@ import urllib.error
 import urllib.request
 from typing import Any
 
-from drills.cluster import until
+from launcher.cluster import until
 
 from .chart import CHART, IMAGE, NAMESPACE, Values
 from .tools import DeployTest, run

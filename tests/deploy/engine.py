@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from drills.cluster import until
+from launcher.cluster import until
 
 from .container import Container, Mount, Spec, add_mount_points
 from .network import Address, Forwarder, Network

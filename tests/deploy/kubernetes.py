@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from drills.cluster import until
+from launcher.cluster import until
 
 from .chart import NAMESPACE, Values, of_kind, render
 from .container import Container, Mount, Spec

@@ -5,7 +5,7 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
-from drills.cluster import Cluster, until
+from launcher.cluster import Cluster, until
 
 from .tools import ROOT, floe_binary, run
 

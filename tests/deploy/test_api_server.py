@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from drills.cluster import until
+from launcher.cluster import until
 
 from .chart import APP_SERVERS, BUCKETS, NAMESPACE, VARIANTS, of_kind, render
 from .control_plane import PODS, ControlPlaneTest

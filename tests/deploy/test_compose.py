@@ -3,7 +3,7 @@
 import json
 import subprocess
 
-from drills.cluster import until
+from launcher.cluster import until
 
 from .app_client import CREATE_TOPIC, SIGN_TOKEN, check_round_trip
 from .compose import ComposeTest

@@ -10,7 +10,7 @@ import ssl
 import subprocess
 from pathlib import Path
 
-from drills.cluster import until
+from launcher.cluster import until
 
 from .container import Container, Mount
 from .engine import DATA_DIR, VERSION, EngineTest, is_served

@@ -2,7 +2,7 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
-from drills.cluster import until
+from launcher.cluster import until
 
 from .chart import NAMESPACE, SMALL, Values
 from .container import build_image

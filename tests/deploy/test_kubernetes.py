@@ -11,7 +11,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from drills.cluster import until
+from launcher.cluster import until
 
 from .app_client import CREATE_TOPIC, SIGN_TOKEN, check_round_trip
 from .chart import APPS, BUCKETS, REGISTRY, SECURED, SMALL, VARIANTS, Values

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AclBinding, AclBindingFilter, NewTopic
-from drills.cluster import until
+from launcher.cluster import until
 
 from .kafka_site import LIMIT_S, Site
 from .page import PASSWORD, Page, client_settings, secured_cluster, start

@@ -19,7 +19,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
-from drills.cluster import Cluster, until
+from launcher.cluster import Cluster, until
 
 from .app_client import CREATE_TOPIC, SIGN_TOKEN, check_round_trip
 from .engine import is_served

@@ -23,7 +23,7 @@ from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 from confluent_kafka import Consumer, KafkaError, Producer
-from drills.cluster import until
+from launcher.cluster import until
 
 from .tools import LIMIT_S, floe_binary, run
 

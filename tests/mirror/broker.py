@@ -10,12 +10,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from compare.clusters import TIED, Kafka
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 from deploy.tools import run
-from drills.cluster import check
-from launcher import ROOT, floe_binary
+from launcher import ROOT, TIED, floe_binary
+from launcher.cluster import check
+from launcher.kafka import CLUSTER_ID
 
 from .install import BROKER_JARS, FIRST_PORT, KAFKA, KAFKA_JARS, LOGS
 from .sites import LIMIT_S, MirrorSite, eventually, finish
@@ -115,7 +115,7 @@ class Broker:
         if KAFKA < (3, 0):
             self.zookeeper = self._start_zookeeper()
         else:
-            run(*java(SMALL_JVM, "kafka.tools.StorageTool", "format", "-t", Kafka.CLUSTER_ID, "-c", self.settings, jars=BROKER_JARS))
+            run(*java(SMALL_JVM, "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", self.settings, jars=BROKER_JARS))
         self._start()
 
         for user, mechanism in USERS.items():

@@ -7,16 +7,16 @@ import subprocess
 import sys
 from pathlib import Path
 
-from compare.install import LIMIT_S, kafka_classpath
 from harness.clients import Layout, all_clients
 from harness.install import provide
 from launcher import ROOT, floe_binary
+from launcher.kafka import LIMIT_S, kafka_classpath
 
 LAYOUT = Layout(str(ROOT))
 CACHE = Path(LAYOUT.cached("mirror"))
 CLIENTS = {client.name: client for client in all_clients(LAYOUT, floe_binary())[0]}
 READERS = ("confluent-kafka", "java", "franz-go", "kafka-python", "aiokafka", "kafkajs")
-# The newest broker and the tools are those that tests/compare measures, and MirrorMaker is that of the deployment tests.
+# The newest broker and the tools are those that tests/bench/compare measures, and MirrorMaker is that of the deployment tests.
 KAFKA_JARS, MIRROR_MAKER_JARS = CACHE / "kafka", CACHE / "mirror-maker"
 # The broker that this process tests, such as (2, 8).
 VERSION = os.environ.get("FLOE_MIRROR_KAFKA", "4.4")

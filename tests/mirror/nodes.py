@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from deploy import page
-from drills.cluster import Cluster, DrillFailure
 from launcher import NODES, floe_binary, free_base_port
+from launcher.cluster import CheckFailure, Cluster
 
 from .install import FIRST_PORT
 from .sites import LIMIT_S, MirrorSite, eventually
@@ -87,9 +87,9 @@ class Floe(Cluster):
     def _showing_status(self) -> Iterator[None]:
         try:
             yield
-        except DrillFailure as failure:
+        except CheckFailure as failure:
             status = self.attempt("mirror", "status")
-            raise DrillFailure(f"{failure}\n{status.stdout[:3000]}{status.stderr}{self.attempt('doctor').stdout}") from None
+            raise CheckFailure(f"{failure}\n{status.stdout[:3000]}{status.stderr}{self.attempt('doctor').stdout}") from None
 
     def copied_bytes(self) -> list[float]:
         """Returns what each node has copied since it was started."""

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from deploy.tools import run
-from drills.cluster import check, until
+from launcher.cluster import check, until
 
 from .broker import PLAIN, SMALL_JVM, java
 from .nodes import Floe

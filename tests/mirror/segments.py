@@ -1,12 +1,14 @@
 """Changes a segment file of a stopped Kafka broker in ways that the broker itself does not notice."""
 
+# mypy: disable-error-code="import-not-found"
+
 import gzip
 import struct
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
 
-from drills.kafka_records import crc32c
+from harness.wire import crc32c
 
 # Positions in a record batch. The length counts the bytes after it, and so does the CRC.
 LENGTH_END, CRC_START, CRC_END = 12, 17, 21

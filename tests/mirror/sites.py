@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AclBinding, AclBindingFilter, NewTopic, OffsetSpec
 from deploy.kafka_site import Site
-from drills.cluster import check, until
+from launcher.cluster import check, until
 
 LIMIT_S = 90
 # The resource's type, name and pattern type, and the principal, host, operation and permission.

@@ -65,7 +65,7 @@ class Topics(KafkaTest):
 
         for site in (floe.site, self.kafka):
             site.create("both.odd")
-        self.assertIn("'both.odd' is not copied", floe.attempt("mirror", "verify", "old", "--all").stderr)
+        self.assertIn("'both.odd' is not copied", self.refusal(floe, "mirror", "verify", "old", "--all"))
         refusal = self.refusal(floe, "mirror", "promote", "old", "--all", "--idle", "1s")
         self.assertIn("'both.odd' is not copied", refusal)
         self.assertNotIn("move the producers now", refusal)
@@ -121,7 +121,7 @@ class Access(KafkaTest):
 
         self.assertIn("withheld 1 ACL", self.refusal(self.floe, "mirror", "acls", "old", "--apply"))
         self.assertEqual(differences(self.floe), {("bob", "withheld")})
-        self.assertEqual({row["user"] for row in self.floe.ask("acl", "list")}, {"ann", "4711"})
+        self.assertEqual({row["user"] for row in self.floe.ask("acl", "list")}, {"ann", "4711", "floe-mirror-placeholder"})
 
     def test_check_finds_that_kafka_admits_users_without_an_acl(self) -> None:
         topic = "open-orders"
@@ -200,6 +200,7 @@ class Standby(FloeTest):
         old.end()
         self.await_problem("cannot reach")
         self.await_problem("only this cluster had some that allow 'auditor'")
+        self.await_problem("the copied ACLs that allow 'intern' cannot be compared")
         self.assertRegex(self.refusal(new, "mirror", "failover", "old", "--all"), f"{revoked}.* acl remove")
 
     def test_validation_follows_once_the_registry_has_a_subject(self) -> None:

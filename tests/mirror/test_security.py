@@ -128,8 +128,10 @@ class Security(KafkaTest):
             applied = self.floe.attempt("mirror", "acls", "old", "--apply")
             self.assertEqual(applied.returncode, 0, applied.stderr)
             self.assertIn("ANONYMOUS", applied.stderr)
+            self.assertIn("floe-mirror-placeholder", applied.stderr)
         finally:
             self.kafka.remove_acls(refused)
+        self.floe.run("mirror", "acls", "old", "--apply")
         eventually(lambda: self.floe.site.acls() == self.kafka.acls(), "both sides have the same ACLs")
         self.assertEqual(self.floe.ask("mirror", "acls", "old"), [])
 

@@ -179,7 +179,7 @@ class Schemas(SingleNodes):
     def test_a_large_registry_follows_with_few_requests(self) -> None:
         new, registry = self.new, self.start_registry()
         ids = {registry.add(f"s{number:03}") for number in range(100)}
-        registry.add("contract", ruleSet={"domainRules": [{"type": "ENCRYPT"}]})
+        contract = registry.add("contract", ruleSet={"domainRules": [{"type": "ENCRYPT"}]})
         password = new.sources / "password"
         password.write_text("wrong")
         url = f"https://127.0.0.1:{registry.server_port}"
@@ -197,6 +197,11 @@ class Schemas(SingleNodes):
         newest = registry.add("s099")
         eventually(lambda: newest in schema_ids(new), "the new version is copied")
         self.assertNotIn("/subjects/s098/versions", registry.requests)
+
+        self.assertIn("schemas are missing", self.refusal(new, "mirror", "promote", "old", "--all"))
+        registry.documents["/subjects"].remove("contract")
+        del registry.documents[f"/schemas/ids/{contract}/subjects"]
+        eventually(lambda: not problems(new), "no schema is missing")
 
         newest = registry.add("s099")
         new.run("mirror", "promote", "old", "--all", "--idle", "100ms")

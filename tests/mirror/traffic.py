@@ -9,7 +9,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 from confluent_kafka import KafkaException
-from drills.cluster import check
+from launcher.cluster import check
 
 from .sites import LIMIT_S, MirrorSite
 

@@ -17,8 +17,8 @@ from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerialize
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
-from drills.cluster import check
 from google.protobuf.json_format import MessageToDict, ParseDict
+from launcher.cluster import check
 from shop.order_pb2 import Events
 
 from .case import documents, lines

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from drills.cluster import Cluster, check
 from launcher import LISTENERS, NODES, PORTS_PER_NODE, floe_binary, free_base_port
+from launcher.cluster import Cluster, check
 
 LIMIT_S = 90
 

@@ -9,7 +9,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from drills.cluster import until
+from launcher.cluster import until
 
 from .case import USAGE, FloeTest, avro_record, documents, framed, lines
 from .nodes import LIMIT_S, parent_of

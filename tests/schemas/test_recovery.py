@@ -3,7 +3,7 @@
 import shutil
 import subprocess
 
-from drills.cluster import until
+from launcher.cluster import until
 
 from .case import FloeTest, avro_record
 from .nodes import LIMIT_S

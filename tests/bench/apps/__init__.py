@@ -1,0 +1,1 @@
+"""Measures the app server, with the servers of tests/apps."""

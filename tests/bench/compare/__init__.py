@@ -1,0 +1,1 @@
+"""Compares Floe with Apache Kafka, NATS JetStream and a minimal replicated log; scripts/bench compare starts it."""

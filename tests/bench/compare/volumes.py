@@ -1,0 +1,130 @@
+"""Block devices with a limited throughput, like cloud volumes.
+
+nbdkit serves a sparse file at that rate, nbdfuse presents it as a file, and a loop device on that file carries ext4.
+`remove` asks the kernel which of these layers exist, so it also cleans up after a run that failed or was killed.
+"""
+
+import contextlib
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+from launcher import Unavailable
+
+from .clusters import NODES, wait_until
+from .interruption import held_back
+from .tools import ToolFailed
+
+MB_PER_S, WRITE_DELAY_MS = 30, 1
+SIZE_BYTES, SECTOR_BYTES = 12 << 30, 512
+# The page cache may absorb only some seconds of writes, so that the warm-up reaches the sustained rate.
+DIRTY_BYTES_MAX = 256 << 20
+PACKAGES = {"nbdkit": "nbdkit", "nbdfuse": "libnbd-bin", "mkfs.ext4": "e2fsprogs", "losetup": "mount"}
+BLOCK_DEVICES = Path("/sys/class/block")
+LIMIT_S = 120
+
+
+def check_requirements() -> None:
+    if missing := [package for tool, package in PACKAGES.items() if not shutil.which(tool)]:
+        raise Unavailable(f"the table disk needs more tools: apt-get install {' '.join(missing)}")
+    if os.geteuid() != 0 or not all(map(os.path.exists, ("/dev/fuse", "/dev/loop-control"))):
+        raise Unavailable("the table disk mounts file systems, so it needs root, FUSE and loop devices")
+    if not any(Path("/sys/class/bdi").glob("*/max_bytes")):
+        raise Unavailable("the table disk needs Linux 6.2 or later, to limit the page cache of each volume")
+
+
+def _try(*command: str | Path) -> subprocess.CompletedProcess[str]:
+    """A separate session keeps Ctrl-C from the command."""
+    return subprocess.run(
+        command, check=False, capture_output=True, text=True, input="", timeout=LIMIT_S, start_new_session=True
+    )
+
+
+def _run(*command: str | Path) -> str:
+    done = _try(*command)
+    if done.returncode != 0:
+        raise ToolFailed(f"{command[0]} failed: {done.stderr.strip()}")
+    return done.stdout.strip()
+
+
+def _unmount(path: Path) -> None:
+    """Retries, because a killed node and a detached loop device release their files with a delay."""
+    if _try("findmnt", "--mountpoint", path).returncode == 0:
+        wait_until(lambda: _try("umount", path).returncode == 0, f"{path} can be unmounted")
+
+
+class Volume:
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory.resolve()
+        self.mount_point, self.export = self.directory / "mount", self.directory / "fuse" / "disk"
+        # Kafka refuses a directory that contains lost+found.
+        self.data = self.mount_point / "data"
+        self.device = ""
+        self._server: subprocess.Popen[bytes] | None = None
+
+    def create(self) -> None:
+        self.mount_point.mkdir(parents=True)
+        self.export.parent.mkdir()
+        image = self.directory / "image"
+        with image.open("wb") as file:
+            file.truncate(SIZE_BYTES)
+        # Lazy initialization would write to the volume during the measurement.
+        _run("mkfs.ext4", "-q", "-E", "lazy_itable_init=0,lazy_journal_init=0", image)
+        self._serve(image)
+        self.device = Path(_run("losetup", "--find", "--show", "--direct-io=on", self.export)).name
+        (BLOCK_DEVICES / self.device / "bdi/strict_limit").write_text("1")
+        (BLOCK_DEVICES / self.device / "bdi/max_bytes").write_text(str(DIRTY_BYTES_MAX))
+        _run("mount", f"/dev/{self.device}", self.mount_point)
+        self.data.mkdir()
+
+    def _serve(self, image: Path) -> None:
+        """Both programs exit when the export is unmounted. They ignore flushes, which would measure the real disk."""
+        ready, log = self.directory / "pid", self.directory / "log"
+        nbdkit = ["nbdkit", "--exit-with-parent", "--filter=rate", "--filter=delay", "--filter=fua", "file"]
+        settings = [f"file={image}", f"rate={MB_PER_S * 8_000_000}", f"wdelay={WRITE_DELAY_MS}ms", "fuamode=discard"]
+        command = ["nbdfuse", "--pidfile", str(ready), str(self.export), "--socket-activation", *nbdkit, *settings]
+        with log.open("wb") as output:
+            self._server = server = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
+            )
+        wait_until(lambda: ready.exists() or server.poll() is not None, "nbdfuse has started")
+        if server.poll() is not None:
+            raise ToolFailed(f"nbdfuse did not start: {log.read_text().strip()}")
+
+    def written_mb(self) -> float:
+        return int((BLOCK_DEVICES / self.device / "stat").read_text().split()[6]) * SECTOR_BYTES / 1e6
+
+    def remove(self) -> None:
+        # Unmounting need not write the cached data of deleted files.
+        shutil.rmtree(self.data, ignore_errors=True)
+        _unmount(self.mount_point)
+        for device in _run("losetup", "--noheadings", "--output", "NAME", "--associated", self.export).split():
+            # The limits would otherwise apply to the next user of the loop device.
+            (BLOCK_DEVICES / Path(device).name / "bdi/strict_limit").write_text("0")
+            (BLOCK_DEVICES / Path(device).name / "bdi/max_ratio").write_text("100")
+            _run("losetup", "--detach", device)
+        _unmount(self.export.parent)
+        if self._server:
+            try:
+                self._server.wait(LIMIT_S)
+            finally:
+                self._server.kill()
+        shutil.rmtree(self.directory, ignore_errors=True)
+
+
+@contextlib.contextmanager
+def mounted(directory: Path) -> Iterator[dict[int, Volume]]:
+    """An empty volume for each node. A volume that cannot be removed does not prevent the removal of the others."""
+    volumes = {node: Volume(directory / f"volume-{node}") for node in NODES}
+    try:
+        for volume in volumes.values():
+            with held_back():
+                volume.remove()
+                volume.create()
+        yield volumes
+    finally:
+        with held_back(), contextlib.ExitStack() as removals:
+            for volume in volumes.values():
+                removals.callback(volume.remove)

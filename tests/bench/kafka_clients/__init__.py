@@ -1,0 +1,1 @@
+"""Measures Floe with the Kafka clients of tests/clients."""

@@ -1,0 +1,1 @@
+"""Measures mirrors, with the servers of tests/mirror."""

@@ -1,1 +1,0 @@
-"""Compares Floe with Apache Kafka, NATS JetStream and a minimal replicated log; scripts/compare starts it."""
