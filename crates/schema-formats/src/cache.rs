@@ -17,27 +17,43 @@ const BYTES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub(crate) struct Cache {
     /// The most recently used entry is the first.
-    entries: VecDeque<(ResolvedSchema, Arc<Parsed>)>,
+    entries: VecDeque<Entry>,
+}
+
+struct Entry {
+    source: ResolvedSchema,
+    parsed: Arc<Parsed>,
 }
 
 impl Cache {
     pub(crate) fn parsed(&mut self, source: &ResolvedSchema) -> Result<Arc<Parsed>, Invalid> {
-        let position = self.entries.iter().position(|(key, _)| key == source);
+        let position = self
+            .entries
+            .iter()
+            .position(|entry| entry.source == *source);
         let parsed = match position.and_then(|position| self.entries.remove(position)) {
-            Some((_, parsed)) => parsed,
+            Some(entry) => entry.parsed,
             None => Arc::new(Parsed::new(source)?),
         };
+
         if text_bytes(source) <= BYTES_MAX {
-            self.entries.push_front((source.clone(), parsed.clone()));
+            self.entries.push_front(Entry {
+                source: source.clone(),
+                parsed: Arc::clone(&parsed),
+            });
         }
         while self.entries.len() > ENTRIES_MAX || self.bytes() > BYTES_MAX {
             self.entries.pop_back();
         }
+
         Ok(parsed)
     }
 
     fn bytes(&self) -> usize {
-        self.entries.iter().map(|(key, _)| text_bytes(key)).sum()
+        self.entries
+            .iter()
+            .map(|entry| text_bytes(&entry.source))
+            .sum()
     }
 }
 

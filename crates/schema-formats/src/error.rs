@@ -82,6 +82,7 @@ pub(crate) fn clipped(text: String) -> String {
     if text.len() <= PART_BYTES_MAX {
         return text;
     }
+
     let end = (0..=PART_BYTES_MAX).rfind(|end| text.is_char_boundary(*end));
     format!("{}...", &text[..end.unwrap_or(0)])
 }

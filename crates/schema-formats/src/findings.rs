@@ -15,11 +15,15 @@ const FINDINGS_MAX: usize = 20;
 
 /// The reasons why a reader cannot read a writer's records.
 #[derive(Clone, Default)]
-pub(crate) struct Findings(Vec<Invalid>);
+pub(crate) struct Findings {
+    reasons: Vec<Invalid>,
+}
 
 impl Findings {
     pub(crate) fn at(place: impl Display, reason: impl Display) -> Self {
-        Self(vec![Invalid::at(place, reason)])
+        Self {
+            reasons: vec![Invalid::at(place, reason)],
+        }
     }
 
     /// A finding whose place [`Findings::or_at`] adds.
@@ -28,33 +32,37 @@ impl Findings {
     }
 
     pub(crate) fn add(&mut self, place: impl Display, reason: impl Display) {
-        if self.0.len() < FINDINGS_MAX {
+        if self.reasons.len() < FINDINGS_MAX {
             self.merge(Self::at(place, reason));
         }
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
-        for finding in other.0 {
-            if self.0.len() < FINDINGS_MAX && !self.0.contains(&finding) {
-                self.0.push(finding);
+        for finding in other.reasons {
+            if self.reasons.len() < FINDINGS_MAX && !self.reasons.contains(&finding) {
+                self.reasons.push(finding);
             }
         }
     }
 
+    /// Sets the place of each finding that has none.
     pub(crate) fn or_at(self, place: &str) -> Self {
-        Self(self.0.into_iter().map(|it| it.or_at(place)).collect())
+        let placed = self.reasons.into_iter().map(|reason| reason.or_at(place));
+        Self {
+            reasons: placed.collect(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.reasons.is_empty()
     }
 
     pub(crate) fn into_messages(self) -> Vec<String> {
-        self.0.iter().map(Invalid::to_string).collect()
+        self.reasons.iter().map(Invalid::to_string).collect()
     }
 
     fn bytes(&self) -> usize {
-        self.0.iter().map(Invalid::bytes).sum()
+        self.reasons.iter().map(Invalid::bytes).sum()
     }
 }
 
@@ -74,26 +82,34 @@ impl<K: Copy + Ord> Memo<K> {
     /// Returns the known result. Without one, the caller compares the pair and calls [`Memo::finish`].
     pub(crate) fn start(&mut self, pair: K) -> Result<Option<Findings>, Limit> {
         self.budget.spend(1)?;
+
         if let Some(findings) = self.incompatible.get(&pair) {
             self.budget.spend_bytes(findings.bytes())?;
             return Ok(Some(findings.clone()));
         }
-        if !self.compatible.insert(pair) {
+
+        // The pair counts as compatible while it is being compared, which ends recursion.
+        let is_new = self.compatible.insert(pair);
+        if !is_new {
             return Ok(Some(Findings::default()));
         }
+
         deeper(self.open.len(), WALK_DEPTH_MAX)?;
         self.open.push(self.history.len());
         self.history.push(pair);
         Ok(None)
     }
 
+    /// Records the result of the innermost comparison in progress.
     pub(crate) fn finish(&mut self, pair: K, findings: Findings) -> Result<Findings, Limit> {
         if let Some(position) = self.open.pop()
             && !findings.is_empty()
         {
+            // The successes since this comparison started may have relied on it.
             for assumed in self.history.drain(position..) {
                 self.compatible.remove(&assumed);
             }
+
             self.budget.spend_bytes(findings.bytes())?;
             self.incompatible.insert(pair, findings.clone());
         }

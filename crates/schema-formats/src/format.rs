@@ -27,16 +27,21 @@ enum Format {
 
 impl Parsed {
     pub(crate) fn new(source: &ResolvedSchema) -> Result<Self, Invalid> {
-        let (format, normal_form) =
-            match source.schema_type {
-                SchemaType::Avro => {
-                    avro::parse(source).map(|(schema, normal)| (Format::Avro(schema), normal))
-                }
-                SchemaType::Protobuf => protobuf::parse(source)
-                    .map(|(schema, normal)| (Format::Protobuf(schema), normal)),
-                SchemaType::Json => json_schema::parse(source)
-                    .map(|(schema, normal)| (Format::Json(schema), normal)),
-            }?;
+        let (format, normal_form) = match source.schema_type {
+            SchemaType::Avro => {
+                let (schema, normal_form) = avro::parse(source)?;
+                (Format::Avro(schema), normal_form)
+            }
+            SchemaType::Protobuf => {
+                let (schema, normal_form) = protobuf::parse(source)?;
+                (Format::Protobuf(schema), normal_form)
+            }
+            SchemaType::Json => {
+                let (schema, normal_form) = json_schema::parse(source)?;
+                (Format::Json(schema), normal_form)
+            }
+        };
+
         Ok(Self {
             digest: Sha256::digest(normal_form).into(),
             schema_type: source.schema_type,
@@ -82,6 +87,7 @@ impl Parsed {
                 self.schema_type, writer.schema_type
             ))),
         };
+
         let findings = findings.unwrap_or_else(|limit| {
             Findings::unplaced(format!(
                 "the reader's schema and the writer's schema are too complex to compare: {limit}"
@@ -160,13 +166,16 @@ fn convert_each<I: AsRef<[u8]>, O: AsRef<[u8]>>(
         if input.as_ref().len() > RECORD_BYTES_MAX {
             return Err(Limit::RecordSize.into());
         }
+
         let output = convert(input)?;
         if output.as_ref().len() > RECORD_BYTES_MAX {
             return Err(Limit::RecordSize.into());
         }
+
         total += output.as_ref().len();
         Ok(output)
     };
+
     inputs
         .iter()
         .map(|input| convert_one(input).map_err(|invalid| invalid.to_string()))

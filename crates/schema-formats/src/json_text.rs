@@ -27,6 +27,7 @@ pub(crate) fn compact(bytes: &[u8]) -> Result<String, Invalid> {
         let place = format!("byte {}", error.valid_up_to());
         Invalid::at(place, "the text is not valid UTF-8")
     })?;
+
     let mut compacted = String::with_capacity(text.len());
     scan(text, |scanned| compacted.push(scanned.character))?;
     serde_json::from_str::<IgnoredAny>(text).map_err(|error| syntax_error(&error))?;
@@ -59,7 +60,10 @@ struct Scanned {
 
 /// Checks the nesting, and passes on every character except the whitespace between tokens.
 fn scan(text: &str, mut keep: impl FnMut(Scanned)) -> Result<(), Invalid> {
-    let (mut depth, mut in_string, mut escaped) = (0usize, false, false);
+    let mut depth: usize = 0;
+    let mut in_string = false;
+    let mut escaped = false;
+
     for (offset, character) in text.char_indices() {
         match character {
             _ if escaped => escaped = false,
@@ -74,6 +78,7 @@ fn scan(text: &str, mut keep: impl FnMut(Scanned)) -> Result<(), Invalid> {
             ']' | '}' => depth = depth.saturating_sub(1),
             _ => {}
         }
+
         keep(Scanned {
             character,
             offset,
@@ -85,16 +90,21 @@ fn scan(text: &str, mut keep: impl FnMut(Scanned)) -> Result<(), Invalid> {
 
 /// The place of a byte offset in any source text.
 pub(crate) fn line_and_column(text: &str, offset: usize) -> String {
-    let mut lines = text.as_bytes()[..offset].rsplit(|byte| *byte == b'\n');
-    let column = lines.next().map_or(0, <[u8]>::len) + 1;
-    format!("line {}, column {column}", lines.count() + 1)
+    let mut lines_backwards = text.as_bytes()[..offset].rsplit(|byte| *byte == b'\n');
+    let column = lines_backwards.next().map_or(0, <[u8]>::len) + 1;
+    let line = lines_backwards.count() + 1;
+    format!("line {line}, column {column}")
 }
 
 pub(crate) fn syntax_error(error: &serde_json::Error) -> Invalid {
-    let (line, column) = (error.line(), error.column());
+    let line = error.line();
+    let column = error.column();
+
+    // The library appends the place to its message.
     let message = error.to_string();
     let suffix = format!(" at line {line} column {column}");
     let reason = message.strip_suffix(&suffix).unwrap_or(&message);
+
     let place = format!("line {line}, column {column}");
     if error.is_data() {
         Invalid::at(place, reason)
@@ -113,18 +123,21 @@ pub(crate) fn canonical(value: &Value) -> String {
         Value::Object(members) => {
             let mut members: Vec<_> = members.iter().collect();
             members.sort_by_key(|(key, _)| *key);
+
             let members: Vec<_> = members
                 .into_iter()
                 .map(|(key, value)| format!("{}:{}", Value::from(key.as_str()), canonical(value)))
                 .collect();
             format!("{{{}}}", members.join(","))
         }
-        Value::Number(number) if number.is_f64() => match number.as_f64().unwrap_or_default() {
-            float if float.fract() == 0.0 && float.abs() <= EXACT_INTEGER_MAX => {
+        Value::Number(number) if number.is_f64() => {
+            let float = number.as_f64().unwrap_or_default();
+            if float.fract() == 0.0 && float.abs() <= EXACT_INTEGER_MAX {
                 (float as i64).to_string()
+            } else {
+                format!("{float:e}")
             }
-            float => format!("{float:e}"),
-        },
+        }
         _ => value.to_string(),
     }
 }
@@ -215,6 +228,7 @@ impl Writer {
         if self.text.len() + token.len() > RECORD_BYTES_MAX {
             return Err(Limit::RecordSize.into());
         }
+
         if self.needs_comma() {
             self.text.push(',');
         }

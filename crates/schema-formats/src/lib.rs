@@ -85,15 +85,18 @@ impl Parsers {
         reader: &ResolvedSchema,
         writer: &ResolvedSchema,
     ) -> Result<Vec<String>, Invalid> {
-        let (new, old) = (self.cache.parsed(reader)?, self.cache.parsed(writer)?);
+        let parsed_reader = self.cache.parsed(reader)?;
+        let parsed_writer = self.cache.parsed(writer)?;
+
         // Equal schemas are compatible even if they are too complex to compare.
         if reader.schema_type == writer.schema_type
-            && new.digest == old.digest
+            && parsed_reader.digest == parsed_writer.digest
             && reader.imports == writer.imports
         {
             return Ok(Vec::new());
         }
-        Ok(new.compare(&old).into_messages())
+
+        Ok(parsed_reader.compare(&parsed_writer).into_messages())
     }
 }
 

@@ -2,37 +2,43 @@
 
 /// The text with spaces instead of comments, so that places stay the same, or `None` if it has no comments.
 pub(crate) fn without_comments(text: &str) -> Option<String> {
-    let (mut plain, mut rest) = (String::with_capacity(text.len()), text);
+    let mut plain = String::with_capacity(text.len());
+    let mut rest = text;
+
     while let Some(start) = rest.find(['"', '/']) {
-        let (before, token) = rest.split_at(start);
-        let (length, is_comment) = match token.as_bytes() {
-            [b'/', b'/', ..] => (token.find('\n').unwrap_or(token.len()), true),
-            [b'/', b'*', ..] => (token[2..].find("*/")? + 4, true),
-            [b'/', ..] => (1, false),
-            _ => (string_length(token)?, false),
+        plain.push_str(&rest[..start]);
+        rest = &rest[start..];
+
+        // A string is copied as a whole, because it may contain slashes.
+        let length = match rest.as_bytes() {
+            [b'/', b'/', ..] => rest.find('\n').unwrap_or(rest.len()),
+            [b'/', b'*', ..] => rest[2..].find("*/")? + "/**/".len(),
+            [b'/', ..] => 1,
+            _ => string_length(rest)?,
         };
-        plain.push_str(before);
-        match is_comment {
-            true => plain.extend(
-                token[..length]
-                    .bytes()
-                    .map(|it| if it == b'\n' { '\n' } else { ' ' }),
-            ),
-            false => plain.push_str(&token[..length]),
+        let token = &rest[..length];
+        rest = &rest[length..];
+
+        if token.starts_with("//") || token.starts_with("/*") {
+            let blank = |byte| if byte == b'\n' { '\n' } else { ' ' };
+            plain.extend(token.bytes().map(blank));
+        } else {
+            plain.push_str(token);
         }
-        rest = &token[length..];
     }
     plain.push_str(rest);
-    (plain != text).then_some(plain)
+
+    if plain == text { None } else { Some(plain) }
 }
 
 /// The length of the string at the start of `text`, with its quotes.
 fn string_length(text: &str) -> Option<usize> {
-    let mut is_escaped = true;
-    let end = text.bytes().position(|byte| {
-        let was_escaped = is_escaped;
-        is_escaped = !was_escaped && byte == b'\\';
-        !was_escaped && byte == b'"'
-    });
-    Some(end? + 1)
+    let mut is_escaped = false;
+    for (offset, byte) in text.bytes().enumerate().skip(1) {
+        if byte == b'"' && !is_escaped {
+            return Some(offset + 1);
+        }
+        is_escaped = byte == b'\\' && !is_escaped;
+    }
+    None
 }

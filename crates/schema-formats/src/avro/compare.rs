@@ -6,7 +6,7 @@
 
 use std::mem::discriminant;
 
-use super::{Field, Kind, Schema, Type, TypeId, split_name};
+use super::{Field, Kind, Schema, Type, TypeId, simple_name};
 use crate::document::Document;
 use crate::findings::{Findings, Memo};
 use crate::limits::Limit;
@@ -31,12 +31,16 @@ impl Comparison<'_> {
         if let Some(known) = self.memo.start((reader, writer))? {
             return Ok(known);
         }
+
         let findings = self.resolve(reader, writer)?;
         self.memo.finish((reader, writer), findings)
     }
 
+    /// Applies the rule of schema resolution for one pair of types.
     fn resolve(&mut self, reader_id: TypeId, writer_id: TypeId) -> Result<Findings, Limit> {
-        let (reader, writer) = (&self.reader[reader_id], &self.writer[writer_id]);
+        let reader = &self.reader[reader_id];
+        let writer = &self.writer[writer_id];
+
         Ok(match (&reader.kind, &writer.kind) {
             (_, Kind::Union(branches)) => {
                 let mut findings = Findings::default();
@@ -51,7 +55,7 @@ impl Comparison<'_> {
                 self.check(*read, *written)?
             }
             (Kind::Record(read), Kind::Record(written)) => {
-                self.fields((reader, read), (writer, written))?
+                self.check_fields(reader, read, writer, written)?
             }
             (Kind::Fixed(read), Kind::Fixed(written)) if read != written => {
                 Findings::unplaced(format_args!(
@@ -67,19 +71,24 @@ impl Comparison<'_> {
         })
     }
 
+    /// Succeeds if a branch of the reader's union can read the type. Otherwise it reports on the first similar branch.
     fn any_branch(&mut self, branches: &[TypeId], writer_id: TypeId) -> Result<Findings, Limit> {
         let writer = &self.writer[writer_id];
         self.memo.budget.spend(branches.len() / 8)?;
+
         let mut closest = None;
         for branch in branches {
-            if corresponds(&self.reader[*branch], writer) {
-                let findings = self.check(*branch, writer_id)?;
-                if findings.is_empty() {
-                    return Ok(findings);
-                }
-                closest.get_or_insert(findings);
+            if !corresponds(&self.reader[*branch], writer) {
+                continue;
             }
+
+            let findings = self.check(*branch, writer_id)?;
+            if findings.is_empty() {
+                return Ok(findings);
+            }
+            closest.get_or_insert(findings);
         }
+
         Ok(closest.unwrap_or_else(|| {
             Findings::unplaced(format_args!(
                 "the writer's schema allows {}, but the union in the reader's schema has no branch for it",
@@ -102,27 +111,33 @@ impl Comparison<'_> {
             Kind::Array(_) => matches!(default, Document::Array(_)),
             Kind::Map(_) | Kind::Record(_) => matches!(default, Document::Object(_)),
             // A union cannot directly contain another, so this ends.
-            Kind::Union(branches) => branches.iter().any(|it| self.fits(*it, default)),
+            Kind::Union(branches) => branches.iter().any(|branch| self.fits(*branch, default)),
         }
     }
 
-    fn fields(
+    /// Each field of the reader's record needs a readable field of the writer's, by name or alias, or a default.
+    fn check_fields(
         &mut self,
-        (reader, read): (&Type, &[Field]),
-        (writer, written): (&Type, &[Field]),
+        reader: &Type,
+        reader_fields: &[Field],
+        writer: &Type,
+        writer_fields: &[Field],
     ) -> Result<Findings, Limit> {
         let mut findings = Findings::default();
-        for field in read {
+        for field in reader_fields {
             self.memo.budget.spend(1 + field.aliases.len())?;
             let place = format!("{}.{}", reader.name, field.name);
+
             let mut names = [&field.name].into_iter().chain(&field.aliases);
-            match names.find_map(|name| writer.positions.get(name)) {
-                Some(position) => {
-                    let inner = self.check(field.type_id, written[*position].type_id)?;
-                    findings.merge(inner.or_at(&place));
-                }
-                None if (field.default.as_ref()).is_some_and(|it| self.fits(field.type_id, it)) => {}
-                None if field.default.is_some() => findings.add(
+            if let Some(position) = names.find_map(|name| writer.positions.get(name)) {
+                let inner = self.check(field.type_id, writer_fields[*position].type_id)?;
+                findings.merge(inner.or_at(&place));
+                continue;
+            }
+
+            match &field.default {
+                Some(default) if self.fits(field.type_id, default) => {}
+                Some(_) => findings.add(
                     place,
                     "the writer's schema lacks this field, and its default in the reader's schema does not have the field's type",
                 ),
@@ -146,7 +161,7 @@ fn corresponds(reader: &Type, writer: &Type) -> bool {
         | (Kind::String, Kind::Bytes) => true,
         (read, written) => {
             discriminant(read) == discriminant(written)
-                && (split_name(&reader.name).1 == split_name(&writer.name).1
+                && (simple_name(&reader.name) == simple_name(&writer.name)
                     || reader.aliases.binary_search(&writer.name).is_ok())
         }
     }
@@ -158,6 +173,7 @@ fn mismatch(reader: &Type, writer: &Type) -> Findings {
     } else {
         ""
     };
+
     Findings::unplaced(format_args!(
         "the reader's schema has {}, which cannot read {} of the writer's schema{advice}",
         reader.described(),
@@ -174,6 +190,7 @@ fn missing_symbols(reader: &Type, written: &[String]) -> Findings {
     if missing.is_empty() {
         return Findings::default();
     }
+
     Findings::unplaced(format_args!(
         "{} in the reader's schema has no default, and lacks these symbols of the writer's schema: {}",
         reader.described(),

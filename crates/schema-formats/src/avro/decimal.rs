@@ -30,6 +30,7 @@ impl Decimal {
         let count = |value: &Value| usize::try_from(value.as_u64()?).ok();
         let precision = count(object.get("precision")?)?;
         let scale = object.get("scale").map_or(Some(0), count)?;
+
         let is_valid = matches!(kind, Kind::Bytes | Kind::Fixed(1..=BYTES_MAX))
             && (1..=PRECISION_MAX).contains(&precision)
             && scale <= precision;
@@ -41,23 +42,18 @@ impl Decimal {
             let reason = format!("a decimal has at most {BYTES_MAX} bytes");
             return Err(Invalid::new(reason));
         }
+
         let is_negative = bytes.first().is_some_and(|first| *first >= 0x80);
         let mut magnitude = bytes.to_vec();
         if is_negative {
             negate(&mut magnitude);
         }
-        // The least significant limb is the first.
-        let mut limbs: Vec<u64> = Vec::new();
-        for byte in magnitude {
-            let mut carry = u64::from(byte);
-            for limb in &mut limbs {
-                let sum = *limb * 256 + carry;
-                (*limb, carry) = (sum % LIMB, sum / LIMB);
-            }
-            limbs.extend((carry > 0).then_some(carry));
-        }
-        let digits: String = limbs.iter().rev().map(|it| format!("{it:09}")).collect();
-        let digits = format!("{:0>1$}", digits.trim_start_matches('0'), self.scale + 1);
+
+        // The padding leaves at least one digit before the point.
+        let width = self.scale + 1;
+        let digits = decimal_digits(&magnitude);
+        let digits = format!("{:0>width$}", digits.trim_start_matches('0'));
+
         let (whole, fraction) = digits.split_at(digits.len() - self.scale);
         let sign = if is_negative { "-" } else { "" };
         let point = if fraction.is_empty() { "" } else { "." };
@@ -83,6 +79,7 @@ impl Decimal {
         let Kind::Fixed(size) = *kind else {
             return Ok(Datum::Bytes(bytes));
         };
+
         let padding = size.checked_sub(bytes.len()).ok_or_else(does_not_fit)?;
         let sign = if bytes[0] >= 0x80 { 0xff } else { 0 };
         Ok(Datum::Fixed(size, [vec![sign; padding], bytes].concat()))
@@ -91,28 +88,32 @@ impl Decimal {
 
 /// Formats a `big-decimal`, whose bytes hold the unscaled value as Avro bytes, and then the scale as an Avro int.
 pub(super) fn format_big(bytes: &[u8]) -> Result<String, Invalid> {
-    let malformed = || Invalid::new("the bytes are not a big-decimal");
-    let mut rest = bytes;
-    let length = read_int(&mut rest).and_then(|it| usize::try_from(it).ok());
-    let unscaled = length
-        .and_then(|it| rest.split_off(..it))
-        .ok_or_else(malformed)?;
-    let scale = read_int(&mut rest).ok_or_else(malformed)?;
-    if unscaled.is_empty() || !rest.is_empty() {
-        return Err(malformed());
-    }
+    let (unscaled, scale) =
+        split_big(bytes).ok_or_else(|| Invalid::new("the bytes are not a big-decimal"))?;
 
     let with_scale = |scale| {
-        Decimal {
+        let decimal = Decimal {
             precision: PRECISION_MAX,
             scale,
-        }
-        .format(unscaled)
+        };
+        decimal.format(unscaled)
     };
     match usize::try_from(scale) {
         Ok(scale @ ..=PRECISION_MAX) => with_scale(scale),
         _ => Ok(format!("{}E{:+}", with_scale(0)?, -i64::from(scale))),
     }
+}
+
+/// The unscaled value and the scale of a well-formed `big-decimal`.
+fn split_big(mut bytes: &[u8]) -> Option<(&[u8], i32)> {
+    let length = usize::try_from(read_int(&mut bytes)?).ok()?;
+    let unscaled = bytes.split_off(..length)?;
+    let scale = read_int(&mut bytes)?;
+
+    if unscaled.is_empty() || !bytes.is_empty() {
+        return None;
+    }
+    Some((unscaled, scale))
 }
 
 /// Encodes a `big-decimal` with the scale of its text, as Java's `BigDecimal` has it.
@@ -147,6 +148,29 @@ fn write_int(value: i32, bytes: &mut Vec<u8>) {
     encode_varint(zigzag.cast_unsigned().into(), bytes);
 }
 
+/// The decimal digits of an unsigned big-endian integer, possibly with leading zeros.
+fn decimal_digits(magnitude: &[u8]) -> String {
+    // The least significant limb is the first.
+    let mut limbs: Vec<u64> = Vec::new();
+    for byte in magnitude {
+        let mut carry = u64::from(*byte);
+        for limb in &mut limbs {
+            let sum = *limb * 256 + carry;
+            *limb = sum % LIMB;
+            carry = sum / LIMB;
+        }
+        if carry > 0 {
+            limbs.push(carry);
+        }
+    }
+
+    limbs
+        .iter()
+        .rev()
+        .map(|limb| format!("{limb:09}"))
+        .collect()
+}
+
 /// The shortest encoding of an integer, which has at least one byte.
 fn twos_complement(digits: &str, is_negative: bool) -> Vec<u8> {
     // A byte holds more than two digits, and one more byte holds the sign.
@@ -155,20 +179,26 @@ fn twos_complement(digits: &str, is_negative: bool) -> Vec<u8> {
         let mut carry = u16::from(digit - b'0');
         for byte in bytes.iter_mut().rev() {
             let sum = u16::from(*byte) * 10 + carry;
-            (*byte, carry) = (sum as u8, sum >> 8);
+            *byte = sum as u8;
+            carry = sum >> 8;
         }
     }
+
     if is_negative {
         negate(&mut bytes);
     }
+
     let repeats_sign = |pair: &&[u8]| matches!(pair, [0, 0..=0x7f] | [0xff, 0x80..=0xff]);
     let redundant = bytes.windows(2).take_while(repeats_sign).count();
     bytes.split_off(redundant)
 }
 
+/// Negates in two's complement: inverts all bits, and adds one.
 fn negate(bytes: &mut [u8]) {
     let mut carry = true;
     for byte in bytes.iter_mut().rev() {
-        (*byte, carry) = (!*byte).overflowing_add(u8::from(carry));
+        let (sum, has_overflowed) = (!*byte).overflowing_add(u8::from(carry));
+        *byte = sum;
+        carry = has_overflowed;
     }
 }

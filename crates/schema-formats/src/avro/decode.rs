@@ -16,8 +16,10 @@ pub(super) fn to_json(schema: &Schema, datum: &Datum) -> Result<String, Invalid>
         out: Writer::default(),
         encoder: Encoder::new(schema),
     };
-    let written = decoder.value(schema.root, datum);
-    written.map_err(Invalid::in_document)?;
+
+    decoder
+        .value(schema.root, datum)
+        .map_err(Invalid::in_document)?;
     Ok(decoder.out.finish())
 }
 
@@ -38,8 +40,8 @@ impl Decoder<'_> {
             (Kind::Array(item_type), Datum::Array(items)) => {
                 self.out.open('[')?;
                 for (index, item) in items.iter().enumerate() {
-                    let written = self.value(*item_type, item);
-                    written.map_err(|it| it.in_item(index))?;
+                    self.value(*item_type, item)
+                        .map_err(|error| error.in_item(index))?;
                 }
                 self.out.close(']');
             }
@@ -64,13 +66,16 @@ impl Decoder<'_> {
 
     fn member(&mut self, key: &str, id: TypeId, datum: &Datum) -> Result<(), Invalid> {
         self.out.key(key)?;
-        self.value(id, datum).map_err(|it| it.in_field(key))
+        self.value(id, datum).map_err(|error| error.in_field(key))
     }
 
     fn scalar(&mut self, declared: &Type, datum: &Datum) -> Result<(), Invalid> {
-        if let Some(text) = declared.logical.and_then(|it| it.format(datum).transpose()) {
-            return self.out.scalar(text?);
+        if let Some(logical) = declared.logical
+            && let Some(text) = logical.format(datum)?
+        {
+            return self.out.scalar(text);
         }
+
         match datum {
             Datum::Null => self.out.scalar(()),
             Datum::Boolean(value) => self.out.scalar(value),
@@ -84,20 +89,35 @@ impl Decoder<'_> {
         }
     }
 
+    /// Writes the plain value, and wraps it as `{"BRANCH": value}` if it would be encoded as another branch.
     fn union(&mut self, branches: &[TypeId], index: usize, datum: &Datum) -> Result<(), Invalid> {
         let mark = self.out.mark();
         self.value(branches[index], datum)?;
+
         let text = self.out.since(mark);
         let name = &self.types[branches[index]].name;
-        let is_null = |id: &TypeId| matches!(self.types[*id].kind, Kind::Null);
-        // This avoids the trial for nullable types, unless the value looks like a wrapper itself.
-        let first_key = text.strip_prefix("{\"").and_then(|it| it.split('"').next());
-        let is_obvious = text == "null"
-            || (branches.iter().filter(|id| !is_null(id)).nth(1).is_none()
-                && first_key.is_none_or(|key| key != name && key != "null"));
-        if !is_obvious && !self.encoder.selects(branches, index, text) {
+        if !self.is_branch_obvious(branches, name, text)
+            && !self.encoder.selects(branches, index, text)
+        {
             self.out.wrap(mark, name);
         }
         Ok(())
+    }
+
+    /// Whether `text` can only mean the branch `name`. This spares nullable types a trial encoding.
+    fn is_branch_obvious(&self, branches: &[TypeId], name: &str, text: &str) -> bool {
+        if text == "null" {
+            return true;
+        }
+
+        let is_null = |id: &TypeId| matches!(self.types[*id].kind, Kind::Null);
+        let has_alternative = branches.iter().filter(|id| !is_null(id)).nth(1).is_some();
+
+        let first_key = text
+            .strip_prefix("{\"")
+            .and_then(|rest| rest.split('"').next());
+        let looks_wrapped = first_key.is_some_and(|key| key == name || key == "null");
+
+        !has_alternative && !looks_wrapped
     }
 }

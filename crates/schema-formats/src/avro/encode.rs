@@ -84,6 +84,7 @@ impl<'a> Encoder<'a> {
 
     fn value(&mut self, id: TypeId, json: &Document, context: Context) -> Result<Datum, Invalid> {
         self.budget.spend_bytes(json.text().map_or(0, str::len))?;
+
         let declared = &self.types[id];
         match (&declared.kind, json) {
             (Kind::Union(branches), _) => self.union(branches, json, context),
@@ -94,7 +95,7 @@ impl<'a> Encoder<'a> {
                 let context = context.inner()?;
                 let items = items.iter().enumerate().map(|(index, item)| {
                     let item = self.value(*item_type, item, context);
-                    item.map_err(|it| it.in_item(index))
+                    item.map_err(|error| error.in_item(index))
                 });
                 Ok(Datum::Array(items.collect::<Result<_, _>>()?))
             }
@@ -103,8 +104,10 @@ impl<'a> Encoder<'a> {
                 let mut entries = Vec::new();
                 for (key, value) in members {
                     self.budget.spend_bytes(key.len())?;
-                    let value = self.value(*value_type, value, context);
-                    entries.push((key.clone(), value.map_err(|it| it.in_field(key))?));
+                    let datum = self
+                        .value(*value_type, value, context)
+                        .map_err(|error| error.in_field(key))?;
+                    entries.push((key.clone(), datum));
                 }
                 Ok(wire::map_datum(entries))
             }
@@ -131,33 +134,43 @@ impl<'a> Encoder<'a> {
         context: Context,
     ) -> Result<Datum, Invalid> {
         self.budget.spend(members.len())?;
+
         let mut keys = members.keys();
         if let Some(unknown) = keys.find(|key| !declared.positions.contains_key(*key)) {
             let reason = format!("{} has no such field", declared.described());
             return Err(Invalid::new(reason).in_field(unknown));
         }
+
+        let mut values = Vec::new();
+        for field in fields {
+            let value = match members.get(&field.name) {
+                Some(json) => self.value(field.type_id, json, context),
+                None => self.default_of(field, context),
+            };
+            values.push(value.map_err(|error| error.in_field(&field.name))?);
+        }
+
+        Ok(wire::record_datum(values))
+    }
+
+    /// Converts the default of a field that the document omits.
+    fn default_of(&mut self, field: &Field, context: Context) -> Result<Datum, Invalid> {
+        let Some(default) = &field.default else {
+            return Err(Invalid::new("the field is missing and has no default"));
+        };
+
         let in_default = Context {
             in_default: true,
             ..context
         };
-        let values = fields.iter().map(|field| {
-            let value = match (members.get(&field.name), &field.default) {
-                (Some(json), _) => self.value(field.type_id, json, context),
-                (None, Some(default)) => {
-                    let value = self.value(field.type_id, default, in_default);
-                    value.map_err(|error| match context.in_default {
-                        true => error,
-                        false => Invalid::new(format_args!(
-                            "the field is missing, and its default is unusable ({})",
-                            error.reason()
-                        )),
-                    })
-                }
-                (None, None) => Err(Invalid::new("the field is missing and has no default")),
-            };
-            value.map_err(|it| it.in_field(&field.name))
-        });
-        Ok(wire::record_datum(values.collect::<Result<_, _>>()?))
+        match self.value(field.type_id, default, in_default) {
+            // Only the outermost default adds this explanation.
+            Err(error) if !context.in_default => Err(Invalid::new(format_args!(
+                "the field is missing, and its default is unusable ({})",
+                error.reason()
+            ))),
+            converted => converted,
+        }
     }
 
     fn union(
@@ -216,6 +229,7 @@ impl<'a> Encoder<'a> {
         Ok(best)
     }
 
+    /// Tries the branches in order, and returns the first of those that lose least.
     fn best_branch(
         &mut self,
         branches: &[TypeId],
@@ -228,15 +242,21 @@ impl<'a> Encoder<'a> {
         for (index, branch) in branches.iter().enumerate() {
             let declared = &self.types[*branch];
             let is_null = matches!(declared.kind, Kind::Null);
-            if is_null != matches!(json, Document::Null)
-                || (best.is_some() && !may_accept(declared, json))
-            {
+            if is_null != matches!(json, Document::Null) {
+                continue;
+            }
+            // Once a branch has accepted the value, the errors of the others are not needed.
+            if best.is_some() && !may_accept(declared, json) {
                 continue;
             }
 
             match self.attempt(branches, index, json, context) {
                 Ok(exact) if exact.loss == Loss::default() => return Ok(exact),
-                Ok(lossy) => best = best.into_iter().chain([lossy]).min_by_key(|it| it.loss),
+                Ok(lossy) => {
+                    if best.as_ref().is_none_or(|best| lossy.loss < best.loss) {
+                        best = Some(lossy);
+                    }
+                }
                 Err(error) => {
                     errors.push(error);
                     // A failure costs more than a success, because of its message.

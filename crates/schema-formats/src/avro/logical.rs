@@ -115,17 +115,19 @@ impl Logical {
 
 /// Also accepts a well-formed value in base64, which earlier releases printed.
 fn big_decimal(text: &str) -> Result<Vec<u8>, Invalid> {
-    let encoded = || {
-        BASE64_STANDARD
-            .decode(text)
-            .ok()
-            .filter(|it| format_big(it).is_ok())
-    };
-    parse_big(text).or_else(encoded).ok_or_else(|| {
-        Invalid::new(format_args!(
-            "expected a decimal like \"-12.50\", with at most {PRECISION_MAX} digits"
-        ))
-    })
+    if let Some(bytes) = parse_big(text) {
+        return Ok(bytes);
+    }
+
+    if let Ok(bytes) = BASE64_STANDARD.decode(text)
+        && format_big(&bytes).is_ok()
+    {
+        return Ok(bytes);
+    }
+
+    Err(Invalid::new(format_args!(
+        "expected a decimal like \"-12.50\", with at most {PRECISION_MAX} digits"
+    )))
 }
 
 impl Temporal {
@@ -162,33 +164,43 @@ impl Temporal {
         let duration = SignedDuration::new(seconds, (nanos % NANOS_PER_SECOND) as i32);
         // Unlike `Timestamp`, this reaches 9999-12-31, which databases use for "never".
         let moment = EPOCH.checked_add(duration).ok()?;
+
         match self {
             Self::Date => Some(moment.date().to_string()),
-            Self::Time(digits) => (0..NANOS_PER_DAY)
-                .contains(&nanos)
-                .then(|| format!("{:.digits$}", moment.time())),
+            Self::Time(_) if !(0..NANOS_PER_DAY).contains(&nanos) => None,
+            Self::Time(digits) => Some(format!("{:.digits$}", moment.time())),
             Self::Timestamp(digits) => Some(format!("{moment:.digits$}Z")),
             Self::LocalTimestamp(digits) => Some(format!("{moment:.digits$}")),
         }
     }
 
-    fn parse(self, text: &str) -> Result<i128, Invalid> {
-        let since_epoch = |moment: DateTime| moment.duration_since(EPOCH).as_nanos();
-        let local = |text: &str| text.parse().map(since_epoch);
-        let (nanos, example) = match self {
-            Self::Date => (local(text), "2024-05-17"),
-            Self::Time(_) => {
-                let on_first_day = |time: Time| Date::from(EPOCH).to_datetime(time);
-                (text.parse().map(on_first_day).map(since_epoch), "13:45:00")
-            }
-            Self::Timestamp(_) => {
-                let with_offset = || text.parse().map(Timestamp::as_nanosecond);
-                let nanos = text.strip_suffix('Z').map_or_else(with_offset, local);
-                (nanos, "2024-05-17T13:45:00Z")
-            }
-            Self::LocalTimestamp(_) => (local(text), "2024-05-17T13:45:00"),
+    fn example(self) -> &'static str {
+        match self {
+            Self::Date => "2024-05-17",
+            Self::Time(_) => "13:45:00",
+            Self::Timestamp(_) => "2024-05-17T13:45:00Z",
+            Self::LocalTimestamp(_) => "2024-05-17T13:45:00",
+        }
+    }
+
+    /// The nanoseconds since the epoch, or since midnight for a time.
+    fn parse_nanos(self, text: &str) -> Result<i128, jiff::Error> {
+        let moment: DateTime = match self {
+            Self::Date | Self::LocalTimestamp(_) => text.parse()?,
+            Self::Time(_) => Date::from(EPOCH).to_datetime(text.parse::<Time>()?),
+            Self::Timestamp(_) => match text.strip_suffix('Z') {
+                Some(utc) => utc.parse()?,
+                None => return text.parse().map(Timestamp::as_nanosecond),
+            },
         };
-        let nanos = nanos.map_err(|_| {
+
+        Ok(moment.duration_since(EPOCH).as_nanos())
+    }
+
+    /// Converts text to a count of the type's units.
+    fn parse(self, text: &str) -> Result<i128, Invalid> {
+        let example = self.example();
+        let nanos = self.parse_nanos(text).map_err(|_| {
             Invalid::new(format_args!("expected a number or text like \"{example}\""))
         })?;
 
@@ -201,6 +213,7 @@ impl Temporal {
             let reason = format!("\"{text}\" is more precise than its type");
             return Err(Invalid::new(reason));
         }
+
         Ok(nanos / self.unit_nanos())
     }
 }

@@ -39,7 +39,9 @@ impl Loss {
                 ..Self::default()
             },
             (Document::String(text), _) => Self {
-                respelled: logical.is_some_and(|it| it.is_unusual(text)).into(),
+                respelled: logical
+                    .is_some_and(|logical| logical.is_unusual(text))
+                    .into(),
                 ..Self::default()
             },
             _ => Self::default(),
@@ -49,11 +51,11 @@ impl Loss {
     fn of_float(text: &str, stored: impl Into<f64> + serde::Serialize + Copy) -> Self {
         let number = ExactNumber::parse(text);
         let wide: f64 = stored.into();
-        if number.as_ref().is_some_and(|it| it.equals(wide)) {
+        if number.as_ref().is_some_and(|number| number.equals(wide)) {
             return Self::default();
         }
 
-        let keeps_digits = number.is_some_and(|it| it.is_printed_by(stored));
+        let keeps_digits = number.is_some_and(|number| number.is_printed_by(stored));
         Self {
             altered: usize::from(!keeps_digits),
             narrowed: usize::from(text.parse::<f64>() != Ok(wide)),

@@ -104,7 +104,16 @@ impl Type {
     }
 }
 
-/// Splits a full name into its namespace, which may be empty, and its simple name.
-fn split_name(full_name: &str) -> (&str, &str) {
-    full_name.rsplit_once('.').unwrap_or(("", full_name))
+/// The namespace of a full name, which may be empty.
+fn namespace_of(full_name: &str) -> &str {
+    full_name
+        .rsplit_once('.')
+        .map_or("", |(namespace, _)| namespace)
+}
+
+/// A full name without its namespace.
+fn simple_name(full_name: &str) -> &str {
+    full_name
+        .rsplit_once('.')
+        .map_or(full_name, |(_, name)| name)
 }

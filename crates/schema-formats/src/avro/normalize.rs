@@ -13,7 +13,7 @@ use floe_model::schema::ResolvedSchema;
 use serde_json::{Map, Value};
 
 use super::expand::{self, Imported};
-use super::{Field, Kind, Logical, Schema, Type, TypeId, split_name};
+use super::{Field, Kind, Logical, Schema, Type, TypeId, namespace_of, simple_name};
 use crate::document::Document;
 use crate::error::Invalid;
 use crate::json_text::{self, kind_of};
@@ -66,7 +66,7 @@ impl Resolver {
     fn imports(&mut self, source: &ResolvedSchema) -> Result<Vec<TypeId>, Invalid> {
         let mut ids = Vec::new();
         for (name, text) in &source.imports {
-            let (id, normal_form) = self.document(text).map_err(|it| it.in_import(name))?;
+            let (id, normal_form) = self.document(text).map_err(|error| error.in_import(name))?;
             ids.push(id);
             self.imported.push(normal_form);
         }
@@ -74,11 +74,15 @@ impl Resolver {
         Ok(ids)
     }
 
+    /// Reads one text, and returns its top-level type and its normal form.
     fn document(&mut self, text: &str) -> Result<(TypeId, Value), Invalid> {
-        let mut json = json_text::parse(super::without_comments(text).as_deref().unwrap_or(text))?;
+        let uncommented = super::without_comments(text);
+        let mut json = json_text::parse(uncommented.as_deref().unwrap_or(text))?;
         self.announce_definitions(&mut json, "");
 
-        let id = self.any(&mut json, "").map_err(Invalid::in_document)?;
+        let id = self
+            .resolve_type(&mut json, "")
+            .map_err(Invalid::in_document)?;
         debug_assert!(self.upcoming.is_empty());
 
         if mem::take(&mut self.has_early_use) {
@@ -94,7 +98,7 @@ impl Resolver {
             _ => None,
         };
 
-        let namespace = name.as_deref().map_or(enclosing, |name| split_name(name).0);
+        let namespace = name.as_deref().map_or(enclosing, namespace_of);
         for inner in expand::inner_types(json) {
             self.announce_definitions(inner, namespace);
         }
@@ -110,7 +114,8 @@ impl Resolver {
         self.types.len() - 1
     }
 
-    fn any(&mut self, json: &mut Value, namespace: &str) -> Result<TypeId, Invalid> {
+    /// Resolves a type in any spelling: a name, a union or an object.
+    fn resolve_type(&mut self, json: &mut Value, namespace: &str) -> Result<TypeId, Invalid> {
         let id = match json {
             Value::String(name) => self.lookup(name, namespace)?,
             Value::Array(branches) => return self.union(branches, namespace),
@@ -129,6 +134,7 @@ impl Resolver {
                 name => {
                     let id = self.lookup(name, namespace)?;
                     let found = &mut self.types[id];
+
                     // A primitive has no name.
                     object.remove("name");
                     // Properties beside the name of a defined type have no effect.
@@ -146,10 +152,13 @@ impl Resolver {
                 )));
             }
         };
+
+        // What remains is a reference or a plain primitive, whose normal form is its full name.
         *json = self.types[id].name.as_str().into();
         Ok(id)
     }
 
+    /// Resolves the type in a required attribute.
     fn member(
         &mut self,
         object: &mut Object,
@@ -157,13 +166,15 @@ impl Resolver {
         namespace: &str,
     ) -> Result<TypeId, Invalid> {
         let json = object.get_mut(key).ok_or_else(|| missing(key))?;
-        self.any(json, namespace).map_err(|it| it.in_field(key))
+        self.resolve_type(json, namespace)
+            .map_err(|error| error.in_field(key))
     }
 
     fn lookup(&mut self, name: &str, namespace: &str) -> Result<TypeId, Invalid> {
         if let Some(kind) = primitive(name) {
             return Ok(self.add(Type::new(name, kind)));
         }
+
         let full_name = qualified(name, namespace)?;
         // Java also finds a type without a namespace from inside a namespace.
         let found = self.names.get(&full_name).or_else(|| self.names.get(name));
@@ -188,12 +199,17 @@ impl Resolver {
             let reason = format!("a union has at most {BRANCHES_MAX} branches");
             return Err(Invalid::new(reason));
         }
-        let (mut ids, mut seen) = (Vec::new(), BTreeSet::new());
+
+        let mut ids = Vec::new();
+        let mut seen = BTreeSet::new();
         for (index, json) in branches.iter_mut().enumerate() {
             if json.is_array() {
                 return Err(Invalid::new("a union cannot contain a union").in_item(index));
             }
-            let id = self.any(json, namespace).map_err(|it| it.in_item(index))?;
+
+            let id = self
+                .resolve_type(json, namespace)
+                .map_err(|error| error.in_item(index))?;
             let branch = &self.types[id];
             if !seen.insert(branch.name.clone()) {
                 let reason = format!("the union contains {} twice", branch.described());
@@ -201,9 +217,11 @@ impl Resolver {
             }
             ids.push(id);
         }
+
         Ok(self.add(Type::new("union", Kind::Union(ids))))
     }
 
+    /// Resolves a record, an enum or a fixed type, and replaces the placeholder that was announced for it.
     fn definition(
         &mut self,
         word: &str,
@@ -219,12 +237,14 @@ impl Resolver {
 
         // A record is registered before its fields, which may refer to it.
         self.names.insert(name.clone(), id);
-        let (namespace, _) = split_name(&name);
+
+        let namespace = namespace_of(&name);
         let (kind, positions) = match word {
             "enum" => enumeration(object)?,
             "fixed" => (Kind::Fixed(fixed_size(object)?), BTreeMap::new()),
             _ => self.record(object, namespace)?,
         };
+
         remove_if(object, "doc", &Value::Null);
         self.types[id] = Type {
             aliases: aliases(object, |alias| qualified(alias, namespace))?,
@@ -244,13 +264,15 @@ impl Resolver {
         let Some(Value::Array(list)) = object.get_mut("fields") else {
             return Err(Invalid::new("a record needs the array 'fields'"));
         };
+
         let mut fields = Vec::new();
         for (index, json) in list.iter_mut().enumerate() {
             let field = self.field(json, namespace);
-            fields.push(field.map_err(|it| it.in_item(index).in_field("fields"))?);
+            fields.push(field.map_err(|error| error.in_item(index).in_field("fields"))?);
         }
+
         let names = fields.iter().map(|field| &field.name);
-        let positions = positions(names).map_err(|it| it.in_field("fields"))?;
+        let positions = positions(names).map_err(|error| error.in_field("fields"))?;
         Ok((Kind::Record(fields), positions))
     }
 
@@ -259,6 +281,7 @@ impl Resolver {
             let reason = "a field is an object with a name and a type";
             return Err(Invalid::new(reason));
         };
+
         if let Some(order) = object.get_mut("order") {
             let word = order.as_str().unwrap_or_default().to_ascii_lowercase();
             if !["ascending", "descending", "ignore"].contains(&word.as_str()) {
@@ -296,7 +319,8 @@ fn primitive(name: &str) -> Option<Kind> {
 
 fn enumeration(object: &Object) -> Result<(Kind, BTreeMap<String, usize>), Invalid> {
     let symbols = strings(object, "symbols")?;
-    let positions = positions(symbols.iter()).map_err(|it| it.in_field("symbols"))?;
+    let positions = positions(symbols.iter()).map_err(|error| error.in_field("symbols"))?;
+
     let has_default = match object.get("default") {
         None | Some(Value::Null) => false,
         Some(Value::String(symbol)) if positions.contains_key(symbol) => true,
@@ -305,6 +329,7 @@ fn enumeration(object: &Object) -> Result<(Kind, BTreeMap<String, usize>), Inval
             return Err(Invalid::new(reason).in_field("default"));
         }
     };
+
     let kind = Kind::Enum {
         symbols,
         has_default,
@@ -314,19 +339,24 @@ fn enumeration(object: &Object) -> Result<(Kind, BTreeMap<String, usize>), Inval
 
 fn fixed_size(object: &Object) -> Result<usize, Invalid> {
     let size = object.get("size").ok_or_else(|| missing("size"))?;
-    let size = size.as_i64().and_then(|size| i32::try_from(size).ok());
-    size.and_then(|size| usize::try_from(size).ok())
-        .ok_or_else(|| Invalid::new("the size must be a non-negative int").in_field("size"))
+
+    if let Some(size) = size.as_u64()
+        && i32::try_from(size).is_ok()
+    {
+        return Ok(size as usize);
+    }
+    Err(Invalid::new("the size must be a non-negative int").in_field("size"))
 }
 
 /// Merges the namespace into the name. Namespaces are not checked, because connectors put hyphens into them.
 fn take_full_name(object: &mut Object, enclosing: &str) -> Result<String, Invalid> {
     let name = full_name(object, enclosing)?;
-    check_name(split_name(&name).1).map_err(|it| it.in_field("name"))?;
+    check_name(simple_name(&name)).map_err(|error| error.in_field("name"))?;
     if primitive(&name).is_some() {
         let reason = format!("'{name}' is the name of a primitive type");
         return Err(Invalid::new(reason).in_field("name"));
     }
+
     object.remove("namespace");
     object.insert("name".into(), name.as_str().into());
     Ok(name)
@@ -347,6 +377,7 @@ fn qualified(name: &str, namespace: &str) -> Result<String, Invalid> {
     } else {
         format!("{namespace}.{name}")
     };
+
     if full_name.len() > NAME_BYTES_MAX {
         return Err(Limit::Name.into());
     }
@@ -358,11 +389,13 @@ fn check_name(name: &str) -> Result<(), Invalid> {
     if name.len() > NAME_BYTES_MAX {
         return Err(Limit::Name.into());
     }
-    if name.starts_with(|it: char| it.is_alphabetic() || it == '_')
-        && name.chars().all(|it| it.is_alphanumeric() || it == '_')
-    {
+
+    let has_valid_start = name.starts_with(|first: char| first.is_alphabetic() || first == '_');
+    let is_allowed = |character: char| character.is_alphanumeric() || character == '_';
+    if has_valid_start && name.chars().all(is_allowed) {
         return Ok(());
     }
+
     Err(Invalid::new(format_args!(
         "'{name}' is not a valid name; use letters, digits and underscores, and do not start with a digit"
     )))
@@ -374,7 +407,7 @@ fn positions<'a>(
 ) -> Result<BTreeMap<String, usize>, Invalid> {
     let mut positions = BTreeMap::new();
     for (index, name) in names.enumerate() {
-        check_name(name).map_err(|it| it.in_item(index))?;
+        check_name(name).map_err(|error| error.in_item(index))?;
         if positions.insert(name.clone(), index).is_some() {
             let reason = format!("the name '{name}' is used twice");
             return Err(Invalid::new(reason).in_item(index));
@@ -383,6 +416,7 @@ fn positions<'a>(
     Ok(positions)
 }
 
+/// Returns the qualified and sorted aliases, and rewrites the attribute to match.
 fn aliases(
     object: &mut Object,
     qualify: impl Fn(&str) -> Result<String, Invalid>,
@@ -391,9 +425,11 @@ fn aliases(
     if !object.contains_key("aliases") {
         return Ok(Vec::new());
     }
+
     let written = strings(object, "aliases")?;
     let sorted: Result<BTreeSet<_>, _> = written.iter().map(|alias| qualify(alias)).collect();
     let sorted = Vec::from_iter(sorted?);
+
     object.insert("aliases".into(), sorted.clone().into());
     Ok(sorted)
 }

@@ -44,14 +44,19 @@ impl<'a> Wire<'a> {
         // These settings are global, and the first call fixes them.
         apache_avro::util::max_allocation_bytes(RECORD_BYTES_MAX);
         apache_avro::util::max_decode_recursion_depth(LIBRARY_DEPTH_MAX);
+
         // Visiting the types in the order of their texts keeps the recursion as shallow as their normal forms.
         let mut defined = BTreeSet::new();
-        let mut reduce = |id: &TypeId| reduce(schema, *id, &mut defined);
-        let imports = schema.imports.iter().map(&mut reduce);
+        let mut imports = Vec::new();
+        for import in &schema.imports {
+            imports.push(reduce(schema, *import, &mut defined)?);
+        }
+        let root = reduce(schema, schema.root, &mut defined)?;
+
         Ok(Self {
             schema,
-            imports: imports.collect::<Result<_, _>>()?,
-            root: reduce(&schema.root)?,
+            imports,
+            root,
         })
     }
 
@@ -59,6 +64,7 @@ impl<'a> Wire<'a> {
         let all = || self.imports.iter().chain([&self.root]).collect();
         let reader = GenericDatumReader::builder(&self.root).writer_schemata(all())?;
         let writer = GenericDatumWriter::builder(&self.root).schemata(all())?;
+
         Ok(Codec {
             schema: self.schema,
             reader: reader.build()?,
@@ -73,6 +79,7 @@ impl Codec<'_> {
         if self.is_raw() {
             return decode::to_json(self.schema, &Datum::Bytes(payload.to_vec()));
         }
+
         let length = payload.len();
         let datum = self.reader.read_value(&mut payload);
         let place = format!("byte {}", length - payload.len());
@@ -80,6 +87,7 @@ impl Codec<'_> {
         if !payload.is_empty() {
             return Err(Invalid::at(place, "the payload continues after the record"));
         }
+
         decode::to_json(self.schema, &datum)
     }
 
@@ -109,12 +117,14 @@ impl From<apache_avro::Error> for Invalid {
     }
 }
 
+/// Builds the library's schema of a type. A named type that is in `defined` becomes a reference.
 fn reduce(schema: &Schema, id: TypeId, defined: &mut BTreeSet<TypeId>) -> Result<Reduced, Invalid> {
     let name = |prefix: &str| Name::new(format!("{prefix}{id}").as_str());
     let original = &schema.types[id];
     if original.is_named() && !defined.insert(id) {
         return Ok(Reduced::Ref { name: name("T")? });
     }
+
     let mut inner = |id: &TypeId| reduce(schema, *id, defined);
     Ok(match &original.kind {
         Kind::Null => Reduced::Null,
@@ -169,6 +179,7 @@ fn record(name: Name, fields: Vec<Reduced>) -> Reduced {
         let field = RecordField::builder().name(position.to_string());
         field.schema(schema).build()
     };
+
     Reduced::Record(RecordSchema {
         name,
         aliases: None,
@@ -197,6 +208,7 @@ pub(super) fn map_entries(fields: &[(String, Datum)]) -> impl Iterator<Item = (&
         [(_, Datum::Array(entries))] => entries.as_slice(),
         _ => &[],
     };
+
     entries.iter().filter_map(|entry| match entry {
         Datum::Record(pair) => match pair.as_slice() {
             [(_, Datum::String(key)), (_, value)] => Some((key.as_str(), value)),

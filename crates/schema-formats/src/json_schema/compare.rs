@@ -32,12 +32,21 @@ pub(crate) fn compare(reader: &Schema, writer: &Schema) -> Result<Findings, Limi
     comparison.check(ROOT, ROOT, ALL_TYPES)
 }
 
+/// The arguments of one check, by which its result is memoized.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct MemoKey {
+    reader: NodeId,
+    writer: NodeId,
+    types: Types,
+    is_swapped: bool,
+}
+
 pub(super) struct Comparison<'a> {
     pub(super) reader: &'a [Node],
     pub(super) writer: &'a [Node],
     /// Inside `not`, the schemas change roles.
     is_swapped: bool,
-    pub(super) memo: Memo<(NodeId, NodeId, Types, bool)>,
+    pub(super) memo: Memo<MemoKey>,
     /// The compiled patterns of `patternProperties`.
     pub(super) patterns: BTreeMap<&'a str, Option<Validator>>,
 }
@@ -57,16 +66,26 @@ impl<'a> Comparison<'a> {
             self.memo.budget.spend(1)?;
             return Ok(Findings::default());
         }
-        let key = (reader, writer, types, self.is_swapped);
+
+        let key = MemoKey {
+            reader,
+            writer,
+            types,
+            is_swapped: self.is_swapped,
+        };
         if let Some(known) = self.memo.start(key)? {
             return Ok(known);
         }
+
         let findings = self.by_form(reader, writer, types)?;
         self.memo.finish(key, findings)
     }
 
+    /// Takes `allOf`, `anyOf` and `oneOf` apart until both nodes have only keywords. The first rule that matches decides.
     fn by_form(&mut self, read: NodeId, written: NodeId, types: Types) -> Result<Findings, Limit> {
-        let (reader, writer) = (&self.reader[read], &self.writer[written]);
+        let reader = &self.reader[read];
+        let writer = &self.writer[written];
+
         let mut findings = Findings::default();
         match (reader.form, writer.form) {
             _ if reader.is_rigid && self.are_equal(read, written)? => {}
@@ -92,6 +111,7 @@ impl<'a> Comparison<'a> {
             }
             (Form::AnyOf | Form::OneOf, Form::AllOf)
                 if self.any_branch(reader, written, types)?.is_empty() => {}
+            // The writer's values satisfy all of its parts, so one readable part is enough.
             (_, Form::AllOf) => {
                 let pairs = writer.parts.iter().map(|part| (read, *part));
                 findings = self.first_success(pairs, types)?.unwrap_or_default();
@@ -131,21 +151,29 @@ impl<'a> Comparison<'a> {
     ) -> Result<Findings, Limit> {
         let mut findings = Findings::default();
         let mut unmatched = 0;
-        for single in (0..Types::BITS)
-            .map(|bit| types & (1 << bit))
-            .filter(|it| *it != 0)
-        {
+
+        for bit in 0..Types::BITS {
+            let single_type = types & (1 << bit);
+            if single_type == 0 {
+                continue;
+            }
             self.memo.budget.spend(reader.parts.len() / 8)?;
+
             let mut branches = reader.parts.clone();
-            branches.retain(|branch| self.reader[*branch].types & single != 0);
+            branches.retain(|branch| self.reader[*branch].types & single_type != 0);
             // The branch at the same place is the likeliest match, and has the most relevant findings.
             let place = &self.writer[writer].place;
-            branches.sort_by_key(|it| self.reader[dereferenced(self.reader, *it)].place != *place);
-            match self.first_success(branches.into_iter().map(|it| (it, writer)), single)? {
+            branches.sort_by_key(|branch| {
+                self.reader[dereferenced(self.reader, *branch)].place != *place
+            });
+
+            let pairs = branches.into_iter().map(|branch| (branch, writer));
+            match self.first_success(pairs, single_type)? {
                 Some(closest) => findings.merge(closest),
-                None => unmatched |= single,
+                None => unmatched |= single_type,
             }
         }
+
         if unmatched != 0 {
             let unmatched = described(unmatched);
             let reason = format!(
@@ -156,10 +184,17 @@ impl<'a> Comparison<'a> {
         Ok(findings)
     }
 
+    /// Whether two of the reader's branches allow the same type.
     fn may_overlap(&self, branches: &[NodeId]) -> bool {
-        let mut types = branches.iter().map(|branch| self.reader[*branch].types);
-        let disjoint = types.try_fold(0, |seen, it| (seen & it == 0).then_some(seen | it));
-        disjoint.is_none()
+        let mut seen: Types = 0;
+        for branch in branches {
+            let types = self.reader[*branch].types;
+            if seen & types != 0 {
+                return true;
+            }
+            seen |= types;
+        }
+        false
     }
 
     fn keywords(
@@ -170,6 +205,7 @@ impl<'a> Comparison<'a> {
     ) -> Result<Findings, Limit> {
         self.memo.budget.spend(reader.weight() + writer.weight())?;
         let mut findings = scalars::compare(reader, writer, types);
+
         let shared = types & reader.types;
         if shared & OBJECT != 0 {
             findings.merge(self.objects(reader, writer)?);
@@ -177,17 +213,19 @@ impl<'a> Comparison<'a> {
         if shared & ARRAY != 0 {
             findings.merge(self.arrays(reader, writer)?);
         }
+
         findings.merge(self.negation(reader, writer, types)?);
         findings.merge(self.opaque(reader, writer)?);
         Ok(findings)
     }
 
     fn arrays(&mut self, reader: &Node, writer: &Node) -> Result<Findings, Limit> {
-        let prefix = |node: &Node| node.children("prefixItems").count();
-        let length_max = writer.plain.get("maxItems").and_then(|it| it.as_u64());
+        let tuple_length = |node: &Node| node.children("prefixItems").count();
+        let length_max = writer.plain.get("maxItems").and_then(|max| max.as_u64());
+
         let mut findings = Findings::default();
         // The last position stands for all items after the tuples.
-        for position in 0..=prefix(reader).max(prefix(writer)) {
+        for position in 0..=tuple_length(reader).max(tuple_length(writer)) {
             if length_max.is_some_and(|max| position as u64 >= max) {
                 break;
             }
@@ -196,10 +234,12 @@ impl<'a> Comparison<'a> {
         Ok(findings)
     }
 
+    /// Checks that the writer produces no value that the reader's `not` excludes.
     fn negation(&mut self, reader: &Node, writer: &Node, types: Types) -> Result<Findings, Limit> {
         let Some(excluded) = reader.link("not", "") else {
             return Ok(Findings::default());
         };
+
         let is_covered = match writer.link("not", "") {
             Some(already_excluded) => {
                 self.swap();
@@ -212,6 +252,7 @@ impl<'a> Comparison<'a> {
         if is_covered {
             return Ok(Findings::default());
         }
+
         let reason =
             "'not' in the reader's schema may exclude values that the writer's schema allows";
         Ok(Findings::at(&reader.place, reason))
@@ -222,10 +263,15 @@ impl<'a> Comparison<'a> {
         self.is_swapped = !self.is_swapped;
     }
 
+    /// Checks that the [`OPAQUE`] keywords that the reader uses are unchanged.
     fn opaque(&mut self, reader: &Node, writer: &Node) -> Result<Findings, Limit> {
         let mut findings = Findings::default();
-        for group in OPAQUE.iter().filter(|it| reader.links.contains_key(it[0])) {
-            for keyword in *group {
+        for group in OPAQUE {
+            if !reader.links.contains_key(group[0]) {
+                continue;
+            }
+
+            for keyword in group {
                 let is_equal = match (reader.link(keyword, ""), writer.link(keyword, "")) {
                     (Some(read), Some(written)) => self.are_equal(read, written)?,
                     (None, None) => reader.plain.get(keyword) == writer.plain.get(keyword),
@@ -244,38 +290,26 @@ impl<'a> Comparison<'a> {
 
     /// Whether two nodes differ at most in annotations and in the use of references.
     fn are_equal(&mut self, reader: NodeId, writer: NodeId) -> Result<bool, Limit> {
-        let links = |node: &Node| -> (Vec<(&str, String)>, Vec<NodeId>) {
-            let links = node.links.iter().flat_map(|(keyword, links)| {
-                links.iter().map(|(key, id)| ((*keyword, key.clone()), *id))
-            });
-            links.unzip()
-        };
-        let (mut pending, mut seen) = (vec![(reader, writer)], BTreeSet::new());
+        let mut pending = vec![(reader, writer)];
+        let mut seen = BTreeSet::new();
+
         while let Some((read, written)) = pending.pop() {
             let read = dereferenced(self.reader, read);
             let written = dereferenced(self.writer, written);
             if !seen.insert((read, written)) {
                 continue;
             }
-            let (reader, writer) = (&self.reader[read], &self.writer[written]);
+
+            let reader = &self.reader[read];
+            let writer = &self.writer[written];
             self.memo.budget.spend(reader.weight() + writer.weight())?;
-            let ((read_keys, read), (written_keys, written)) = (links(reader), links(writer));
-            if (reader.form, reader.types, &reader.values)
-                != (writer.form, writer.types, &writer.values)
-                || (&reader.plain, reader.parts.len()) != (&writer.plain, writer.parts.len())
-                || read_keys != written_keys
-            {
+            if !reader.has_same_keywords(writer) {
                 return Ok(false);
             }
-            pending.extend(read.into_iter().zip(written));
-            pending.extend(
-                reader
-                    .parts
-                    .iter()
-                    .copied()
-                    .zip(writer.parts.iter().copied()),
-            );
+
+            pending.extend(reader.subschemas().zip(writer.subschemas()));
         }
+
         Ok(true)
     }
 }
@@ -287,6 +321,7 @@ pub(super) fn dereferenced(nodes: &[Node], mut id: NodeId) -> NodeId {
     {
         id = only;
     }
+
     if nodes[id].accepts_everything() {
         ANYTHING
     } else {

@@ -76,9 +76,12 @@ impl<'a> Site<'a> {
         }
     }
 
+    /// The value of a keyword, if this subschema's draft defines it.
     fn get(&self, keyword: &str, first_version: u16) -> Option<&'a Value> {
-        let value = self.json.get(keyword);
-        value.filter(|_| self.version() >= first_version)
+        if self.version() < first_version {
+            return None;
+        }
+        self.json.get(keyword)
     }
 }
 
@@ -97,12 +100,15 @@ pub(super) fn build<'a>(registry: &'a Registry<'a>) -> Result<Vec<Node>, Invalid
         ids: BTreeMap::new(),
         queue: VecDeque::new(),
     };
+
     let base = uri::from_str(BASE_URI).map_err(Invalid::new)?;
     builder.reference(&base, BASE_URI, "#")?;
+
     while let Some((id, site)) = builder.queue.pop_front() {
         let node = builder.convert(&site);
-        builder.nodes[id] = node.map_err(|it| it.or_at(&site.place))?;
+        builder.nodes[id] = node.map_err(|error| error.or_at(&site.place))?;
     }
+
     Ok(builder.nodes)
 }
 
@@ -112,20 +118,24 @@ impl<'a> Builder<'a> {
             let reason = format!("the schema has more than {NODES_MAX} subschemas");
             return Err(Invalid::new(reason));
         }
+
         self.nodes.push(node);
         Ok(self.nodes.len() - 1)
     }
 
+    /// Returns the id of a subschema. A new one has a placeholder until its turn in the queue.
     fn enqueue(&mut self, site: Site<'a>) -> Result<NodeId, Invalid> {
         if let Some(id) = self.ids.get(&ptr::from_ref(site.json)) {
             return Ok(*id);
         }
+
         let id = self.add(Node::new("", Form::Keywords, Vec::new()))?;
         self.ids.insert(site.json, id);
         self.queue.push_back((id, site));
         Ok(id)
     }
 
+    /// Enqueues a nested subschema, which may declare its own draft and base URI.
     fn child(&mut self, parent: &Site<'a>, json: &'a Value, path: &str) -> Result<NodeId, Invalid> {
         let draft = parent.draft.detect(json);
         let base = match draft.create_resource_ref(json).id() {
@@ -134,6 +144,7 @@ impl<'a> Builder<'a> {
             }
             None => parent.base.clone(),
         };
+
         let place = clipped(format!("{}/{path}", parent.place));
         self.enqueue(Site {
             json,
@@ -143,25 +154,30 @@ impl<'a> Builder<'a> {
         })
     }
 
+    /// Enqueues the target of the reference at the place `from`.
     fn reference(
         &mut self,
         base: &Uri<String>,
         target: &str,
         from: &str,
     ) -> Result<NodeId, Invalid> {
-        let resolved = self.registry.resolver(base.clone()).lookup(target).ok();
-        let resolved = resolved.filter(|it| it.contents().get(PLACEHOLDER_KEY).is_none());
+        let lookup = self.registry.resolver(base.clone()).lookup(target);
         let target = &*percent_decode_str(target).decode_utf8_lossy();
-        let (json, resolver, draft) = resolved.map(|it| it.into_inner()).ok_or_else(|| {
-            Invalid::new(format_args!(
-                "'{target}' is neither in the schema nor in its references; URLs and files are never loaded"
-            ))
-        })?;
+        let (json, resolver, draft) = match lookup {
+            Ok(found) if found.contents().get(PLACEHOLDER_KEY).is_none() => found.into_inner(),
+            _ => {
+                return Err(Invalid::new(format_args!(
+                    "'{target}' is neither in the schema nor in its references; URLs and files are never loaded"
+                )));
+            }
+        };
+
         let (document, pointer) = target.split_once('#').unwrap_or((target, ""));
         let document = match document {
             "" | BASE_URI => from.split('#').next().unwrap_or_default(),
             other => other,
         };
+
         self.enqueue(Site {
             json,
             base: resolver.base_uri(),
@@ -181,13 +197,16 @@ impl<'a> Builder<'a> {
                 return Err(Invalid::new(reason));
             }
         }
-        let (mut parts, mut is_rigid) = (Vec::new(), false);
+
+        let mut parts = Vec::new();
+        let mut is_rigid = false;
         for (keyword, first_version) in REFERENCES {
             if let Some(Value::String(target)) = site.get(keyword, first_version) {
                 parts.push(self.reference(&site.base, target, &site.place)?);
                 is_rigid |= keyword != "$ref";
             }
         }
+
         // Up to draft 7, `$ref` hides the keywords beside it.
         if parts.is_empty() || site.version() > 7 {
             self.combinators(site, &mut parts)?;
@@ -197,24 +216,33 @@ impl<'a> Builder<'a> {
             self.read_items(site, &mut own)?;
             self.read_dependencies(site, &mut own)?;
         }
+
+        // If no other subschema applies to the value, `unevaluatedProperties` means `additionalProperties`.
         if parts.is_empty()
             && own.in_place().next().is_none()
             && let Some(rest) = own.links.remove("unevaluatedProperties")
         {
             own.links.entry("additionalProperties").or_insert(rest);
         }
-        is_rigid |= own.links.keys().any(|it| it.starts_with("unevaluated"));
+        is_rigid |= own
+            .links
+            .keys()
+            .any(|keyword| keyword.starts_with("unevaluated"));
+
+        // A node cannot have both keywords and parts, so the keywords become the first part.
         if !parts.is_empty() {
             if !own.accepts_everything() {
                 parts.insert(0, self.add(own)?);
             }
             own = Node::new(&site.place, Form::AllOf, parts);
         }
+
         own.has_default = site.json.get("default").is_some();
         own.is_rigid = is_rigid;
         Ok(own)
     }
 
+    /// Enqueues the subschemas in the array of a keyword.
     fn list(&mut self, site: &Site<'a>, keyword: &str) -> Result<Vec<NodeId>, Invalid> {
         let items = site.json.get(keyword).and_then(Value::as_array);
         let items = items.into_iter().flatten().enumerate();
@@ -225,6 +253,7 @@ impl<'a> Builder<'a> {
 
     fn combinators(&mut self, site: &Site<'a>, parts: &mut Vec<NodeId>) -> Result<(), Invalid> {
         parts.extend(self.list(site, "allOf")?);
+
         for (keyword, form) in [("anyOf", Form::AnyOf), ("oneOf", Form::OneOf)] {
             let branches = self.list(site, keyword)?;
             if !branches.is_empty() {
@@ -240,6 +269,7 @@ impl<'a> Builder<'a> {
                 link(node, keyword, "", self.child(site, json, keyword)?);
             }
         }
+
         for (keyword, first_version) in WITH_NAMED_SUBSCHEMAS {
             let members = site.get(keyword, first_version).and_then(Value::as_object);
             for (name, json) in members.into_iter().flatten() {
@@ -257,6 +287,7 @@ impl<'a> Builder<'a> {
             _ if site.version() >= 2020 => (self.list(site, "prefixItems")?, "items"),
             _ => (Vec::new(), "items"),
         };
+
         for (position, id) in prefix.into_iter().enumerate() {
             link(node, "prefixItems", &position.to_string(), id);
         }
@@ -296,21 +327,38 @@ fn read_values(site: &Site<'_>, node: &mut Node) {
         found.map_or(0, |(_, types)| *types)
     };
     match site.json.get("type") {
-        Some(Value::Array(names)) => node.types = names.iter().fold(0, |all, it| all | named(it)),
+        Some(Value::Array(names)) => {
+            node.types = names.iter().fold(0, |all, name| all | named(name))
+        }
         Some(name) => node.types = named(name),
         None => {}
     }
-    let listed = site.json.get("enum").and_then(Value::as_array);
-    let constant = site.get("const", 6).map(std::slice::from_ref);
-    for list in [listed.map(Vec::as_slice), constant].into_iter().flatten() {
-        let typed = list.iter().map(|it| (canonical(it), type_of(it)));
-        let is_allowed = |(text, types): &(String, Types)| {
-            types & node.types != 0 && node.values.as_ref().is_none_or(|it| it.contains_key(text))
-        };
-        let values: BTreeMap<_, _> = typed.filter(is_allowed).collect();
-        node.types = values.values().fold(0, |all, types| all | types);
-        node.values = Some(values);
+
+    if let Some(Value::Array(listed)) = site.json.get("enum") {
+        restrict_values(node, listed);
     }
+    if let Some(constant) = site.get("const", 6) {
+        restrict_values(node, std::slice::from_ref(constant));
+    }
+}
+
+/// Narrows a node to those of the listed values that it allows so far.
+fn restrict_values(node: &mut Node, listed: &[Value]) {
+    let mut values = BTreeMap::new();
+    for value in listed {
+        let text = canonical(value);
+        let value_type = type_of(value);
+        let is_allowed = node
+            .values
+            .as_ref()
+            .is_none_or(|allowed| allowed.contains_key(&text));
+        if is_allowed && value_type & node.types != 0 {
+            values.insert(text, value_type);
+        }
+    }
+
+    node.types = values.values().fold(0, |all, types| all | types);
+    node.values = Some(values);
 }
 
 fn read_plain(site: &Site<'_>, node: &mut Node) {
@@ -319,6 +367,7 @@ fn read_plain(site: &Site<'_>, node: &mut Node) {
             node.plain.insert(keyword, value.clone());
         }
     }
+
     // In draft 4, the exclusive keywords are flags that modify the inclusive ones.
     for (exclusive, inclusive) in [
         ("exclusiveMinimum", "minimum"),

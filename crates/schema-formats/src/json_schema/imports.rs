@@ -30,32 +30,44 @@ struct Import {
 
 impl Imports {
     pub(super) fn new(texts: &[(String, Arc<str>)], draft: Draft) -> Result<Self, Invalid> {
-        let import = |(name, text): &(String, Arc<str>)| {
-            let mut json = json_text::parse(text).map_err(|it| it.in_import(name))?;
+        let mut imports = Vec::new();
+        for (name, text) in texts {
+            let mut json = json_text::parse(text).map_err(|error| error.in_import(name))?;
             lenience::repair(&mut json);
             let draft = settle_draft(&mut json, draft);
-            Ok(Import {
+
+            imports.push(Import {
                 uri: absolute(name).unwrap_or_else(|| name.clone()),
                 id: draft.create_resource_ref(&json).id().and_then(absolute),
                 json,
-            })
-        };
-        let imports: Result<_, Invalid> = texts.iter().map(import).collect();
-        imports.map(Self)
+            });
+        }
+
+        Ok(Self(imports.into()))
     }
 
     fn find(&self, uri: &str) -> Option<&Import> {
-        let all = || self.0.iter();
+        let Self(imports) = self;
+        if let Some(named) = imports.iter().find(|import| import.uri == uri) {
+            return Some(named);
+        }
+        if let Some(identified) = imports
+            .iter()
+            .find(|import| import.id.as_deref() == Some(uri))
+        {
+            return Some(identified);
+        }
+
         // A relative name is relative to the `$id` of whichever document uses it, so only its path can be matched.
         let ends_with_name = |import: &&Import| {
             let path = import.uri.strip_prefix(BASE_URI);
             path.and_then(|path| uri.strip_suffix(path))
                 .is_some_and(|directory| directory.ends_with('/'))
         };
-        all()
-            .find(|import| import.uri == uri)
-            .or_else(|| all().find(|import| import.id.as_deref() == Some(uri)))
-            .or_else(|| all().filter(ends_with_name).max_by_key(|it| it.uri.len()))
+        imports
+            .iter()
+            .filter(ends_with_name)
+            .max_by_key(|import| import.uri.len())
     }
 }
 

@@ -36,12 +36,15 @@ pub(crate) struct Schema {
 pub(crate) fn parse(source: &ResolvedSchema) -> Result<(Schema, String), Invalid> {
     let mut json = json_text::parse(&source.text)?;
     let normal_form = json_text::canonical(&json);
+
     lenience::repair(&mut json);
     let draft = settle_draft(&mut json, Draft::Draft7);
     let imports = Imports::new(&source.imports, draft)?;
+
     let registry = compile::registry(&json, draft, imports.clone())?;
     let mut nodes = graph::build(&registry)?;
     guards::check_schema(&mut nodes)?;
+
     let validator = validator(&json, draft, imports)?;
     Ok((Schema { nodes, validator }, normal_form))
 }
@@ -51,10 +54,12 @@ impl Schema {
     pub(crate) fn encode(&self, document: &str) -> Result<Vec<u8>, Invalid> {
         let json = json_text::parse(document)?;
         guards::check_document(&self.nodes, &json)?;
+
         self.validator.validate(&json).map_err(|error| {
             let path = error.instance_path().as_str().replace('/', ".");
             Invalid::at(path, reason(&error)).in_document()
         })?;
+
         Ok(json_text::compact(document.as_bytes())?.into_bytes())
     }
 }
@@ -64,10 +69,12 @@ fn settle_draft(json: &mut Value, default: Draft) -> Draft {
     let Some(uri) = json.get("$schema").and_then(Value::as_str) else {
         return default;
     };
+
     let draft = Draft::from_schema_uri(uri);
     if draft != Draft::Unknown && uri.contains("draft") {
         return draft;
     }
+
     if let Some(object) = json.as_object_mut() {
         object.remove("$schema");
     }

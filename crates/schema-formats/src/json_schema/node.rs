@@ -114,6 +114,29 @@ impl Node {
         self.parts.iter().copied().chain(links)
     }
 
+    /// The subschemas of all keywords, and then the parts.
+    pub(super) fn subschemas(&self) -> impl Iterator<Item = NodeId> {
+        let linked = self.links.values().flat_map(BTreeMap::values);
+        linked.chain(&self.parts).copied()
+    }
+
+    /// Whether the nodes are equal apart from their annotations and the content of their subschemas.
+    pub(super) fn has_same_keywords(&self, other: &Self) -> bool {
+        self.form == other.form
+            && self.types == other.types
+            && self.values == other.values
+            && self.plain == other.plain
+            && self.parts.len() == other.parts.len()
+            && self.link_keys().eq(other.link_keys())
+    }
+
+    /// The keyword and the key of each link.
+    fn link_keys(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.links
+            .iter()
+            .flat_map(|(keyword, links)| links.keys().map(|key| (*keyword, key.as_str())))
+    }
+
     /// The steps that one pass over the keywords takes.
     pub(super) fn weight(&self) -> usize {
         let values = self.values.as_ref().map_or(0, BTreeMap::len);
@@ -147,6 +170,7 @@ pub(super) fn type_of(value: &Value) -> Types {
 pub(super) fn described(mut types: Types) -> String {
     let mut names = Vec::new();
     for (name, bits) in TYPE_NAMES {
+        // "number" includes the integers, but is named only if fractions are allowed.
         let distinctive = if bits == NUMBER {
             bits & !INTEGER
         } else {
@@ -157,5 +181,6 @@ pub(super) fn described(mut types: Types) -> String {
             types &= !bits;
         }
     }
+
     names.join(" or ")
 }

@@ -21,6 +21,7 @@ impl<'a> Comparison<'a> {
         writer: &'a Node,
     ) -> Result<Findings, Limit> {
         let mut findings = self.required(reader, writer);
+
         let listed = reader
             .children("properties")
             .chain(writer.children("properties"));
@@ -28,8 +29,11 @@ impl<'a> Comparison<'a> {
             findings.merge(self.property(reader, writer, name)?);
         }
         findings.merge(self.unlisted(reader, writer)?);
-        let names = (reader.child("propertyNames"), writer.child("propertyNames"));
-        findings.merge(self.check(names.0, names.1, STRING)?);
+
+        let read_names = reader.child("propertyNames");
+        let written_names = writer.child("propertyNames");
+        findings.merge(self.check(read_names, written_names, STRING)?);
+
         for (name, read) in reader.children("dependentSchemas") {
             let written = writer.link("dependentSchemas", name).unwrap_or(ANYTHING);
             findings.merge(self.check(read, written, OBJECT)?);
@@ -37,9 +41,11 @@ impl<'a> Comparison<'a> {
         Ok(findings)
     }
 
+    /// Checks that the writer guarantees what the reader lists in `required` and `dependentRequired`.
     fn required(&self, reader: &Node, writer: &Node) -> Findings {
         let mut findings = Findings::default();
         let guaranteed = strings(writer.plain.get("required"));
+
         let has_default = |id: NodeId| {
             self.reader[id].has_default || self.reader[dereferenced(self.reader, id)].has_default
         };
@@ -51,13 +57,14 @@ impl<'a> Comparison<'a> {
                 findings.add(&reader.place, reason);
             }
         }
+
         let dependencies = reader
             .plain
             .get("dependentRequired")
             .and_then(Value::as_object);
         for (trigger, names) in dependencies.into_iter().flatten() {
             let written = writer.plain.get("dependentRequired");
-            let written = strings(written.and_then(|it| it.get(trigger)));
+            let written = strings(written.and_then(|by_trigger| by_trigger.get(trigger)));
             for name in strings(Some(names)).difference(&written) {
                 if !guaranteed.contains(name) {
                     let reason = format!(
@@ -67,9 +74,11 @@ impl<'a> Comparison<'a> {
                 }
             }
         }
+
         findings
     }
 
+    /// Compares a property that at least one of the schemas lists.
     fn property(
         &mut self,
         reader: &'a Node,
@@ -78,12 +87,14 @@ impl<'a> Comparison<'a> {
     ) -> Result<Findings, Limit> {
         let written = self.governing(writer, name)?;
         let mut findings = Findings::default();
+
         for read in self.governing(reader, name)? {
             let pairs = written.iter().map(|written| (read, *written));
             let result = self.first_success(pairs, ALL_TYPES)?.unwrap_or_default();
             if result.is_empty() {
                 continue;
             }
+
             let place = format!("{}/properties/{name}", reader.place);
             let is_open = |id: &NodeId| dereferenced(self.writer, *id) == ANYTHING;
             if writer.link("properties", name).is_none() && written.iter().all(is_open) {
@@ -111,10 +122,13 @@ impl<'a> Comparison<'a> {
                 let schema = json!({ "pattern": pattern });
                 super::validator(&schema, Draft::Draft7, Imports::default()).ok()
             });
-            if matcher.as_ref().is_some_and(|it| it.is_valid(&name.into())) {
+            if let Some(matcher) = matcher
+                && matcher.is_valid(&name.into())
+            {
                 ids.push(id);
             }
         }
+
         if ids.is_empty() {
             ids.push(node.child("additionalProperties"));
         }
@@ -124,26 +138,28 @@ impl<'a> Comparison<'a> {
     /// Compares the properties that neither schema lists. Different patterns are assumed to overlap.
     fn unlisted(&mut self, reader: &Node, writer: &Node) -> Result<Findings, Limit> {
         let patterns = "patternProperties";
-        let rest = writer.child("additionalProperties");
+        let written_rest = writer.child("additionalProperties");
         let mut findings = Findings::default();
+
         for (pattern, read) in reader.children(patterns) {
-            let written = match writer.link(patterns, pattern) {
-                Some(same) => vec![same],
-                None => writer
-                    .children(patterns)
-                    .map(|(_, id)| id)
-                    .chain([rest])
-                    .collect(),
-            };
-            for written in written {
+            if let Some(written) = writer.link(patterns, pattern) {
+                findings.merge(self.check(read, written, ALL_TYPES)?);
+                continue;
+            }
+
+            // A new pattern may match any property that the writer does not list.
+            for (_, written) in writer.children(patterns) {
                 findings.merge(self.check(read, written, ALL_TYPES)?);
             }
+            findings.merge(self.check(read, written_rest, ALL_TYPES)?);
         }
+
+        // The reader's `additionalProperties` also governs the patterns that only the writer has.
         let read = reader.child("additionalProperties");
         let dropped = writer
             .children(patterns)
             .filter(|(key, _)| reader.link(patterns, key).is_none());
-        for written in dropped.map(|(_, id)| id).chain([rest]) {
+        for written in dropped.map(|(_, id)| id).chain([written_rest]) {
             let result = self.check(read, written, ALL_TYPES)?;
             if !result.is_empty() && self.reader[read].types == 0 {
                 let reason = "the writer's schema allows additional properties, but the reader's schema does not";

@@ -60,10 +60,14 @@ struct Group {
 }
 
 impl Translator<'_> {
+    /// Consumes `prefix` if the rest starts with it, and returns whether it did.
     fn skip(&mut self, prefix: &str) -> bool {
-        let rest = self.rest.strip_prefix(prefix);
-        self.rest = rest.unwrap_or(self.rest);
-        rest.is_some()
+        let Some(rest) = self.rest.strip_prefix(prefix) else {
+            return false;
+        };
+
+        self.rest = rest;
+        true
     }
 
     fn copy_character(&mut self) -> Option<char> {
@@ -88,6 +92,7 @@ impl Translator<'_> {
         }
     }
 
+    /// Handles what follows a `(`. An atomic group `(?>X)` becomes `(?:(?:X){1}+)`.
     fn open_group(&mut self) {
         let group = Group {
             is_atomic: self.skip("?>"),
@@ -137,16 +142,15 @@ impl Translator<'_> {
         } else if let Some((_, content)) = CLASSES.iter().find(|(name, _)| self.skip(name)) {
             self.class(content);
         } else {
-            self.copy_character();
-            if self
-                .copy_character()
-                .is_some_and(|it| "dDsSwW".contains(it))
-            {
+            let _backslash = self.copy_character();
+            let escaped = self.copy_character();
+            if matches!(escaped, Some('d' | 'D' | 's' | 'S' | 'w' | 'W')) {
                 self.literal_hyphen();
             }
         }
     }
 
+    /// Translates the literal text between `\Q` and `\E`.
     fn quotation(&mut self) {
         let (quoted, rest) = self.rest.split_once(r"\E").unwrap_or((self.rest, ""));
         self.rest = rest;
@@ -161,6 +165,7 @@ impl Translator<'_> {
         }
     }
 
+    /// Replaces the two escapes of a UTF-16 surrogate pair with their character.
     fn surrogate(&mut self, first: u16) {
         let escape_bytes = r"\ud800".len();
         self.rest = &self.rest[escape_bytes..];

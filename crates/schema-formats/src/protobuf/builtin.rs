@@ -28,6 +28,7 @@ pub(super) fn source(name: &str) -> Option<String> {
         ),
         _ => return None,
     };
+
     Some(format!("syntax = 'proto3'; package {package}; {body}"))
 }
 

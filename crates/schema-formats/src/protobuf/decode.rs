@@ -34,6 +34,7 @@ pub(crate) fn decode(schema: &Schema, mut payload: &[u8]) -> Result<DecodedJson,
         to_json(&message.map_err(|error| Invalid::at("$", error))?)
     };
 
+    // Clients disagree on whether map entries have an index, so the indexes can name several messages.
     let mut candidates = [Counted::Declared, Counted::All, Counted::None]
         .into_iter()
         .filter_map(|counted| schema.message_at(&indexes, counted));
@@ -47,24 +48,28 @@ pub(crate) fn decode(schema: &Schema, mut payload: &[u8]) -> Result<DecodedJson,
         .filter(|other| *other != preferred)
         .find_map(|other| Some((read_as(&other).ok()?, other)));
 
-    match (read_as(&preferred), alternative) {
-        (text, None) => text.map(DecodedJson::from),
-        (Ok(text), Some((other_text, other)))
-            if schema.message_at(&indexes, Counted::All).as_ref() == Some(&other) =>
-        {
-            let first = preferred.full_name();
-            let second = other.full_name();
-            Ok(DecodedJson {
-                text: format!(r#"{{"@ambiguous":{{"{first}":{text},"{second}":{other_text}}}}}"#),
-                warning: Some(format!(
-                    "both readings are shown: Java means {first}, and Python means {second}; \
-                     top-level messages are never ambiguous"
-                )),
-            })
-        }
-        (Ok(text), Some((_, other))) => Ok(ambiguous(text, &preferred, &other)),
-        (Err(_), Some((text, other))) => Ok(ambiguous(text, &other, &preferred)),
+    let preferred_text = read_as(&preferred);
+    let Some((other_text, other)) = alternative else {
+        return preferred_text.map(DecodedJson::from);
+    };
+    let Ok(text) = preferred_text else {
+        return Ok(ambiguous(other_text, &other, &preferred));
+    };
+
+    let meant_by_python = schema.message_at(&indexes, Counted::All);
+    if meant_by_python.as_ref() != Some(&other) {
+        return Ok(ambiguous(text, &preferred, &other));
     }
+
+    let first = preferred.full_name();
+    let second = other.full_name();
+    Ok(DecodedJson {
+        text: format!(r#"{{"@ambiguous":{{"{first}":{text},"{second}":{other_text}}}}}"#),
+        warning: Some(format!(
+            "both readings are shown: Java means {first}, and Python means {second}; \
+             top-level messages are never ambiguous"
+        )),
+    })
 }
 
 fn ambiguous(text: String, shown: &MessageDescriptor, other: &MessageDescriptor) -> DecodedJson {
@@ -125,12 +130,13 @@ impl Decoder {
     fn message(&mut self, message: &DynamicMessage) -> Result<(), Invalid> {
         let descriptor = message.descriptor();
         check_known(message)?;
+
         match shape(&descriptor) {
             Shape::Scalar => self.out.scalar(message),
             Shape::Any => self.any(message),
             Shape::Content => {
                 let mut fields = descriptor.fields();
-                match fields.find(|it| !it.supports_presence() || message.has_field(it)) {
+                match fields.find(|field| !field.supports_presence() || message.has_field(field)) {
                     Some(field) => self.value(&field.kind(), &message.get_field(&field)),
                     None => self.out.scalar(()),
                 }
@@ -146,32 +152,34 @@ impl Decoder {
     fn fields(&mut self, message: &DynamicMessage) -> Result<(), Invalid> {
         let descriptor = message.descriptor();
         self.budget.spend(descriptor.fields().len() / 8)?;
+
         for field in descriptor.fields() {
             if !field.supports_presence() || message.has_field(&field) {
-                self.member(
-                    declared(field.name()),
-                    &field.kind(),
-                    &message.get_field(&field),
-                )?;
+                let value = message.get_field(&field);
+                self.member(declared(field.name()), &field.kind(), &value)?;
             } else if field.is_required() {
                 return Err(Invalid::new("the required field is missing").in_field(field.name()));
             }
         }
+
         for (extension, value) in message.extensions() {
             self.member(extension.json_name(), &extension.kind(), value)?;
         }
+
         self.out.close('}');
         Ok(())
     }
 
     fn member(&mut self, key: &str, kind: &Kind, value: &Value) -> Result<(), Invalid> {
         self.out.key(key)?;
-        self.value(kind, value).map_err(|it| it.in_field(key))
+        self.value(kind, value).map_err(|error| error.in_field(key))
     }
 
+    /// Writes a `google.protobuf.Any`, unpacked if the schema describes its content.
     fn any(&mut self, any: &DynamicMessage) -> Result<(), Invalid> {
-        let (url, bytes) = (any.get_field_by_number(1), any.get_field_by_number(2));
+        let url = any.get_field_by_number(1);
         let url = url.as_deref().and_then(Value::as_str).unwrap_or_default();
+        let bytes = any.get_field_by_number(2);
         let bytes = bytes
             .as_deref()
             .and_then(Value::as_bytes)
@@ -203,6 +211,7 @@ impl Decoder {
                 self.out.base64(&bytes)?;
             }
         }
+
         self.out.close('}');
         Ok(())
     }
@@ -220,27 +229,29 @@ impl Decoder {
             Value::Bytes(bytes) => self.out.base64(bytes),
             Value::Message(message) => self.message(message),
             Value::EnumNumber(number) => {
-                match kind.as_enum().and_then(|it| it.get_value(*number)) {
-                    Some(it) if it.full_name() == "google.protobuf.NULL_VALUE" => {
+                match kind.as_enum().and_then(|values| values.get_value(*number)) {
+                    Some(named) if named.full_name() == "google.protobuf.NULL_VALUE" => {
                         self.out.scalar(())
                     }
-                    Some(it) => self.out.scalar(it.name()),
+                    Some(named) => self.out.scalar(named.name()),
                     None => self.out.scalar(number),
                 }
             }
             Value::List(items) => {
                 self.out.open('[')?;
                 for (index, item) in items.iter().enumerate() {
-                    self.value(kind, item).map_err(|it| it.in_item(index))?;
+                    self.value(kind, item)
+                        .map_err(|error| error.in_item(index))?;
                 }
                 self.out.close(']');
                 Ok(())
             }
             Value::Map(map) => {
                 let entry = kind.as_message();
-                let kind = entry.map_or(Kind::Bytes, |it| it.map_entry_value_field().kind());
+                let kind = entry.map_or(Kind::Bytes, |entry| entry.map_entry_value_field().kind());
                 let mut entries = Vec::from_iter(map);
                 entries.sort_by_key(|(key, _)| *key);
+
                 self.out.open('{')?;
                 for (key, value) in entries {
                     self.member(&key_text(key), &kind, value)?;
@@ -253,13 +264,16 @@ impl Decoder {
 }
 
 fn has_unknown_fields(message: &DynamicMessage) -> bool {
+    if message.unknown_fields().next().is_some() {
+        return true;
+    }
+
     let is_affected = |value: &Value| value.as_message().is_some_and(has_unknown_fields);
-    message.unknown_fields().next().is_some()
-        || message.fields().any(|(_, value)| match value {
-            Value::List(items) => items.iter().any(is_affected),
-            Value::Map(map) => map.values().any(is_affected),
-            single => is_affected(single),
-        })
+    message.fields().any(|(_, value)| match value {
+        Value::List(items) => items.iter().any(is_affected),
+        Value::Map(map) => map.values().any(is_affected),
+        single => is_affected(single),
+    })
 }
 
 fn check_known(message: &DynamicMessage) -> Result<(), Invalid> {

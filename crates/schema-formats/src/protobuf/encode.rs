@@ -48,7 +48,7 @@ fn read_message(descriptor: &MessageDescriptor, json: Json) -> Result<DynamicMes
         (Shape::Object, Json::Object(members)) => {
             let mut message = DynamicMessage::new(descriptor.clone());
             for (key, json) in members {
-                read_member(&mut message, &key, json).map_err(|it| it.in_field(&key))?;
+                read_member(&mut message, &key, json).map_err(|error| error.in_field(&key))?;
             }
             Ok(message)
         }
@@ -56,47 +56,57 @@ fn read_message(descriptor: &MessageDescriptor, json: Json) -> Result<DynamicMes
     }
 }
 
+/// Sets the field or extension that a member of a JSON object names.
 fn read_member(message: &mut DynamicMessage, key: &str, json: Json) -> Result<(), Invalid> {
-    let descriptor = message.descriptor();
-    let read_alone = |key: &str, json: Json| {
-        let object = Json::from_iter([(key, json)]);
-        DynamicMessage::deserialize(descriptor.clone(), object).map_err(Invalid::new)
+    match field_named(&message.descriptor(), key) {
+        Some(field) => read_field(message, &field, json),
+        None => read_extension(message, key, json),
+    }
+}
+
+fn read_field(
+    message: &mut DynamicMessage,
+    field: &FieldDescriptor,
+    json: Json,
+) -> Result<(), Invalid> {
+    let value = if let Kind::Message(inner) = field.kind()
+        && !json.is_null()
+        && has_messages(&inner)
+    {
+        Some(read_messages(&inner, field.is_list(), json)?)
+    } else if let Some(zero) = negative_zero(field, &json) {
+        Some(zero)
+    } else {
+        read_alone(message.descriptor(), field.json_name(), json)?.take_field(field)
+    };
+    let Some(value) = value else {
+        return Ok(());
     };
 
-    if let Some(field) = field_named(&descriptor, key) {
-        let value = match field.kind() {
-            Kind::Message(inner) if !json.is_null() && has_messages(&inner) => {
-                Some(read_messages(&inner, field.is_list(), json)?)
-            }
-            _ => match negative_zero(&field, &json) {
-                None => read_alone(field.json_name(), json)?.take_field(&field),
-                zero => zero,
-            },
-        };
-        let Some(value) = value else {
-            return Ok(());
-        };
-
-        if let Some(oneof) = field.containing_oneof()
-            && oneof.fields().any(|it| message.has_field(&it))
-        {
-            return Err(Invalid::new(format_args!(
-                "multiple fields provided for oneof '{}'",
-                oneof.name()
-            )));
-        }
-        return message.try_set_field(&field, value).map_err(Invalid::new);
+    if let Some(oneof) = field.containing_oneof()
+        && oneof.fields().any(|sibling| message.has_field(&sibling))
+    {
+        return Err(Invalid::new(format_args!(
+            "multiple fields provided for oneof '{}'",
+            oneof.name()
+        )));
     }
 
+    message.try_set_field(field, value).map_err(Invalid::new)
+}
+
+fn read_extension(message: &mut DynamicMessage, key: &str, json: Json) -> Result<(), Invalid> {
+    let descriptor = message.descriptor();
     let unknown = || Invalid::new(format_args!("unrecognized field name '{key}'"));
     let extension = descriptor
         .get_extension_by_json_name(key)
         .ok_or_else(unknown)?;
+
     let value = match extension.kind() {
         Kind::Message(inner) if !json.is_null() => {
             Some(read_messages(&inner, extension.is_list(), json)?)
         }
-        _ => read_alone(key, json)?.take_extension(&extension),
+        _ => read_alone(descriptor, key, json)?.take_extension(&extension),
     };
     if let Some(value) = value {
         message.set_extension(&extension, value);
@@ -104,14 +114,20 @@ fn read_member(message: &mut DynamicMessage, key: &str, json: Json) -> Result<()
     Ok(())
 }
 
+/// Lets the library read a message that has only this member.
+fn read_alone(
+    descriptor: MessageDescriptor,
+    key: &str,
+    json: Json,
+) -> Result<DynamicMessage, Invalid> {
+    let object = Json::from_iter([(key, json)]);
+    DynamicMessage::deserialize(descriptor, object).map_err(Invalid::new)
+}
+
 /// Whether a field of this type holds messages, and is not a map of scalars.
 fn has_messages(descriptor: &MessageDescriptor) -> bool {
     !descriptor.is_map_entry()
-        || descriptor
-            .map_entry_value_field()
-            .kind()
-            .as_message()
-            .is_some()
+        || matches!(descriptor.map_entry_value_field().kind(), Kind::Message(_))
 }
 
 /// Reads a message, a list of messages or a map of messages.
@@ -133,9 +149,10 @@ fn read_messages(
             kind_of(&json)
         )));
     };
+
     let mut list = Vec::new();
     for (index, item) in items.into_iter().enumerate() {
-        let message = read_message(descriptor, item).map_err(|it| it.in_item(index))?;
+        let message = read_message(descriptor, item).map_err(|error| error.in_item(index))?;
         list.push(Value::Message(message));
     }
     Ok(Value::List(list))
@@ -143,12 +160,12 @@ fn read_messages(
 
 fn read_map(entry: &MessageDescriptor, json: Json) -> Result<Value, Invalid> {
     let found = kind_of(&json);
-    let (Kind::Message(descriptor), Json::Object(members)) =
-        (entry.map_entry_value_field().kind(), json)
-    else {
-        return Err(Invalid::new(format_args!(
-            "expected an object, found {found}"
-        )));
+    let mismatch = || Invalid::new(format_args!("expected an object, found {found}"));
+    let Json::Object(members) = json else {
+        return Err(mismatch());
+    };
+    let Kind::Message(descriptor) = entry.map_entry_value_field().kind() else {
+        return Err(mismatch());
     };
     let kind = entry.map_entry_key_field().kind();
 
@@ -157,7 +174,7 @@ fn read_map(entry: &MessageDescriptor, json: Json) -> Result<Value, Invalid> {
         let invalid =
             || Invalid::new(format_args!("the key is not a valid {kind:?}")).in_field(&text);
         let key = read_key(&kind, &text).ok_or_else(invalid)?;
-        let message = read_message(&descriptor, json).map_err(|it| it.in_field(&text))?;
+        let message = read_message(&descriptor, json).map_err(|error| error.in_field(&text))?;
         entries.push((key, Value::Message(message)));
     }
     Ok(Value::Map(entries.into_iter().collect()))
@@ -221,7 +238,7 @@ fn read_packed(
 
     match members.remove("value") {
         Some(json) if members.is_empty() => {
-            read_message(descriptor, json).map_err(|it| it.in_field("value"))
+            read_message(descriptor, json).map_err(|error| error.in_field("value"))
         }
         _ => Err(Invalid::new(format_args!(
             "an Any with a {} has exactly the fields '{TYPE_KEY}' and 'value'",

@@ -13,7 +13,7 @@ use prost_reflect::MessageDescriptor;
 use prost_reflect::prost_types::DescriptorProto;
 use sha2::{Digest, Sha256};
 
-use super::Schema;
+use super::{Schema, is_marked_as_map_entry};
 use crate::limits::PROTO_DEPTH_MAX;
 
 /// The map entries that have an index.
@@ -35,7 +35,7 @@ pub(super) fn find_implied(
         let name = format!("{scope}{separator}{}", message.name());
 
         find_implied(&name, &message.nested_type, found);
-        if message.options.as_ref().is_some_and(|it| it.map_entry()) {
+        if is_marked_as_map_entry(message) {
             found.insert(name);
         }
     }
@@ -44,9 +44,14 @@ pub(super) fn find_implied(
 /// Reads a count and that many indexes, all as zigzag varints. A count of zero stands for the first message.
 pub(super) fn read(payload: &mut &[u8]) -> Option<Vec<usize>> {
     let mut next = || {
-        let zigzag = decode_varint(payload).ok().filter(|it| it & 1 == 0)?;
+        let zigzag = decode_varint(payload).ok()?;
+        let is_negative = zigzag & 1 == 1;
+        if is_negative {
+            return None;
+        }
         usize::try_from(zigzag >> 1).ok()
     };
+
     match next()? {
         0 => Some(vec![0]),
         count @ ..=PROTO_DEPTH_MAX => (0..count).map(|_| next()).collect(),
@@ -63,21 +68,27 @@ impl Schema {
         }
     }
 
+    /// The message that the indexes name for a client that counts these map entries.
     pub(super) fn message_at(
         &self,
         indexes: &[usize],
         counted: Counted,
     ) -> Option<MessageDescriptor> {
         let (first, nested) = indexes.split_first()?;
-        let top = self.file.messages().nth(*first)?;
 
-        let found = nested.iter().try_fold(top, |parent, index| {
-            parent
+        let mut message = self.file.messages().nth(*first)?;
+        for index in nested {
+            let child = message
                 .child_messages()
-                .filter(|it| self.has_index(it, counted))
-                .nth(*index)
-        });
-        found.filter(|it| !it.is_map_entry())
+                .filter(|child| self.has_index(child, counted))
+                .nth(*index)?;
+            message = child;
+        }
+
+        if message.is_map_entry() {
+            return None;
+        }
+        Some(message)
     }
 
     /// The bytes with which a record of this message starts.
@@ -85,19 +96,23 @@ impl Schema {
         let mut indexes = Vec::new();
         let mut inner = message.clone();
         while let Some(parent) = inner.parent_message() {
-            let earlier = parent.child_messages().take_while(|it| *it != inner);
-            indexes.push(
-                earlier
-                    .filter(|it| self.has_index(it, Counted::Declared))
-                    .count(),
-            );
+            let index = parent
+                .child_messages()
+                .take_while(|sibling| *sibling != inner)
+                .filter(|sibling| self.has_index(sibling, Counted::Declared))
+                .count();
+            indexes.push(index);
             inner = parent;
         }
-        indexes.push(self.file.messages().take_while(|it| *it != inner).count());
+        let earlier = self.file.messages().take_while(|sibling| *sibling != inner);
+        indexes.push(earlier.count());
 
+        // The first message has a short form.
         if indexes == [0] {
             return vec![0];
         }
+
+        // The zigzag encoding of a non-negative number is its double.
         let mut bytes = Vec::new();
         encode_varint(2 * indexes.len() as u64, &mut bytes);
         for index in indexes.into_iter().rev() {
@@ -117,7 +132,9 @@ impl Schema {
                 if follows_map && !child.is_map_entry() {
                     lines.insert(format!("{} {index}\n", child.full_name()));
                 }
-                index += usize::from(self.has_index(&child, Counted::Declared));
+                if self.has_index(&child, Counted::Declared) {
+                    index += 1;
+                }
             }
         }
 

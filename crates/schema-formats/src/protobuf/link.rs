@@ -23,7 +23,7 @@ use super::names::Renames;
 use super::print::{Maps, print};
 use super::uninterpreted::{Interpreted, Uninterpreted};
 use super::walk::each_part;
-use super::{Schema, builtin, guards, indexes, packages};
+use super::{Schema, builtin, guards, indexes, is_marked_as_map_entry, packages};
 use crate::error::Invalid;
 use crate::limits::deeper;
 
@@ -32,8 +32,15 @@ const ROOT_NAME: &str = "default";
 /// Built-in files add a few levels to those of the references.
 const IMPORT_CHAIN_MAX: usize = IMPORT_DEPTH_MAX + 4;
 
-/// Returns the schema, and whether it was given as a descriptor.
-pub(super) fn link(source: &ResolvedSchema) -> Result<(Schema, bool), Invalid> {
+/// A compiled file.
+pub(super) struct Linked {
+    pub(super) schema: Schema,
+    /// Whether the source was a descriptor in base64 instead of `.proto` text.
+    pub(super) was_descriptor: bool,
+}
+
+/// Compiles a schema. If one of its custom options has no definition, they are all kept as text.
+pub(super) fn link(source: &ResolvedSchema) -> Result<Linked, Invalid> {
     if source.text.trim().is_empty() {
         return Err(Invalid::at("line 1, column 1", "the schema is empty"));
     }
@@ -50,7 +57,7 @@ pub(super) fn link(source: &ResolvedSchema) -> Result<(Schema, bool), Invalid> {
 pub(super) fn link_with(
     source: &ResolvedSchema,
     interpreted: Interpreted,
-) -> Result<(Schema, bool), Invalid> {
+) -> Result<Linked, Invalid> {
     let mut linker = Linker {
         imports: &source.imports,
         pool: DescriptorPool::new(),
@@ -69,32 +76,44 @@ struct Linker<'a> {
 }
 
 impl Linker<'_> {
-    /// Returns the compiled file, and whether the text is a descriptor.
-    fn add(&mut self, name: &str, text: &str) -> Result<(Schema, bool), Invalid> {
-        let bytes = BASE64_STANDARD.decode(text.trim());
-        let decoded = bytes.ok().and_then(|bytes| {
-            let descriptor = FileDescriptorProto::decode(bytes.as_slice()).ok()?;
-            Some((descriptor, bytes))
-        });
-        let Some((descriptor, bytes)) = decoded else {
-            return self.add_text(name, text).map(|schema| (schema, false));
-        };
-        self.add_imports(&descriptor)?;
-        guards::check_file(&descriptor, &self.pool)?;
+    /// Compiles a file, which is `.proto` text or a descriptor in base64.
+    fn add(&mut self, name: &str, text: &str) -> Result<Linked, Invalid> {
+        if let Ok(bytes) = BASE64_STANDARD.decode(text.trim())
+            && let Ok(descriptor) = FileDescriptorProto::decode(bytes.as_slice())
+        {
+            return self.add_descriptor(name, &descriptor, bytes);
+        }
+
+        Ok(Linked {
+            schema: self.add_text(name, text)?,
+            was_descriptor: false,
+        })
+    }
+
+    /// Links a descriptor in a scratch pool, prints it, and compiles that text. Only `bytes` has its custom options.
+    fn add_descriptor(
+        &mut self,
+        name: &str,
+        descriptor: &FileDescriptorProto,
+        bytes: Vec<u8>,
+    ) -> Result<Linked, Invalid> {
+        self.add_imports(descriptor)?;
+        guards::check_file(descriptor, &self.pool)?;
+
         let mut scratch = self.pool.clone();
-        let prepared = prepared(&bytes, name, Renames::of(&descriptor))?;
-        let added = scratch.decode_file_descriptor_proto(prepared.as_slice());
-        added.map_err(|error| Invalid::at("descriptor", error))?;
+        let prepared = prepared(&bytes, name, Renames::of(descriptor))?;
+        scratch
+            .decode_file_descriptor_proto(prepared.as_slice())
+            .map_err(|error| Invalid::at("descriptor", error))?;
         let linked = file_in(&scratch, name)?;
         guards::check_linked(&linked)?;
 
-        // Without their definitions, the options could not be printed. They hold the scale of a decimal, for example.
-        if !imports_meta(&descriptor)
-            && scratch
+        // Without their definitions, Confluent's options could not be printed. They hold the scale of a decimal, for example.
+        let defines_meta = imports_meta(descriptor)
+            || scratch
                 .all_extensions()
-                .all(|it| it.number() != META_NUMBER)
-            && has_meta_options(&bytes)?
-        {
+                .any(|extension| extension.number() == META_NUMBER);
+        if !defines_meta && has_meta_options(&bytes)? {
             let import = FileDescriptorProto {
                 dependency: vec![META_FILE.to_owned()],
                 ..FileDescriptorProto::default()
@@ -104,19 +123,21 @@ impl Linker<'_> {
             return self.add(name, &BASE64_STANDARD.encode(merged));
         }
 
-        let added = self.add_text(
-            name,
-            &print(&linked, &Uninterpreted::default(), Maps::Fields)?,
-        );
-        let compiled = added.map_err(|error| Invalid::at("descriptor", error.reason()))?;
-        if !has_same_indexes(
-            &descriptor.message_type,
-            &compiled.file.file_descriptor_proto().message_type,
-        ) {
+        let text = print(&linked, &Uninterpreted::default(), Maps::Fields)?;
+        let schema = self
+            .add_text(name, &text)
+            .map_err(|error| Invalid::at("descriptor", error.reason()))?;
+
+        let compiled = schema.file.file_descriptor_proto();
+        if !has_same_indexes(&descriptor.message_type, &compiled.message_type) {
             let reason = "no .proto file declares the messages in this order";
             return Err(Invalid::at("descriptor", reason));
         }
-        Ok((compiled, true))
+
+        Ok(Linked {
+            schema,
+            was_descriptor: true,
+        })
     }
 
     fn add_text(&mut self, name: &str, text: &str) -> Result<Schema, Invalid> {
@@ -127,6 +148,7 @@ impl Linker<'_> {
         };
         // The pool would search these for every option and every error, which is quadratic.
         let places = descriptor.source_code_info.take().unwrap_or_default();
+
         if self.interpreted == Interpreted::Confluent
             && name != META_FILE
             && !imports_meta(&descriptor)
@@ -181,10 +203,13 @@ impl Linker<'_> {
             if self.open.contains(name) {
                 return Err(Invalid::at(place(), "the imports form a cycle"));
             }
+
             if self.pool.get_file_by_name(name).is_none() {
-                deeper(self.open.len(), IMPORT_CHAIN_MAX).map_err(|it| Invalid::at(place(), it))?;
+                deeper(self.open.len(), IMPORT_CHAIN_MAX)
+                    .map_err(|limit| Invalid::at(place(), limit))?;
                 self.open.push(name.clone());
-                self.add_import(name).map_err(|it| it.or_at(&place()))?;
+                self.add_import(name)
+                    .map_err(|error| error.or_at(&place()))?;
                 self.open.pop();
             }
         }
@@ -198,16 +223,18 @@ impl Linker<'_> {
             let added = self.pool.add_file_descriptor_proto(descriptor);
             return added.map_err(Invalid::new);
         }
+
         if let Some((_, text)) = self.imports.iter().find(|(given, _)| given == name) {
-            return self
-                .add(name, text)
-                .map(drop)
-                .map_err(|it| it.in_import(name));
+            self.add(name, text)
+                .map_err(|error| error.in_import(name))?;
+            return Ok(());
         }
+
         let text = builtin::source(name).ok_or_else(|| {
             Invalid::new("the file is neither one of the schema's references nor built in")
         })?;
-        self.add_text(name, &text).map(drop)
+        self.add_text(name, &text)?;
+        Ok(())
     }
 }
 
@@ -223,18 +250,20 @@ fn dynamic_file(bytes: &[u8]) -> Result<DynamicMessage, Invalid> {
 }
 
 fn imports_meta(descriptor: &FileDescriptorProto) -> bool {
-    descriptor.dependency.iter().any(|it| it == META_FILE)
+    descriptor.dependency.iter().any(|name| name == META_FILE)
 }
 
 fn has_meta_options(descriptor: &[u8]) -> Result<bool, Invalid> {
     let mut is_found = false;
     each_part(&mut dynamic_file(descriptor)?, |_, part| {
-        is_found |= part.unknown_fields().any(|it| it.number() == META_NUMBER);
+        is_found |= part
+            .unknown_fields()
+            .any(|field| field.number() == META_NUMBER);
     });
     Ok(is_found)
 }
 
-/// Renames a descriptor.
+/// Prepares a client's descriptor for the pool: sets its file name, drops its source information and applies `renames`.
 fn prepared(bytes: &[u8], name: &str, renames: Renames) -> Result<Vec<u8>, Invalid> {
     let mut file = dynamic_file(bytes)?;
     file.set_field_by_name("name", Value::String(name.to_owned()));
@@ -258,48 +287,53 @@ fn has_uninterpreted_options(message: &DynamicMessage) -> bool {
 
 /// Whether a record's message indexes select the same message in both lists.
 fn has_same_indexes(left: &[DescriptorProto], right: &[DescriptorProto]) -> bool {
-    let is_entry = |it: &DescriptorProto| it.options.as_ref().is_some_and(|it| it.map_entry());
-    left.len() == right.len()
-        && left.iter().zip(right).all(|(left, right)| {
-            (is_entry(left) && is_entry(right))
-                || (left.name == right.name
-                    && has_same_indexes(&left.nested_type, &right.nested_type))
-        })
+    if left.len() != right.len() {
+        return false;
+    }
+
+    left.iter().zip(right).all(|(left, right)| {
+        // No record is a map entry, so their names do not matter.
+        if is_marked_as_map_entry(left) && is_marked_as_map_entry(right) {
+            return true;
+        }
+        left.name == right.name && has_same_indexes(&left.nested_type, &right.nested_type)
+    })
 }
 
 fn syntax_error(name: &str, error: &protox::Error) -> Invalid {
     if error.to_string().ends_with("found 'edition'") {
         return guards::editions();
     }
+
     // `protox` reports an import path that is absolute or contains `..` with the message of another error.
     let reason = error
         .to_string()
         .replace("invalid group name", "invalid group name or import path");
-    // Only the debug form, "NAME:LINE:COLUMN: REASON", has the place.
-    let text = format!("{error:?}");
-    let mut parts = text
-        .strip_prefix(name)
-        .unwrap_or_default()
-        .split(':')
-        .skip(1);
-    match [parts.next(), parts.next()].map(|part| part?.parse::<usize>().ok()) {
-        [Some(line), Some(column)] => {
-            Invalid::at(format_args!("line {line}, column {column}"), reason)
-        }
-        _ => Invalid::at("end of the text", reason),
-    }
+
+    let place = place_of(name, error);
+    Invalid::at(place.as_deref().unwrap_or("end of the text"), reason)
 }
 
+/// Only the debug form of an error, "NAME:LINE:COLUMN: REASON", has the place.
+fn place_of(name: &str, error: &protox::Error) -> Option<String> {
+    let text = format!("{error:?}");
+    let mut parts = text.strip_prefix(name)?.split(':').skip(1);
+
+    let line: usize = parts.next()?.parse().ok()?;
+    let column: usize = parts.next()?.parse().ok()?;
+    Some(format!("line {line}, column {column}"))
+}
+
+/// Gives an error of the pool the place of the innermost declaration that encloses it.
 fn link_error(error: &DescriptorError, places: &SourceCodeInfo) -> Invalid {
     let path = error.path().unwrap_or_default();
-    let enclosing = places
+    let innermost = places
         .location
         .iter()
-        .filter(|it| path.starts_with(&it.path));
-    match enclosing
-        .max_by_key(|it| it.path.len())
-        .map(|it| &it.span[..])
-    {
+        .filter(|location| path.starts_with(&location.path))
+        .max_by_key(|location| location.path.len());
+
+    match innermost.map(|location| &location.span[..]) {
         Some([line, column, ..]) => Invalid::at(
             format_args!("line {}, column {}", line + 1, column + 1),
             error,

@@ -27,6 +27,7 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use floe_model::schema::ResolvedSchema;
+use prost_reflect::prost_types::DescriptorProto;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 
 pub(crate) use self::compare::compare;
@@ -47,10 +48,12 @@ pub(crate) struct Schema {
 
 /// Returns the schema and its normal form.
 pub(crate) fn parse(source: &ResolvedSchema) -> Result<(Schema, String), Invalid> {
-    let (mut schema, was_descriptor) = link::link(source)?;
+    let linked = link::link(source)?;
+    let mut schema = linked.schema;
     let normal_form = schema.normal_form()?;
 
-    if was_descriptor {
+    if linked.was_descriptor {
+        // A descriptor counts all map entries. The stored text spells them out if that affects a message's index.
         schema.implied_entries.clear();
         schema.printed = Some(match schema.numbering() {
             Some(_) => print::print(&schema.file, &schema.uninterpreted, Maps::Entries)?,
@@ -69,9 +72,9 @@ impl Schema {
     pub(crate) fn serialize(&self, source: &ResolvedSchema) -> Result<String, Invalid> {
         let mut file = self.file.clone();
         if self.uninterpreted.has_confluent_options()
-            && let Ok((completed, _)) = link::link_with(source, Interpreted::Confluent)
+            && let Ok(completed) = link::link_with(source, Interpreted::Confluent)
         {
-            file = completed.file;
+            file = completed.schema.file;
         }
 
         Ok(BASE64_STANDARD.encode(names::declared_descriptor(&file)?))
@@ -88,18 +91,26 @@ impl Schema {
             let first = self.file.messages().next();
             return first.ok_or_else(|| Invalid::new("the schema defines no message"));
         };
+
         let name = name.strip_prefix('.').unwrap_or(name);
-        let found = self.messages().find(|it| it.full_name() == name);
-        found
-            .or_else(|| self.messages().find(|it| local_name(it) == name))
+        self.messages()
+            .find(|message| message.full_name() == name)
+            .or_else(|| self.messages().find(|message| local_name(message) == name))
             .ok_or_else(|| Invalid::new(format_args!("the schema defines no message '{name}'")))
     }
 
     /// The file's own messages, including nested ones but not the entries of maps.
     fn messages(&self) -> impl Iterator<Item = MessageDescriptor> {
         let all = self.file.parent_pool().all_messages();
-        all.filter(|it| it.parent_file() == self.file && !it.is_map_entry())
+        all.filter(|message| message.parent_file() == self.file && !message.is_map_entry())
     }
+}
+
+fn is_marked_as_map_entry(message: &DescriptorProto) -> bool {
+    message
+        .options
+        .as_ref()
+        .is_some_and(|options| options.map_entry())
 }
 
 /// The name without the package.

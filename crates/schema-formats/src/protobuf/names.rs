@@ -36,13 +36,14 @@ pub(super) fn field_named(message: &MessageDescriptor, key: &str) -> Option<Fiel
     message
         .get_field_by_json_name(key)
         .or_else(|| message.get_field_by_name(key))
-        .or_else(|| message.fields().find(|it| declared(it.name()) == key))
+        .or_else(|| message.fields().find(|field| declared(field.name()) == key))
 }
 
 /// Encodes the descriptor of a linked file with the declared names.
 pub(super) fn declared_descriptor(file: &FileDescriptor) -> Result<Vec<u8>, Invalid> {
     let bytes = file.encode_to_vec();
-    let has_mark = |message: MessageDescriptor| message.fields().any(|it| it.name().contains(MARK));
+    let has_mark =
+        |message: MessageDescriptor| message.fields().any(|field| field.name().contains(MARK));
     if !file.parent_pool().all_messages().any(has_mark) {
         return Ok(bytes);
     }
@@ -58,7 +59,10 @@ pub(super) fn declared_descriptor(file: &FileDescriptor) -> Result<Vec<u8>, Inva
 }
 
 /// The names that must change before a file is linked, by the path of their field or oneof.
-pub(super) struct Renames(BTreeMap<Vec<i32>, Rename>);
+#[derive(Default)]
+pub(super) struct Renames {
+    by_path: BTreeMap<Vec<i32>, Rename>,
+}
 
 struct Rename {
     name: String,
@@ -67,7 +71,7 @@ struct Rename {
 
 impl Renames {
     pub(super) fn of(file: &FileDescriptorProto) -> Self {
-        let mut renames = Self(BTreeMap::new());
+        let mut renames = Self::default();
         for (index, message) in (0..).zip(&file.message_type) {
             renames.message(&[FILE_MESSAGES, index], message, file.syntax() == "proto3");
         }
@@ -75,12 +79,12 @@ impl Renames {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_path.is_empty()
     }
 
     pub(super) fn apply(mut self, file: &mut DynamicMessage) {
         each_part(file, |path, part| {
-            let Some(rename) = self.0.remove(path) else {
+            let Some(rename) = self.by_path.remove(path) else {
                 return;
             };
 
@@ -100,26 +104,26 @@ impl Renames {
         }
 
         for (index, nested) in (0..).zip(&message.nested_type) {
-            self.message(
-                &[path, &[MESSAGE_NESTED, index]].concat(),
-                nested,
-                is_proto3,
-            );
+            let nested_path = [path, &[MESSAGE_NESTED, index]].concat();
+            self.message(&nested_path, nested, is_proto3);
         }
     }
 
+    /// Renames each field that differs from an earlier one only in case and underscores.
     fn similar_names(&mut self, path: &[i32], message: &DescriptorProto) {
         let mut names = BTreeSet::new();
         let mut folded = BTreeSet::new();
+
         for (index, field) in (0..).zip(&message.field) {
-            let is_repeated = !names.insert(field.name());
+            // An exact duplicate is an error, which the library reports.
+            let is_duplicate = !names.insert(field.name());
             let is_similar = !folded.insert(field.name().replace('_', "").to_ascii_lowercase());
-            if is_similar && !is_repeated {
+            if is_similar && !is_duplicate {
                 let rename = Rename {
                     name: format!("{}{MARK}{}", field.name(), field.number()),
                     json_name: Some(json_name(field)),
                 };
-                self.0
+                self.by_path
                     .insert([path, &[MESSAGE_FIELDS, index]].concat(), rename);
             }
         }
@@ -127,11 +131,14 @@ impl Renames {
 
     /// An optional field `id` implies the oneof `_id`. If a field has that name, `protoc` prepends `X` until it is free.
     fn implied_oneofs(&mut self, path: &[i32], message: &DescriptorProto) {
-        let fields = BTreeSet::from_iter(message.field.iter().map(|it| it.name()));
-        let mut oneofs =
-            BTreeSet::from_iter(message.oneof_decl.iter().map(|it| it.name().to_owned()));
+        let fields = BTreeSet::from_iter(message.field.iter().map(|field| field.name()));
+        let oneof_names = message
+            .oneof_decl
+            .iter()
+            .map(|oneof| oneof.name().to_owned());
+        let mut oneofs = BTreeSet::from_iter(oneof_names);
 
-        for field in message.field.iter().filter(|it| it.proto3_optional()) {
+        for field in message.field.iter().filter(|field| field.proto3_optional()) {
             let index = field.oneof_index();
             if let Some(oneof) = message.oneof_decl.get(index as usize)
                 && fields.contains(oneof.name())
@@ -140,16 +147,18 @@ impl Renames {
                 while fields.contains(name.as_str()) || !oneofs.insert(name.clone()) {
                     name.insert(0, 'X');
                 }
+
                 let rename = Rename {
                     name,
                     json_name: None,
                 };
-                self.0
+                self.by_path
                     .insert([path, &[MESSAGE_ONEOFS, index]].concat(), rename);
             }
         }
     }
 
+    /// Gives each field whose derived JSON name is not unique its own name as its JSON name.
     fn equal_json_names(&mut self, path: &[i32], message: &DescriptorProto) {
         let mut counts = BTreeMap::<String, usize>::new();
         for field in &message.field {
@@ -163,7 +172,7 @@ impl Renames {
                     name: field.name().to_owned(),
                     json_name: Some(field.name().to_owned()),
                 };
-                self.0
+                self.by_path
                     .insert([path, &[MESSAGE_FIELDS, index]].concat(), rename);
             }
         }

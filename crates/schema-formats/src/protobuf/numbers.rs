@@ -76,7 +76,7 @@ impl Edits {
         match members.get("value") {
             Some(value) if !matches!(shape(&packed), Shape::Object) => self
                 .message(&packed, value)
-                .map_err(|it| it.in_field("value")),
+                .map_err(|error| error.in_field("value")),
             _ => self.members(&packed, members),
         }
     }
@@ -96,7 +96,8 @@ impl Edits {
             }
 
             if let Some(kind) = member_kind(descriptor, name) {
-                self.value(&kind, json).map_err(|it| it.in_field(name))?;
+                self.value(&kind, json)
+                    .map_err(|error| error.in_field(name))?;
             }
         }
 
@@ -107,7 +108,8 @@ impl Edits {
         match (kind, json) {
             (_, Document::Array(items)) => {
                 for (index, item) in items.iter().enumerate() {
-                    self.value(kind, item).map_err(|it| it.in_item(index))?;
+                    self.value(kind, item)
+                        .map_err(|error| error.in_item(index))?;
                 }
                 Ok(())
             }
@@ -187,7 +189,7 @@ fn check_time(text: &str) -> Result<(), Invalid> {
     }
 
     let digits = fraction.bytes().take_while(u8::is_ascii_digit);
-    if digits.skip(9).any(|it| it != b'0') {
+    if digits.skip(9).any(|digit| digit != b'0') {
         return Err(Invalid::new(format_args!(
             "\"{text}\" is more precise than a nanosecond"
         )));
@@ -227,12 +229,12 @@ fn check_untyped(json: &Document) -> Result<(), Invalid> {
     match json {
         Document::Array(items) => {
             for (index, item) in items.iter().enumerate() {
-                check_untyped(item).map_err(|it| it.in_item(index))?;
+                check_untyped(item).map_err(|error| error.in_item(index))?;
             }
         }
         Document::Object(members) => {
             for (name, member) in members {
-                check_untyped(member).map_err(|it| it.in_field(name))?;
+                check_untyped(member).map_err(|error| error.in_field(name))?;
             }
         }
         Document::Number { text, .. } if is_spelled_as_integer(text) && !fits_double(text) => {
@@ -251,5 +253,6 @@ fn fits_double(text: &str) -> bool {
         return false;
     };
 
-    ExactNumber::parse(text).is_some_and(|it| it.equals(float) || it.is_printed_by(float))
+    ExactNumber::parse(text)
+        .is_some_and(|number| number.equals(float) || number.is_printed_by(float))
 }

@@ -6,19 +6,30 @@
 
 use prost_reflect::{DynamicMessage, Kind, Value};
 
+/// A field or extension that is set in a message.
+struct SetField<'a> {
+    number: u32,
+    /// The name as it is printed.
+    name: String,
+    kind: Kind,
+    value: &'a Value,
+}
+
 /// One `NAME = VALUE` for each option, and for each element of a repeated one.
 pub(super) fn assignments(options: &DynamicMessage) -> Vec<String> {
-    let fields = options
-        .fields()
-        .map(|(field, value)| (field.number(), field.name().to_owned(), field.kind(), value));
-    let extensions = options.extensions().map(|(field, value)| {
-        (
-            field.number(),
-            format!("(.{})", field.full_name()),
-            field.kind(),
-            value,
-        )
+    let fields = options.fields().map(|(field, value)| SetField {
+        number: field.number(),
+        name: field.name().to_owned(),
+        kind: field.kind(),
+        value,
     });
+    let extensions = options.extensions().map(|(field, value)| SetField {
+        number: field.number(),
+        name: format!("(.{})", field.full_name()),
+        kind: field.kind(),
+        value,
+    });
+
     entries(fields.chain(extensions).collect(), " = ")
 }
 
@@ -29,28 +40,36 @@ fn aggregate(message: &DynamicMessage) -> String {
             Kind::Message(group) if field.is_group() => group.name().to_owned(),
             _ => field.name().to_owned(),
         };
-        (field.number(), name, field.kind(), value)
-    });
-    let extensions = message.extensions().map(|(field, value)| {
-        (
-            field.number(),
-            format!("[{}]", field.full_name()),
-            field.kind(),
+        SetField {
+            number: field.number(),
+            name,
+            kind: field.kind(),
             value,
-        )
+        }
     });
-    match entries(fields.chain(extensions).collect(), ": ").join(", ") {
-        entries if entries.is_empty() => "{}".to_owned(),
-        entries => format!("{{ {entries} }}"),
+    let extensions = message.extensions().map(|(field, value)| SetField {
+        number: field.number(),
+        name: format!("[{}]", field.full_name()),
+        kind: field.kind(),
+        value,
+    });
+
+    let content = entries(fields.chain(extensions).collect(), ": ").join(", ");
+    if content.is_empty() {
+        return "{}".to_owned();
     }
+    format!("{{ {content} }}")
 }
 
-fn entries(mut fields: Vec<(u32, String, Kind, &Value)>, separator: &str) -> Vec<String> {
-    fields.sort_by_key(|(number, ..)| *number);
+/// Prints the fields in the order of their numbers, with one entry for each element of a repeated one.
+fn entries(mut fields: Vec<SetField<'_>>, separator: &str) -> Vec<String> {
+    fields.sort_by_key(|field| field.number);
+
     let mut entries = Vec::new();
-    for (_, name, kind, value) in fields {
-        let values = constants(&kind, value).into_iter();
-        entries.extend(values.map(|value| format!("{name}{separator}{value}")));
+    for field in fields {
+        for constant in constants(&field.kind, field.value) {
+            entries.push(format!("{}{separator}{constant}", field.name));
+        }
     }
     entries
 }
@@ -58,16 +77,24 @@ fn entries(mut fields: Vec<(u32, String, Kind, &Value)>, separator: &str) -> Vec
 /// The text of a value, or of each element of a list or map.
 pub(super) fn constants(kind: &Kind, value: &Value) -> Vec<String> {
     let constant = match value {
-        Value::List(items) => return items.iter().flat_map(|it| constants(kind, it)).collect(),
+        Value::List(items) => {
+            return items
+                .iter()
+                .flat_map(|item| constants(kind, item))
+                .collect();
+        }
         Value::Map(map) => {
             let entry = kind.as_message();
-            let value_kind = entry.map_or(Kind::Bytes, |it| it.map_entry_value_field().kind());
+            let value_kind =
+                entry.map_or(Kind::Bytes, |entry| entry.map_entry_value_field().kind());
+
             let mut entries = Vec::new();
             for (key, value) in map {
                 let key = constants(kind, &key.clone().into()).concat();
                 let value = constants(&value_kind, value).concat();
                 entries.push(format!("{{ key: {key}, value: {value} }}"));
             }
+
             entries.sort();
             return entries;
         }
@@ -81,17 +108,24 @@ pub(super) fn constants(kind: &Kind, value: &Value) -> Vec<String> {
         Value::String(text) => quoted(text.as_bytes()),
         Value::Bytes(bytes) => quoted(bytes),
         Value::EnumNumber(number) => {
-            let mut values = kind.as_enum().into_iter().flat_map(|it| it.values());
-            let named = values.find(|it| it.number() == *number);
-            named.map_or_else(|| number.to_string(), |it| it.name().to_owned())
+            let mut values = kind
+                .as_enum()
+                .into_iter()
+                .flat_map(|enumeration| enumeration.values());
+            match values.find(|value| value.number() == *number) {
+                Some(named) => named.name().to_owned(),
+                None => number.to_string(),
+            }
         }
         Value::Message(message) => aggregate(message),
     };
     vec![constant]
 }
 
+/// A string literal. Control characters and invalid UTF-8 are escaped.
 pub(super) fn quoted(bytes: &[u8]) -> String {
     let octal = |byte: &u8| format!("\\{byte:03o}");
+
     let mut text = String::from('"');
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {

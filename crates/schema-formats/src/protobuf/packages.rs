@@ -29,13 +29,15 @@ pub(super) fn parse(name: &str, text: &str) -> Option<FileDescriptorProto> {
     file.transcode_to().ok()
 }
 
+/// Replaces the hyphens in names, and prefixes the parts of dotted names that start with a digit.
 fn disguised(text: &str) -> String {
     let mut result = String::with_capacity(text.len());
-    let ends_word = |it: char| !it.is_ascii_alphanumeric() && !"_.-".contains(it);
+    let ends_word =
+        |character: char| !character.is_ascii_alphanumeric() && !"_.-".contains(character);
 
     for word in text.split_inclusive(ends_word) {
         let start = word.trim_start_matches('.');
-        let is_name = start.starts_with(|it: char| it.is_ascii_alphabetic() || it == '_');
+        let is_name = start.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_');
         for character in word.chars() {
             if is_name && character.is_ascii_digit() && result.ends_with('.') {
                 result.push_str(BEFORE_DIGIT);

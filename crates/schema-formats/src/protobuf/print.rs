@@ -47,6 +47,7 @@ pub(super) fn print(
         text: String::new(),
         depth: 0,
     };
+
     printer.header();
     let extensions = file.extensions().map(Member::Extension);
     printer.members(extensions.collect(), file.messages().collect())?;
@@ -56,6 +57,7 @@ pub(super) fn print(
     for service in file.services() {
         printer.service(&service)?;
     }
+
     Ok(printer.text)
 }
 
@@ -77,6 +79,7 @@ enum Member {
 }
 
 impl Member {
+    /// The extended message, which is empty for a message's own fields, and the lowest field number.
     fn sort_key(&self) -> (String, u32) {
         match self {
             Self::Field(field) => (String::new(), field.number()),
@@ -84,7 +87,10 @@ impl Member {
                 let first = oneof.fields().map(|field| field.number()).min();
                 (String::new(), first.unwrap_or(0))
             }
-            Self::Extension(it) => (it.containing_message().full_name().to_owned(), it.number()),
+            Self::Extension(extension) => {
+                let extended = extension.containing_message();
+                (extended.full_name().to_owned(), extension.number())
+            }
         }
     }
 
@@ -94,14 +100,19 @@ impl Member {
 
     /// The full names of the groups that this declares.
     fn groups(&self) -> Vec<String> {
-        let group = |field: &FieldDescriptor| field.is_group().then(|| field.kind());
         let kinds = match self {
-            Self::Field(field) => Vec::from_iter(group(field)),
-            Self::Oneof(oneof) => oneof.fields().filter_map(|field| group(&field)).collect(),
-            Self::Extension(it) => Vec::from_iter(it.is_group().then(|| it.kind())),
+            Self::Field(field) if field.is_group() => vec![field.kind()],
+            Self::Extension(extension) if extension.is_group() => vec![extension.kind()],
+            Self::Field(_) | Self::Extension(_) => Vec::new(),
+            Self::Oneof(oneof) => oneof
+                .fields()
+                .filter(FieldDescriptor::is_group)
+                .map(|field| field.kind())
+                .collect(),
         };
-        let messages = kinds.iter().filter_map(Kind::as_message);
-        messages.map(|it| it.full_name().to_owned()).collect()
+
+        let groups = kinds.iter().filter_map(Kind::as_message);
+        groups.map(|group| group.full_name().to_owned()).collect()
     }
 }
 
@@ -127,7 +138,8 @@ impl Printer<'_> {
             self.text.push('\n');
         }
         self.line(&format!("{heading} {{"));
-        self.depth = deeper(self.depth, PROTO_DEPTH_MAX).map_err(|it| Invalid::at(heading, it))?;
+        self.depth =
+            deeper(self.depth, PROTO_DEPTH_MAX).map_err(|limit| Invalid::at(heading, limit))?;
         Ok(())
     }
 
@@ -158,6 +170,7 @@ impl Printer<'_> {
         if !proto.package().is_empty() {
             self.line(&format!("package {};", proto.package()));
         }
+
         let mut imports = BTreeMap::new();
         for (index, name) in (0..).zip(&proto.dependency) {
             let modifier = if proto.public_dependency.contains(&index) {
@@ -172,6 +185,7 @@ impl Printer<'_> {
         for (name, modifier) in imports {
             self.line(&format!("import {modifier}{};", quoted(name.as_bytes())));
         }
+
         self.options(&[], &self.file.options());
     }
 
@@ -184,27 +198,35 @@ impl Printer<'_> {
         members.sort_by_cached_key(Member::sort_key);
         let implies_entries = self.maps == Maps::Fields;
         // Maps that precede all other messages can stay among the fields.
-        let leading = messages.iter().take_while(|it| it.is_map_entry()).count();
-        let (mut maps, mut groups) = (VecDeque::new(), BTreeMap::new());
+        let leading_maps = messages
+            .iter()
+            .take_while(|message| message.is_map_entry())
+            .count();
+
+        // Members that declare a message are deferred, so that it keeps its index.
+        let mut deferred_maps = VecDeque::new();
+        let mut member_of_group = BTreeMap::new();
         let mut printed_maps = 0;
         for (position, member) in members.iter().enumerate() {
-            let declared = member.groups();
+            let groups = member.groups();
             let is_map = implies_entries && member.is_map();
-            if is_map && printed_maps == leading {
-                maps.push_back(member);
-            } else if declared.is_empty() {
+            if is_map && printed_maps == leading_maps {
+                deferred_maps.push_back(member);
+            } else if groups.is_empty() {
                 printed_maps += usize::from(is_map);
                 self.member(member)?;
             }
-            groups.extend(declared.into_iter().map(|name| (name, position)));
+            member_of_group.extend(groups.into_iter().map(|name| (name, position)));
         }
-        let mut printed = BTreeSet::new();
+
+        let mut printed_members = BTreeSet::new();
         for message in messages.into_iter().skip(printed_maps) {
             if implies_entries && message.is_map_entry() {
                 let unused = || Invalid::at(message.full_name(), "no field uses this map entry");
-                self.member(maps.pop_front().ok_or_else(unused)?)?;
-            } else if let Some(position) = groups.remove(message.full_name()) {
-                if printed.insert(position) {
+                self.member(deferred_maps.pop_front().ok_or_else(unused)?)?;
+            } else if let Some(position) = member_of_group.remove(message.full_name()) {
+                // A oneof can declare several groups.
+                if printed_members.insert(position) {
                     self.member(&members[position])?;
                 }
             } else {
@@ -218,32 +240,50 @@ impl Printer<'_> {
     /// Prints the contents and the closing brace of a message or group.
     fn body(&mut self, message: &MessageDescriptor) -> Result<(), Invalid> {
         self.options(message.path(), &message.options());
+
         let oneofs = message.oneofs().filter(|oneof| !oneof.is_synthetic());
-        let is_plain =
-            |it: &FieldDescriptor| it.containing_oneof().is_none_or(|it| it.is_synthetic());
-        let members = (message.fields().filter(is_plain).map(Member::Field))
+        let is_plain = |field: &FieldDescriptor| {
+            field
+                .containing_oneof()
+                .is_none_or(|oneof| oneof.is_synthetic())
+        };
+        let fields = message.fields().filter(is_plain);
+        let members = fields
+            .map(Member::Field)
             .chain(oneofs.map(Member::Oneof))
             .chain(message.child_extensions().map(Member::Extension));
         self.members(members.collect(), message.child_messages().collect())?;
+
         for enumeration in message.child_enums() {
             self.enumeration(&enumeration)?;
         }
+
         let proto = message.descriptor_proto();
         let ranges = proto.reserved_range.iter();
-        let ranges = ranges.map(|it| (it.start().into(), i64::from(it.end()) - 1));
+        let ranges = ranges.map(|range| (range.start().into(), i64::from(range.end()) - 1));
         self.reserved(ranges.collect(), NUMBER_MAX, &proto.reserved_name);
+        self.extension_ranges(message);
+
+        self.close();
+        Ok(())
+    }
+
+    fn extension_ranges(&mut self, message: &MessageDescriptor) {
+        let proto = message.descriptor_proto();
         let mut ranges: Vec<_> = proto.extension_range.iter().enumerate().collect();
         ranges.sort_by_key(|(_, range)| range.start());
+
         for (index, range) in ranges {
-            let options = range
-                .options
-                .as_ref()
-                .and_then(|_| self.range_options(message, index));
-            let mut options = options.unwrap_or_default();
             let path = [message.path(), &[EXTENSION_RANGE, index as i32]].concat();
+            let mut options = if range.options.is_some() {
+                self.range_options(&path).unwrap_or_default()
+            } else {
+                Vec::new()
+            };
             options.extend_from_slice(self.uninterpreted.at(&path));
 
-            let (start, end) = (range.start().into(), i64::from(range.end()) - 1);
+            let start = i64::from(range.start());
+            let end = i64::from(range.end()) - 1;
             // `protox` does not parse options after a single number.
             let range = if start == end {
                 format!("{start} to {end}")
@@ -252,60 +292,69 @@ impl Printer<'_> {
             };
             self.line(&format!("extensions {range}{};", bracketed(&options)));
         }
-        self.close();
-        Ok(())
     }
 
-    /// `prost-reflect` has no accessor for the options of an extension range, so this follows the message's path.
-    fn range_options(&mut self, message: &MessageDescriptor, index: usize) -> Option<Vec<String>> {
+    /// `prost-reflect` has no accessor for the options of an extension range, so this follows the range's path.
+    fn range_options(&mut self, path: &[i32]) -> Option<Vec<String>> {
         if self.dynamic.is_none() {
             let pool = self.file.parent_pool();
             let descriptor = pool.get_message_by_name("google.protobuf.FileDescriptorProto")?;
             self.dynamic = DynamicMessage::decode(descriptor, &*self.file.encode_to_vec()).ok();
         }
+
         let mut current = self.dynamic.as_ref()?;
-        for step in [message.path(), &[EXTENSION_RANGE, index as i32]]
-            .concat()
-            .chunks(2)
-        {
+        for step in path.chunks(2) {
+            let field_number = step[0] as u32;
+            let index = step[1] as usize;
             let (_, list) = current
                 .fields()
-                .find(|(it, _)| it.number() == step[0] as u32)?;
-            current = list.as_list()?.get(step[1] as usize)?.as_message()?;
+                .find(|(field, _)| field.number() == field_number)?;
+            current = list.as_list()?.get(index)?.as_message()?;
         }
-        Some(assignments(
-            current.get_field_by_name("options")?.as_message()?,
-        ))
+
+        let options = current.get_field_by_name("options")?;
+        Some(assignments(options.as_message()?))
     }
 
     fn member(&mut self, member: &Member) -> Result<(), Invalid> {
         match member {
-            Member::Field(field) => return self.field(field),
-            Member::Oneof(oneof) => {
-                self.open(&format!("oneof {}", oneof.name()))?;
-                self.options(oneof.path(), &oneof.options());
-                let mut fields: Vec<_> = oneof.fields().collect();
-                if !fields.iter().any(FieldDescriptor::is_group) {
-                    fields.sort_by_key(FieldDescriptor::number);
-                }
-                fields.iter().try_for_each(|field| self.field(field))?;
-            }
-            Member::Extension(extension) => {
-                self.open(&format!(
-                    "extend .{}",
-                    extension.containing_message().full_name()
-                ))?;
-                let proto = extension.field_descriptor_proto();
-                self.declaration(Declaration {
-                    proto,
-                    kind: extension.kind(),
-                    is_group: extension.is_group(),
-                    label: label(proto, self.file.syntax() == Syntax::Proto2),
-                    options: self.assignments(extension.path(), &extension.options()),
-                    default: extension.default_value(),
-                })?;
-            }
+            Member::Field(field) => self.field(field),
+            Member::Oneof(oneof) => self.oneof(oneof),
+            Member::Extension(extension) => self.extension(extension),
         }
+    }
+
+    fn oneof(&mut self, oneof: &OneofDescriptor) -> Result<(), Invalid> {
+        self.open(&format!("oneof {}", oneof.name()))?;
+        self.options(oneof.path(), &oneof.options());
+
+        // Sorting groups would change the indexes of their messages.
+        let mut fields: Vec<_> = oneof.fields().collect();
+        if !fields.iter().any(FieldDescriptor::is_group) {
+            fields.sort_by_key(FieldDescriptor::number);
+        }
+        for field in &fields {
+            self.field(field)?;
+        }
+
+        self.close();
+        Ok(())
+    }
+
+    fn extension(&mut self, extension: &ExtensionDescriptor) -> Result<(), Invalid> {
+        let extended = extension.containing_message();
+        self.open(&format!("extend .{}", extended.full_name()))?;
+
+        let proto = extension.field_descriptor_proto();
+        self.declaration(Declaration {
+            proto,
+            kind: extension.kind(),
+            is_group: extension.is_group(),
+            label: label(proto, self.file.syntax() == Syntax::Proto2),
+            options: self.assignments(extension.path(), &extension.options()),
+            default: extension.default_value(),
+        })?;
+
         self.close();
         Ok(())
     }
@@ -314,11 +363,10 @@ impl Printer<'_> {
         let proto = field.field_descriptor_proto();
         let mut options = self.assignments(field.path(), &field.options());
         if field.json_name() != camel_case(declared(field.name()), false) {
-            options.insert(
-                0,
-                format!("json_name = {}", quoted(field.json_name().as_bytes())),
-            );
+            let json_name = quoted(field.json_name().as_bytes());
+            options.insert(0, format!("json_name = {json_name}"));
         }
+
         let says_optional = match field.containing_oneof() {
             Some(oneof) => oneof.is_synthetic(),
             None => self.file.syntax() == Syntax::Proto2,
@@ -333,18 +381,21 @@ impl Printer<'_> {
         })
     }
 
-    fn declaration(&mut self, mut it: Declaration<'_>) -> Result<(), Invalid> {
-        if let Some(written) = &it.proto.default_value {
-            let default = match it.kind {
+    fn declaration(&mut self, mut field: Declaration<'_>) -> Result<(), Invalid> {
+        if let Some(written) = &field.proto.default_value {
+            let default = match field.kind {
                 Kind::Enum(_) => written.clone(),
-                _ => constants(&it.kind, &it.default).concat(),
+                _ => constants(&field.kind, &field.default).concat(),
             };
-            it.options.insert(0, format!("default = {default}"));
+            field.options.insert(0, format!("default = {default}"));
         }
-        let (label, name) = (it.label, declared(it.proto.name()));
-        let end = format!("= {}{}", it.proto.number(), bracketed(&it.options));
-        match &it.kind {
-            Kind::Message(group) if it.is_group => {
+
+        let label = field.label;
+        let name = declared(field.proto.name());
+        let end = format!("= {}{}", field.proto.number(), bracketed(&field.options));
+
+        match &field.kind {
+            Kind::Message(group) if field.is_group => {
                 self.open(&format!("{label}group {} {end}", group.name()))?;
                 self.body(group)?;
             }
@@ -362,22 +413,21 @@ impl Printer<'_> {
     fn enumeration(&mut self, enumeration: &EnumDescriptor) -> Result<(), Invalid> {
         self.open(&format!("enum {}", enumeration.name()))?;
         self.options(enumeration.path(), &enumeration.options());
+
         let proto = enumeration.enum_descriptor_proto();
         for value in &proto.value {
-            let options = enumeration.get_value_by_name(value.name());
-            let options = options
-                .map(|it| self.assignments(it.path(), &it.options()))
-                .unwrap_or_default();
-            self.line(&format!(
-                "{} = {}{};",
-                value.name(),
-                value.number(),
-                bracketed(&options)
-            ));
+            let options = match enumeration.get_value_by_name(value.name()) {
+                Some(linked) => self.assignments(linked.path(), &linked.options()),
+                None => Vec::new(),
+            };
+            let options = bracketed(&options);
+            self.line(&format!("{} = {}{options};", value.name(), value.number()));
         }
+
         let ranges = proto.reserved_range.iter();
-        let ranges = ranges.map(|it| (it.start().into(), it.end().into()));
+        let ranges = ranges.map(|range| (range.start().into(), range.end().into()));
         self.reserved(ranges.collect(), i32::MAX.into(), &proto.reserved_name);
+
         self.close();
         Ok(())
     }
@@ -391,6 +441,7 @@ impl Printer<'_> {
             }
             self.line(&format!("reserved {};", range_text(start, end, max)));
         }
+
         for name in BTreeSet::from_iter(names) {
             self.line(&format!("reserved {};", quoted(name.as_bytes())));
         }
@@ -399,20 +450,19 @@ impl Printer<'_> {
     fn service(&mut self, service: &ServiceDescriptor) -> Result<(), Invalid> {
         self.open(&format!("service {}", service.name()))?;
         self.options(service.path(), &service.options());
+
+        let parameter = |is_stream: bool, message: MessageDescriptor| {
+            let modifier = if is_stream { "stream " } else { "" };
+            format!("({modifier}.{})", message.full_name())
+        };
         for method in service.methods() {
-            let side = |is_stream: bool, message: MessageDescriptor| {
-                format!(
-                    "({}.{})",
-                    if is_stream { "stream " } else { "" },
-                    message.full_name()
-                )
-            };
-            let input = side(method.is_client_streaming(), method.input());
-            let output = side(method.is_server_streaming(), method.output());
+            let input = parameter(method.is_client_streaming(), method.input());
+            let output = parameter(method.is_server_streaming(), method.output());
             self.open(&format!("rpc {}{input} returns {output}", method.name()))?;
             self.options(method.path(), &method.options());
             self.close();
         }
+
         self.close();
         Ok(())
     }

@@ -25,17 +25,17 @@ pub(super) fn type_name(kind: &Kind) -> String {
 }
 
 /// The names that `protoc` derives from a field, for JSON and for the entry of a map.
-pub(super) fn camel_case(name: &str, mut is_upper: bool) -> String {
+pub(super) fn camel_case(name: &str, capitalizes_first: bool) -> String {
     let mut result = String::new();
+    let mut capitalizes_next = capitalizes_first;
+
     for character in name.chars() {
-        if character != '_' {
-            result.push(if is_upper {
-                character.to_ascii_uppercase()
-            } else {
-                character
-            });
+        match character {
+            '_' => {}
+            _ if capitalizes_next => result.push(character.to_ascii_uppercase()),
+            _ => result.push(character),
         }
-        is_upper = character == '_';
+        capitalizes_next = character == '_';
     }
     result
 }

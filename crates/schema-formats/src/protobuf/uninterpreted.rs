@@ -24,7 +24,9 @@ pub(super) enum Interpreted {
 
 /// Each `NAME = VALUE` under the path of the declaration that has it.
 #[derive(Default, PartialEq)]
-pub(super) struct Uninterpreted(BTreeMap<Vec<i32>, Vec<String>>);
+pub(super) struct Uninterpreted {
+    by_path: BTreeMap<Vec<i32>, Vec<String>>,
+}
 
 impl Uninterpreted {
     /// Removes the custom options that are not `interpreted` from a parsed file.
@@ -32,34 +34,38 @@ impl Uninterpreted {
         let mut taken = Self::default();
         each_part(file, |path, part| {
             let standard = part.descriptor();
-            let as_taken = |option: &Value| {
-                as_custom(option, &standard)
-                    .filter(|it| interpreted == Interpreted::None || !is_of_confluent(&name(it)))
+            let Some((_, declaration)) = path.split_last() else {
+                return;
+            };
+            let Some(Value::List(options)) = part.get_field_by_name_mut("uninterpreted_option")
+            else {
+                return;
             };
 
-            if let Some((_, declaration)) = path.split_last()
-                && let Some(Value::List(options)) =
-                    part.get_field_by_name_mut("uninterpreted_option")
-            {
-                let mut custom = Vec::from_iter(options.iter().filter_map(as_taken));
-                options.retain(|it| as_taken(it).is_none());
+            let as_taken = |option: &Value| {
+                as_custom(option, &standard).filter(|custom| {
+                    interpreted == Interpreted::None || !is_of_confluent(&name(custom))
+                })
+            };
+            let mut custom = Vec::from_iter(options.iter().filter_map(as_taken));
+            options.retain(|option| as_taken(option).is_none());
 
-                custom.sort_by_cached_key(name);
-                taken.0.insert(
-                    declaration.to_vec(),
-                    custom.iter().map(assignment).collect(),
-                );
-            }
+            custom.sort_by_cached_key(name);
+            let assignments = custom.iter().map(assignment).collect();
+            taken.by_path.insert(declaration.to_vec(), assignments);
         });
         taken
     }
 
     pub(super) fn has_confluent_options(&self) -> bool {
-        self.0.values().flatten().any(|it| is_of_confluent(it))
+        self.by_path
+            .values()
+            .flatten()
+            .any(|option| is_of_confluent(option))
     }
 
     pub(super) fn at(&self, path: &[i32]) -> &[String] {
-        self.0.get(path).map_or(&[], Vec::as_slice)
+        self.by_path.get(path).map_or(&[], Vec::as_slice)
     }
 }
 
@@ -67,6 +73,7 @@ fn is_of_confluent(option: &str) -> bool {
     option.starts_with("(confluent.") || option.starts_with("(.confluent.")
 }
 
+/// The option, unless it is a field of `standard`, Protobuf's own message of options.
 fn as_custom(option: &Value, standard: &MessageDescriptor) -> Option<UninterpretedOption> {
     let option: UninterpretedOption = option.as_message()?.transcode_to().ok()?;
     let first = option.name.first()?;
@@ -86,19 +93,18 @@ fn name(option: &UninterpretedOption) -> String {
 }
 
 fn assignment(option: &UninterpretedOption) -> String {
+    // The parser sets one of these.
     let values = [
         option.identifier_value.clone(),
-        option.positive_int_value.map(|it| it.to_string()),
-        option.negative_int_value.map(|it| it.to_string()),
-        option.double_value.map(|it| format!("{it:?}")),
+        option.positive_int_value.map(|number| number.to_string()),
+        option.negative_int_value.map(|number| number.to_string()),
+        option.double_value.map(|number| format!("{number:?}")),
         option.string_value.as_deref().map(quoted),
         option.aggregate_value.as_deref().map(aggregate),
     ];
-    format!(
-        "{} = {}",
-        name(option),
-        String::from_iter(values.into_iter().flatten())
-    )
+
+    let value = String::from_iter(values.into_iter().flatten());
+    format!("{} = {value}", name(option))
 }
 
 /// `protox` separates all tokens by spaces, but Confluent's parser accepts none after a sign or within a dotted name.
@@ -109,7 +115,9 @@ fn aggregate(tokens: &str) -> String {
 
     let mut characters = tokens.chars().peekable();
     while let Some(character) = characters.next() {
-        is_in_string ^= character == '"' && !is_escaped;
+        if character == '"' && !is_escaped {
+            is_in_string = !is_in_string;
+        }
         is_escaped = character == '\\' && !is_escaped;
 
         let joins =

@@ -37,6 +37,7 @@ pub(super) fn to_bytes(message: &DynamicMessage) -> Vec<u8> {
         fields.insert(extension.number(), bytes);
     }
 
+    // The library takes -0.0 for the default, so `fields` has skipped it.
     for field in descriptor.fields() {
         if field.supports_presence() || message.has_field(&field) {
             continue;
@@ -84,6 +85,7 @@ fn nested(number: u32, is_group: bool, inner: &MessageDescriptor, value: &Value)
         entry.set_field(&inner.map_entry_value_field(), value.clone());
         entries.push(delimited(&entry));
     }
+
     entries.sort();
     entries.concat()
 }
