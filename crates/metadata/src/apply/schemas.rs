@@ -106,12 +106,14 @@ impl SchemaEdit {
     }
 }
 
+/// Applies an edit to a copy of the registry, so that a refused one changes nothing.
 pub(super) fn edit(state: &mut State, edit: SchemaEdit) -> Change {
     let mut schemas = Schemas::clone(&state.schemas);
     // A cluster that was recovered below this feature level has skipped no ids, although lost commands may have raised it.
     if state.was_recovered() {
         schemas.last_id = schemas.last_id.max(RECOVERED_IDS_FROM);
     }
+
     let effect = schemas.apply(edit).map_err(MetadataRefusal::Schemas)?;
     if schemas.version_count() > VERSIONS_MAX || schemas.size_bytes() > REGISTRY_BYTES_MAX {
         return Err(MetadataRefusal::Schemas(Kind::Forbidden.because(format!(
@@ -119,6 +121,7 @@ pub(super) fn edit(state: &mut State, edit: SchemaEdit) -> Change {
              delete unused subjects permanently"
         ))));
     }
+
     state.schemas = Arc::new(schemas);
     Ok((effect, Reach::Facts))
 }
@@ -129,6 +132,28 @@ fn outdated() -> RegistryError {
 
 fn registered(version: u32, id: SchemaId) -> MetadataEffect {
     MetadataEffect::SchemaRegistered { version, id }
+}
+
+/// The refusal to delete a live version or subject permanently, or to soft-delete one twice.
+fn deletion_out_of_order(version: Option<u32>, is_live: bool) -> RegistryError {
+    let kind = match (version, is_live) {
+        (Some(_), true) => Kind::VersionNotDeleted,
+        (Some(_), false) => Kind::VersionDeleted,
+        (None, true) => Kind::SubjectNotDeleted,
+        (None, false) => Kind::SubjectDeleted,
+    };
+    let what = if version.is_some() {
+        "version"
+    } else {
+        "subject"
+    };
+
+    let why = if is_live {
+        format!("the {what} must be soft-deleted before it is deleted permanently")
+    } else {
+        format!("the {what} is soft-deleted already, and can be deleted permanently")
+    };
+    kind.because(why)
 }
 
 impl Schemas {
@@ -164,7 +189,7 @@ impl Schemas {
                 self.last_id = self.last_id.max(highest.0.min(IMPORTED_MAX))
             }
             SchemaEdit::SetCompatibility { subject, level } => {
-                self.change_settings(subject.as_ref(), |it| it.compatibility = level);
+                self.change_settings(subject.as_ref(), |settings| settings.compatibility = level);
             }
             SchemaEdit::SetMode {
                 subject,
@@ -174,9 +199,10 @@ impl Schemas {
                 if mode == Some(RegistryMode::Import) && !force {
                     self.check_importable(subject.as_ref())?;
                 }
-                self.change_settings(subject.as_ref(), |it| it.mode = mode);
+                self.change_settings(subject.as_ref(), |settings| settings.mode = mode);
             }
         }
+
         Ok(MetadataEffect::Done)
     }
 
@@ -186,7 +212,7 @@ impl Schemas {
         change: impl FnOnce(&mut RegistrySettings),
     ) {
         match subject {
-            Some(subject) => self.change_subject(subject, |it| change(&mut it.settings)),
+            Some(subject) => self.change_subject(subject, |entry| change(&mut entry.settings)),
             None => change(&mut self.settings),
         }
     }
@@ -205,6 +231,7 @@ impl Schemas {
     /// The mode is not READWRITE.
     pub fn check_registrable(&self, subject: &Subject) -> Result<(), RegistryError> {
         self.check_writable(subject)?;
+
         match self.mode(Some(subject)) {
             RegistryMode::Import => {
                 Err(Kind::Forbidden.because("in the mode IMPORT, a new version needs an id"))
@@ -215,25 +242,38 @@ impl Schemas {
 
     fn check_importable(&self, subject: Option<&Subject>) -> Result<(), RegistryError> {
         let is_live = |subject: &Subject| self.find(subject, None, false).is_ok();
-        let is_in_use = subject.map_or_else(|| self.subjects().any(is_live), is_live);
-        match is_in_use && self.mode(subject) != RegistryMode::Import {
-            true => Err(Kind::Forbidden
-                .because("there are versions already; to import beside them, pass force=true")),
-            false => Ok(()),
+        let is_in_use = match subject {
+            Some(subject) => is_live(subject),
+            None => self.subjects().any(is_live),
+        };
+
+        if is_in_use && self.mode(subject) != RegistryMode::Import {
+            let why = "there are versions already; to import beside them, pass force=true";
+            return Err(Kind::Forbidden.because(why));
         }
+        Ok(())
     }
 
-    fn check_references(&self, new: &NewVersion, deleted: bool) -> Result<(), RegistryError> {
-        let found = new.schema.schema.references.iter().map(|it| {
-            let version = self.version(&it.subject, it.version);
-            version
-                .filter(|it| deleted || !it.is_deleted)
-                .map(|it| it.id)
-        });
-        match found.eq(new.referenced.iter().copied().map(Some)) {
-            true => Ok(()),
-            false => Err(outdated()),
+    /// Checks that each reference still has the id that it had when the proposer computed the fingerprint.
+    fn check_references(
+        &self,
+        new: &NewVersion,
+        allows_deleted: bool,
+    ) -> Result<(), RegistryError> {
+        let references = &new.schema.schema.references;
+        if references.len() != new.referenced.len() {
+            return Err(outdated());
         }
+
+        for (reference, expected_id) in references.iter().zip(&new.referenced) {
+            let record = self
+                .version(&reference.subject, reference.version)
+                .ok_or_else(outdated)?;
+            if record.id != *expected_id || (record.is_deleted && !allows_deleted) {
+                return Err(outdated());
+            }
+        }
+        Ok(())
     }
 
     fn next_version(&self, subject: &Subject) -> u32 {
@@ -247,11 +287,14 @@ impl Schemas {
         revision: u64,
         compatibility: Compatibility,
     ) -> Result<MetadataEffect, RegistryError> {
-        let (subject, fingerprint) = (&new.subject, new.schema.fingerprint);
-        let equal = self.version_with(subject, fingerprint);
-        if let Some((number, live)) = equal.filter(|(_, it)| !it.is_deleted) {
-            return Ok(registered(number, live.id));
+        let subject = &new.subject;
+        let fingerprint = new.schema.fingerprint;
+        if let Some((number, existing)) = self.version_with(subject, fingerprint)
+            && !existing.is_deleted
+        {
+            return Ok(registered(number, existing.id));
         }
+
         self.check_registrable(subject)?;
         let level = self.compatibility(subject);
         let is_current = level == compatibility && self.revision(subject) == revision;
@@ -259,23 +302,25 @@ impl Schemas {
             return Err(outdated());
         }
         self.check_references(&new, false)?;
-        let known = self.with_fingerprint(fingerprint).next();
-        let id = known.unwrap_or(SchemaId(self.last_id.saturating_add(1)));
+
+        // A schema has the same id in every subject.
+        let known_id = self.with_fingerprint(fingerprint).next();
+        let id = known_id.unwrap_or(SchemaId(self.last_id.saturating_add(1)));
         let number = self.next_version(subject);
         if id.0.max(number) > NUMBER_MAX {
             return Err(Kind::Forbidden.because("the registry has no unused id or version left"));
         }
-        let is_deleted = false;
-        self.insert(
-            (subject, number),
-            VersionRecord { id, is_deleted },
-            new.schema,
-        );
+
+        let record = VersionRecord {
+            id,
+            is_deleted: false,
+        };
+        self.insert((subject, number), record, new.schema);
         Ok(registered(number, id))
     }
 
     /// Checks that an imported id and GUID mean no other schema, and never did.
-    fn check_meaning(&self, id: SchemaId, new: &StoredSchema) -> Result<(), RegistryError> {
+    fn check_id_and_guid(&self, id: SchemaId, new: &StoredSchema) -> Result<(), RegistryError> {
         let is_same = |old: &StoredSchema| old.fingerprint == new.fingerprint;
         let is_free = match (self.get(id), self.retired.get(&id)) {
             (Some(old), _) => is_same(old),
@@ -287,13 +332,16 @@ impl Schemas {
                 "the id {id} belongs to another schema in this registry, or did before it was deleted"
             )));
         }
-        let (guid, mut others) = (new.guid(), self.with_guid(new.guid()));
-        match others.all(|other| self.get(other).is_some_and(is_same)) {
-            true => Ok(()),
-            false => {
-                Err(Kind::Forbidden.because(format!("the GUID {guid} belongs to another schema")))
-            }
+
+        let guid = new.guid();
+        let is_guid_free = self
+            .with_guid(guid)
+            .all(|other| self.get(other).is_some_and(is_same));
+        if !is_guid_free {
+            let why = format!("the GUID {guid} belongs to another schema");
+            return Err(Kind::Forbidden.because(why));
         }
+        Ok(())
     }
 
     fn import(
@@ -302,33 +350,38 @@ impl Schemas {
         number: Option<u32>,
         mut record: VersionRecord,
     ) -> Result<MetadataEffect, RegistryError> {
-        let (subject, id) = (&new.subject, record.id);
-        let same = self.uses(id).find(|(of, _)| *of == subject).map(|it| it.1);
-        if let (None, Some(number)) = (number, same) {
-            self.check_meaning(id, &new.schema)?;
-            return Ok(registered(number, id));
-        }
-        let number = number.unwrap_or_else(|| self.next_version(subject));
-        if ![id.0, number]
-            .iter()
-            .all(|it| (1..=IMPORTED_MAX).contains(it))
+        let subject = &new.subject;
+        let id = record.id;
+
+        // Without this, repeating an import that has no number would add another version.
+        if number.is_none()
+            && let Some((_, existing)) = self.uses(id).find(|(user, _)| *user == subject)
         {
+            self.check_id_and_guid(id, &new.schema)?;
+            return Ok(registered(existing, id));
+        }
+
+        let number = number.unwrap_or_else(|| self.next_version(subject));
+        let importable = 1..=IMPORTED_MAX;
+        if !importable.contains(&id.0) || !importable.contains(&number) {
             return Err(Kind::Forbidden.because(format!(
                 "an imported id or version must be from 1 to {IMPORTED_MAX}"
             )));
         }
         self.check_references(&new, true)?;
-        self.check_meaning(id, &new.schema)?;
-        match self.version(subject, number) {
-            Some(old) if old.id != id => {
+        self.check_id_and_guid(id, &new.schema)?;
+
+        if let Some(old) = self.version(subject, number) {
+            if old.id != id {
                 return Err(Kind::Forbidden.because(format!(
                     "version {number} of this subject has the id {} already",
                     old.id
                 )));
             }
-            Some(old) => record.is_deleted |= old.is_deleted,
-            None => {}
+            // A repeated import does not undo a deletion.
+            record.is_deleted |= old.is_deleted;
         }
+
         self.insert((subject, number), record, new.schema);
         Ok(registered(number, id))
     }
@@ -339,7 +392,8 @@ impl Schemas {
         number: u32,
         id: SchemaId,
     ) -> Result<MetadataEffect, RegistryError> {
-        if self.version(subject, number).is_none_or(|it| it.id != id) {
+        let existing = self.version(subject, number);
+        if existing.is_none_or(|record| record.id != id) {
             return Err(outdated());
         }
 
@@ -347,7 +401,7 @@ impl Schemas {
             id,
             is_deleted: false,
         };
-        self.change_subject(subject, |it| it.versions.insert_mut(number, record));
+        self.change_subject(subject, |entry| entry.versions.insert_mut(number, record));
         Ok(registered(number, id))
     }
 
@@ -361,34 +415,31 @@ impl Schemas {
         version: Option<u32>,
         is_permanent: bool,
     ) -> Result<Vec<u32>, RegistryError> {
-        let (_, one) = self.find(subject, version, true)?;
+        let (_, found) = self.find(subject, version, true)?;
         self.check_writable(subject)?;
+
+        // A soft deletion needs something live, and a permanent one something soft-deleted.
         let is_live = match version {
-            Some(_) => !one.is_deleted,
+            Some(_) => !found.is_deleted,
             None => self.find(subject, None, false).is_ok(),
         };
         if is_live == is_permanent {
-            let (kind, what) = match (version, is_live) {
-                (Some(_), true) => (Kind::VersionNotDeleted, "version"),
-                (Some(_), false) => (Kind::VersionDeleted, "version"),
-                (None, true) => (Kind::SubjectNotDeleted, "subject"),
-                (None, false) => (Kind::SubjectDeleted, "subject"),
-            };
-            return Err(kind.because(match is_live {
-                true => format!("the {what} must be soft-deleted before it is deleted permanently"),
-                false => {
-                    format!("the {what} is soft-deleted already, and can be deleted permanently")
-                }
-            }));
+            return Err(deletion_out_of_order(version, is_live));
         }
-        let counts = |record: VersionRecord| is_permanent || !record.is_deleted;
+
+        // A soft deletion ignores the versions that are soft-deleted already.
+        let is_relevant = |record: VersionRecord| is_permanent || !record.is_deleted;
         let is_chosen = |number| version.is_none_or(|chosen| chosen == number);
-        let chosen = self
+        let numbers: Vec<u32> = self
             .versions(subject)
-            .filter(|&(number, it)| is_chosen(number) && counts(it));
-        let numbers = Vec::from_iter(chosen.map(|(number, _)| number));
-        let remains = |(of, number): (&Subject, u32)| {
-            !(of == subject && is_chosen(number)) && self.version(of, number).is_some_and(counts)
+            .filter(|&(number, record)| is_chosen(number) && is_relevant(record))
+            .map(|(number, _)| number)
+            .collect();
+
+        // No version that remains may reference a deleted one.
+        let remains = |(referrer, number): (&Subject, u32)| {
+            let is_deleted_too = referrer == subject && is_chosen(number);
+            !is_deleted_too && self.version(referrer, number).is_some_and(is_relevant)
         };
         for &number in &numbers {
             let mut referrers = self.referrers(subject, number);
@@ -398,6 +449,7 @@ impl Schemas {
                 )));
             }
         }
+
         Ok(numbers)
     }
 
@@ -412,14 +464,18 @@ impl Schemas {
                 self.remove(subject, number);
                 continue;
             }
-            self.change_subject(subject, |it| {
-                if let Some(record) = it.versions.get_mut(&number) {
+
+            self.change_subject(subject, |entry| {
+                if let Some(record) = entry.versions.get_mut(&number) {
                     record.is_deleted = true;
                 }
             });
         }
+
         if version.is_none() {
-            self.change_settings(Some(subject), |it| *it = RegistrySettings::default());
+            self.change_settings(Some(subject), |settings| {
+                *settings = RegistrySettings::default()
+            });
         }
         Ok(())
     }

@@ -23,14 +23,30 @@ pub(super) fn reply(document: &impl Serialize) -> Reply {
     serde_json::to_vec(document).map_err(|error| Refusal::new(500, error.to_string()))
 }
 
-fn page(items: impl IntoIterator<Item = impl Serialize>, (offset, limit): (u32, u32)) -> Reply {
-    reply(&Vec::from_iter(
-        items.into_iter().skip(offset as usize).take(limit as usize),
-    ))
+/// Replies with the text of a schema, without a JSON document around it.
+fn reply_text(schema: &Schema) -> Reply {
+    Ok(schema.text.as_bytes().to_vec())
+}
+
+/// The part of a list that a request selects.
+#[derive(Clone, Copy)]
+struct Pagination {
+    offset: u32,
+    limit: u32,
+}
+
+impl Pagination {
+    fn reply(self, items: impl IntoIterator<Item = impl Serialize>) -> Reply {
+        let page = items
+            .into_iter()
+            .skip(self.offset as usize)
+            .take(self.limit as usize);
+        reply(&Vec::from_iter(page))
+    }
 }
 
 /// A version in a path, where `None` is the latest one.
-fn version(text: &str) -> Result<Option<u32>, Refusal> {
+fn parse_version(text: &str) -> Result<Option<u32>, Refusal> {
     match text.trim().parse::<i32>() {
         Ok(number @ 1..) => Ok(Some(number.unsigned_abs())),
         Ok(-1) => Ok(None),
@@ -41,13 +57,10 @@ fn version(text: &str) -> Result<Option<u32>, Refusal> {
     }
 }
 
-fn id(text: &str) -> Result<SchemaId, Refusal> {
-    let unknown = |_| {
-        Kind::UnknownSchema
-            .because(format!("Schema {text} not found"))
-            .into()
-    };
-    text.parse().map(SchemaId).map_err(unknown)
+fn parse_id(text: &str) -> Result<SchemaId, Refusal> {
+    let unknown = |_| Kind::UnknownSchema.because(format!("Schema {text} not found"));
+    let number = text.parse().map_err(unknown)?;
+    Ok(SchemaId(number))
 }
 
 /// One authenticated request.
@@ -62,10 +75,12 @@ impl Call<'_> {
     pub(super) async fn route(&self) -> Reply {
         let parts = self.request.parts();
         let path = parts.strip_suffix(&[""]).unwrap_or(&parts);
-        let method = match self.request.is_read_only() {
-            true => "GET",
-            false => self.request.method().as_str(),
+        let method = if self.request.is_read_only() {
+            "GET"
+        } else {
+            self.request.method().as_str()
         };
+
         match (method, path) {
             (_, []) => reply(&json!({})),
             ("GET", ["contexts"]) => reply(&["."]),
@@ -73,20 +88,13 @@ impl Call<'_> {
             ("GET", ["v1", "metadata", "version"]) => {
                 reply(&json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "unknown" }))
             }
-            ("GET", ["schemas", rest @ ..]) => Box::pin(self.schemas(rest)).await,
-            ("GET", ["subjects"]) => {
-                let query = SchemaQuery::Subjects(self.prefix(), self.liveness());
-                let (subjects, window) =
-                    (self.ask(query, SchemaReply::into_subjects), self.window());
-                self.lists
-                    .write(subjects, move |all| page(all, window))
-                    .await
-            }
+            ("GET", ["schemas", rest @ ..]) => Box::pin(self.route_schemas(rest)).await,
+            ("GET", ["subjects"]) => self.list_subjects().await,
             (_, ["subjects", name, rest @ ..]) => {
-                Box::pin(self.subject(method, subject(name)?, rest)).await
+                Box::pin(self.route_subject(method, subject(name)?, rest)).await
             }
             ("POST", ["compatibility", "subjects", name, "versions", rest @ ..]) => {
-                Box::pin(self.check(subject(name)?, rest)).await
+                Box::pin(self.check_compatibility(subject(name)?, rest)).await
             }
             (_, [kind @ ("config" | "mode"), name @ ..]) if name.len() <= 1 => {
                 let name = name.first().copied().map(subject).transpose()?;
@@ -100,20 +108,25 @@ impl Call<'_> {
     }
 
     pub(super) fn no_route(&self) -> Refusal {
-        let (method, path) = (self.request.method(), self.request.path());
+        let method = self.request.method();
+        let path = self.request.path();
         Refusal::new(
             404,
             format!("the schema registry has no route {method} {path}"),
         )
     }
 
+    /// Passes a request to the broker. `extract` selects the expected kind of reply.
     pub(super) async fn ask<T>(
         &self,
         request: impl Into<SchemaRequest>,
         extract: fn(SchemaReply) -> Option<T>,
     ) -> Result<T, Refusal> {
-        let asked = self.broker.schema_registry(self.principal, request.into());
-        extract(asked.await?).ok_or_else(|| Error::Internal.into())
+        let response = self
+            .broker
+            .schema_registry(self.principal, request.into())
+            .await?;
+        extract(response).ok_or_else(|| Error::Internal.into())
     }
 
     pub(super) fn flag(&self, name: &str) -> bool {
@@ -156,10 +169,12 @@ impl Call<'_> {
         if !self.skips_map_entries(&schema) {
             return Ok(schema);
         }
-        Ok(self
+
+        let normalized = self
             .broker
             .normalized_schema(self.principal, subject, schema)
-            .await?)
+            .await?;
+        Ok(normalized)
     }
 
     /// The registry is a part of the cluster, so both have one id.
@@ -172,10 +187,12 @@ impl Call<'_> {
     }
 
     fn liveness(&self) -> Liveness {
-        match (self.flag("deletedOnly"), self.flag("deleted")) {
-            (true, _) => Liveness::Deleted,
-            (false, true) => Liveness::Any,
-            (false, false) => Liveness::Live,
+        if self.flag("deletedOnly") {
+            Liveness::Deleted
+        } else if self.flag("deleted") {
+            Liveness::Any
+        } else {
+            Liveness::Live
         }
     }
 
@@ -186,19 +203,16 @@ impl Call<'_> {
         plain.unwrap_or(&prefix).to_owned()
     }
 
-    /// The parameters `offset` and `limit`. A negative limit means no limit.
-    fn window(&self) -> (u32, u32) {
-        let number = |name| self.request.parameter(name)?.parse().ok();
-        (
-            number("offset").unwrap_or(0),
-            number("limit")
-                .filter(|limit| *limit > 0)
-                .unwrap_or(u32::MAX),
-        )
-    }
+    /// The parameters `offset` and `limit`. A limit of zero or less means no limit.
+    fn pagination(&self) -> Pagination {
+        let number = |name| self.request.parameter(name)?.parse::<u32>().ok();
 
-    fn page(&self, items: impl IntoIterator<Item = impl Serialize>) -> Reply {
-        page(items, self.window())
+        let offset = number("offset").unwrap_or(0);
+        let limit = match number("limit") {
+            None | Some(0) => u32::MAX,
+            Some(limit) => limit,
+        };
+        Pagination { offset, limit }
     }
 
     /// Applies the parameter `format`.
@@ -248,131 +262,164 @@ impl Call<'_> {
         reply(&document)
     }
 
-    async fn schemas(&self, path: &[&str]) -> Reply {
+    async fn list_subjects(&self) -> Reply {
+        let pagination = self.pagination();
+        let query = SchemaQuery::Subjects(self.prefix(), self.liveness());
+
+        let subjects = self.ask(query, SchemaReply::into_subjects);
+        self.lists
+            .write(subjects, move |all| pagination.reply(all))
+            .await
+    }
+
+    async fn list_schemas(&self) -> Reply {
+        let Pagination { offset, limit } = self.pagination();
+        let query = SchemaQuery::List {
+            prefix: self.prefix(),
+            liveness: self.liveness(),
+            latest_only: self.flag("latestOnly"),
+            offset,
+            limit,
+        };
+
+        let versions = self.ask(query, SchemaReply::into_versions);
+        let encode =
+            |all: Vec<SchemaVersion>| reply(&Vec::from_iter(all.iter().map(VersionDocument::from)));
+        self.lists.write(versions, encode).await
+    }
+
+    /// The subject and number of each version that has a schema, ordered by subject.
+    async fn uses(&self, id: SchemaId) -> Result<Vec<(Subject, u32)>, Refusal> {
+        let query = SchemaQuery::Uses(id, self.liveness());
+        self.ask(query, SchemaReply::into_uses).await
+    }
+
+    /// The routes under `/schemas`.
+    async fn route_schemas(&self, path: &[&str]) -> Reply {
         match path {
-            [] => {
-                let (offset, limit) = self.window();
-                let (prefix, liveness, latest_only) =
-                    (self.prefix(), self.liveness(), self.flag("latestOnly"));
-                let query = SchemaQuery::List {
-                    prefix,
-                    liveness,
-                    latest_only,
-                    offset,
-                    limit,
-                };
-                let encode = |all: Vec<SchemaVersion>| {
-                    reply(&Vec::from_iter(all.iter().map(VersionDocument::from)))
-                };
-                self.lists
-                    .write(self.ask(query, SchemaReply::into_versions), encode)
-                    .await
-            }
+            [] => self.list_schemas().await,
             ["types"] => reply(&["AVRO", "JSON", "PROTOBUF"]),
             ["guids", guid] => {
                 let unknown = |_| Kind::UnknownSchema.because(format!("Schema {guid} not found"));
                 let key = SchemaKey::Guid(guid.parse().map_err(unknown)?);
                 reply(&VersionDocument::from(&self.schema(key).await?))
             }
-            ["ids", text] => self.schema_with_subject(id(text)?).await,
-            ["ids", text, "schema"] => Ok(self
-                .schema(SchemaKey::Id(id(text)?))
-                .await?
-                .schema
-                .text
-                .as_bytes()
-                .to_vec()),
-            ["ids", text, kind @ ("subjects" | "versions")] => {
-                let query = SchemaQuery::Uses(id(text)?, self.liveness());
-                let mut uses = self.ask(query, SchemaReply::into_uses).await?;
-                if *kind == "subjects" {
-                    uses.dedup_by(|one, other| one.0 == other.0);
-                    return self.page(uses.iter().map(|(subject, _)| subject));
-                }
-                self.page(
-                    uses.iter().map(
-                        |(subject, version)| json!({ "subject": subject, "version": version }),
-                    ),
-                )
+            ["ids", id] => self.schema_with_subject(parse_id(id)?).await,
+            ["ids", id, "schema"] => {
+                let found = self.schema(SchemaKey::Id(parse_id(id)?)).await?;
+                reply_text(&found.schema)
+            }
+            ["ids", id, "subjects"] => {
+                let uses = self.uses(parse_id(id)?).await?;
+                let mut subjects = Vec::from_iter(uses.iter().map(|(subject, _)| subject));
+                subjects.dedup();
+                self.pagination().reply(subjects)
+            }
+            ["ids", id, "versions"] => {
+                let uses = self.uses(parse_id(id)?).await?;
+                let versions = uses
+                    .iter()
+                    .map(|(subject, version)| json!({ "subject": subject, "version": version }));
+                self.pagination().reply(versions)
             }
             _ => Err(self.no_route()),
         }
     }
 
-    async fn subject(&self, method: &str, subject: Subject, path: &[&str]) -> Reply {
-        let deleted = self.flag("deleted");
+    /// The routes under `/subjects/NAME`.
+    async fn route_subject(&self, method: &str, subject: Subject, path: &[&str]) -> Reply {
         match (method, path) {
-            ("POST", []) => {
-                let schema = self.sent_schema()?.schema()?;
-                let schema = self.normalized(&subject, schema).await?;
-                let found = self
-                    .version(SchemaQuery::LookUp {
-                        subject,
-                        schema,
-                        deleted,
-                    })
-                    .await?;
-                reply(&VersionDocument::from(&found))
+            ("POST", []) => self.look_up(subject).await,
+            ("POST", ["versions"]) => {
+                let change = self.registration(subject).await?;
+                let registered = self.version(change).await?;
+                reply(&VersionDocument::from(&registered))
             }
-            ("POST", ["versions"]) => reply(&VersionDocument::from(
-                &self.version(self.registration(subject).await?).await?,
-            )),
             ("GET", ["versions"]) => {
                 let query = SchemaQuery::Versions(subject, self.liveness());
-                self.page(self.ask(query, SchemaReply::into_numbers).await?)
+                let numbers = self.ask(query, SchemaReply::into_numbers).await?;
+                self.pagination().reply(numbers)
             }
-            ("GET", ["versions", text, "referencedby"]) => {
-                let query = SchemaQuery::Referrers(subject, version(text)?);
-                self.page(self.ask(query, SchemaReply::into_numbers).await?)
+            ("GET", ["versions", version, "referencedby"]) => {
+                let query = SchemaQuery::Referrers(subject, parse_version(version)?);
+                let ids = self.ask(query, SchemaReply::into_numbers).await?;
+                self.pagination().reply(ids)
             }
-            ("GET", ["versions", text] | ["versions", text, "schema"]) => {
-                let version = version(text)?;
-                let found = self
-                    .version(SchemaQuery::Version {
-                        subject,
-                        version,
-                        deleted,
-                    })
-                    .await?;
-                match path.len() {
-                    2 => reply(&VersionDocument::from(&found)),
-                    _ => Ok(found.registered.schema.text.as_bytes().to_vec()),
-                }
+            ("GET", ["versions", version]) => {
+                let found = self.find_version(subject, version).await?;
+                reply(&VersionDocument::from(&found))
+            }
+            ("GET", ["versions", version, "schema"]) => {
+                let found = self.find_version(subject, version).await?;
+                reply_text(&found.registered.schema)
             }
             ("DELETE", []) => reply(&self.delete(subject, None).await?),
-            ("DELETE", ["versions", text]) => {
-                let number = match version(text)? {
-                    Some(number) => number,
-                    None => {
-                        let (subject, deleted) = (subject.clone(), self.flag("permanent"));
-                        self.version(SchemaQuery::Version {
-                            subject,
-                            version: None,
-                            deleted,
-                        })
-                        .await?
-                        .version
-                    }
-                };
-                self.delete(subject, Some(number)).await?;
-                reply(&number)
-            }
+            ("DELETE", ["versions", version]) => self.delete_version(subject, version).await,
             _ => Err(self.no_route()),
         }
     }
 
+    /// Finds the version that has the schema in the request's body.
+    async fn look_up(&self, subject: Subject) -> Reply {
+        let schema = self.sent_schema()?.schema()?;
+        let schema = self.normalized(&subject, schema).await?;
+
+        let query = SchemaQuery::LookUp {
+            subject,
+            schema,
+            deleted: self.flag("deleted"),
+        };
+        let found = self.version(query).await?;
+        reply(&VersionDocument::from(&found))
+    }
+
+    async fn find_version(
+        &self,
+        subject: Subject,
+        version: &str,
+    ) -> Result<SchemaVersion, Refusal> {
+        let query = SchemaQuery::Version {
+            subject,
+            version: parse_version(version)?,
+            deleted: self.flag("deleted"),
+        };
+        self.version(query).await
+    }
+
+    async fn delete_version(&self, subject: Subject, version: &str) -> Reply {
+        let number = match parse_version(version)? {
+            Some(number) => number,
+            None => {
+                // A permanent deletion applies to a version that is soft-deleted already.
+                let latest = SchemaQuery::Version {
+                    subject: subject.clone(),
+                    version: None,
+                    deleted: self.flag("permanent"),
+                };
+                self.version(latest).await?.version
+            }
+        };
+
+        self.delete(subject, Some(number)).await?;
+        reply(&number)
+    }
+
+    /// The change that the request's body describes: an import if it has an id, and otherwise a registration.
     async fn registration(&self, subject: Subject) -> Result<SchemaChange, Refusal> {
         let sent = self.sent_schema()?;
         let schema = sent.schema()?;
+
         let Some(id) = sent.id() else {
             if sent.version().is_some() {
                 return Err(Kind::Forbidden
                     .because("a given version also needs an id, and the mode IMPORT")
                     .into());
             }
+
             let schema = self.normalized(&subject, schema).await?;
             return Ok(SchemaChange::Register(subject, schema));
         };
+
         Ok(SchemaChange::Import(SchemaImport {
             subject,
             version: sent.version(),
@@ -386,22 +433,20 @@ impl Call<'_> {
     }
 
     async fn delete(&self, subject: Subject, version: Option<u32>) -> Result<Vec<u32>, Refusal> {
-        let is_permanent = self.flag("permanent");
-        self.ask(
-            SchemaChange::Delete {
-                subject,
-                version,
-                is_permanent,
-            },
-            SchemaReply::into_numbers,
-        )
-        .await
+        let change = SchemaChange::Delete {
+            subject,
+            version,
+            is_permanent: self.flag("permanent"),
+        };
+        self.ask(change, SchemaReply::into_numbers).await
     }
 
-    async fn check(&self, subject: Subject, path: &[&str]) -> Reply {
+    async fn check_compatibility(&self, subject: Subject, path: &[&str]) -> Reply {
         let versions = match path {
             [] => CheckedVersions::Required,
-            [text] => version(text)?.map_or(CheckedVersions::Latest, CheckedVersions::Number),
+            [version] => {
+                parse_version(version)?.map_or(CheckedVersions::Latest, CheckedVersions::Number)
+            }
             _ => return Err(self.no_route()),
         };
         let schema = self.sent_schema()?.schema()?;
@@ -409,9 +454,11 @@ impl Call<'_> {
 
         let query = SchemaQuery::Check(subject, versions, schema);
         let messages = self.ask(query, SchemaReply::into_incompatibilities).await?;
-        match self.flag("verbose") {
-            true => reply(&json!({ "is_compatible": messages.is_empty(), "messages": messages })),
-            false => reply(&json!({ "is_compatible": messages.is_empty() })),
+
+        if self.flag("verbose") {
+            reply(&json!({ "is_compatible": messages.is_empty(), "messages": messages }))
+        } else {
+            reply(&json!({ "is_compatible": messages.is_empty() }))
         }
     }
 }

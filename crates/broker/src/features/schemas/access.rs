@@ -25,14 +25,13 @@ fn resource_of(subject: &Subject) -> Resource<'_> {
 }
 
 impl Registry {
-    fn is_free_to_read(&self, principal: &Principal, subject: &Subject) -> bool {
-        is_shared(subject)
-            && principal.user.is_some()
-            && !principal.has_session_ended()
-            && !self
-                .security
-                .access()
-                .denies(principal, Operation::Describe, resource_of(subject))
+    fn is_readable_without_acl(&self, principal: &Principal, subject: &Subject) -> bool {
+        if !is_shared(subject) || principal.user.is_none() || principal.has_session_ended() {
+            return false;
+        }
+
+        let access = self.security.access();
+        !access.denies(principal, Operation::Describe, resource_of(subject))
     }
 
     /// Checks an operation on a subject, or on the global settings for `None`.
@@ -42,49 +41,55 @@ impl Registry {
         operation: Operation,
         subject: Option<&Subject>,
     ) -> Result<(), RegistryFailure> {
-        let is_free = subject.is_some_and(|subject| self.is_free_to_read(principal, subject));
-        if operation == Operation::Describe && is_free {
+        let needs_no_acl =
+            subject.is_some_and(|subject| self.is_readable_without_acl(principal, subject));
+        if operation == Operation::Describe && needs_no_acl {
             return Ok(());
         }
+
         let resource = subject.map_or(Resource::Cluster, resource_of);
-        Ok(self
-            .security
+        self.security
             .authorize(principal, operation, resource)
-            .await?)
+            .await?;
+        Ok(())
     }
 
-    /// Checks that the principal may read settings, which whoever may change them may too.
+    /// Checks that the principal may read settings. That requires DescribeConfigs or Describe.
     pub(super) async fn authorize_settings(
         &self,
         principal: &Principal,
         subject: Option<&Subject>,
     ) -> Result<(), RegistryFailure> {
         let resource = subject.map_or(Resource::Cluster, resource_of);
-        match self
+        if self
             .security
             .sees(principal, Operation::DescribeConfigs, resource)
         {
-            true => Ok(()),
-            false => {
-                self.authorize(principal, Operation::Describe, subject)
-                    .await
-            }
+            return Ok(());
         }
+
+        self.authorize(principal, Operation::Describe, subject)
+            .await
     }
 
     /// Whether a subject appears in the principal's lists.
-    pub(super) fn sees(&self, principal: &Principal, subject: &Subject) -> bool {
-        self.is_free_to_read(principal, subject)
+    pub(super) fn may_read(&self, principal: &Principal, subject: &Subject) -> bool {
+        self.is_readable_without_acl(principal, subject)
             || self
                 .security
                 .sees(principal, Operation::Describe, resource_of(subject))
     }
 
     /// Whether the principal may read one of the subjects that have a schema.
-    pub(super) fn sees_id(&self, principal: &Principal, schemas: &Schemas, id: SchemaId) -> bool {
+    pub(super) fn may_read_id(
+        &self,
+        principal: &Principal,
+        schemas: &Schemas,
+        id: SchemaId,
+    ) -> bool {
         schemas
             .uses(id)
-            .any(|(subject, _)| self.sees(principal, subject))
+            .any(|(subject, _)| self.may_read(principal, subject))
     }
 
     /// The denial of a schema. It names no subject, because that would reveal a topic.
@@ -92,6 +97,7 @@ impl Registry {
         let resource = format!("schema {id}");
         self.security
             .audit_denial(principal, Operation::Describe.name(), &resource, "");
+
         let why = format!("{principal} is not allowed: describe on a topic that uses {resource}");
         Error::Denied(why).into()
     }

@@ -29,23 +29,30 @@ use crate::metadata::METADATA_TIMEOUT;
 const CONTENTION_LIMIT: Duration = Duration::from_secs(10);
 
 fn is_outdated<T>(outcome: &Result<T, RegistryFailure>) -> bool {
-    matches!(outcome, Err(RegistryFailure::Refused(it)) if it.kind == Kind::Outdated)
+    matches!(outcome, Err(RegistryFailure::Refused(refusal)) if refusal.kind == Kind::Outdated)
 }
 
 /// Whether a change has had no effect, and would be refused again.
 fn is_final(failure: &RegistryFailure) -> bool {
     match failure {
-        RegistryFailure::Refused(it) => matches!(it.kind, Kind::Forbidden | Kind::Incompatible),
+        RegistryFailure::Refused(refusal) => {
+            matches!(refusal.kind, Kind::Forbidden | Kind::Incompatible)
+        }
         RegistryFailure::Node(error) => matches!(error, Error::Denied(_)),
     }
 }
 
 fn new_version(schemas: &Schemas, subject: &Subject, schema: StoredSchema) -> NewVersion {
-    let references = schema.schema.references.iter();
-    let versions = references.filter_map(|it| schemas.version(&it.subject, it.version));
+    let references = &schema.schema.references;
+    let referenced = references
+        .iter()
+        .filter_map(|reference| schemas.version(&reference.subject, reference.version))
+        .map(|record| record.id)
+        .collect();
+
     NewVersion {
         subject: subject.clone(),
-        referenced: versions.map(|it| it.id).collect(),
+        referenced,
         schema,
     }
 }
@@ -59,7 +66,21 @@ fn check_import_mode(schemas: &Schemas, subject: &Subject) -> Result<(), Registr
     Ok(())
 }
 
-fn audit(principal: &Principal, edit: &SchemaEdit) -> AuditedChange {
+fn check_references_are_live(schemas: &Schemas, schema: &Schema) -> Result<(), RegistryFailure> {
+    for reference in &schema.references {
+        let live_version = schemas.find(&reference.subject, Some(reference.version), false);
+        if live_version.is_err() {
+            let why = format!(
+                "Invalid schema: the reference '{}' names a deleted version",
+                reference.name
+            );
+            return Err(Kind::InvalidSchema.because(why).into());
+        }
+    }
+    Ok(())
+}
+
+fn begin_audit(principal: &Principal, edit: &SchemaEdit) -> AuditedChange {
     let begin = |action, subject: Option<&Subject>| {
         let resource = subject.map(|subject| format!("subject {subject}"));
         AuditedChange::begin(
@@ -68,6 +89,7 @@ fn audit(principal: &Principal, edit: &SchemaEdit) -> AuditedChange {
             resource.as_deref().unwrap_or("schema registry"),
         )
     };
+
     match edit {
         SchemaEdit::Register { new, .. } => begin("register_schema", Some(&new.subject)),
         SchemaEdit::Import { new, .. } => begin("import_schema", Some(&new.subject)),
@@ -83,14 +105,15 @@ fn audit(principal: &Principal, edit: &SchemaEdit) -> AuditedChange {
             .with("permanent", is_permanent),
         SchemaEdit::SetCompatibility { subject, level } => {
             begin("set_schema_compatibility", subject.as_ref())
-                .with_some("level", level.map(|it| it.to_string()))
+                .with_some("level", level.map(|level| level.to_string()))
         }
         SchemaEdit::SetMode { subject, mode, .. } => begin("set_schema_mode", subject.as_ref())
-            .with_some("mode", mode.map(|it| it.to_string())),
+            .with_some("mode", mode.map(|mode| mode.to_string())),
     }
 }
 
 impl Registry {
+    /// Authorizes and makes a change. If a concurrent change overtakes it, it is checked and proposed again.
     pub(crate) async fn change(
         &self,
         principal: &Principal,
@@ -110,19 +133,22 @@ impl Registry {
             _ => (Operation::Alter, None),
         };
         self.authorize(principal, operation, subject).await?;
+
         self.core.await_automatic_level(Level::SCHEMAS).await;
+
         let clock = &self.core.env.clock;
         let deadline = clock.now() + CONTENTION_LIMIT;
         loop {
             let schemas = self.confirmed().await?;
-            let outcome = Box::pin(self.attempt(principal, &schemas, change.clone())).await;
+            let outcome = Box::pin(self.try_change(principal, &schemas, change.clone())).await;
             if !is_outdated(&outcome) || clock.now() > deadline {
                 return outcome;
             }
         }
     }
 
-    async fn attempt(
+    /// Checks a change against `schemas`, and proposes it once. A change of settings returns the former ones.
+    async fn try_change(
         &self,
         principal: &Principal,
         schemas: &Schemas,
@@ -148,12 +174,11 @@ impl Registry {
                 is_permanent,
             } => {
                 let numbers = schemas.plan_deletion(&subject, version, is_permanent)?;
-                let revision = schemas.revision(&subject);
                 let edit = SchemaEdit::Delete {
+                    revision: schemas.revision(&subject),
                     subject,
                     version,
                     is_permanent,
-                    revision,
                 };
                 (SchemaReply::Numbers(numbers), edit)
             }
@@ -170,14 +195,12 @@ impl Registry {
                 force,
             } => {
                 let former = settings_of(schemas, subject.as_ref());
-                (
-                    former,
-                    SchemaEdit::SetMode {
-                        subject,
-                        mode,
-                        force,
-                    },
-                )
+                let edit = SchemaEdit::SetMode {
+                    subject,
+                    mode,
+                    force,
+                };
+                (former, edit)
             }
             _ => {
                 return Err(Kind::Forbidden
@@ -185,6 +208,7 @@ impl Registry {
                     .into());
             }
         };
+
         self.propose(principal, edit).await?;
         Ok(reply)
     }
@@ -194,10 +218,12 @@ impl Registry {
         principal: &Principal,
         edit: SchemaEdit,
     ) -> Result<MetadataEffect, RegistryFailure> {
-        let audited = audit(principal, &edit);
+        let audited = begin_audit(principal, &edit);
+
         let command = Command::EditSchemas(Box::new(edit));
         let outcome = self.core.propose_once(&command, METADATA_TIMEOUT).await;
         let outcome = outcome.map_err(|error| RegistryFailure::from(Error::from(error)));
+
         match &outcome {
             Ok(MetadataEffect::SchemaRegistered { version, id }) => {
                 audited
@@ -213,25 +239,25 @@ impl Registry {
     }
 
     /// Proposes the edit that adds `new`, and describes the resulting version.
-    async fn add(
+    async fn propose_version(
         &self,
         principal: &Principal,
         new: NewVersion,
         edit: impl FnOnce(NewVersion) -> SchemaEdit,
     ) -> Result<SchemaVersion, RegistryFailure> {
-        let MetadataEffect::SchemaRegistered { version, id } =
-            self.propose(principal, edit(new.clone())).await?
-        else {
+        let effect = self.propose(principal, edit(new.clone())).await?;
+        let MetadataEffect::SchemaRegistered { version, id } = effect else {
             return Err(Error::Internal.into());
         };
+
         // The version may have been deleted since.
         let schemas = self.local();
         let stored = schemas.get(id).unwrap_or(&new.schema);
+        let record = schemas.version(&new.subject, version);
+
         Ok(SchemaVersion {
             version,
-            is_deleted: schemas
-                .version(&new.subject, version)
-                .is_none_or(|it| it.is_deleted),
+            is_deleted: record.is_none_or(|record| record.is_deleted),
             registered: RegisteredSchema {
                 id,
                 guid: Some(stored.guid()),
@@ -241,6 +267,7 @@ impl Registry {
         })
     }
 
+    /// Returns the live version that has the schema, and adds one if there is none.
     async fn register(
         &self,
         principal: &Principal,
@@ -256,19 +283,27 @@ impl Registry {
 
         let substitute = new.substitute;
         let difference = new.difference();
-        let outcome = self
+        let failure = match self
             .add_checked(principal, schemas, subject, new.stored)
-            .await;
-        match (outcome, substitute, difference) {
-            (Err(refusal), Some(version), _) if is_final(&refusal) => {
-                Ok(version_of(schemas, subject, version)?)
-            }
-            (Err(RegistryFailure::Refused(refusal)), _, Some(difference)) => Err(refusal
-                .kind
-                .because(format!("{refusal}; {difference}"))
-                .into()),
-            (outcome, ..) => outcome,
+            .await
+        {
+            Ok(added) => return Ok(added),
+            Err(failure) => failure,
+        };
+
+        if let Some(version) = substitute
+            && is_final(&failure)
+        {
+            return Ok(version_of(schemas, subject, version)?);
         }
+
+        if let RegistryFailure::Refused(refusal) = &failure
+            && let Some(difference) = difference
+        {
+            let why = format!("{refusal}; {difference}");
+            return Err(refusal.kind.because(why).into());
+        }
+        Err(failure)
     }
 
     /// Adds a version if the ACLs, the mode and the compatibility level allow it.
@@ -284,18 +319,11 @@ impl Registry {
                 .await?;
         }
         schemas.check_registrable(subject)?;
-        let mut references = stored.schema.references.iter();
-        if let Some(it) =
-            references.find(|it| schemas.find(&it.subject, Some(it.version), false).is_err())
-        {
-            let why = format!(
-                "Invalid schema: the reference '{}' names a deleted version",
-                it.name
-            );
-            return Err(Kind::InvalidSchema.because(why).into());
-        }
-        let (revision, compatibility) = (schemas.revision(subject), schemas.compatibility(subject));
-        let found = self
+        check_references_are_live(schemas, &stored.schema)?;
+
+        let revision = schemas.revision(subject);
+        let compatibility = schemas.compatibility(subject);
+        let incompatibilities = self
             .compare(
                 principal,
                 schemas,
@@ -304,20 +332,22 @@ impl Registry {
                 &stored.schema,
             )
             .await?;
-        if !found.is_empty() {
+        if !incompatibilities.is_empty() {
             let why = format!(
                 "Schema being registered is incompatible with an earlier schema for the subject '{subject}', whose level is {compatibility}: {}",
-                found.join("; ")
+                incompatibilities.join("; ")
             );
             return Err(Kind::Incompatible.because(why).into());
         }
+
         self.spread_ids(principal).await?;
+
         let edit = |new| SchemaEdit::Register {
             new,
             revision,
             compatibility,
         };
-        self.add(principal, new_version(schemas, subject, stored), edit)
+        self.propose_version(principal, new_version(schemas, subject, stored), edit)
             .await
     }
 
@@ -325,6 +355,7 @@ impl Registry {
     async fn spread_ids(&self, principal: &Principal) -> Result<(), RegistryFailure> {
         let random = self.core.env.rng.next_u64();
         let reserved = self.core.metadata.state().schema_id_to_reserve(random);
+
         if let Some(id) = reserved
             && !self.has_spread_ids.load(Ordering::Relaxed)
         {
@@ -357,6 +388,7 @@ impl Registry {
         })
     }
 
+    /// Adds a version with the id that another registry gave it, unless the subject has that version already.
     async fn import(
         &self,
         principal: &Principal,
@@ -371,7 +403,8 @@ impl Registry {
             ..
         } = import;
         let schema = self.admit(principal, schemas, import.schema).await?;
-        let known = schemas.get(id).filter(|it| it.schema == schema);
+
+        let known = schemas.get(id).filter(|known| known.schema == schema);
         let mut stored = match known {
             Some(known) => known.clone(),
             None => match self.identify_import(schemas, id, schema.clone()).await {
@@ -383,30 +416,34 @@ impl Registry {
             },
         };
         stored.imported_guid = import.guid.or(stored.imported_guid);
-        let is_same = schemas
+
+        let id_has_schema = schemas
             .get(id)
-            .is_some_and(|it| it.fingerprint == stored.fingerprint);
-        let present = match number {
+            .is_some_and(|known| known.fingerprint == stored.fingerprint);
+        let existing = match number {
             Some(number) => schemas
                 .version(&subject, number)
                 .map(|record| (number, record)),
             None => schemas.version_with(&subject, stored.fingerprint),
         };
-        if let Some(present) =
-            present.filter(|(_, it)| is_same && it.id == id && it.is_deleted >= is_deleted)
-        {
-            return Ok(version_of(schemas, &subject, present)?);
+        if let Some((number, record)) = existing {
+            let needs_deletion = is_deleted && !record.is_deleted;
+            if id_has_schema && record.id == id && !needs_deletion {
+                return Ok(version_of(schemas, &subject, (number, record))?);
+            }
         }
+
         if import.needs_mode {
             check_import_mode(schemas, &subject)?;
         }
+
         let record = VersionRecord { id, is_deleted };
         let edit = |new| SchemaEdit::Import {
             new,
             number,
             record,
         };
-        self.add(principal, new_version(schemas, &subject, stored), edit)
+        self.propose_version(principal, new_version(schemas, &subject, stored), edit)
             .await
     }
 }

@@ -31,11 +31,23 @@ pub(super) fn resolve(schemas: &Schemas, schema: &Schema) -> Result<ResolvedSche
         .map_err(invalid)
 }
 
+fn check_reference_names_are_unique(schema: &Schema) -> Result<(), RegistryError> {
+    let references = BTreeSet::from_iter(&schema.references);
+    let names = BTreeSet::from_iter(references.iter().map(|reference| &reference.name));
+    if names.len() < references.len() {
+        return Err(invalid(
+            "two references have the same name but different versions",
+        ));
+    }
+    Ok(())
+}
+
 impl Registry {
-    pub(super) async fn run(&self, job: SchemaJob) -> Result<JobOutput, RegistryError> {
-        let parsers = self.core.config.schema_parsers.as_ref();
-        let parsers =
-            parsers.ok_or_else(|| Kind::Forbidden.because("this node has no schema parsers"))?;
+    pub(super) async fn run_job(&self, job: SchemaJob) -> Result<JobOutput, RegistryError> {
+        let Some(parsers) = &self.core.config.schema_parsers else {
+            return Err(Kind::Forbidden.because("this node has no schema parsers"));
+        };
+
         parsers.run(job).await.map_err(|error| match error {
             JobError::Invalid(why) | JobError::Aborted(why) => invalid(why),
             JobError::Unavailable(why) => Kind::ParsersUnavailable.because(why),
@@ -56,26 +68,25 @@ impl Registry {
             );
             return Err(Kind::TooLarge.because(why).into());
         }
+
         for reference in &mut schema.references {
             if !(1..=SUBJECT_BYTES_MAX).contains(&reference.name.len()) {
-                return Err(invalid(format!(
-                    "the name of a reference has 1 to {SUBJECT_BYTES_MAX} bytes"
-                ))
-                .into());
+                let why = format!("the name of a reference has 1 to {SUBJECT_BYTES_MAX} bytes");
+                return Err(invalid(why).into());
             }
             self.authorize(principal, Operation::Describe, Some(&reference.subject))
                 .await?;
+
             if reference.version == 0 {
-                reference.version = schemas
+                let (latest, _) = schemas
                     .find(&reference.subject, None, false)
-                    .map_err(invalid)?
-                    .0;
+                    .map_err(invalid)?;
+                reference.version = latest;
             }
         }
-        let distinct = BTreeSet::from_iter(&schema.references);
-        if BTreeSet::from_iter(distinct.iter().map(|it| &it.name)).len() < distinct.len() {
-            return Err(invalid("two references have the same name but different versions").into());
-        }
+        check_reference_names_are_unique(&schema)?;
+
+        // Indirect imports are authorized before an error can reveal anything about them.
         let mut subjects = BTreeSet::new();
         let resolved = schema.resolve(|reference| {
             subjects.insert(reference.subject.clone());
@@ -86,6 +97,7 @@ impl Registry {
                 .await?;
         }
         resolved.map_err(invalid)?;
+
         Ok(schema)
     }
 
@@ -98,13 +110,14 @@ impl Registry {
         versions: CheckedVersions,
         schema: Schema,
     ) -> Result<Vec<String>, RegistryError> {
-        if let LookedUp::Live(..) = self
+        let looked_up = self
             .look_up(principal, schemas, subject, schema.clone())
-            .await?
-            && versions == CheckedVersions::Required
-        {
+            .await?;
+        // Registering a schema that the subject already has always succeeds.
+        if matches!(looked_up, LookedUp::Live(_)) && versions == CheckedVersions::Required {
             return Ok(Vec::new());
         }
+
         self.compare(principal, schemas, subject, versions, &schema)
             .await
     }
@@ -122,14 +135,17 @@ impl Registry {
         let live = schemas
             .versions(subject)
             .rev()
-            .filter(|(_, it)| !it.is_deleted);
+            .filter(|(_, record)| !record.is_deleted);
         let earlier: Vec<_> = match versions {
             CheckedVersions::Required if level.is_transitive() => live.collect(),
             CheckedVersions::Required | CheckedVersions::Latest => live.take(1).collect(),
             CheckedVersions::Number(number) => vec![schemas.find(subject, Some(number), false)?],
         };
-        let (new, clock) = (resolve(schemas, schema)?, &self.core.env.clock);
+
+        let new = resolve(schemas, schema)?;
+        let clock = &self.core.env.clock;
         let deadline = clock.now() + COMPARISONS_LIMIT;
+
         for (number, record) in earlier {
             if clock.now() > deadline {
                 return Err(Kind::ParsersUnavailable.because(
@@ -139,12 +155,15 @@ impl Registry {
             let Some(old) = schemas.get(record.id) else {
                 continue;
             };
-            let (mut found, mut is_visible) = (Vec::new(), true);
+
+            let mut is_visible = true;
             let old = old.schema.resolve(|reference| {
-                is_visible &= self.sees(principal, &reference.subject);
+                is_visible &= self.may_read(principal, &reference.subject);
                 Some(&schemas.referenced(reference)?.schema)
             });
             let old = old.map_err(invalid)?;
+
+            let mut found = Vec::new();
             if level.is_backward() {
                 let roles = format!("the new schema cannot read records of version {number}");
                 found.extend(self.incompatibilities(&new, &old, &roles).await?);
@@ -153,15 +172,18 @@ impl Registry {
                 let roles = format!("version {number} cannot read records of the new schema");
                 found.extend(self.incompatibilities(&old, &new, &roles).await?);
             }
-            if !found.is_empty() && !is_visible {
+            if found.is_empty() {
+                continue;
+            }
+
+            if !is_visible {
                 return Ok(vec![format!(
                     "version {number} is incompatible; the details are hidden, because it imports a subject that you may not read"
                 )]);
             }
-            if !found.is_empty() {
-                return Ok(found);
-            }
+            return Ok(found);
         }
+
         Ok(Vec::new())
     }
 
@@ -173,13 +195,17 @@ impl Registry {
         roles: &str,
     ) -> Result<Vec<String>, RegistryError> {
         if reader.schema_type != writer.schema_type {
-            let (reader, writer) = (reader.schema_type, writer.schema_type);
             return Ok(vec![format!(
-                "{roles}: the schema type is {reader} instead of {writer}"
+                "{roles}: the schema type is {} instead of {}",
+                reader.schema_type, writer.schema_type
             )]);
         }
-        let (reader, writer) = (reader.clone(), writer.clone());
-        let found = match self.run(SchemaJob::Compare { reader, writer }).await {
+
+        let job = SchemaJob::Compare {
+            reader: reader.clone(),
+            writer: writer.clone(),
+        };
+        let found = match self.run_job(job).await {
             Ok(JobOutput::Compared(found)) => found,
             Ok(_) => return Err(unexpected_output()),
             // The new schema is valid, so the parsers reject an imported version, or the comparison exceeds a limit.
@@ -190,6 +216,7 @@ impl Registry {
             }
             Err(error) => return Err(error),
         };
+
         Ok(found.iter().map(|why| format!("{roles}: {why}")).collect())
     }
 }

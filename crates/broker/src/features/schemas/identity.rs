@@ -89,22 +89,30 @@ pub(super) fn fingerprinted(schemas: &Schemas, schema: Schema, digest: &[u8]) ->
         hash.update((part.len() as u64).to_be_bytes());
         hash.update(part);
     };
+
     add(schema.schema_type.to_string().as_bytes());
     add(digest);
+
     for reference in BTreeSet::from_iter(&schema.references) {
         add(reference.name.as_bytes());
         add(reference.subject.as_str().as_bytes());
         add(&reference.version.to_be_bytes());
-        add(&schemas
-            .referenced(reference)
-            .map(|it| it.fingerprint)
+
+        let imported = schemas.referenced(reference);
+        add(&imported
+            .map(|stored| stored.fingerprint)
             .unwrap_or_default());
     }
+
     StoredSchema {
         schema,
         fingerprint: hash.finalize().into(),
         imported_guid: None,
     }
+}
+
+fn is_live((_, record): Version) -> bool {
+    !record.is_deleted
 }
 
 /// Orders versions so that live ones come first, and then newer ones.
@@ -118,10 +126,15 @@ fn candidates<'a>(
     subject: &Subject,
     condition: impl Fn(&StoredSchema) -> bool,
 ) -> Vec<(Version, &'a StoredSchema)> {
-    let all = schemas
-        .versions(subject)
-        .filter_map(|version| Some((version, schemas.get(version.1.id)?)));
-    let mut found = Vec::from_iter(all.filter(|(_, stored)| condition(stored)));
+    let mut found = Vec::new();
+    for (number, record) in schemas.versions(subject) {
+        if let Some(stored) = schemas.get(record.id)
+            && condition(stored)
+        {
+            found.push(((number, record), stored));
+        }
+    }
+
     found.sort_by_key(|(version, _)| preference(version));
     found
 }
@@ -152,10 +165,8 @@ impl Registry {
         let schemas = self.confirmed().await?;
         let schema = self.admit(principal, &schemas, schema).await?;
 
-        match self
-            .run(SchemaJob::Print(resolve(&schemas, &schema)?))
-            .await
-        {
+        let job = SchemaJob::Print(resolve(&schemas, &schema)?);
+        match self.run_job(job).await {
             Ok(JobOutput::Printed(text)) => Ok(Schema {
                 text: text.into(),
                 ..schema
@@ -178,24 +189,28 @@ impl Registry {
             digest,
             numbering,
             printed,
-        } = self.run(job).await?
+        } = self.run_job(job).await?
         else {
             return Err(unexpected_output());
         };
 
         let is_descriptor = schema.schema_type == SchemaType::Protobuf && printed.is_some();
-        schema.text = printed.map_or(schema.text, Into::into);
+        if let Some(printed) = printed {
+            schema.text = printed.into();
+        }
         if schema.text.len() > SCHEMA_BYTES_MAX {
             let why = format!("as text, the schema has more than {SCHEMA_BYTES_MAX} bytes");
             return Err(Kind::TooLarge.because(why));
         }
 
-        let numbered =
-            numbering.map(|it| fingerprinted(schemas, schema.clone(), &[digest, it].concat()));
+        let numbered = numbering.map(|numbering| {
+            let content = [digest, numbering].concat();
+            fingerprinted(schemas, schema.clone(), &content).fingerprint
+        });
         Ok(Identity {
             plain: fingerprinted(schemas, schema, &digest),
             digest,
-            numbered: numbered.map(|it| it.fingerprint),
+            numbered,
             is_descriptor,
         })
     }
@@ -224,11 +239,14 @@ impl Registry {
 
         let holders = schemas.with_fingerprint(identity.plain.fingerprint);
         let holders = Vec::from_iter(holders.filter_map(|id| schemas.get(id)));
-        let mut is_plain = schemas.with_fingerprint(numbered).next().is_none()
-            && (!holders.is_empty() || self.may_have_older_nodes());
+        let is_numbered_in_use = schemas.with_fingerprint(numbered).next().is_some();
+
+        // The plain fingerprint can be shared only if every text that has it also has these message indexes.
+        let mut is_plain =
+            !is_numbered_in_use && (!holders.is_empty() || self.may_have_older_nodes());
         for holder in holders {
             let held = self.reidentify(schemas, holder).await?;
-            is_plain &= held.is_some_and(|it| it.numbered == identity.numbered);
+            is_plain &= held.is_some_and(|held| held.numbered == identity.numbered);
         }
 
         if is_plain {
@@ -256,6 +274,7 @@ impl Registry {
         {
             return Ok(known.clone());
         }
+
         if let Some(fingerprint) = schemas.retired_fingerprint(id)
             && (fingerprint == identity.plain.fingerprint || Some(fingerprint) == identity.numbered)
         {
@@ -264,6 +283,7 @@ impl Registry {
                 ..identity.plain
             });
         }
+
         self.storable(schemas, identity).await
     }
 
@@ -276,11 +296,14 @@ impl Registry {
         schema: Schema,
     ) -> Result<LookedUp, RegistryError> {
         // An identical text needs no parser, which also finds the imported schemas that the parsers reject.
-        let is_identical =
-            |it: &VersionRecord| schemas.get(it.id).is_some_and(|it| it.schema == schema);
+        let is_identical = |id| {
+            schemas
+                .get(id)
+                .is_some_and(|stored| stored.schema == schema)
+        };
         let identical = schemas
             .versions(subject)
-            .rfind(|(_, it)| !it.is_deleted && is_identical(it));
+            .rfind(|(_, record)| !record.is_deleted && is_identical(record.id));
         if let Some(version) = identical {
             return Ok(LookedUp::Live(version));
         }
@@ -288,7 +311,9 @@ impl Registry {
         let identity = self.identify(schemas, schema).await?;
         let fingerprint = identity.numbered.unwrap_or(identity.plain.fingerprint);
         let exact = schemas.version_with(subject, fingerprint);
-        if let Some(version) = exact.filter(|(_, it)| !it.is_deleted) {
+        if let Some(version) = exact
+            && is_live(version)
+        {
             return Ok(LookedUp::Live(version));
         }
 
@@ -300,17 +325,19 @@ impl Registry {
             }
             SchemaType::Json => Matches::default(),
         };
-        if let Some(version) = matches.equal.filter(|(_, it)| !it.is_deleted) {
+        if let Some(version) = matches.equal
+            && is_live(version)
+        {
             return Ok(LookedUp::Live(version));
         }
 
-        let has_substitute = identity.is_descriptor && self.may_have_older_nodes();
+        let substitute = if identity.is_descriptor && self.may_have_older_nodes() {
+            matches.renumbered
+        } else {
+            None
+        };
         Ok(LookedUp::New(NewSchema {
-            substitute: if has_substitute {
-                matches.renumbered
-            } else {
-                None
-            },
+            substitute,
             deleted: exact.or(matches.equal),
             renumbered: matches.renumbered,
             is_descriptor: identity.is_descriptor,
@@ -332,16 +359,18 @@ impl Registry {
 
         // Serializers register each import under its file name. No record has the indexes of an import.
         let is_import = subject.as_str().ends_with(".proto");
-        let is_protobuf = |it: &StoredSchema| it.schema.schema_type == SchemaType::Protobuf;
+        let is_protobuf = |stored: &StoredSchema| stored.schema.schema_type == SchemaType::Protobuf;
         let started = self.core.env.clock.now();
 
         for (version, stored) in candidates(schemas, subject, is_protobuf) {
             self.check_search_time(started)?;
-            let held = self.reidentify(schemas, stored).await?;
-            let Some(held) = held.filter(|it| it.plain.fingerprint == identity.plain.fingerprint)
-            else {
+
+            let Some(held) = self.reidentify(schemas, stored).await? else {
                 continue;
             };
+            if held.plain.fingerprint != identity.plain.fingerprint {
+                continue;
+            }
 
             // A descriptor keeps the id that older nodes give it until they are gone, although its indexes are wrong.
             let is_kept = self.may_have_older_nodes() && identity.is_printed_as(stored);
@@ -349,7 +378,7 @@ impl Registry {
                 matches.equal = Some(version);
                 break;
             }
-            if !version.1.is_deleted {
+            if is_live(version) {
                 matches.renumbered.get_or_insert(version);
             }
         }
@@ -369,8 +398,8 @@ impl Registry {
             return Ok(matches);
         }
 
-        let has_references = |it: &StoredSchema| {
-            it.schema.schema_type == SchemaType::Avro && !it.schema.references.is_empty()
+        let has_references = |stored: &StoredSchema| {
+            stored.schema.schema_type == SchemaType::Avro && !stored.schema.references.is_empty()
         };
         let started = self.core.env.clock.now();
 
@@ -380,13 +409,14 @@ impl Registry {
             // A match would reveal the content of the imports, and the serializer would fail to fetch them.
             let resolved = stored.schema.resolve(|reference| {
                 let imported = &schemas.referenced(reference)?.schema;
-                self.sees(principal, &reference.subject).then_some(imported)
+                self.may_read(principal, &reference.subject)
+                    .then_some(imported)
             });
             let Ok(resolved) = resolved else {
                 continue;
             };
 
-            match self.run(SchemaJob::Expand(resolved)).await {
+            match self.run_job(SchemaJob::Expand(resolved)).await {
                 Ok(JobOutput::Expanded(digest)) if digest == identity.digest => {
                     matches.equal = Some(version);
                     break;

@@ -14,18 +14,16 @@ mod checks;
 mod identity;
 mod queries;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use floe_metadata::{MetadataRefusal, Schemas, State};
-use floe_model::schema::{
-    REGISTRY_BYTES_MAX, RegistryError, RegistryErrorKind, SchemaId, VERSIONS_MAX,
-};
+use floe_model::schema::{REGISTRY_BYTES_MAX, RegistryError, RegistryErrorKind, VERSIONS_MAX};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use self::queries::DescriptorCache;
 use crate::core::{Core, Feature};
 use crate::error::Error;
 use crate::features::security::Security;
@@ -67,6 +65,7 @@ impl From<Error> for RegistryFailure {
         let Error::Metadata(refusal) = &error else {
             return Self::Node(error);
         };
+
         match &**refusal {
             MetadataRefusal::Schemas(refusal) => refusal.clone().into(),
             MetadataRefusal::BelowLevel { .. } => RegistryErrorKind::Forbidden
@@ -87,8 +86,7 @@ impl From<Denial> for RegistryFailure {
 pub(crate) struct Registry {
     core: Arc<Core>,
     security: Arc<Security>,
-    /// The descriptors of recently requested Protobuf schemas, and their total size.
-    descriptors: Mutex<(BTreeMap<SchemaId, Arc<str>>, usize)>,
+    descriptors: Mutex<DescriptorCache>,
     /// Lets one request at a time go through all subjects.
     listing: Arc<Semaphore>,
     /// Whether this process has reserved a random number of ids, so that failing registrations cannot use them all up.
@@ -115,9 +113,10 @@ impl Registry {
     async fn confirmed(&self) -> Result<Arc<Schemas>, RegistryFailure> {
         let clock = &self.core.env.clock;
         let deadline = clock.now() + CONTROLLER_WAIT;
+
         loop {
-            let left = deadline.saturating_sub(clock.now());
-            match self.core.confirmer.confirm(left).await {
+            let remaining = deadline.saturating_sub(clock.now());
+            match self.core.confirmer.confirm(remaining).await {
                 Ok(state) => return Ok(Arc::clone(state.schemas())),
                 Err(_) if clock.now() < deadline && !self.core.stop.is_cancelled() => {}
                 Err(error) => return Err(error.into()),
@@ -137,15 +136,16 @@ impl Feature for Registry {
 
     fn findings(&self, _state: &State, found: &mut Findings) {
         let config = &self.core.config;
-        let fault = config.schema_parsers.as_ref().and_then(|it| it.fault());
+        let fault = config
+            .schema_parsers
+            .as_ref()
+            .and_then(|parsers| parsers.fault());
+
         let finding = fault.map(|why| {
             let what =
                 format!("new schemas cannot be registered, and records cannot be decoded: {why}");
-            Message::new(
-                what,
-                "allow the node to start one child process of its own program",
-            )
-            .error("schema_parser_unavailable", Some(config.node_id))
+            let advice = "allow the node to start one child process of its own program";
+            Message::new(what, advice).error("schema_parser_unavailable", Some(config.node_id))
         });
         found.add(Subject::Machine, finding);
     }

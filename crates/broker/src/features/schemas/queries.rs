@@ -1,5 +1,6 @@
 //! Answers the requests that do not change the registry.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use floe_access::{Operation, Principal};
@@ -21,6 +22,25 @@ use crate::error::Error;
 const LIST_BYTES_MAX: usize = 8 << 20;
 /// The memory for cached Protobuf descriptors.
 const DESCRIPTORS_BYTES_MAX: usize = 2 << 20;
+
+/// The serialized descriptors of recently requested Protobuf schemas.
+#[derive(Default)]
+pub(super) struct DescriptorCache {
+    texts: BTreeMap<SchemaId, Arc<str>>,
+    bytes: usize,
+}
+
+impl DescriptorCache {
+    /// Adds a descriptor. A full cache is emptied first.
+    fn insert(&mut self, id: SchemaId, text: Arc<str>) {
+        if self.bytes > DESCRIPTORS_BYTES_MAX {
+            *self = Self::default();
+        }
+
+        self.bytes += text.len();
+        self.texts.insert(id, text);
+    }
+}
 
 fn unknown_schema(key: SchemaKey) -> RegistryError {
     Kind::UnknownSchema.because(match key {
@@ -62,17 +82,25 @@ pub(super) fn version_of(
 
 pub(super) fn settings_of(schemas: &Schemas, subject: Option<&Subject>) -> SchemaReply {
     let own = schemas.settings(subject);
-    let applied = subject.map(|subject| schemas.compatibility(subject));
+    let compatibility = match subject {
+        Some(subject) => schemas.compatibility(subject),
+        None => own.compatibility.unwrap_or_default(),
+    };
+
     SchemaReply::Settings(SubjectSettings {
         own,
-        compatibility: applied.or(own.compatibility).unwrap_or_default(),
+        compatibility,
         mode: schemas.mode(subject),
     })
 }
 
+/// Describes a subject by its latest live version, or by its latest one if all are deleted.
 fn summary_of(schemas: &Schemas, subject: &Subject) -> Option<SubjectSummary> {
-    let live = schemas.versions(subject).rfind(|(_, it)| !it.is_deleted);
+    let live = schemas
+        .versions(subject)
+        .rfind(|(_, record)| !record.is_deleted);
     let (version, record) = live.or_else(|| schemas.versions(subject).next_back())?;
+
     Some(SubjectSummary {
         subject: subject.clone(),
         version,
@@ -83,10 +111,10 @@ fn summary_of(schemas: &Schemas, subject: &Subject) -> Option<SubjectSummary> {
     })
 }
 
-/// Whether a version exists and belongs into a list.
-fn is_listed(schemas: &Schemas, (subject, version): (&Subject, u32), liveness: Liveness) -> bool {
+/// Whether a version exists and has the requested liveness.
+fn is_listed(schemas: &Schemas, subject: &Subject, version: u32, liveness: Liveness) -> bool {
     let record = schemas.version(subject, version);
-    record.is_some_and(|it| liveness.includes(it.is_deleted))
+    record.is_some_and(|record| liveness.includes(record.is_deleted))
 }
 
 /// The subject whose ACLs decide on a query, if it has one.
@@ -102,6 +130,7 @@ fn subject_of(query: &SchemaQuery) -> Option<&Subject> {
 }
 
 impl Registry {
+    /// Authorizes and answers a query.
     pub(crate) async fn query(
         self: &Arc<Self>,
         principal: &Principal,
@@ -114,16 +143,9 @@ impl Registry {
             SchemaQuery::Serialized(id) => {
                 return Ok(SchemaReply::Schema(self.serialized(principal, id).await?));
             }
-            SchemaQuery::Uses(id, _) => drop(self.schema(principal, SchemaKey::Id(id)).await?),
-            SchemaQuery::Settings(ref subject) => {
-                self.authorize_settings(principal, subject.as_ref()).await?
-            }
-            SchemaQuery::Subjects(..) | SchemaQuery::Summaries(..) | SchemaQuery::List { .. } => {}
-            _ => {
-                self.authorize(principal, Operation::Describe, subject_of(&query))
-                    .await?
-            }
+            _ => self.authorize_query(principal, &query).await?,
         }
+
         let schemas = self.confirmed().await?;
         match query {
             SchemaQuery::LookUp {
@@ -131,7 +153,9 @@ impl Registry {
                 schema,
                 deleted,
             } => {
+                // An unknown subject is reported before the schema is parsed.
                 schemas.find(&subject, None, deleted)?;
+
                 let schema = self.admit(principal, &schemas, schema).await?;
                 let found = match self.look_up(principal, &schemas, &subject, schema).await? {
                     LookedUp::Live(version) => version,
@@ -155,10 +179,12 @@ impl Registry {
             | SchemaQuery::List { .. }
             | SchemaQuery::Uses(..) => {
                 // Going through a full registry takes long enough to delay producers and heartbeats.
-                let turn = Arc::clone(&self.listing).acquire_owned().await;
-                let (registry, principal) = (Arc::clone(self), principal.clone());
+                let permit = Arc::clone(&self.listing).acquire_owned().await;
+                let registry = Arc::clone(self);
+                let principal = principal.clone();
+
                 let listing = self.core.env.spawn.blocking(move || {
-                    let _turn = turn;
+                    let _permit = permit;
                     registry.read(&principal, &schemas, query)
                 });
                 Ok(listing.await.map_err(|_| Error::ShuttingDown)??)
@@ -167,19 +193,45 @@ impl Registry {
         }
     }
 
+    async fn authorize_query(
+        &self,
+        principal: &Principal,
+        query: &SchemaQuery,
+    ) -> Result<(), RegistryFailure> {
+        match query {
+            SchemaQuery::Uses(id, _) => {
+                self.schema(principal, SchemaKey::Id(*id)).await?;
+                Ok(())
+            }
+            SchemaQuery::Settings(subject) => {
+                self.authorize_settings(principal, subject.as_ref()).await
+            }
+            // Lists omit what the principal may not read.
+            SchemaQuery::Subjects(..) | SchemaQuery::Summaries(..) | SchemaQuery::List { .. } => {
+                Ok(())
+            }
+            _ => {
+                self.authorize(principal, Operation::Describe, subject_of(query))
+                    .await
+            }
+        }
+    }
+
+    /// Finds a schema that the principal may read. It is reported as missing or denied only from confirmed metadata.
     async fn schema(
         &self,
         principal: &Principal,
         key: SchemaKey,
     ) -> Result<RegisteredSchema, RegistryFailure> {
         let ids = |schemas: &Schemas| match key {
-            SchemaKey::Id(id) => Vec::from_iter(schemas.get(id).map(|_| id)),
+            SchemaKey::Id(id) if schemas.get(id).is_some() => vec![id],
+            SchemaKey::Id(_) => Vec::new(),
             SchemaKey::Guid(guid) => schemas.with_guid(guid).collect(),
         };
         let visible = |schemas: &Schemas| {
             let id = ids(schemas)
                 .into_iter()
-                .find(|id| self.sees_id(principal, schemas, *id))?;
+                .find(|id| self.may_read_id(principal, schemas, *id))?;
             registered(schemas, id).ok()
         };
         let known = visible(&self.local());
@@ -190,6 +242,7 @@ impl Registry {
         if is_trusted && let Some(known) = known {
             return Ok(known);
         }
+
         let schemas = self.confirmed().await?;
         visible(&schemas).ok_or_else(|| match ids(&schemas).first() {
             Some(id) => self.deny_id(principal, *id),
@@ -206,19 +259,25 @@ impl Registry {
     ) -> Option<(Subject, u32)> {
         let schemas = self.local();
 
-        if let Some(subject) = preferred.filter(|it| self.sees(principal, it)) {
-            let versions = schemas.versions(&subject).filter(|(_, it)| it.id == id);
-            if let Some((number, _)) = versions.max_by_key(|(_, it)| !it.is_deleted) {
+        if let Some(subject) = preferred
+            && self.may_read(principal, &subject)
+        {
+            let versions = schemas
+                .versions(&subject)
+                .filter(|(_, record)| record.id == id);
+            // Live versions are preferred, and then newer ones.
+            if let Some((number, _)) = versions.max_by_key(|(_, record)| !record.is_deleted) {
                 return Some((subject, number));
             }
         }
 
         let (subject, number) = schemas
             .uses(id)
-            .find(|(subject, _)| self.sees(principal, subject))?;
+            .find(|(subject, _)| self.may_read(principal, subject))?;
         Some((subject.clone(), number))
     }
 
+    /// Returns a Protobuf schema as a descriptor in base64, and any other schema unchanged.
     async fn serialized(
         &self,
         principal: &Principal,
@@ -228,22 +287,22 @@ impl Registry {
         if found.schema.schema_type != SchemaType::Protobuf {
             return Ok(found);
         }
-        let cached = self.descriptors.lock().0.get(&id).cloned();
+
+        let cached = self.descriptors.lock().texts.get(&id).cloned();
         if let Some(text) = cached {
             found.schema.text = text;
             return Ok(found);
         }
+
         let job = SchemaJob::Serialize(resolve(&self.local(), &found.schema)?);
-        let JobOutput::Serialized(text) = self.run(job).await? else {
+        let JobOutput::Serialized(text) = self.run_job(job).await? else {
             return Err(unexpected_output().into());
         };
+
         found.schema.text = text.into();
-        let (texts, bytes) = &mut *self.descriptors.lock();
-        if *bytes > DESCRIPTORS_BYTES_MAX {
-            (*texts, *bytes) = Default::default();
-        }
-        *bytes += found.schema.text.len();
-        texts.insert(id, found.schema.text.clone());
+        self.descriptors
+            .lock()
+            .insert(id, found.schema.text.clone());
         Ok(found)
     }
 
@@ -254,29 +313,30 @@ impl Registry {
         schemas: &Schemas,
         query: SchemaQuery,
     ) -> Result<SchemaReply, RegistryError> {
-        let visible = |prefix: String| {
-            let named = schemas
+        let visible_subjects = |prefix: String| {
+            schemas
                 .subjects()
-                .filter(move |it| it.as_str().starts_with(&prefix));
-            named.filter(|subject| self.sees(principal, subject))
+                .filter(move |subject| subject.as_str().starts_with(&prefix))
+                .filter(|subject| self.may_read(principal, subject))
         };
         let summaries = |prefix, liveness: Liveness| {
-            let all = visible(prefix).filter_map(|subject| summary_of(schemas, subject));
-            all.filter(move |it| liveness.includes(it.is_deleted))
+            visible_subjects(prefix)
+                .filter_map(|subject| summary_of(schemas, subject))
+                .filter(move |summary| liveness.includes(summary.is_deleted))
         };
+
         Ok(match query {
             SchemaQuery::Uses(id, liveness) => {
                 let uses = schemas
                     .uses(id)
-                    .filter(|it| is_listed(schemas, *it, liveness));
-                let uses = uses.filter(|(subject, _)| self.sees(principal, subject));
-                SchemaReply::Uses(
-                    uses.map(|(subject, number)| (subject.clone(), number))
-                        .collect(),
-                )
+                    .filter(|(subject, number)| is_listed(schemas, subject, *number, liveness))
+                    .filter(|(subject, _)| self.may_read(principal, subject))
+                    .map(|(subject, number)| (subject.clone(), number));
+                SchemaReply::Uses(uses.collect())
             }
             SchemaQuery::Subjects(prefix, liveness) => {
-                SchemaReply::Subjects(summaries(prefix, liveness).map(|it| it.subject).collect())
+                let subjects = summaries(prefix, liveness).map(|summary| summary.subject);
+                SchemaReply::Subjects(subjects.collect())
             }
             SchemaQuery::Summaries(prefix, liveness) => {
                 SchemaReply::Summaries(summaries(prefix, liveness).collect())
@@ -285,7 +345,7 @@ impl Registry {
                 schemas.find(&subject, None, liveness != Liveness::Live)?;
                 let listed = schemas
                     .versions(&subject)
-                    .filter(|(_, it)| liveness.includes(it.is_deleted));
+                    .filter(|(_, record)| liveness.includes(record.is_deleted));
                 SchemaReply::Numbers(listed.map(|(number, _)| number).collect())
             }
             SchemaQuery::Version {
@@ -303,61 +363,99 @@ impl Registry {
                 offset,
                 limit,
             } => {
-                let listed =
-                    visible(prefix).flat_map(|it| listed(schemas, it, liveness, latest_only));
-                list(schemas, listed.skip(offset as usize).take(limit as usize))?
+                let page = visible_subjects(prefix)
+                    .flat_map(|subject| listed_versions(schemas, subject, liveness, latest_only))
+                    .skip(offset as usize)
+                    .take(limit as usize);
+                versions_reply(schemas, page)?
             }
             SchemaQuery::Referrers(subject, version) => {
                 let (number, _) = schemas.find(&subject, version, true)?;
-                let is_live = |id: &SchemaId| {
-                    schemas
-                        .uses(*id)
-                        .any(|it| is_listed(schemas, it, Liveness::Live))
-                };
-                let ids = schemas
-                    .referrers(&subject, number)
-                    .filter(is_live)
-                    .filter(|id| self.sees_id(principal, schemas, *id));
-                SchemaReply::Numbers(ids.map(|id| id.0).collect())
+                SchemaReply::Numbers(self.visible_referrers(principal, schemas, &subject, number))
             }
             SchemaQuery::Settings(subject) => settings_of(schemas, subject.as_ref()),
             _ => return Err(Kind::Forbidden.because("this node does not support the request")),
         })
     }
+
+    /// The ids of the live schemas that reference a version, and that the principal may read.
+    fn visible_referrers(
+        &self,
+        principal: &Principal,
+        schemas: &Schemas,
+        subject: &Subject,
+        version: u32,
+    ) -> Vec<u32> {
+        let has_live_version = |id: &SchemaId| {
+            schemas
+                .uses(*id)
+                .any(|(subject, number)| is_listed(schemas, subject, number, Liveness::Live))
+        };
+
+        schemas
+            .referrers(subject, version)
+            .filter(has_live_version)
+            .filter(|id| self.may_read_id(principal, schemas, *id))
+            .map(|id| id.0)
+            .collect()
+    }
 }
 
-type Listed<'a> = (&'a Subject, (u32, VersionRecord));
+struct ListedVersion<'a> {
+    subject: &'a Subject,
+    number: u32,
+    record: VersionRecord,
+}
 
-fn listed<'a>(
+fn listed_versions<'a>(
     schemas: &'a Schemas,
     subject: &'a Subject,
     liveness: Liveness,
     latest_only: bool,
-) -> Vec<Listed<'a>> {
-    let versions = schemas
+) -> Vec<ListedVersion<'a>> {
+    let mut versions = schemas
         .versions(subject)
-        .filter(|(_, it)| liveness.includes(it.is_deleted));
-    let mut versions = versions.map(|version| (subject, version));
-    match latest_only {
-        true => Vec::from_iter(versions.next_back()),
-        false => versions.collect(),
+        .filter(|(_, record)| liveness.includes(record.is_deleted))
+        .map(|(number, record)| ListedVersion {
+            subject,
+            number,
+            record,
+        });
+
+    if latest_only {
+        Vec::from_iter(versions.next_back())
+    } else {
+        versions.collect()
     }
 }
 
-fn list<'a>(
+/// Adds each version's schema. Fails if the reply would exceed [`LIST_BYTES_MAX`].
+fn versions_reply<'a>(
     schemas: &Schemas,
-    listed: impl Iterator<Item = Listed<'a>>,
+    page: impl Iterator<Item = ListedVersion<'a>>,
 ) -> Result<SchemaReply, RegistryError> {
-    let (mut versions, mut bytes) = (Vec::new(), 0);
-    for (subject, version) in listed {
-        bytes += subject.as_str().len() + schemas.get(version.1.id).map_or(0, |it| it.size_bytes());
+    let mut versions = Vec::new();
+    let mut bytes = 0;
+
+    for ListedVersion {
+        subject,
+        number,
+        record,
+    } in page
+    {
+        let schema_bytes = schemas
+            .get(record.id)
+            .map_or(0, |stored| stored.size_bytes());
+        bytes += subject.as_str().len() + schema_bytes;
         if bytes > LIST_BYTES_MAX {
             return Err(Kind::TooLarge.because(format!(
                 "the list exceeds {LIST_BYTES_MAX} bytes after {} versions; request it in pages with offset and limit",
                 versions.len()
             )));
         }
-        versions.push(version_of(schemas, subject, version)?);
+
+        versions.push(version_of(schemas, subject, (number, record))?);
     }
+
     Ok(SchemaReply::Versions(versions))
 }
