@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_model::TopicName;
+use floe_model::{TopicName, timeouts};
 use serde::{Deserialize, Serialize};
 
 /// The values that a setting accepts.
@@ -45,6 +45,7 @@ const JITTER: &str = "share.retry.backoff.jitter.percent";
 /// The settings that require feature level 17.
 pub(crate) const INTEGRITY_SETTINGS: [&str; 2] = [DELAY, JITTER];
 const HOUR_MS: i64 = 3_600_000;
+const LOCK_MIN_MS: i64 = timeouts::RECORD_LOCK_MIN.as_millis() as i64;
 /// Kafka's brokers accept no longer values either, and the limit bounds the metadata.
 const VALUE_BYTES_MAX: usize = 249;
 
@@ -98,7 +99,7 @@ pub const SHARE_SETTINGS: &[ShareSetting] = &[
     setting!("share.partition.max.record.locks", Int(100, 10_000), "2000",
         "How many records of one partition may be locked.",
         |to, _, count| to.locks_max = count),
-    setting!("share.record.lock.duration.ms", Int(1_000, HOUR_MS), "30000",
+    setting!("share.record.lock.duration.ms", Int(LOCK_MIN_MS, HOUR_MS), "30000",
         "How long a consumer may hold a record before its delivery counts as failed.",
         |to, _, ms| to.lock_ms = ms),
     setting!("share.renew.acknowledge.enable", Boolean, "true",

@@ -6,6 +6,7 @@
 //! - Every number that could be confused with another has its own newtype.
 //! - All ranges are half-open.
 
+mod backoff;
 mod cluster;
 mod error_code;
 mod hex;
@@ -21,10 +22,12 @@ pub mod ordering;
 pub mod replicated;
 pub mod schema;
 mod selection;
+pub mod timeouts;
 mod transaction;
 pub mod units;
 pub mod versioned;
 
+pub use backoff::Backoff;
 pub use cluster::{Acks, MembershipKind, NodeAddress, TopicIdPartition, TopicPartition};
 pub use error_code::ErrorCode;
 pub use hex::{from_hex, to_hex};

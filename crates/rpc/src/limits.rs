@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use floe_model::limits::{CONTROL_FRAME_BYTES_MAX, FRAME_BYTES_MAX};
+use floe_model::timeouts;
 
 use crate::Channel;
 
 /// The time limit for the whole handshake.
-pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = timeouts::HANDSHAKE;
 /// The time limit for the TCP connect, without DNS lookup and handshake. It allows one SYN
 /// retransmission.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -73,11 +74,18 @@ pub struct LinkLimits {
     pub call_bytes: usize,
 }
 
+impl LinkLimits {
+    /// The default of `append_timeout`. Followers derive their own timeouts from it.
+    pub const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+    /// The factor by which `append_timeout` grows while the link is saturated or the peer's disk is very slow.
+    pub const EXTENDED_TIMEOUT_FACTOR: u32 = 4;
+}
+
 impl Default for LinkLimits {
     fn default() -> Self {
         Self {
             append_bytes: 64 << 20,
-            append_timeout: Duration::from_secs(5),
+            append_timeout: Self::APPEND_TIMEOUT,
             append_calls: 2,
             full_calls: 24,
             call_appends: 512,

@@ -23,4 +23,4 @@ pub use download::{InvalidUrl, JwksUrl};
 pub use key_set::Signer;
 pub use signing::{SigningError, SigningKey};
 pub use source::{KeySource, LoadError};
-pub use verifier::{AppToken, Verifier, VerifierSettings};
+pub use verifier::{AppToken, RELOAD_WAIT, Verifier, VerifierSettings};

@@ -33,7 +33,7 @@ use crate::token_type;
 /// The minimum time between the beginnings of two reloads.
 const RELOAD_GAP: Duration = Duration::from_secs(1);
 /// How long a token waits for a reload. It must be less than the timeout of the native protocol's handshake.
-const RELOAD_WAIT: Duration = Duration::from_millis(1_500);
+pub const RELOAD_WAIT: Duration = Duration::from_millis(1_500);
 /// The maximum interval between reloads of a file, and between attempts after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the check whether the provider is up waits for a reload.

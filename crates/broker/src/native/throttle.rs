@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use floe_access::QuotaKey;
+use floe_model::timeouts;
 use floe_rpc::{
     ClientApi as _, ClientApiRequest, ClientApiResponse, Context, Serve as _, ServerError,
     SessionFetch, SessionRecords, TransactionalProduce, WireBatch,
@@ -22,6 +23,7 @@ use crate::native::requests::produced_bytes;
 /// The longest time for which a response is delayed to enforce a quota. This is half of a client's timeout for an
 /// ordinary request.
 const HOLD_MAX: Duration = Duration::from_secs(1);
+const _: () = assert!(2 * HOLD_MAX.as_millis() <= timeouts::CLIENT_ATTEMPT.as_millis());
 
 /// Serves a request, charges it to the client's quotas, and delays the response if they are exceeded.
 #[expect(

@@ -1,7 +1,7 @@
 //! Mirrors, which copy topics from another cluster with identical offsets.
 
 use floe_access::AclEdit;
-use floe_model::MirrorName;
+use floe_model::{MirrorName, timeouts};
 use floe_rpc::{
     AccessComparison, MirrorAction, MirrorOutcome, MirrorStatus, SourceProblem, SourceReport,
 };
@@ -11,7 +11,7 @@ use crate::Error;
 use crate::routing::Call;
 
 /// The node waits for its peers and for the source.
-const ATTEMPT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
+const ATTEMPT_TIMEOUT: std::time::Duration = timeouts::CLIENT_MIRROR_ATTEMPT;
 
 impl Admin {
     /// Describes all mirrors.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use floe_model::RequestId;
+use floe_model::{RequestId, timeouts};
 use floe_rpc::{BackupSummary, RemoteStatus};
 
 use super::Admin;
@@ -10,7 +10,7 @@ use crate::Error;
 use crate::routing::Call;
 
 /// The node waits for its peers and for the bucket.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
+const ATTEMPT_TIMEOUT: Duration = timeouts::CLIENT_LONG_ATTEMPT;
 /// How often the client asks whether a requested backup is stored.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

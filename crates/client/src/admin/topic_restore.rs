@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use floe_model::{TopicId, TopicName};
+use floe_model::{TopicId, TopicName, timeouts};
 use floe_rpc::{RestoreTopic, TopicRestore};
 
 use super::Admin;
@@ -11,7 +11,7 @@ use crate::error::Cause;
 use crate::routing::Call;
 
 /// A node responds within a few seconds, even if the restore is still running.
-const WAIT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+const WAIT_ATTEMPT_TIMEOUT: Duration = timeouts::CLIENT_RESTORE_ATTEMPT;
 
 impl Admin {
     /// Prepares the restore of a deleted topic from the newest backup that has it, with its settings, its records and

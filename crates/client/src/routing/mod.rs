@@ -17,7 +17,7 @@ mod transactions;
 use std::future::Future;
 use std::time::Duration;
 
-use floe_model::{ErrorCode, GroupName, InvalidName, NodeAddress, TopicName};
+use floe_model::{ErrorCode, GroupName, InvalidName, NodeAddress, TopicName, timeouts};
 use floe_rpc::{
     CallError, ClientCalls, ClientConnection, ClusterInfo, Context, Failure, PROBE_CLOSURES,
     PartitionKey, ProducerIdentity,
@@ -35,11 +35,11 @@ use crate::error::{Attempt, Cause};
 use crate::{Client, Error};
 
 /// The timeout of one attempt on one node, after which the client retries or tries another node.
-pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const ATTEMPT_TIMEOUT: Duration = timeouts::CLIENT_ATTEMPT;
 /// The attempt timeout for a request that only confirms another node's response.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The attempt timeout for slow operations, such as creating a topic.
-pub(crate) const LONG_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const LONG_ATTEMPT_TIMEOUT: Duration = timeouts::CLIENT_LONG_ATTEMPT;
 
 /// One attempt at a request.
 pub(crate) struct Call {

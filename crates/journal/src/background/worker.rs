@@ -44,6 +44,7 @@ const SPACE_CHECK: Duration = Duration::from_millis(10);
 /// How long the disk counts as full after a write fails for lack of space. This exceeds the retry
 /// interval, so that the status does not flap between retries.
 const SPACE_HOLD: Duration = Duration::from_secs(2);
+const _: () = assert!(SPACE_RETRY.as_millis() < SPACE_HOLD.as_millis());
 
 /// While the worker is late, a step writes up to this many chunks or bytes. With one small chunk per step, the memory would
 /// fill up during a checkpoint, whose steps take much longer.

@@ -26,6 +26,7 @@ use crate::{ChangeError, Role, RoleState, Voter};
 const TRANSFER_RETRY: Duration = Duration::from_millis(100);
 /// How long each phase of a transfer may take on fast disks.
 const TRANSFER_LIMIT: Duration = Duration::from_secs(1);
+const _: () = assert!(TRANSFER_RETRY.as_millis() < TRANSFER_LIMIT.as_millis());
 /// How often the leader checks whether the target has caught up.
 const CATCH_UP_POLL: Duration = Duration::from_millis(2);
 /// The maximum number of attempts that a leader makes to step down. An attempt is a vote request, which openraft may

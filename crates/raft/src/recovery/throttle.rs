@@ -41,6 +41,7 @@ const NO_PRODUCERS_AFTER: Duration = Duration::from_secs(2);
 /// recovery can be measured.
 const PERIOD: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(500);
+const _: () = assert!(PAUSE.as_millis() < PERIOD.as_millis());
 /// If no entries have been sent to a recovering replica for this long, the throttle assumes that the recovery has
 /// ended.
 const ENDED_AFTER: Duration = Duration::from_secs(5);

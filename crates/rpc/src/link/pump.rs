@@ -35,8 +35,7 @@ use crate::{
 /// If a call that was filled to its size limit takes longer than this, the link is considered saturated. Sending
 /// more calls on a saturated link would only make them time out.
 const CONGESTED_AFTER: Duration = Duration::from_millis(400);
-/// The factor by which the timeout of a call grows while the link is saturated.
-const SATURATED_TIMEOUT_FACTOR: u32 = 4;
+const _: () = assert!(CONGESTED_AFTER.as_millis() < LinkLimits::APPEND_TIMEOUT.as_millis());
 
 /// An append that waits to be sent.
 pub(crate) struct QueuedAppend {
@@ -250,7 +249,7 @@ impl Pump {
     /// The timeout for the next call. A saturated link gets more time, because a call that times out is sent
     /// again and adds to the load.
     fn call_timeout(&self) -> Duration {
-        let extended = self.limits.append_timeout * SATURATED_TIMEOUT_FACTOR;
+        let extended = self.limits.append_timeout * LinkLimits::EXTENDED_TIMEOUT_FACTOR;
         let saturated_at = *self.saturated_at.borrow();
         let is_saturated = saturated_at.is_some_and(|at| self.clock.now() < at + extended);
         match is_saturated || self.has_slow_disk.load(Ordering::Relaxed) {

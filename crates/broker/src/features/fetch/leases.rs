@@ -17,11 +17,16 @@ use super::follower::leader_of;
 use super::redirect::{GROUPS_MAX, supports_leases};
 use crate::core::Core;
 use crate::core::cluster::node_facts;
-use crate::features::fetch::read_leases::{HighWatermarks, READ_LEASE};
+use crate::features::fetch::read_leases::{HighWatermarks, READ_LEASE, REQUEST_WITHIN};
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leader may take to respond.
 pub(super) const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest time between two renewals, because a round waits for its slowest leader.
+const RENEWED_WITHIN: Duration = RENEW_INTERVAL.saturating_add(LEASE_TIMEOUT);
+const _: () = assert!(RENEWED_WITHIN.as_millis() < REQUEST_WITHIN.as_millis());
+const _: () =
+    assert!(RENEWED_WITHIN.as_millis() + LEASE_TIMEOUT.as_millis() < READ_LEASE.as_millis());
 
 /// A partition, and the leader epoch for which it needs a lease.
 type Wanted = (RaftGroupId, LeaderEpoch);

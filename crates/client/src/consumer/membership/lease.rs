@@ -8,9 +8,13 @@
 
 use std::time::Duration;
 
+use floe_model::timeouts;
+
 /// The minimum rebalance timeout that is assumed when computing how long the membership is certain to last (the
 /// lease). With a shorter timeout, the lease could expire between two heartbeats.
 const REBALANCE_LEASE_MIN: Duration = Duration::from_secs(2);
+const _: () =
+    assert!(2 * timeouts::GROUP_HEARTBEAT_MAX.as_millis() < REBALANCE_LEASE_MIN.as_millis());
 
 /// The period in which the member cannot have been expelled, derived from its successful requests.
 pub(super) struct Lease {

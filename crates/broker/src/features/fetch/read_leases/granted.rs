@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use floe_model::{LeaderEpoch, LogIndex, NodeId, RaftGroupId};
 
+use super::REQUEST_WITHIN;
+
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a follower may take to request or renew its lease after a redirect.
-const REQUEST_WITHIN: Duration = Duration::from_secs(3);
 /// How long a follower gets no redirects after it has lagged or failed to request a lease.
 const AVOIDED_FOR: Duration = Duration::from_secs(10);
 /// A partition that needed no decision for this long is forgotten.

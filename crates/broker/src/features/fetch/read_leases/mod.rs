@@ -23,6 +23,8 @@ pub(crate) use self::held::HighWatermarks;
 
 /// How long a read lease is valid. It outlasts a renewal that is delayed by another leader's timeout.
 pub(crate) const READ_LEASE: Duration = Duration::from_secs(4);
+/// How long a follower may take to request or renew its lease after a redirect.
+pub(super) const REQUEST_WITHIN: Duration = Duration::from_secs(3);
 
 /// The read leases of one node, as a follower and as a leader.
 #[derive(Default)]
