@@ -5,6 +5,7 @@ pub(crate) mod deleted;
 mod full_disk;
 pub(crate) mod handle;
 pub(crate) mod healing;
+mod invariants;
 pub(crate) mod missing_files;
 pub(crate) mod position;
 pub(crate) mod read;

@@ -9,7 +9,7 @@ use floe_env::{Vfs, VfsFile};
 
 use crate::block::BlockReader;
 use crate::file::KeyFile;
-use crate::page::Page;
+use crate::page::SummaryPage;
 use crate::{IndexError, Position};
 
 /// A position in one key file.
@@ -17,7 +17,7 @@ pub(crate) struct FileCursor {
     file: Arc<KeyFile>,
     handle: Arc<dyn VfsFile>,
     block: BlockReader,
-    page: Page,
+    page: SummaryPage,
     page_number: usize,
     /// The next block's number within the page.
     next_block: usize,

@@ -15,7 +15,7 @@ use floe_model::Offset;
 
 use crate::block::BlockReader;
 use crate::filter::{self, KeyHash};
-use crate::page::{Page, PageSlot};
+use crate::page::{PageSlot, SummaryPage};
 use crate::summary::{self, BlockSummary, FOOTER_BYTES};
 use crate::{IndexError, SummaryMemory};
 
@@ -100,7 +100,7 @@ impl KeyFile {
     fn search<E>(
         &self,
         key: &[u8],
-        load: impl Fn(&PageSlot) -> Result<Page, E>,
+        load: impl Fn(&PageSlot) -> Result<SummaryPage, E>,
     ) -> Result<usize, E> {
         let (mut low, mut high) = (0, self.pages.len());
         while high - low > 1 {
@@ -123,12 +123,12 @@ impl KeyFile {
         &self,
         handle: &dyn VfsFile,
         number: usize,
-    ) -> Result<Option<Page>, IndexError> {
+    ) -> Result<Option<SummaryPage>, IndexError> {
         let slot = self.pages.get(number);
         slot.map(|slot| self.page_in(handle, slot)).transpose()
     }
 
-    fn page_in(&self, handle: &dyn VfsFile, slot: &PageSlot) -> Result<Page, IndexError> {
+    fn page_in(&self, handle: &dyn VfsFile, slot: &PageSlot) -> Result<SummaryPage, IndexError> {
         let read = |start_bytes, len_bytes| read_exactly(handle, start_bytes, len_bytes);
         slot.get(read).ok_or_else(|| self.mark_damaged())
     }
@@ -182,7 +182,7 @@ fn read_pages(
     while start_bytes < footer_start {
         let left_bytes = footer_start - start_bytes;
         let bytes = read_exactly(handle, start_bytes, read_bytes.min(left_bytes))?;
-        let (page, encoded) = Page::decode(&bytes, blocks_bytes);
+        let (page, encoded) = SummaryPage::decode(&bytes, blocks_bytes);
         match page.blocks().last() {
             Some(last) => blocks_bytes = last.end_bytes(),
             None if read_bytes < left_bytes => {

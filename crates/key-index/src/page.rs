@@ -44,9 +44,9 @@ impl SummaryMemory {
 
 /// The summaries of consecutive blocks.
 #[derive(Clone, Default)]
-pub(crate) struct Page(Arc<[BlockSummary]>);
+pub(crate) struct SummaryPage(Arc<[BlockSummary]>);
 
-impl Page {
+impl SummaryPage {
     /// Decodes the complete summaries at the start of `bytes`, and returns them with the bytes that they took.
     pub(crate) fn decode(bytes: &[u8], mut block_start_bytes: u64) -> (Self, &[u8]) {
         let (mut rest, mut blocks) = (bytes, Vec::new());
@@ -76,14 +76,14 @@ pub(crate) struct PageSlot {
     crc: u32,
     block_start_bytes: u64,
     page_bytes: usize,
-    kept: OnceLock<Page>,
+    kept: OnceLock<SummaryPage>,
     memory: SummaryMemory,
 }
 
 impl PageSlot {
     /// Describes `page`, which must have a block, and which the file holds as `encoded` at `start_bytes`.
     pub(crate) fn new(
-        page: &Page,
+        page: &SummaryPage,
         encoded: &[u8],
         start_bytes: u64,
         memory: &SummaryMemory,
@@ -108,24 +108,27 @@ impl PageSlot {
         slot
     }
 
-    pub(crate) fn kept(&self) -> Option<&Page> {
+    pub(crate) fn kept(&self) -> Option<&SummaryPage> {
         self.kept.get()
     }
 
     /// Returns the page, or `None` if it is not kept and `read` fails or returns wrong bytes.
-    pub(crate) fn get(&self, read: impl FnOnce(u64, u64) -> Option<Vec<u8>>) -> Option<Page> {
+    pub(crate) fn get(
+        &self,
+        read: impl FnOnce(u64, u64) -> Option<Vec<u8>>,
+    ) -> Option<SummaryPage> {
         if let Some(page) = self.kept() {
             return Some(page.clone());
         }
         let bytes = read(self.start_bytes, self.len_bytes);
         let bytes = bytes.filter(|bytes| crc32c::crc32c(bytes) == self.crc)?;
-        let (page, _) = Page::decode(&bytes, self.block_start_bytes);
+        let (page, _) = SummaryPage::decode(&bytes, self.block_start_bytes);
         // A merge or a deleted topic may have freed memory since the file was loaded.
         self.offer(&page);
         Some(page)
     }
 
-    fn offer(&self, page: &Page) {
+    fn offer(&self, page: &SummaryPage) {
         if self.memory.take(self.page_bytes) && self.kept.set(page.clone()).is_err() {
             self.memory.give_back(self.page_bytes);
         }

@@ -21,8 +21,10 @@ use crate::{IndexError, KeyIndex, Position};
 const EXAMINED_MAX: usize = 32 << 10;
 /// A page of a scan ends when the keys from the map or from the files reach this size.
 const KEY_BYTES_MAX: usize = 1 << 20;
-/// A query that does no I/O consults at most this many Bloom filters, or examines this many keys of a prefix.
-const QUICK_STEPS_MAX: usize = 256;
+/// A lookup consults at most this many Bloom filters on the caller's thread.
+const INLINE_FILTER_PROBES_MAX: usize = 256;
+/// A scan on the caller's thread examines at most this many keys.
+const INLINE_SCAN_KEYS_MAX: usize = 256;
 
 /// A lookup that has consulted the key map, and may still have to read files.
 pub struct Lookup<K> {
@@ -52,30 +54,40 @@ impl<K: AsRef<[u8]>> Lookup<K> {
                 self.found.push((key, position));
             }
         }
-        let (mut found, from) = (self.found, self.from);
-        found.retain(|(_, position)| position.offset >= from);
-        found.sort_by(|(one, _), (other, _)| one.as_ref().cmp(other.as_ref()));
-        Ok(found)
+
+        self.found
+            .retain(|(_, position)| position.offset >= self.from);
+        self.found
+            .sort_by(|(left, _), (right, _)| left.as_ref().cmp(right.as_ref()));
+        Ok(self.found)
     }
 
     /// Drops the keys that no file can contain, unless that takes long. Most absent keys then need no I/O.
     fn apply_filters(&mut self) {
-        let files = &self.files;
-        if self.unresolved.len() * files.len() <= QUICK_STEPS_MAX {
-            self.unresolved.retain(|key| {
-                let (key, hash) = (key.as_ref(), KeyHash::of(key.as_ref()));
-                let mut files = files.iter().rev();
-                files.any(|file| file.may_contain(key, hash))
-            });
+        if self.unresolved.len() * self.files.len() > INLINE_FILTER_PROBES_MAX {
+            return;
         }
+
+        self.unresolved.retain(|key| {
+            let key = key.as_ref();
+            let hash = KeyHash::of(key);
+            self.files
+                .iter()
+                .rev()
+                .any(|file| file.may_contain(key, hash))
+        });
     }
 
+    /// The position of `key` in the newest file that has it.
     fn find_in_files(&self, key: &[u8]) -> Result<Option<Position>, IndexError> {
         let hash = KeyHash::of(key);
         let files = self.files.iter().rev();
+
         for file in files.filter(|file| file.may_contain(key, hash)) {
             let cursor = FileCursor::seek(&*self.vfs, file, key)?;
-            if let Some((_, position)) = cursor.entry().filter(|(found, _)| *found == key) {
+            if let Some((found, position)) = cursor.entry()
+                && found == key
+            {
                 return Ok(Some(position));
             }
         }
@@ -128,15 +140,19 @@ impl Collected {
         if scan.after == Some(key) {
             return true;
         }
+
         self.examined += 1;
         if position.offset >= scan.from && (scan.includes_tombstones || !position.is_tombstone) {
             self.key_bytes += key.len();
             self.entries.insert(key.to_vec(), position);
         }
+
         let is_full = self.entries.len() >= scan.entries_max
             || self.examined >= EXAMINED_MAX
             || self.key_bytes >= KEY_BYTES_MAX;
-        self.stopped_at = is_full.then(|| key.to_vec());
+        if is_full {
+            self.stopped_at = Some(key.to_vec());
+        }
         !is_full
     }
 }
@@ -157,6 +173,7 @@ impl KeyIndex {
         if from >= lookup.end {
             return lookup;
         }
+
         for key in keys {
             // Short keys compare faster as map keys than as bytes.
             match state.map.get(&MapKey::from(key.as_ref())) {
@@ -167,6 +184,7 @@ impl KeyIndex {
             }
         }
         drop(state);
+
         lookup.apply_filters();
         lookup
     }
@@ -176,12 +194,18 @@ impl KeyIndex {
     #[must_use]
     pub fn scan_map(&self, prefix: &[u8], from: Offset) -> Option<ScanPage> {
         let state = self.state.lock();
+        if from < state.mapped.start {
+            return None;
+        }
+
         let bounds = (Bound::Included(prefix), Bound::Unbounded);
         let following = state.map.range::<[u8], _>(bounds);
         let prefixed = following.take_while(|(key, _)| key.starts_with(prefix));
-        if from < state.mapped.start || prefixed.clone().nth(QUICK_STEPS_MAX).is_some() {
+        let has_too_many = prefixed.clone().nth(INLINE_SCAN_KEYS_MAX).is_some();
+        if has_too_many {
             return None;
         }
+
         let changed = prefixed.filter(|(_, position)| position.offset >= from);
         Some(ScanPage {
             entries: changed.map(|(key, at)| (key.to_vec(), *at)).collect(),
@@ -196,38 +220,53 @@ impl KeyIndex {
     /// A file cannot be read. That also happens if a merge has just replaced it.
     pub fn scan(&self, scan: &Scan<'_>) -> Result<ScanPage, IndexError> {
         let start = scan.after.unwrap_or_default().max(scan.prefix);
-        let (mut newer, mut older) = (Collected::default(), Collected::default());
+
         // Tombstones in the map are needed in any case, because they hide entries in the files.
         let with_tombstones = Scan {
             includes_tombstones: true,
             ..*scan
         };
-        let (files, end) = {
-            let state = self.state.lock();
-            let bounds = (Bound::Included(start), Bound::Unbounded);
-            let mut entries = state.map.range::<[u8], _>(bounds);
-            entries.all(|(key, position)| newer.examine(&with_tombstones, key, *position));
-            (state.files_from(scan.from), state.mapped.end)
-        };
-        let mut cursor = MergedCursor::seek(&*self.dir.vfs, &files, start)?;
-        while let Some((key, position)) = cursor.next_entry()? {
-            let is_beyond_map = newer.stopped_at.as_deref().is_some_and(|last| key > last);
-            if is_beyond_map || !older.examine(scan, key, position) {
+        let mut from_map = Collected::default();
+        let state = self.state.lock();
+        let bounds = (Bound::Included(start), Bound::Unbounded);
+        for (key, position) in state.map.range::<[u8], _>(bounds) {
+            if !from_map.examine(&with_tombstones, key, *position) {
                 break;
             }
         }
+        let files = state.files_from(scan.from);
+        let end = state.mapped.end;
+        drop(state);
+
+        let mut from_files = Collected::default();
+        let mut cursor = MergedCursor::seek(&*self.dir.vfs, &files, start)?;
+        while let Some((key, position)) = cursor.next_entry()? {
+            let is_beyond_map = from_map
+                .stopped_at
+                .as_deref()
+                .is_some_and(|last| key > last);
+            if is_beyond_map || !from_files.examine(scan, key, position) {
+                break;
+            }
+        }
+
         // The page is complete only up to the key at which the first of the two sources stopped.
-        let mut resume_after = older.stopped_at.or(newer.stopped_at);
-        older.entries.append(&mut newer.entries);
+        let mut resume_after = from_files.stopped_at.or(from_map.stopped_at);
+
+        // The map is newer, so its entries replace those of the files.
+        let mut merged = from_files.entries;
+        merged.append(&mut from_map.entries);
+
         let is_on_page = |(key, position): &(Vec<u8>, Position)| {
             resume_after.as_ref().is_none_or(|last| key <= last)
                 && (scan.includes_tombstones || !position.is_tombstone)
         };
-        let mut entries: Vec<_> = older.entries.into_iter().filter(is_on_page).collect();
+        let mut entries: Vec<_> = merged.into_iter().filter(is_on_page).collect();
         if entries.len() > scan.entries_max {
             entries.truncate(scan.entries_max);
             resume_after = entries.last().map(|(key, _)| key.clone());
         }
+
         Ok(ScanPage {
             entries,
             resume_after,

@@ -371,6 +371,7 @@ fn count_as_written(
     let mut queue = false;
     if state.writer_epoch() == write.epoch {
         freed_bytes = note_written(&mut state, write);
+        state.check_invariants();
         group.prove_committed(node, &mut state, &write.entries);
         queue = !std::mem::replace(&mut state.in_eviction_queue, true);
     }

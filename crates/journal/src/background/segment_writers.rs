@@ -28,7 +28,7 @@ pub(super) type Written = (DirtyRaftGroup, Result<WriteOutcome, IoFailure>);
 
 /// The work of one thread.
 #[derive(Default)]
-struct Share {
+struct ThreadWork {
     waiting: Vec<DirtyRaftGroup>,
     written: Vec<Written>,
     direct: DirectWriter,
@@ -38,7 +38,7 @@ struct Share {
 pub(super) struct SegmentWriters {
     pool: Spawn,
     threads_max: usize,
-    shares: Vec<Share>,
+    per_thread: Vec<ThreadWork>,
     /// The bytes that the last large step wrote per `QUEUE_TIME`.
     queue_bytes: u64,
 }
@@ -51,7 +51,7 @@ impl SegmentWriters {
                 .clone()
                 .with_blocking_threads("floe-copy", threads_max - 1),
             threads_max,
-            shares: Vec::new(),
+            per_thread: Vec::new(),
             queue_bytes: u64::MAX,
         }
     }
@@ -59,33 +59,40 @@ impl SegmentWriters {
     /// Writes the next chunk of each group.
     pub(super) fn write(&mut self, node: &Arc<Node>, groups: Vec<DirtyRaftGroup>) -> Vec<Written> {
         let count = self.threads_for(&groups);
-        let mut shares = std::mem::take(&mut self.shares);
+        let mut per_thread = std::mem::take(&mut self.per_thread);
         // This also frees the buffers of the threads that have no work.
-        shares.resize_with(count, Share::default);
+        per_thread.resize_with(count, ThreadWork::default);
         for (nth, dirty) in groups.into_iter().enumerate() {
-            shares[nth % count].waiting.push(dirty);
+            per_thread[nth % count].waiting.push(dirty);
         }
+
         // The threads divide the large chunk of a deep backlog, which bounds their buffers.
         let whole_bytes = node.budget.chunk_bytes().min(self.queue_bytes);
         let chunk_bytes =
             (whole_bytes / count.max(1) as u64).max(whole_bytes.min(WRITE_CHUNK_BYTES_MAX));
-        let (began_at, before_bytes) = (node.clock.now(), node.counters.segment_bytes());
+
+        let began_at = node.clock.now();
+        let before_bytes = node.counters.segment_bytes();
         let shared = node.clone();
-        self.shares = self.pool.for_each_blocking(shares, move |share| {
-            for dirty in share.waiting.drain(..) {
-                let outcome = write_chunk(&shared, &dirty.group, chunk_bytes, &mut share.direct);
-                share.written.push((dirty, outcome));
+        self.per_thread = self.pool.for_each_blocking(per_thread, move |work| {
+            for dirty in work.waiting.drain(..) {
+                let outcome = write_chunk(&shared, &dirty.group, chunk_bytes, &mut work.direct);
+                work.written.push((dirty, outcome));
             }
         });
+
         let written_bytes = node.counters.segment_bytes() - before_bytes;
         self.note_step(written_bytes, node.clock.now().saturating_sub(began_at));
-        let shares = self.shares.iter_mut();
-        shares.flat_map(|share| share.written.drain(..)).collect()
+
+        let per_thread = self.per_thread.iter_mut();
+        per_thread.flat_map(|work| work.written.drain(..)).collect()
     }
 
     fn threads_for(&self, groups: &[DirtyRaftGroup]) -> usize {
         let count = groups.len().min(self.threads_max);
-        let chunks = groups[..count].iter().map(|it| next_chunk_bytes(&it.group));
+        let chunks = groups[..count]
+            .iter()
+            .map(|dirty| next_chunk_bytes(&dirty.group));
         match count {
             0 | 1 => count,
             _ => self.fitting(chunks),
@@ -111,7 +118,7 @@ impl SegmentWriters {
 
     /// Frees the buffers.
     pub(super) fn release(&mut self) {
-        self.shares.clear();
+        self.per_thread.clear();
     }
 }
 

@@ -85,18 +85,12 @@ impl RaftGroupLog {
     #[must_use]
     pub fn needs_cleaning(&self, request: &CleanerRequest) -> bool {
         let group = self.core();
-        let stored = group.stored_set();
-        if stored
-            .as_ref()
-            .is_some_and(|set| without_deleted(group, set, request).is_some())
-        {
-            return true;
+        match group.stored_set() {
+            Some(set) => {
+                without_deleted(group, &set, request).is_some() || has_work(group, &set, request)
+            }
+            None => has_work(group, &SegmentSet::empty(), request),
         }
-        has_work(
-            group,
-            &stored.unwrap_or_else(|| Arc::new(SegmentSet::empty())),
-            request,
-        )
     }
 
     /// Starts a pass of the cleaner. Only one pass at a time can succeed on a log.
@@ -130,9 +124,10 @@ impl CleanerPass {
 
     /// Selects large steps, which finish the pass sooner, or small ones, which delay the journal's writes less.
     pub fn set_urgent(&mut self, is_urgent: bool) {
-        self.step_bytes = match is_urgent {
-            true => URGENT_STEP_BYTES,
-            false => STEP_BYTES,
+        self.step_bytes = if is_urgent {
+            URGENT_STEP_BYTES
+        } else {
+            STEP_BYTES
         };
     }
 
@@ -146,9 +141,11 @@ impl CleanerPass {
             Phase::Start => self.start(&mut step).await?,
             Phase::Map(mapping) => self.map(mapping, &mut step).await?,
             Phase::Rewrite(mut rewrite) => {
-                match rewrite.step(now_ms, self.step_bytes, &mut step).await? {
-                    true => Phase::Rewrite(rewrite),
-                    false => Phase::Done,
+                let has_more = rewrite.step(now_ms, self.step_bytes, &mut step).await?;
+                if has_more {
+                    Phase::Rewrite(rewrite)
+                } else {
+                    Phase::Done
                 }
             }
             Phase::Done => return Ok(None),
@@ -156,8 +153,11 @@ impl CleanerPass {
         Ok(Some(step))
     }
 
+    /// Drops the segments below the log start offset, and begins to map keys if there is anything to clean.
     async fn start(&self, step: &mut CleanerStep) -> Result<Phase, CompactionError> {
-        let (group, request) = (&self.group, &self.request);
+        let group = &self.group;
+        let request = &self.request;
+
         let mut set = group.compacted_log().files.lock().current.clone();
         if let Some(rest) = without_deleted(group, &set, request) {
             set = group.commit_set(&set, rest).await?;
@@ -166,6 +166,7 @@ impl CleanerPass {
         if !has_work(group, &set, request) {
             return Ok(Phase::Done);
         }
+
         let coverage = starting_coverage(group, &set, request);
         let seed = group
             .node()
@@ -178,16 +179,19 @@ impl CleanerPass {
         }))
     }
 
+    /// Adds the keys of the next batches to the map. The rewrite follows when all are mapped or the map is full.
     async fn map(
         &self,
         mut mapping: Mapping,
         step: &mut CleanerStep,
     ) -> Result<Phase, CompactionError> {
-        let (from, before) = (mapping.position, self.request.before);
+        let from = mapping.position;
+        let before = self.request.before;
         if from >= before {
             let clean_before = mapping.coverage.clean_before;
             return Ok(self.rewrite(mapping, before.max(clean_before), before));
         }
+
         let mut batches = self
             .group
             .fetch_compacted(from, self.step_bytes, before)
@@ -199,15 +203,18 @@ impl CleanerPass {
             None => return Err(CompactionError::Superseded),
         };
         step.read_bytes = size_bytes(&batches);
+
         batches.retain(|batch| !(self.is_aborted)(batch));
         let mapped = self.group.run_blocking(move |_| {
             let refused = map_keys(&mut mapping.newest, &batches, from);
             Ok((mapping, refused))
         });
-        Ok(match mapped.await? {
-            (mapping, Some((offset, batch_end))) => self.rewrite(mapping, offset, batch_end),
-            (mapping, None) => Phase::Map(mapping),
-        })
+        let (mapping, refused) = mapped.await?;
+
+        match refused {
+            Some((offset, batch_end)) => Ok(self.rewrite(mapping, offset, batch_end)),
+            None => Ok(Phase::Map(mapping)),
+        }
     }
 
     /// Starts the rewrite once the records below `mapped_before` are mapped. It copies the Raft log up to `copy_end`.
@@ -220,8 +227,15 @@ impl CleanerPass {
             last_offset: self.last_offset,
             is_aborted: self.is_aborted.clone(),
         };
-        let (group, set, coverage) = (self.group.clone(), mapping.set, mapping.coverage);
-        let rewrite = Rewrite::new(group, self.request, filter, set, coverage, copy_end);
+
+        let rewrite = Rewrite::new(
+            self.group.clone(),
+            self.request,
+            filter,
+            mapping.set,
+            mapping.coverage,
+            copy_end,
+        );
         Phase::Rewrite(Box::new(rewrite))
     }
 }
@@ -243,9 +257,10 @@ fn without_deleted(
     if set.coverage.end <= start || group.readable_set().is_none() {
         return Some(SegmentSet::empty());
     }
+
     let deleted = set
         .segments
-        .partition_point(|one| one.summary.next_offset <= start);
+        .partition_point(|segment| segment.summary.next_offset <= start);
     let first_offset = set.segments[..deleted].last()?.summary.next_offset;
     Some(SegmentSet {
         coverage: Coverage {
@@ -263,26 +278,36 @@ fn starting_coverage(
     set: &SegmentSet,
     request: &CleanerRequest,
 ) -> Coverage {
-    match set.coverage.first_offset < set.coverage.end {
-        true => set.coverage.clone(),
-        false => Coverage::starting_at(first_offset(&group.lock()).max(request.log_start_offset)),
+    if set.coverage.first_offset < set.coverage.end {
+        return set.coverage.clone();
     }
+
+    let first_stored = first_offset(&group.lock());
+    Coverage::starting_at(first_stored.max(request.log_start_offset))
 }
 
 /// The offset below which a pass removes tombstones.
 fn removable_before(coverage: &Coverage, request: &CleanerRequest) -> Offset {
-    let alone_before = coverage.clean_before.min(coverage.unfiltered_from);
-    request.tombstones_before.min(alone_before)
+    // A tombstone must stay until an earlier pass has removed the older records of its key.
+    let deduplicated_before = coverage.clean_before.min(coverage.unfiltered_from);
+    request.tombstones_before.min(deduplicated_before)
 }
 
+/// Whether the log has dirty records or expired tombstones that a pass can handle now.
 fn has_work(group: &RaftGroupCore, set: &SegmentSet, request: &CleanerRequest) -> bool {
     let coverage = starting_coverage(group, set, request);
     // A replica that has received its segments from the leader first catches up with their end.
     if coverage.end.max(request.before) > group.lock().applied.next_offset {
         return false;
     }
+
+    let has_dirty_records = request.before > coverage.clean_before.max(request.log_start_offset);
+    if has_dirty_records {
+        return true;
+    }
+
     let expired_before = removable_before(&coverage, request);
-    let mut segments = set.segments.iter();
-    request.before > coverage.clean_before.max(request.log_start_offset)
-        || segments.any(|one| one.summary.first_tombstone < expired_before)
+    set.segments
+        .iter()
+        .any(|segment| segment.summary.first_tombstone < expired_before)
 }

@@ -27,7 +27,7 @@ use crate::crash_recovery::spill::spill;
 use crate::io_failure::is_read_fault;
 use crate::log::position::LogPosition;
 use crate::log::state::LogState;
-use crate::log::tail::TailSlot;
+use crate::log::tail::{Tail, TailSlot};
 use crate::segment::format::{FileKind, file_name};
 use crate::wal::write_through::state::{Excess, Journaled};
 use crate::{Damage, LogKind, OpenError};
@@ -53,6 +53,7 @@ impl<'a> SlotFiles<'a> {
         if let Some(file) = open.get(&slot) {
             return Ok(file.clone());
         }
+
         let listed = self.files.iter().find(|file| file.slot == slot);
         let path = &listed.ok_or(io::ErrorKind::NotFound)?.path;
         let file = self.vfs.open(path, OpenMode::READ)?;
@@ -65,13 +66,11 @@ impl<'a> SlotFiles<'a> {
         let Some(first_index) = locator.segment else {
             return read_entry(&*self.file(locator.slot)?, locator);
         };
+
         let path = dir.join(file_name(first_index, FileKind::Log));
         for _ in 0..READ_ATTEMPTS {
-            match self
-                .vfs
-                .open(&path, OpenMode::READ)
-                .and_then(|file| read_entry(&*file, locator))
-            {
+            let opened = self.vfs.open(&path, OpenMode::READ);
+            match opened.and_then(|file| read_entry(&*file, locator)) {
                 Err(error) if is_read_fault(&error) || error.kind() == io::ErrorKind::NotFound => {}
                 read => return read,
             }
@@ -80,12 +79,14 @@ impl<'a> SlotFiles<'a> {
     }
 }
 
+/// Reads the entry at `locator`. Returns `None` if it is damaged, or if the file holds another entry there.
 pub(super) fn read_entry(file: &dyn VfsFile, locator: &Locator) -> io::Result<Option<Entry>> {
     let bytes = file.read_vec(locator.len as usize, locator.position)?;
-    let decoded = Entry::decode(&Bytes::from(bytes))
-        .ok()
-        .map(|(entry, _)| entry);
-    Ok(decoded.filter(|entry| locator.matches(entry) && entry.verify_bodies()))
+
+    match Entry::decode(&Bytes::from(bytes)) {
+        Ok((entry, _)) if locator.matches(&entry) && entry.verify_bodies() => Ok(Some(entry)),
+        _ => Ok(None),
+    }
 }
 
 /// Rebuilds the in-memory log state of one Raft group from the group's files and from its records in the journal.
@@ -101,16 +102,19 @@ pub(crate) fn recover_group(
     let image = &replay.image;
     let io = |source| OpenError::io(dir, source);
     let accept_loss = mode == RecoveryMode::AcceptLoss;
-    let damage = replay.damage.filter(|_| !accept_loss);
-    let careful = match damage {
+    let damage = if accept_loss { None } else { replay.damage };
+
+    // The files of a damaged group stay as they are until it is repaired or rebuilt.
+    let segments_mode = match damage {
         Some(_) => RecoveryMode::ReadOnly,
         None => mode,
     };
-    let segments = match recover_segments(vfs, dir, replay, careful) {
+    let segments = match recover_segments(vfs, dir, replay, segments_mode) {
         // The replica will not run, so its bad blocks must not keep the node from starting.
         Err(error) if damage.is_some() && mode.heals(&error) => RecoveredSegments::none(image),
         found => found.map_err(io)?,
     };
+
     let mut state = LogState::new(image.start);
     state.damage = damage.or(segments.damage);
     state.damage_recorded = image.damaged && state.damage.is_some();
@@ -128,9 +132,10 @@ pub(crate) fn recover_group(
     if spills && state.damage.is_none() && !segments.is_untrimmed {
         spill(&mut state, vfs, dir, replay, slots).map_err(io)?;
     }
-    state.tail = crate::log::tail::Tail::new(state.written);
+    state.tail = Tail::new(state.written);
     refill_tail(&mut state, vfs, dir, replay, slots, accept_loss).map_err(io)?;
-    settle(&mut state, replay);
+    restore_positions(&mut state, replay);
+
     let compaction_damage = segments.compaction.as_ref().and_then(|found| found.damage);
     state.damage = state.damage.or(compaction_damage);
     state.damage_recorded |= image.damaged && compaction_damage.is_some();
@@ -138,6 +143,7 @@ pub(crate) fn recover_group(
         state.through.excess = Excess::Stale;
     }
     state.recovered_compaction = segments.compaction;
+
     let may_write = mode != RecoveryMode::ReadOnly;
     if may_write && state.damage.is_none() {
         forget_later_states(vfs, dir, &mut state).map_err(io)?;
@@ -147,12 +153,15 @@ pub(crate) fn recover_group(
         // snapshot that is stored in this directory.
         vfs.sync_dir(dir).map_err(io)?;
     }
+
     if accept_loss {
         // The repair may have discarded or rewritten synced entries, so reset the synced position.
         state.synced = state.start;
         state.synced_growing = None;
     }
     update_rescue_file(&mut state, vfs, dir, replay, slots, mode)?;
+
+    state.check_invariants();
     Ok(state)
 }
 
@@ -203,66 +212,80 @@ fn refill_tail(
     slots: &SlotFiles<'_>,
     accept_loss: bool,
 ) -> io::Result<()> {
-    let rescued = match accept_loss {
-        true => rescue::read(vfs, dir)?,
-        false => BTreeMap::new(),
+    let rescued = if accept_loss {
+        rescue::read(vfs, dir)?
+    } else {
+        BTreeMap::new()
     };
-    let only_in_journal = state.written.next_index()..;
-    let of_journal = replay.entries.range(only_in_journal.clone());
-    let of_rescue = rescued.range(only_in_journal);
-    let indexes = of_journal.map(|(index, _)| *index);
-    let indexes: BTreeSet<LogIndex> = indexes.chain(of_rescue.map(|(index, _)| *index)).collect();
+
+    let unwritten = state.written.next_index()..;
+    let in_journal = replay
+        .entries
+        .range(unwritten.clone())
+        .map(|(index, _)| *index);
+    let in_rescue_file = rescued.range(unwritten).map(|(index, _)| *index);
+    let indexes: BTreeSet<LogIndex> = in_journal.chain(in_rescue_file).collect();
+
     for index in indexes {
         let end = state.tail.end();
-        let wanted = state.damage.is_none() && index == end.next_index();
-        let locator = replay.entries.get(&index).filter(|_| wanted);
-        let read = locator.map_or(Ok(None), |locator| slots.read(dir, locator));
-        let follows = |entry: &Entry| continues(&end, entry);
-        let entry = read?.filter(follows);
-        let rescued = || rescued.get(&index).filter(|entry| follows(entry)).cloned();
-        match entry.or_else(rescued) {
-            Some(entry) => {
-                state.terms.push(entry.index, entry.term);
-                let mut slot = TailSlot::new(Arc::new(entry), 0);
-                // An entry without a journal location comes from the rescue file. Give it segment number 0, which is
-                // older than any journal segment.
-                slot.frame_at = Some(locator.map(|locator| locator.frame_at).unwrap_or_default());
-                if locator.is_some_and(|locator| locator.segment.is_some()) {
-                    slot.journaled = Journaled::Referenced;
-                }
-                state.tail.push(slot);
-            }
-            None => {
+        let is_next = state.damage.is_none() && index == end.next_index();
+        let locator = if is_next {
+            replay.entries.get(&index)
+        } else {
+            None
+        };
+        let from_journal = match locator {
+            Some(locator) => slots.read(dir, locator)?,
+            None => None,
+        };
+
+        let entry = match (from_journal, rescued.get(&index)) {
+            (Some(entry), _) if continues(&end, &entry) => entry,
+            (_, Some(entry)) if continues(&end, entry) => entry.clone(),
+            _ if accept_loss => break,
+            _ => {
                 let index = end.next_index();
-                if !accept_loss {
-                    state.damage.get_or_insert(Damage::LogGap { index });
-                }
+                state.damage.get_or_insert(Damage::LogGap { index });
                 break;
             }
-        }
+        };
+
+        state.terms.push(entry.index, entry.term);
+        state.tail.push(recovered_slot(entry, locator));
     }
     Ok(())
+}
+
+/// Wraps `entry` for the in-memory tail, with the place where the journal holds it.
+fn recovered_slot(entry: Entry, locator: Option<&Locator>) -> TailSlot {
+    let mut slot = TailSlot::new(Arc::new(entry), 0);
+
+    // An entry without a journal location comes from the rescue file. Give it segment number 0, which is
+    // older than any journal segment.
+    slot.frame_at = Some(locator.map(|locator| locator.frame_at).unwrap_or_default());
+    if locator.is_some_and(|locator| locator.segment.is_some()) {
+        slot.journaled = Journaled::Referenced;
+    }
+    slot
 }
 
 /// Removes the state machine snapshot files that lie beyond the recovered applied position. Such a snapshot
 /// reflects entries that were lost in a crash, and could later be mistaken for a snapshot of new entries with the
 /// same indexes.
 fn forget_later_states(vfs: &dyn Vfs, dir: &Path, state: &mut LogState) -> io::Result<()> {
-    let floor = state.applied.next_index();
-    let kept = state
-        .segments
-        .states
-        .partition_point(|at| at.next_index() <= floor);
-    let later = state.segments.states.split_off(kept);
+    let applied_end = state.applied.next_index();
+    let states = &mut state.segments.states;
+    let kept = states.partition_point(|position| position.next_index() <= applied_end);
+    let later = states.split_off(kept);
+    if later.is_empty() {
+        return Ok(());
+    }
+
     for position in &later {
         let name = file_name(position.next_index(), FileKind::State);
         vfs.remove_file(&dir.join(name))?;
     }
-    if later.is_empty() {
-        Ok(())
-    } else {
-        vfs.sync_dir(dir)
-    }
+    vfs.sync_dir(dir)
 }
 
 /// Lists the group's files that a previous process wrote and may not have synced.
@@ -272,6 +295,7 @@ pub(crate) fn unsynced_files(state: &LogState) -> Vec<String> {
         .synced_growing
         .as_ref()
         .map(|growing| growing.first_index);
+
     let mut names = Vec::new();
     for segment in &state.segments.list {
         let first_index = segment.first.next_index();
@@ -281,58 +305,69 @@ pub(crate) fn unsynced_files(state: &LogState) -> Vec<String> {
             names.push(file_name(first_index, FileKind::Index));
         }
     }
+
     // Include the state machine snapshot at exactly the synced position, because its file may have been written
     // after the sync.
-    let states = state.segments.states.iter();
-    let states = states
-        .map(LogPosition::next_index)
-        .filter(|index| *index >= synced);
-    names.extend(states.map(|index| file_name(index, FileKind::State)));
+    for position in &state.segments.states {
+        if position.next_index() >= synced {
+            names.push(file_name(position.next_index(), FileKind::State));
+        }
+    }
     names
 }
 
 /// Returns the log index that follows the newest state machine snapshot file that matches this log. All entries
 /// before that index were applied, and the snapshot may be the only remaining proof that they were.
 fn proven_by_state(state: &LogState) -> LogIndex {
-    let saved = state.segments.states.iter().rev();
-    let mut of_this_log = saved.filter(|position| {
-        let id = position.id;
-        id.is_some_and(|id| state.log_id_at(id.index) == Some(id))
-    });
-    of_this_log
-        .next()
-        .map_or(LogIndex(0), LogPosition::next_index)
+    for position in state.segments.states.iter().rev() {
+        if let Some(id) = position.id
+            && state.log_id_at(id.index) == Some(id)
+        {
+            return position.next_index();
+        }
+    }
+    LogIndex(0)
 }
 
 /// Derives the durable and applied positions and the byte counters from the recovered log.
-fn settle(state: &mut LogState, replay: &RaftGroupReplay) {
+fn restore_positions(state: &mut LogState, replay: &RaftGroupReplay) {
     let end = state.tail.end();
     state.terms.purge_before(state.start.next_index());
     state.durable = end.id;
-    let floor = LogIndex(replay.image.applied).max(proven_by_state(state));
-    let floor = floor.min(end.next_index());
-    state.applied = match floor.0.checked_sub(1) {
-        Some(index) if floor > state.written.next_index() => state
+
+    let proven_end = LogIndex(replay.image.applied).max(proven_by_state(state));
+    let applied_end = proven_end.min(end.next_index());
+    state.applied = match applied_end.0.checked_sub(1) {
+        Some(index) if applied_end > state.written.next_index() => state
             .tail
             .position_after(LogIndex(index))
             .unwrap_or(state.written),
         _ => state.written,
     };
+
     let recent = replay.image.state.clone();
     state.recent_state = recent.filter(|(position, _)| position.id <= state.applied.id);
-    let growing = state.segments.list.last().filter(|last| !last.sealed);
-    let unwritten: usize = state
+
+    restore_planned_segment(state, applied_end);
+    let uncommitted = state.tail.from(applied_end);
+    state.uncommitted_bytes = uncommitted.map(|slot| slot.charge_bytes).sum();
+}
+
+/// Restores the size and age that decide when the active segment rolls. Applied entries count before they are written.
+fn restore_planned_segment(state: &mut LogState, applied_end: LogIndex) {
+    let active = state.segments.list.last().filter(|last| !last.sealed);
+    let unwritten_bytes: usize = state
         .tail
         .from(state.written.next_index())
-        .take_while(|slot| slot.entry.index < floor)
+        .take_while(|slot| slot.entry.index < applied_end)
         .map(|slot| slot.entry.encoded_len())
         .sum();
-    state.segments.planned_bytes = growing.map_or(0, |last| last.len_bytes) + unwritten as u64;
-    let first_ms = growing.map(|last| match last.first.appended_at_ms {
-        ..=0 => last.end.appended_at_ms,
+    state.segments.planned_bytes =
+        active.map_or(0, |active| active.len_bytes) + unwritten_bytes as u64;
+
+    let first_ms = active.map(|active| match active.first.appended_at_ms {
+        ..=0 => active.end.appended_at_ms,
         appended_at_ms => appended_at_ms,
     });
     state.segments.planned_first_ms = first_ms.filter(|ms| *ms > 0);
-    let uncommitted = state.tail.from(floor);
-    state.uncommitted_bytes = uncommitted.map(|slot| slot.charge_bytes).sum();
 }

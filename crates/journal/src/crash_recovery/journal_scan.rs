@@ -12,7 +12,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use floe_env::{OpenMode, Vfs, VfsFile};
@@ -73,17 +72,19 @@ pub(crate) fn list_files(
     node_uuid: NodeUuid,
     scan_from_seq: u64,
 ) -> Result<Vec<JournalFile>, ListError> {
-    let mut files = Vec::new();
     let entries = match vfs.list(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(ListError::Io(dir.to_owned(), error)),
     };
+
+    let mut files = Vec::new();
     for entry in entries {
         let digits = entry.name.strip_suffix(".seg");
         let Some(slot) = digits.and_then(|digits| digits.parse().ok()) else {
             continue;
         };
+
         let path = dir.join(&entry.name);
         let io = |error| ListError::Io(path.clone(), error);
         let mut start = read_start(vfs, &path).map_err(io)?;
@@ -95,13 +96,16 @@ pub(crate) fn list_files(
             HeaderReading::Unreadable => {
                 let mut whole = AlignedBuffer::default();
                 read_direct(vfs, &path, 0, &mut whole).map_err(io)?;
-                let found = header_from_bundles(whole.as_slice(), node_uuid, scan_from_seq);
-                found.map(|(header, bundle_end)| {
-                    start = whole.as_slice()[..bundle_end].to_vec();
-                    header
-                })
+                match header_from_bundles(whole.as_slice(), node_uuid, scan_from_seq) {
+                    Some((header, bundle_end)) => {
+                        start = whole.as_slice()[..bundle_end].to_vec();
+                        Some(header)
+                    }
+                    None => None,
+                }
             }
         };
+
         files.push(JournalFile {
             slot,
             path,
@@ -134,10 +138,10 @@ pub(crate) fn read_direct(
         direct_sync: true,
         ..OpenMode::READ
     };
-    let refused = |error: &io::Error| error.kind() == io::ErrorKind::InvalidInput;
+
     match read_into_aligned(vfs, path, direct, obsolete_bytes, buffer) {
         // Direct I/O can be rejected if the file was not prewritten and ends in a partial block.
-        Err(error) if refused(&error) => {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
             read_into_aligned(vfs, path, OpenMode::READ, obsolete_bytes, buffer)
         }
         read => read,
@@ -155,6 +159,7 @@ fn read_into_aligned(
     let len = usize::try_from(file.len_bytes()?).map_err(io::Error::other)?;
     buffer.prepare(len);
     buffer.pad_to(len);
+
     let mut at = 0;
     while at < len {
         let end = len.min(at + READ_BYTES);
@@ -205,21 +210,24 @@ fn header_from_bundles(
     node_uuid: NodeUuid,
     scan_from_seq: u64,
 ) -> Option<(SegmentHeader, usize)> {
-    (JOURNAL_BLOCK_BYTES..bytes.len())
-        .step_by(JOURNAL_BLOCK_BYTES)
-        .find_map(|at| {
-            let header = BundleView::read(&bytes[at..])?.header;
-            let before = (at - JOURNAL_BLOCK_BYTES) as u64;
-            let first_lsn = header.first_lsn.checked_sub(before)?;
-            let found = SegmentHeader {
+    for at in (JOURNAL_BLOCK_BYTES..bytes.len()).step_by(JOURNAL_BLOCK_BYTES) {
+        let preceding_bytes = (at - JOURNAL_BLOCK_BYTES) as u64;
+
+        if let Some(bundle) = BundleView::read(&bytes[at..])
+            && bundle.header.seg_seq >= scan_from_seq
+            && let Some(first_lsn) = bundle.header.first_lsn.checked_sub(preceding_bytes)
+        {
+            let header = SegmentHeader {
                 node_uuid,
-                seg_seq: header.seg_seq,
+                seg_seq: bundle.header.seg_seq,
                 first_lsn,
                 segment_bytes: u32::try_from(bytes.len()).unwrap_or(u32::MAX),
             };
-            let bundle_end = bytes.len().min(at + header.padded_len as usize);
-            (header.seg_seq >= scan_from_seq).then_some((found, bundle_end))
-        })
+            let bundle_end = bytes.len().min(at + bundle.header.padded_len as usize);
+            return Some((header, bundle_end));
+        }
+    }
+    None
 }
 
 /// Reads all frames of one journal segment. `next_first_lsn` is the journal position at which the following
@@ -234,42 +242,45 @@ pub(crate) fn scan_segment(
     mut found: impl FnMut(ScanItem<'_>),
 ) -> SegmentEnd {
     let scan = Scan { bytes, header };
-    let mut at = JOURNAL_BLOCK_BYTES;
     let end = next_first_lsn.map(|lsn| scan.position_of(lsn));
-    loop {
-        if end.is_some_and(|end| at >= end) || at >= bytes.len() {
-            break;
-        }
-        let view = scan.bundle_at(at, prev_crc);
-        let next = view
-            .as_ref()
-            .map(|view| at + view.header.padded_len as usize);
-        let bad = view.as_ref().map(|view| scan.bad_payloads(at, view));
-        if let (Some(view), Some(next), Some(bad)) = (&view, next, &bad) {
+
+    let mut at = JOURNAL_BLOCK_BYTES;
+    while at < bytes.len() && end.is_none_or(|end| at < end) {
+        if let Some(view) = scan.bundle_at(at, prev_crc) {
+            let next = at + view.header.padded_len as usize;
+            let bad = scan.bad_payloads(at, &view);
+
             // A payload with a bad checksum counts as corruption if the bundle is known to have been durable, or if
             // more data follows it. Otherwise, it indicates a torn write.
             let was_durable = end.is_some() || next <= extent.used_bytes as usize;
             if bad.is_empty() || was_durable || scan.bundle_after(next).is_some() {
-                scan.report(at, view, bad, &mut found);
+                scan.report(at, &view, &bad, &mut found);
                 prev_crc = Some(view.crc);
                 at = next;
                 continue;
             }
         }
+
+        // An invalid bundle is damage if a valid one follows it.
         let Some(next) = scan.bundle_after(at + JOURNAL_BLOCK_BYTES) else {
             break;
         };
         found(ScanItem::DamagedStretch(scan.damage_at(at), next as u64));
-        (at, prev_crc) = (next, None);
+        at = next;
+        prev_crc = None;
     }
+
+    // The valid bundles may end before the segment is known to end.
     let lost_up_to = end.unwrap_or_else(|| scan.end_min(at, extent));
     if at < lost_up_to {
         found(ScanItem::DamagedStretch(
             scan.damage_at(at),
             lost_up_to as u64,
         ));
-        (at, prev_crc) = (lost_up_to, None);
+        at = lost_up_to;
+        prev_crc = None;
     }
+
     SegmentEnd {
         lsn: header.first_lsn + (at - JOURNAL_BLOCK_BYTES) as u64,
         last_crc: prev_crc,
@@ -294,9 +305,10 @@ impl Scan<'_> {
         let used_bytes = extent.used_bytes as usize;
 
         // More may have followed a lost end, so the range reaches beyond whatever a checkpoint covers.
-        match was_cut || at < used_bytes {
-            true => at.max(used_bytes) + JOURNAL_BLOCK_BYTES,
-            false => at,
+        if was_cut || at < used_bytes {
+            at.max(used_bytes) + JOURNAL_BLOCK_BYTES
+        } else {
+            at
         }
     }
 
@@ -311,10 +323,12 @@ impl Scan<'_> {
     /// previous bundle's CRC is wrong for that position.
     fn bundle_at(&self, at: usize, prev_crc: Option<u32>) -> Option<BundleView> {
         let view = BundleView::read(self.bytes.get(at..)?)?;
+
         let lsn = self.header.first_lsn + (at - JOURNAL_BLOCK_BYTES) as u64;
-        let ours = view.header.seg_seq == self.header.seg_seq && view.header.first_lsn == lsn;
-        let chained = prev_crc.is_none_or(|crc| crc == view.header.prev_bundle_crc);
-        (ours && chained).then_some(view)
+        let belongs_here =
+            view.header.seg_seq == self.header.seg_seq && view.header.first_lsn == lsn;
+        let is_chained = prev_crc.is_none_or(|crc| crc == view.header.prev_bundle_crc);
+        (belongs_here && is_chained).then_some(view)
     }
 
     /// Returns the position of the first valid bundle at or after `from`.
@@ -326,13 +340,17 @@ impl Scan<'_> {
 
     /// Returns the indexes of the bundle's frames whose payload fails its checksum.
     fn bad_payloads(&self, at: usize, view: &BundleView) -> Vec<usize> {
-        let payload = |range: &Range<usize>| &self.bytes[at + range.start..at + range.end];
-        let frames = view.frames.iter().enumerate();
-        let bad = frames
-            .filter(|(_, (frame, range))| crc32c::crc32c(payload(range)) != frame.payload_crc);
-        bad.map(|(frame_index, _)| frame_index).collect()
+        let mut bad = Vec::new();
+        for (frame_index, (frame, range)) in view.frames.iter().enumerate() {
+            let payload = &self.bytes[at + range.start..at + range.end];
+            if crc32c::crc32c(payload) != frame.payload_crc {
+                bad.push(frame_index);
+            }
+        }
+        bad
     }
 
+    /// Passes each frame of the bundle at `at` to `found`. Those whose indexes are in `bad` are reported as damaged.
     fn report(
         &self,
         at: usize,
@@ -358,7 +376,11 @@ impl Scan<'_> {
 
 /// Returns the journal segments that are still in use, sorted by sequence number. The sequence may have gaps.
 pub(crate) fn in_order(files: &[JournalFile]) -> Vec<(&JournalFile, SegmentHeader)> {
-    let live = files.iter().filter_map(|file| Some((file, file.header?)));
-    let by_seq: BTreeMap<u64, _> = live.map(|live| (live.1.seg_seq, live)).collect();
+    let mut by_seq = BTreeMap::new();
+    for file in files {
+        if let Some(header) = file.header {
+            by_seq.insert(header.seg_seq, (file, header));
+        }
+    }
     by_seq.into_values().collect()
 }

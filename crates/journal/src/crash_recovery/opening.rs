@@ -7,6 +7,7 @@
 //! - The recovered state is in memory before the first I/O thread starts.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use floe_env::{DirLock, Env, Vfs};
@@ -74,21 +75,23 @@ impl Journal {
         env: &Env,
         opener: Opener,
     ) -> Result<Self, OpenError> {
-        check(&config)?;
-        let wakes = Wakes::default();
-        let io = |source| OpenError::io(&config.dir, source);
-        let (blocking_env, blocking_config) = (env.clone(), config.clone());
+        check_config(&config)?;
+
+        let blocking_env = env.clone();
+        let blocking_config = config.clone();
         let prepared = env
             .spawn
             .blocking(move || prepare(&blocking_env, &blocking_config, node_id, opener))
             .await
-            .map_err(io)??;
-        let (lock, meta, starts, recovered) = prepared;
+            .map_err(|source| OpenError::io(&config.dir, source))??;
+        let recovered = prepared.recovered;
+
+        let wakes = Wakes::default();
         let segments_max = (config.journal_bytes / config.journal_segment_bytes).max(SEGMENTS_MIN);
         let node = Arc::new(Node {
-            node_uuid: meta.identity.node_uuid,
-            meta: MetaFile::new(meta),
-            starts: StartsFile::new(starts),
+            node_uuid: prepared.meta.identity.node_uuid,
+            meta: MetaFile::new(prepared.meta),
+            starts: StartsFile::new(prepared.starts),
             vfs: env.vfs.clone(),
             clock: env.clock.clone(),
             spawn: env.spawn.clone(),
@@ -117,6 +120,7 @@ impl Journal {
             renewals: tokio::sync::RwLock::default(),
             config,
         });
+
         node.space.set_answered(recovered.covered);
         let mut checkpointer = Checkpointer::new(recovered.generation, recovered.scan_from_seq);
         {
@@ -131,9 +135,10 @@ impl Journal {
             adopt(&node, group, &mut checkpointer);
         }
         node.budget.enforce();
-        let machines = start(&node, &wakes, recovered.end, checkpointer, env)
+
+        let machines = start_io_threads(&node, &wakes, recovered.end, checkpointer, env)
             .map_err(|source| OpenError::io(&node.config.dir, source))?;
-        Ok(Self::running(node, machines, lock))
+        Ok(Self::running(node, machines, prepared.lock))
     }
 }
 
@@ -143,30 +148,40 @@ pub(crate) fn is_segment_size(size_bytes: u64) -> bool {
     size_bytes.is_multiple_of(block) && size_bytes >= 8 * block && u32::try_from(size_bytes).is_ok()
 }
 
-fn check(config: &JournalConfig) -> Result<(), OpenError> {
-    let segment_ok = is_segment_size(config.journal_segment_bytes);
-    for (holds, setting) in [
-        (segment_ok, "journal_segment_bytes"),
-        (
-            config.partition_segment_bytes > 0,
-            "partition_segment_bytes",
-        ),
-        (config.partition_segment_ms > 0, "partition_segment_ms"),
-        (config.tail_bytes > 0, "tail_bytes"),
-        (
-            config.uncommitted_group_bytes > 0,
-            "uncommitted_group_bytes",
-        ),
-        (config.checkpoint_interval_ms > 0, "checkpoint_interval_ms"),
-    ] {
-        if !holds {
-            return Err(OpenError::Setting { setting });
+/// Fails with the name of the first invalid setting.
+fn check_config(config: &JournalConfig) -> Result<(), OpenError> {
+    let require = |setting, is_valid: bool| {
+        if is_valid {
+            Ok(())
+        } else {
+            Err(OpenError::Setting { setting })
         }
-    }
-    Ok(())
+    };
+
+    require(
+        "journal_segment_bytes",
+        is_segment_size(config.journal_segment_bytes),
+    )?;
+    require(
+        "partition_segment_bytes",
+        config.partition_segment_bytes > 0,
+    )?;
+    require("partition_segment_ms", config.partition_segment_ms > 0)?;
+    require("tail_bytes", config.tail_bytes > 0)?;
+    require(
+        "uncommitted_group_bytes",
+        config.uncommitted_group_bytes > 0,
+    )?;
+    require("checkpoint_interval_ms", config.checkpoint_interval_ms > 0)
 }
 
-type PreparedStore = (Box<dyn DirLock>, NodeMeta, StartHistory, RecoveredStore);
+/// A locked and recovered directory, whose I/O threads have not started yet.
+struct PreparedStore {
+    lock: Box<dyn DirLock>,
+    meta: NodeMeta,
+    starts: StartHistory,
+    recovered: RecoveredStore,
+}
 
 /// Locks the directory, reads its identity and recovers its contents. A new directory is assigned a
 /// new identity.
@@ -176,29 +191,22 @@ fn prepare(
     node_id: NodeId,
     opener: Opener,
 ) -> Result<PreparedStore, OpenError> {
-    let (vfs, dir) = (&*env.vfs, &config.dir);
+    let vfs = &*env.vfs;
+    let dir = &config.dir;
     let io = |source| OpenError::io(dir, source);
     vfs.create_dir_all(dir).map_err(io)?;
+
     let not_locked = |source: io::Error| match source.kind() {
         io::ErrorKind::WouldBlock => OpenError::InUse { dir: dir.clone() },
         _ => OpenError::io(dir, source),
     };
     let mut lock = vfs.lock(dir).map_err(not_locked)?;
+
     let mut meta = match node_meta::read(vfs, dir)? {
         Some(found) => found,
         None => {
             check_fresh(vfs, config)?;
-            NodeMeta {
-                identity: NodeIdentity {
-                    cluster_id: None,
-                    node_id,
-                    node_uuid: NodeUuid(env.rng.bytes16()),
-                    incarnation: Incarnation(0),
-                },
-                journal_seq: 0,
-                journal_extent: JournalExtent::default(),
-                level: Level::FIRST,
-            }
+            new_node_meta(node_id, NodeUuid(env.rng.bytes16()))
         }
     };
     if meta.identity.node_id != node_id {
@@ -210,11 +218,13 @@ fn prepare(
     if opener == Opener::Node {
         crate::repair::check_finished(vfs, dir)?;
     }
+
     // Create the lock file only after validation, so that a rejected directory stays unchanged.
     lock.create_lock_file().map_err(not_locked)?;
-    for made in [journal_dir(dir), groups_dir(dir)] {
-        vfs.create_dir_all(&made).map_err(io)?;
+    for folder in [journal_dir(dir), groups_dir(dir)] {
+        vfs.create_dir_all(&folder).map_err(io)?;
     }
+
     let mode = match opener {
         Opener::Node if config.heals && meta.level >= Level::BUDGETS_AND_REPAIR => {
             RecoveryMode::Healing
@@ -223,16 +233,39 @@ fn prepare(
         Opener::Repair(mode) => mode,
     };
     let recovered = recover(vfs, config, &meta, mode)?;
+
     let starts = begin_start(env, config, &mut meta.identity)?;
     meta.note_segment(recovered.end.next_seg_seq - 1, JournalExtent::default());
     node_meta::write(vfs, dir, &meta).map_err(|failure| OpenError::failure(dir, failure))?;
+
     // Sync the ancestor directories, so that a power failure cannot lose the data directory itself.
-    for above in dir.ancestors().skip(1) {
-        if vfs.sync_dir(above).is_err() {
+    for ancestor in dir.ancestors().skip(1) {
+        if vfs.sync_dir(ancestor).is_err() {
             break;
         }
     }
-    Ok((lock, meta, starts, recovered))
+
+    Ok(PreparedStore {
+        lock,
+        meta,
+        starts,
+        recovered,
+    })
+}
+
+/// The `node.meta` of a directory in which no node has run yet.
+fn new_node_meta(node_id: NodeId, node_uuid: NodeUuid) -> NodeMeta {
+    NodeMeta {
+        identity: NodeIdentity {
+            cluster_id: None,
+            node_id,
+            node_uuid,
+            incarnation: Incarnation(0),
+        },
+        journal_seq: 0,
+        journal_extent: JournalExtent::default(),
+        level: Level::FIRST,
+    }
 }
 
 /// Chooses the incarnation of this start, and adds it to the starts that the disk remembers.
@@ -241,14 +274,14 @@ fn begin_start(
     config: &JournalConfig,
     identity: &mut NodeIdentity,
 ) -> Result<StartHistory, OpenError> {
-    let (vfs, dir, disk) = (&*env.vfs, &config.dir, identity.node_uuid);
-    let mut starts = StartHistory::read(vfs, dir, disk)?;
+    let mut starts = StartHistory::read(&*env.vfs, &config.dir, identity.node_uuid)?;
     let step = 1 + env.rng.below(INCARNATION_STEP_MAX);
     identity.incarnation = starts.begin(identity.incarnation, step);
-    match starts.write(vfs, dir, disk) {
+
+    match starts.write(&*env.vfs, &config.dir, identity.node_uuid) {
         // A node must start on a full disk. Its next start then finds this incarnation in `node.meta`.
         Ok(()) | Err(IoFailure::Space) => Ok(starts),
-        Err(failure) => Err(OpenError::failure(dir, failure)),
+        Err(failure) => Err(OpenError::failure(&config.dir, failure)),
     }
 }
 
@@ -256,13 +289,14 @@ fn begin_start(
 /// is too small to run a node.
 fn check_fresh(vfs: &dyn Vfs, config: &JournalConfig) -> Result<(), OpenError> {
     let dir = &config.dir;
-    let mut inside = [journal_dir(dir), groups_dir(dir)].into_iter();
-    if inside.any(|dir| vfs.list(&dir).is_ok_and(|files| !files.is_empty())) {
+    let has_files = |folder: &Path| vfs.list(folder).is_ok_and(|files| !files.is_empty());
+    if has_files(&journal_dir(dir)) || has_files(&groups_dir(dir)) {
         return Err(OpenError::Damaged {
             path: dir.join(node_meta::NODE_META),
             damage: Damage::Missing,
         });
     }
+
     let needed_bytes = config.journal_segment_bytes + config.disk_reserve_bytes;
     match vfs.available_bytes(dir) {
         Ok(available_bytes) if available_bytes < needed_bytes => Err(OpenError::DiskTooSmall {
@@ -288,6 +322,7 @@ fn adopt(node: &Arc<Node>, recovered: RecoveredRaftGroup, checkpointer: &mut Che
         tracing::error!(group = %id, %damage, "the log of a Raft group is damaged");
         node.work.want_checkpoint();
     }
+
     let unwritten_bytes = state.unwritten_bytes();
     let uncommitted_bytes = state.uncommitted_bytes;
     let group = Arc::new(RaftGroupCore::new(
@@ -298,9 +333,11 @@ fn adopt(node: &Arc<Node>, recovered: RecoveredRaftGroup, checkpointer: &mut Che
         state,
     ));
     group.adopt_compacted(node);
+
     node.budget.appended(unwritten_bytes);
     node.budget.committed(unwritten_bytes - uncommitted_bytes);
     checkpointer.note(&group, WriteOutcome::unsynced(unsynced));
+
     group.return_to_journal(node, &mut group.lock(), LogIndex(0));
     if group.lock().enter_write_queue() {
         node.work.push_dirty(group.clone(), node.clock.now());
@@ -308,7 +345,7 @@ fn adopt(node: &Arc<Node>, recovered: RecoveredRaftGroup, checkpointer: &mut Che
     node.groups.lock().live.insert(id, group);
 }
 
-fn start(
+fn start_io_threads(
     node: &Arc<Node>,
     wakes: &Wakes,
     end: JournalEnd,
@@ -319,6 +356,7 @@ fn start(
     let writer = env
         .spawn
         .io_thread("floe-journal", wakes.writer.clone(), writer)?;
+
     let prewriter = if node.config.prewrite {
         let prewriter = Prewriter::new(node.clone());
         let wake = wakes.prewriter.clone();
@@ -326,10 +364,12 @@ fn start(
     } else {
         None
     };
+
     let machine = BackgroundWorker::new(node.clone(), checkpointer);
     let segments = env
         .spawn
         .io_thread("floe-segments", wakes.segments.clone(), machine)?;
+
     Ok(Machines {
         writer,
         prewriter,

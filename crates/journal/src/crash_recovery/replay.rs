@@ -70,13 +70,15 @@ pub(crate) struct Replay {
 impl Replay {
     /// Starts from an image.
     pub(crate) fn new(image: CheckpointImage) -> Self {
-        let groups = image.groups.into_iter();
-        let images: BTreeMap<_, _> = groups.map(|group| (group.id, group)).collect();
-        let groups = images.values().cloned();
+        let mut images = BTreeMap::new();
+        let mut groups = BTreeMap::new();
+        for group in image.groups {
+            groups.insert(group.id, RaftGroupReplay::new(group.clone()));
+            images.insert(group.id, group);
+        }
+
         Self {
-            groups: groups
-                .map(|group| (group.id, RaftGroupReplay::new(group)))
-                .collect(),
+            groups,
             images,
             deleted: image.deleted,
             covered: image.covered,
@@ -126,11 +128,12 @@ impl Replay {
     }
 
     /// Applies one frame.
-    pub(crate) fn frame(&mut self, frame: &FrameHeader, payload: &[u8], locator: Locator) {
+    pub(crate) fn apply_frame(&mut self, frame: &FrameHeader, payload: &[u8], locator: Locator) {
         let id = frame.group;
         if self.deleted.contains(id) && self.predates_deletion(frame.kind) {
             return;
         }
+
         let malformed = Damage::Journal {
             seg_seq: locator.frame_at.seg_seq,
             position: locator.position,
@@ -159,8 +162,11 @@ impl Replay {
             | FrameKind::TruncateFrom
             | FrameKind::Vote
             | FrameKind::LogStart => {
-                let known = self.groups.get_mut(&id);
-                if !known.is_some_and(|group| group.frame(frame, payload, locator)) {
+                let is_applied = match self.groups.get_mut(&id) {
+                    Some(group) => group.apply_frame(frame, payload, locator),
+                    None => false,
+                };
+                if !is_applied {
                     self.deleted.remove(id);
                     self.damage(id, malformed);
                 }
@@ -191,9 +197,11 @@ impl Replay {
     /// If the last checkpoint already contains the replacement group, the checkpoint is newer than this record. The
     /// group then starts from the checkpoint's state instead of from an empty log.
     fn renew(&mut self, id: RaftGroupId, kind: LogKind, meta: Bytes) {
-        let taken = self.images.get(&id).filter(|image| image.meta == meta);
-        let image = taken.cloned();
-        let image = image.unwrap_or_else(|| fresh_image(id, kind, meta));
+        let image = match self.images.get(&id) {
+            Some(image) if image.meta == meta => image.clone(),
+            _ => fresh_image(id, kind, meta),
+        };
+
         self.lost.remove(&id);
         self.deleted.remove(id);
         self.groups.insert(id, RaftGroupReplay::new(image));
@@ -254,30 +262,37 @@ impl RaftGroupReplay {
         let locator = self.entries.get(&entry.index);
         // The checkpoint of a damaged group can have an applied index below the synced position.
         let end = LogIndex(self.image.applied).max(self.image.synced.next_index());
-        entry.index < end && locator.is_none_or(|it| it.matches(entry))
+        entry.index < end && locator.is_none_or(|locator| locator.matches(entry))
     }
 
     /// The last entry that the journal only refers to. The group's files were synced up to its end.
     pub(crate) fn last_reference(&self) -> Option<&Locator> {
-        self.entries.values().rfind(|it| it.segment.is_some())
+        self.entries
+            .values()
+            .rfind(|locator| locator.segment.is_some())
     }
 
     /// The entries before this index are known to be committed and synced in the group's segments.
     pub(crate) fn settled_end(&self) -> LogIndex {
-        let referenced = self.last_reference().map_or(0, |it| it.id.index.next().0);
-        LogIndex(referenced.min(self.image.applied)).max(self.image.synced.next_index())
+        let referenced_end = self
+            .last_reference()
+            .map_or(LogIndex(0), |last| last.id.index.next());
+        let committed_end = referenced_end.min(LogIndex(self.image.applied));
+        committed_end.max(self.image.synced.next_index())
     }
 
+    /// Records where an entry is, unless it has been purged or a checkpoint has synced it.
     fn add(&mut self, locator: Locator) {
-        let (image, index) = (&self.image, locator.id.index);
-        if index >= image.start.next_index().max(image.synced.next_index()) {
+        let index = locator.id.index;
+        if index >= self.image.start.next_index() && index >= self.image.synced.next_index() {
             self.entries.insert(index, locator);
         }
     }
 
     /// Applies one frame to the group. Returns `false` if the payload is malformed.
-    fn frame(&mut self, frame: &FrameHeader, payload: &[u8], locator: Locator) -> bool {
+    fn apply_frame(&mut self, frame: &FrameHeader, payload: &[u8], locator: Locator) -> bool {
         self.image.applied = self.image.applied.max(frame.applied);
+
         let index = frame.id.index;
         match frame.kind {
             FrameKind::Append => self.add(locator),
@@ -301,6 +316,7 @@ impl RaftGroupReplay {
                 let Some(position) = read_log_start(frame.id, payload) else {
                     return false;
                 };
+
                 if frame.flags & FLAG_RESET != 0 {
                     self.entries.clear();
                 }

@@ -39,6 +39,7 @@ pub(crate) fn write(
     if replay.entries.is_empty() {
         return Ok(());
     }
+
     let io = |source| OpenError::io(dir, source);
     vfs.create_dir_all(dir).map_err(io)?;
     if vfs.open(&dir.join(RESCUE_FILE), OpenMode::READ).is_ok() {
@@ -48,28 +49,40 @@ pub(crate) fn write(
     }
 
     let temporary = temporary(dir, RESCUE_FILE);
-    let copy = || {
-        let file = vfs.open(&temporary, OpenMode::CREATE)?;
-        let mut len_bytes = 0;
-        let mut bytes = Vec::new();
-        for locator in replay.entries.values() {
-            if let Some(entry) = slots.read(dir, locator)? {
-                bytes.clear();
-                entry.encode_into(&mut bytes);
-                file.write_at(&bytes, len_bytes)?;
-                len_bytes += bytes.len() as u64;
-            }
-        }
-        file.set_len(len_bytes)?;
-        file.sync_data()?;
-        vfs.rename(&temporary, &dir.join(RESCUE_FILE))
-    };
-    // An incomplete file may have filled the disk. If it cannot be removed, the next attempt overwrites it.
-    copy()
-        .inspect_err(|_| drop(vfs.remove_file(&temporary)))
-        .map_err(io)?;
+    let written = copy_entries(vfs, dir, replay, slots, &temporary)
+        .and_then(|()| vfs.rename(&temporary, &dir.join(RESCUE_FILE)));
+    if let Err(error) = written {
+        // An incomplete file may have filled the disk. If it cannot be removed, the next attempt overwrites it.
+        drop(vfs.remove_file(&temporary));
+        return Err(io(error));
+    }
 
     sync_names(vfs, dir).map_err(io)
+}
+
+/// Writes the readable entries of the group in `dir` to the file `target`, and syncs it.
+fn copy_entries(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    replay: &RaftGroupReplay,
+    slots: &SlotFiles<'_>,
+    target: &Path,
+) -> io::Result<()> {
+    let file = vfs.open(target, OpenMode::CREATE)?;
+
+    let mut len_bytes = 0;
+    let mut bytes = Vec::new();
+    for locator in replay.entries.values() {
+        if let Some(entry) = slots.read(dir, locator)? {
+            bytes.clear();
+            entry.encode_into(&mut bytes);
+            file.write_at(&bytes, len_bytes)?;
+            len_bytes += bytes.len() as u64;
+        }
+    }
+
+    file.set_len(len_bytes)?;
+    file.sync_data()
 }
 
 /// Syncs a group's folder and the two above it, because the folders may have been deleted and created again.
@@ -139,6 +152,7 @@ pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> io::Result<BTreeMap<LogIndex, E
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         Err(error) => return Err(error),
     };
+
     let mut entries = BTreeMap::new();
     while let Ok((entry, size_bytes)) = Entry::decode(&rest) {
         if !entry.verify_bodies() {

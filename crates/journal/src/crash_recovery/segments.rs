@@ -23,9 +23,10 @@ use floe_model::{LogIndex, RaftGroupId};
 
 use crate::Damage;
 use crate::LogKind;
-use crate::background::checkpoint_image::RaftGroupImage;
+use crate::background::checkpoint_image::{GrowingImage, RaftGroupImage};
 use crate::background::segment_write::note_entry;
 use crate::compacted::recovery::{RecoveredCompaction, recover_compaction};
+use crate::crash_recovery::group::continues;
 use crate::crash_recovery::replay::{Locator, RaftGroupReplay};
 use crate::crash_recovery::write_back::{write_back, write_back_all};
 use crate::io_failure::{is_out_of_space, is_read_fault};
@@ -104,6 +105,7 @@ pub(crate) fn recover_segments(
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(error),
     };
+
     let mut named: BTreeSet<(FileKind, LogIndex)> = entries
         .iter()
         .filter_map(|entry| parse_name(&entry.name))
@@ -112,9 +114,10 @@ pub(crate) fn recover_segments(
     let logs = named.iter().filter(|(kind, _)| *kind == FileKind::Log);
     let logs: Vec<LogIndex> = logs.map(|(_, index)| *index).collect();
     restore_marker(vfs, dir, replay, mode, &mut named)?;
+
     let mut suspects = Suspects::default();
     let compaction = recover_compaction(vfs, dir, &entries, image.id, mode, &mut suspects)?;
-    let mut found = Recovery {
+    let mut recovery = Recovery {
         vfs,
         dir,
         image,
@@ -132,26 +135,13 @@ pub(crate) fn recover_segments(
             .copied()
             .filter(|last| named.contains(&(FileKind::Uncommitted, *last))),
     };
-    for (nth, first_index) in logs.iter().enumerate() {
-        let next = logs.get(nth + 1);
-        if next.is_some_and(|next| *next <= image.start.next_index()) {
-            found.remove(&[*first_index])?;
-        } else if !found.take_or_skip(*first_index, next.copied())? {
-            // The files up to a reference were synced, so a crash cannot have left them incomplete.
-            let is_synced =
-                mode != RecoveryMode::AcceptLoss && found.referenced_bytes(*first_index) > 0;
-            let index = found.out.written.next_index();
-            found.refuse(is_synced, Damage::LogGap { index });
-            if found.out.damage.is_none() {
-                found.remove(&logs[nth..])?;
-            }
-            break;
-        }
-    }
-    found.check_synced_end();
-    found.take_states(&named)?;
-    found.prepare_healing(&named, &entries)?;
-    Ok(found.out)
+
+    recovery.take_segments(&logs)?;
+    recovery.check_synced_end();
+    recovery.take_states(&named)?;
+    recovery.check_start_state();
+    recovery.prepare_healing(&named, &entries)?;
+    Ok(recovery.out)
 }
 
 /// Adds the marker of an open segment that the journal refers to, if another program has deleted that empty file.
@@ -167,10 +157,12 @@ fn restore_marker(
     };
     let is_open = named.contains(&(FileKind::Log, first_index))
         && !named.contains(&(FileKind::Index, first_index));
-    if !is_open
-        || !named.insert((FileKind::Uncommitted, first_index))
-        || mode == RecoveryMode::ReadOnly
-    {
+    if !is_open {
+        return Ok(());
+    }
+
+    let was_missing = named.insert((FileKind::Uncommitted, first_index));
+    if !was_missing || mode == RecoveryMode::ReadOnly {
         return Ok(());
     }
 
@@ -182,6 +174,7 @@ fn restore_marker(
     }
 }
 
+/// The recovery of one group's files, which adds them to `out` in the order of the log.
 struct Recovery<'a> {
     vfs: &'a dyn Vfs,
     dir: &'a Path,
@@ -197,6 +190,33 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
+    /// Adds the segments with the first indexes `logs`, up to the first one that does not continue the log.
+    fn take_segments(&mut self, logs: &[LogIndex]) -> io::Result<()> {
+        for (nth, &first_index) in logs.iter().enumerate() {
+            let next = logs.get(nth + 1).copied();
+            let is_purged = next.is_some_and(|next| next <= self.image.start.next_index());
+            if is_purged {
+                self.remove(&[first_index])?;
+                continue;
+            }
+            if self.take_or_skip(first_index, next)? {
+                continue;
+            }
+
+            // The files up to a reference were synced, so a crash cannot have left them incomplete.
+            let is_synced =
+                self.mode != RecoveryMode::AcceptLoss && self.referenced_bytes(first_index) > 0;
+            let index = self.out.written.next_index();
+            self.note_damage_if(is_synced, Damage::LogGap { index });
+
+            if self.out.damage.is_none() {
+                self.remove(&logs[nth..])?;
+            }
+            break;
+        }
+        Ok(())
+    }
+
     /// How many bytes of a segment precede the end of the last entry that the journal refers to.
     fn referenced_bytes(&self, first_index: LogIndex) -> u64 {
         match self.last_reference {
@@ -212,6 +232,7 @@ impl Recovery<'_> {
         if self.out.is_untrimmed || !self.may_write() {
             return Ok(());
         }
+
         file.set_len(meta.len_bytes)?;
         // Sync the truncation now, because the segment may be closed without ever being written and synced again.
         file.sync_data()
@@ -221,49 +242,46 @@ impl Recovery<'_> {
         self.mode != RecoveryMode::ReadOnly
     }
 
+    /// Removes the segments with the first indexes `logs`, unless the recovery is read-only.
     fn remove(&self, logs: &[LogIndex]) -> io::Result<()> {
-        for index in logs.iter().filter(|_| self.may_write()) {
+        if !self.may_write() || logs.is_empty() {
+            return Ok(());
+        }
+
+        for index in logs {
             for kind in [FileKind::Log, FileKind::Index] {
-                match self
-                    .vfs
-                    .remove_file(&self.dir.join(file_name(*index, kind)))
-                {
+                let path = self.dir.join(file_name(*index, kind));
+                match self.vfs.remove_file(&path) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                     _ => {}
                 }
             }
         }
-        if self.may_write() && !logs.is_empty() {
-            // Make the removal durable, so that a power failure cannot restore stale files next to
-            // new ones.
-            self.vfs.sync_dir(self.dir)?;
-        }
-        Ok(())
+
+        // Make the removal durable, so that a power failure cannot restore stale files next to new ones.
+        self.vfs.sync_dir(self.dir)
     }
 
     /// Validates the next segment and adds it to the result. Returns `false` if this segment and
     /// all later ones must be ignored.
     fn take_segment(&mut self, first_index: LogIndex) -> io::Result<bool> {
-        let growing = self.image.growing.as_ref();
-        let (start, synced) = (
-            self.image.start.next_index(),
-            self.image.synced.next_index(),
-        );
-        let strict = self.mode != RecoveryMode::AcceptLoss;
-        let growing = growing.filter(|growing| strict && growing.first_index == first_index);
+        let start = self.image.start.next_index();
+        let synced = self.image.synced.next_index();
+        let is_strict = self.mode != RecoveryMode::AcceptLoss;
+
+        // The checkpoint describes the synced part of the segment that was active at the time.
+        let growing = match &self.image.growing {
+            Some(growing) if is_strict && growing.first_index == first_index => Some(growing),
+            _ => None,
+        };
+
         // If the log start is at or beyond the position that the last checkpoint synced, any file may be
         // incomplete. A snapshot installation or a purge may have left files that were never fully synced.
-        let promised = strict && start < synced;
-        let trusted = promised && (growing.is_some() || first_index < synced);
-        let path = self.dir.join(file_name(first_index, FileKind::Log));
-        let mode = if self.may_write() {
-            OpenMode::WRITE
-        } else {
-            OpenMode::READ
-        };
-        let file = self.vfs.open(&path, mode)?;
+        let was_synced = is_strict && start < synced && (growing.is_some() || first_index < synced);
+        let must_be_whole = was_synced && growing.is_none();
+
+        let file = self.open_segment(first_index)?;
         let len_bytes = file.len_bytes()?;
-        let must_be_whole = trusted && growing.is_none();
         if self.may_write() && !must_be_whole {
             // Rewrite the unsynced bytes before validating them, which makes their pages dirty. The kernel may drop
             // clean pages from the page cache between two reads, but it keeps dirty pages.
@@ -271,44 +289,43 @@ impl Recovery<'_> {
             let from = from.max(self.referenced_bytes(first_index));
             write_back(&*file, from..len_bytes)?;
         }
-        let first = read_first(&*file, self.image.id, first_index)?;
-        let Some(first) = first else {
-            return Ok(self.refuse(trusted, Damage::Checksum { position: 0 }));
+
+        let Some(first) = read_first(&*file, self.image.id, first_index)? else {
+            self.note_damage_if(was_synced, Damage::Checksum { position: 0 });
+            return Ok(false);
         };
-        let expected = self.out.list.last().map(|last| last.end);
-        let continues = match expected {
-            Some(end) => end.id == first.id,
-            None => first_index <= self.image.start.next_index(),
+        let continues_log = match self.out.list.last() {
+            Some(previous) => previous.end.id == first.id,
+            None => first_index <= start,
         };
-        if !continues {
+        if !continues_log {
             let index = self.out.written.next_index();
-            return Ok(self.refuse(trusted, Damage::LogGap { index }));
+            self.note_damage_if(was_synced, Damage::LogGap { index });
+            return Ok(false);
         }
+
+        // What the checkpoint or the index file describes need not be scanned.
         let mut meta = SegmentMeta::empty(first);
         if let Some(growing) = growing {
-            meta.end = self.image.synced;
-            meta.len_bytes = growing.len_bytes;
-            meta.control_bytes = growing.control_bytes;
-            meta.index = Some(SparseIndex::from_last_points(
-                SEGMENT_HEADER_BYTES..growing.len_bytes,
-                &growing.last_points,
-            ));
-            meta.max_timestamp_ms = growing.max_timestamp_ms;
-            self.push_terms(&growing.terms);
+            self.take_checkpointed_part(&mut meta, growing);
             if len_bytes < growing.len_bytes {
                 let position = len_bytes;
-                return Ok(self.refuse(trusted, Damage::Checksum { position }));
+                self.note_damage_if(was_synced, Damage::Checksum { position });
+                return Ok(false);
             }
-        } else if trusted && self.take_summary(&mut meta, len_bytes)? {
+        } else if was_synced && self.take_summary(&mut meta, len_bytes)? {
             self.push(meta);
             return Ok(true);
         }
+
         let whole = self.scan_past_holes(&file, &mut meta, len_bytes)?;
         if must_be_whole && !whole {
             let position = meta.len_bytes;
             self.push(meta);
-            return Ok(self.refuse(true, Damage::Checksum { position }));
+            self.out.damage.get_or_insert(Damage::Checksum { position });
+            return Ok(false);
         }
+
         // A marked file can look whole because of a truncation that an earlier process did not sync.
         if !whole || self.marked == Some(first_index) {
             self.trim(&*file, &meta)?;
@@ -319,6 +336,30 @@ impl Recovery<'_> {
         }
         self.push(meta);
         Ok(true)
+    }
+
+    fn open_segment(&self, first_index: LogIndex) -> io::Result<Arc<dyn VfsFile>> {
+        let path = self.dir.join(file_name(first_index, FileKind::Log));
+        let mode = if self.may_write() {
+            OpenMode::WRITE
+        } else {
+            OpenMode::READ
+        };
+        self.vfs.open(&path, mode)
+    }
+
+    /// Extends `meta` over the part of its segment that the last checkpoint synced.
+    fn take_checkpointed_part(&mut self, meta: &mut SegmentMeta, growing: &GrowingImage) {
+        meta.end = self.image.synced;
+        meta.len_bytes = growing.len_bytes;
+        meta.control_bytes = growing.control_bytes;
+        meta.index = Some(SparseIndex::from_last_points(
+            SEGMENT_HEADER_BYTES..growing.len_bytes,
+            &growing.last_points,
+        ));
+        meta.max_timestamp_ms = growing.max_timestamp_ms;
+
+        self.push_terms(&growing.terms);
     }
 
     fn push(&mut self, meta: SegmentMeta) {
@@ -337,11 +378,11 @@ impl Recovery<'_> {
         }
     }
 
-    fn refuse(&mut self, trusted: bool, damage: Damage) -> bool {
-        if trusted {
+    /// Marks the group as damaged if the invalid data `was_synced`. Otherwise a crash explains it.
+    fn note_damage_if(&mut self, was_synced: bool, damage: Damage) {
+        if was_synced {
             self.out.damage.get_or_insert(damage);
         }
-        false
     }
 
     /// Fills in `meta` from the summary in the segment's index file. Returns `false` if the index
@@ -355,12 +396,14 @@ impl Recovery<'_> {
             Err(error) if self.mode.heals(&error) => return Ok(false),
             Err(error) => return Err(error),
         };
+
         let Some((summary, _)) = decode_summary(self.image.id, &bytes) else {
             return Ok(false);
         };
         if summary.first_index != first_index || summary.log_len != len_bytes {
             return Ok(false);
         }
+
         self.push_terms(&summary.terms);
         meta.end = summary.end;
         meta.len_bytes = len_bytes;
@@ -385,21 +428,21 @@ impl Recovery<'_> {
         let range = meta.len_bytes..len_bytes;
         // Below this index, an entry differs from the journal only if a repair has given it a gap.
         let settled_end = self.replay.settled_end();
+
         let scanned = scan(&**file, range, |entry, _| {
-            let last_term = meta.end.id.map_or(entry.term, |id| id.term);
-            let continues = entry.index == meta.end.next_index()
-                && entry.term >= last_term
-                && entry.verify_offsets(meta.end.next_offset).is_ok();
-            if !continues
-                || (is_marked && entry.index >= settled_end && !self.replay.is_committed(&entry))
+            let may_be_uncommitted = is_marked && entry.index >= settled_end;
+            if !continues(&meta.end, &entry)
+                || (may_be_uncommitted && !self.replay.is_committed(&entry))
             {
                 broken = true;
                 return ControlFlow::Break(());
             }
+
             terms.push(entry.index, entry.term);
             note_entry(meta, &entry);
             ControlFlow::Continue(())
         });
+
         match scanned {
             Ok(_) => Ok(!broken),
             Err(ScanError::Damage(_)) => Ok(false),
@@ -417,6 +460,7 @@ impl Recovery<'_> {
             self.out.written = image.start;
             self.out.list.clear();
         }
+
         if self.mode != RecoveryMode::AcceptLoss && self.out.written.next_index() < needed {
             let index = self.out.written.next_index();
             self.out.damage.get_or_insert(Damage::LogGap { index });
@@ -437,12 +481,14 @@ impl Recovery<'_> {
                 _ => {}
             }
         }
+
         match state_file::read(self.vfs, &path, self.image.id) {
             Err(error) if self.mode.heals(&error) => Ok(None),
             read => Ok(read?.map(|(position, _)| position)),
         }
     }
 
+    /// Adds the positions of the usable state files, and removes those that a crash has torn.
     fn take_states(&mut self, named: &BTreeSet<(FileKind, LogIndex)>) -> io::Result<()> {
         let boundaries: Vec<LogPosition> = self
             .out
@@ -451,23 +497,23 @@ impl Recovery<'_> {
             .flat_map(|segment| [segment.first, segment.end])
             .chain([self.image.start])
             .collect();
+
+        let is_data = self.image.kind == LogKind::Data;
         let files = named.iter().filter(|(kind, _)| *kind == FileKind::State);
         for (_, index) in files {
             let boundary = boundaries.iter().find(|at| at.next_index() == *index);
             // A snapshot file is written after the last entry that it covers, so the file can be unsynced even if
             // that entry is synced.
             let unsynced = *index >= self.image.synced.next_index();
-            let torn_perhaps = |index: LogIndex| {
-                let image = self.image;
-                unsynced && image.kind == LogKind::Data && index > image.start.next_index()
-            };
             let position = match boundary {
-                Some(at) if self.image.kind == LogKind::Data && !unsynced => Some(*at),
+                Some(at) if is_data && !unsynced => Some(*at),
                 _ => self.read_state(*index, unsynced)?,
             };
+
+            let may_be_torn = unsynced && is_data && *index > self.image.start.next_index();
             match position.filter(|position| position.next_index() == *index) {
                 Some(position) => self.out.states.push(position),
-                None if torn_perhaps(*index) && self.may_write() => {
+                None if may_be_torn && self.may_write() => {
                     // The snapshot file is torn, or reflects entries that were lost in a crash. Remove the file
                     // now. Once later entries are synced, a future recovery would trust the file without reading
                     // it.
@@ -478,21 +524,29 @@ impl Recovery<'_> {
                 None => {}
             }
         }
+        Ok(())
+    }
+
+    /// Checks that a state file covers the purged entries. A missing one is left to the healer, or else is damage.
+    fn check_start_state(&mut self) {
         let start = self.image.start.next_index();
-        let covered = self
+        let is_covered = self
             .out
             .states
             .iter()
             .any(|state| state.next_index() >= start);
-        if start > LogIndex(0) && !covered && self.mode == RecoveryMode::Healing {
+        if start == LogIndex(0) || is_covered {
+            return;
+        }
+
+        if self.mode == RecoveryMode::Healing {
             self.out.states.push(self.image.start);
             self.out.suspects.add(GroupFile::State(start));
-        } else if start > LogIndex(0) && !covered {
+        } else {
             self.out
                 .damage
                 .get_or_insert(Damage::StateMissing { index: start });
         }
-        Ok(())
     }
 }
 
@@ -505,7 +559,9 @@ fn read_first(
 ) -> io::Result<Option<LogPosition>> {
     let mut bytes = [0; SEGMENT_HEADER_BYTES as usize];
     let read = file.read_at(&mut bytes, 0)?;
-    let header = decode_header(&bytes[..read]);
-    let ours = header.filter(|(id, first)| *id == group && first.next_index() == first_index);
-    Ok(ours.map(|(_, first)| first))
+
+    match decode_header(&bytes[..read]) {
+        Some((id, first)) if id == group && first.next_index() == first_index => Ok(Some(first)),
+        _ => Ok(None),
+    }
 }

@@ -44,9 +44,10 @@ pub(super) fn should_spill(vfs: &dyn Vfs, config: &JournalConfig, replay: &Repla
 
     // A backlog that waited for disk space has fitted in memory before.
     let free_bytes = vfs.available_bytes(&config.dir);
-    match free_bytes.is_ok_and(|free| free < size_bytes + config.disk_reserve_bytes) {
-        true => size_bytes > config.tail_bytes,
-        false => size_bytes > config.tail_bytes / 4,
+    if free_bytes.is_ok_and(|free| free < size_bytes + config.disk_reserve_bytes) {
+        size_bytes > config.tail_bytes
+    } else {
+        size_bytes > config.tail_bytes / 4
     }
 }
 
@@ -71,6 +72,7 @@ pub(super) fn spill(
     }
 }
 
+/// Reads the next committed entries after `end` from the journal.
 fn read_chunk(
     mut end: LogPosition,
     dir: &Path,
@@ -98,6 +100,7 @@ fn read_chunk(
     Ok(entries)
 }
 
+/// Appends `entries` to the active segment, which is created if there is none.
 fn write_chunk(
     state: &mut LogState,
     vfs: &dyn Vfs,

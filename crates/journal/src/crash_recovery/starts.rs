@@ -135,10 +135,11 @@ impl StartHistory {
 
     /// Merges the oldest ranges. The controller must have accepted the current start.
     pub fn trim(&mut self) {
-        self.ranges
-            .drain(..self.ranges.len().saturating_sub(RANGES_KEPT));
-        if let Some(oldest) = self.ranges.first_mut() {
-            oldest.0 = Incarnation(0);
+        let excess = self.ranges.len().saturating_sub(RANGES_KEPT);
+        self.ranges.drain(..excess);
+
+        if let Some((first, _)) = self.ranges.first_mut() {
+            *first = Incarnation(0);
         }
     }
 
@@ -156,9 +157,10 @@ impl StartHistory {
         if !self.remembers(previous) {
             self.cover_up_to(previous);
         }
+
         let start = Incarnation(self.newest().0.saturating_add(step));
         match self.ranges.get_mut(RANGES_MAX - 1) {
-            Some(newest) => newest.1 = start,
+            Some((_, last)) => *last = start,
             None => self.ranges.push((start, start)),
         }
         start
@@ -174,11 +176,15 @@ impl StartHistory {
         out.put_u64_le(self.outdated_below.0);
         out.put_u32_le(count(self.ranges.len()));
         out.put_u32_le(count(self.kept.len()));
+
         for (first, last) in &self.ranges {
             out.put_u64_le(first.0);
             out.put_u64_le(last.0);
         }
-        self.kept.iter().for_each(|id| out.put_u64_le(id.0));
+        for replica in &self.kept {
+            out.put_u64_le(replica.0);
+        }
+
         out.put_u32_le(crc32c::crc32c(&out));
         out
     }
@@ -192,41 +198,58 @@ impl StartHistory {
         if !is_intact {
             return None;
         }
+
+        // Two reserved bytes precede the id of the disk.
         fields = fields.get(2..)?.strip_prefix(&disk.0)?;
         let outdated_below = ReplicaId(fields.try_get_u64_le().ok()?);
-        let (ranges, kept) = (fields.try_get_u32_le().ok()?, fields.try_get_u32_le().ok()?);
-        let mut number = || fields.try_get_u64_le().ok();
-        let ranges = (0..ranges).map(|_| Some((Incarnation(number()?), Incarnation(number()?))));
-        let ranges = ranges.collect::<Option<_>>()?;
-        let kept = (0..kept).map(|_| number().map(ReplicaId));
+        let range_count = fields.try_get_u32_le().ok()?;
+        let kept_count = fields.try_get_u32_le().ok()?;
+
+        let mut ranges = Vec::new();
+        for _ in 0..range_count {
+            let first = Incarnation(fields.try_get_u64_le().ok()?);
+            let last = Incarnation(fields.try_get_u64_le().ok()?);
+            ranges.push((first, last));
+        }
+
+        let mut kept = BTreeSet::new();
+        for _ in 0..kept_count {
+            kept.insert(ReplicaId(fields.try_get_u64_le().ok()?));
+        }
+
         Some(Self {
             ranges,
             outdated_below,
-            kept: kept.collect::<Option<_>>()?,
+            kept,
         })
     }
 
     /// Reads the file, or its copy if it is damaged. The history is empty if the file is missing or both are damaged.
     pub(crate) fn read(vfs: &dyn Vfs, dir: &Path, disk: NodeUuid) -> Result<Self, OpenError> {
         let path = dir.join(STARTS);
-        let copy = || Self::decode(&read_whole(vfs, &dir.join(COPY)).ok()?, disk);
-        match read_whole(vfs, &path) {
-            Ok(bytes) => Ok(Self::decode(&bytes, disk).or_else(copy).unwrap_or_else(|| {
-                tracing::warn!(path = %path.display(), "the list of starts is damaged; an earlier restore of this disk can no longer be detected");
-                Self::default()
-            })),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => copy().ok_or_else(|| OpenError::io(path, error)),
+        let read_copy = || Self::decode(&read_whole(vfs, &dir.join(COPY)).ok()?, disk);
+        let bytes = match read_whole(vfs, &path) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
+            Err(error) => return read_copy().ok_or_else(|| OpenError::io(path, error)),
+        };
+
+        let history = Self::decode(&bytes, disk).or_else(read_copy);
+        if history.is_none() {
+            tracing::warn!(path = %path.display(), "the list of starts is damaged; an earlier restore of this disk can no longer be detected");
         }
+        Ok(history.unwrap_or_default())
     }
 
     /// Durably replaces the file, reserves space for its next version, and updates the copy.
     pub(crate) fn write(&self, vfs: &dyn Vfs, dir: &Path, disk: NodeUuid) -> Result<(), IoFailure> {
         let bytes = self.encode(disk);
         replace_file(vfs, dir, STARTS, &bytes)?;
+
         let spare = vfs.open(&temporary(dir, STARTS), OpenMode::CREATE);
         // Without the reserved space, the next write simply needs free space.
         drop(spare.and_then(|spare| spare.write_at(&vec![0; bytes.len() + SPARE_BYTES], 0)));
+
         // A node must start on a full disk. An earlier copy is like a file that an older release has not updated.
         drop(replace_file(vfs, dir, COPY, &bytes));
         Ok(())
@@ -236,16 +259,16 @@ impl StartHistory {
 /// The `starts` file of a running store, with a cached copy of its contents.
 pub(crate) struct StartsFile {
     /// The lock is never held during I/O.
-    now: Mutex<Arc<StartHistory>>,
+    cached: Mutex<Arc<StartHistory>>,
     /// Held while the file is written.
-    turn: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 impl StartsFile {
     pub(crate) fn new(history: StartHistory) -> Self {
         Self {
-            now: Mutex::new(Arc::new(history)),
-            turn: Mutex::new(()),
+            cached: Mutex::new(Arc::new(history)),
+            write_lock: Mutex::new(()),
         }
     }
 
@@ -255,12 +278,12 @@ impl StartsFile {
         node: &Node,
         change: impl FnOnce(&mut StartHistory),
     ) -> Result<(), IoFailure> {
-        let _turn = self.turn.lock();
-        let mut history = StartHistory::clone(&self.now.lock());
+        let _writing = self.write_lock.lock();
+        let mut history = StartHistory::clone(&self.cached.lock());
         change(&mut history);
 
         history.write(&*node.vfs, &node.config.dir, node.node_uuid)?;
-        *self.now.lock() = Arc::new(history);
+        *self.cached.lock() = Arc::new(history);
         Ok(())
     }
 }
@@ -269,7 +292,7 @@ impl Journal {
     /// The starts that this disk remembers, including the current one.
     #[must_use]
     pub fn starts(&self) -> Arc<StartHistory> {
-        self.node().starts.now.lock().clone()
+        self.node().starts.cached.lock().clone()
     }
 
     /// Changes the history. The change becomes visible once it is durable.

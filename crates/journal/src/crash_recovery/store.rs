@@ -31,7 +31,7 @@ use crate::crash_recovery::journal_scan::{
 use crate::crash_recovery::replay::{Locator, Replay};
 use crate::crash_recovery::segments::RecoveryMode;
 use crate::crash_recovery::spill::should_spill;
-use crate::crash_recovery::write_back::keep;
+use crate::crash_recovery::write_back::rewrite_and_sync;
 use crate::log::deleted::DeletedGroups;
 use crate::log::state::LogState;
 use crate::node_meta::{JournalExtent, NodeMeta};
@@ -95,11 +95,12 @@ pub(crate) fn recover(
 ) -> Result<RecoveredStore, OpenError> {
     let dir = &config.dir;
     let mut journal = replay_journal(vfs, dir, meta, mode)?;
+
     // A missing journal segment may have held Raft votes, so it is unsafe to run any group. Only a repair
     // (`AcceptLoss`) may continue, and only if a checkpoint exists. Without a checkpoint, even the list of groups
     // is lost.
-    let is_given_up = mode == RecoveryMode::AcceptLoss && journal.generation > 0;
-    if !is_given_up {
+    let accepts_missing_segments = mode == RecoveryMode::AcceptLoss && journal.generation > 0;
+    if !accepts_missing_segments {
         journal.check_complete(dir)?;
     }
     make_durable(vfs, dir, &journal)?;
@@ -112,6 +113,7 @@ pub(crate) fn recover(
 
     let spills = !is_repair && should_spill(vfs, config, &journal.replay);
     let groups = recover_groups(vfs, dir, &mut journal, mode, spills)?;
+
     let next_slot = journal
         .files
         .iter()
@@ -119,10 +121,12 @@ pub(crate) fn recover(
         .max()
         .unwrap_or(0);
     let (sealed, free) = sort_files(vfs, &mut journal, config.journal_segment_bytes)?;
-    let leftover = leftover(vfs, dir, &journal.replay);
+    let leftover = leftover(vfs, dir, &journal.replay)
+        .map_err(|source| OpenError::io(groups_dir(dir), source))?;
+
     Ok(RecoveredStore {
         groups,
-        leftover: leftover.map_err(|source| OpenError::io(groups_dir(dir), source))?,
+        leftover,
         deleted: journal.replay.deleted,
         covered: journal.replay.covered,
         lost: journal.replay.lost,
@@ -147,25 +151,26 @@ fn recover_groups(
         .into_iter()
         .collect();
     let slots = SlotFiles::new(vfs, &journal.files);
+
     let states = Mutex::new(BTreeMap::new());
     vfs.run_overlapped(replays.len(), &|nth| {
         let (id, replay) = &replays[nth];
         let state = recover_group(vfs, &group_dir(dir, *id), replay, &slots, mode, spills);
         states.lock().insert(nth, state);
     });
-    let recovered = replays.into_iter().zip(states.into_inner().into_values());
-    recovered
-        .map(|((id, replay), state)| {
-            let state = state?;
-            Ok(RecoveredRaftGroup {
-                id,
-                kind: replay.image.kind,
-                meta: replay.image.meta,
-                unsynced: unsynced_files(&state),
-                state,
-            })
-        })
-        .collect()
+
+    let mut groups = Vec::new();
+    for ((id, replay), state) in replays.into_iter().zip(states.into_inner().into_values()) {
+        let state = state?;
+        groups.push(RecoveredRaftGroup {
+            id,
+            kind: replay.image.kind,
+            meta: replay.image.meta,
+            unsynced: unsynced_files(&state),
+            state,
+        });
+    }
+    Ok(groups)
 }
 
 /// Loads the last checkpoint and replays the journal on top of it. Does not change the contents of any file.
@@ -176,10 +181,11 @@ pub(crate) fn replay_journal(
     mode: RecoveryMode,
 ) -> Result<JournalReplay, OpenError> {
     let (image, image_bytes) = newest_image(vfs, dir)?;
-    let (generation, image_seq) = (image.generation, image.scan_from_seq.max(1));
+    let generation = image.generation;
+    let image_seq = image.scan_from_seq.max(1);
     let meta = meta.reaching(image.covered);
-    let node_uuid = meta.identity.node_uuid;
-    let listed = list_files(vfs, &journal_dir(dir), node_uuid, image_seq);
+
+    let listed = list_files(vfs, &journal_dir(dir), meta.identity.node_uuid, image_seq);
     let files = listed.map_err(|error| match error {
         ListError::Io(path, error) => OpenError::io(path, error),
         ListError::Newer(path, found) => OpenError::NewerFormat {
@@ -188,6 +194,7 @@ pub(crate) fn replay_journal(
             supported: JOURNAL_VERSION,
         },
     })?;
+
     let mut journal = JournalReplay {
         replay: Replay::new(image),
         files: Vec::new(),
@@ -203,6 +210,7 @@ pub(crate) fn replay_journal(
         scan_from_seq: image_seq,
         entries: BTreeMap::new(),
     };
+
     let live = in_order(&files);
     let mut prev_crc = None;
     // All segments share one buffer, because touching new memory takes longer than reading into it.
@@ -212,24 +220,25 @@ pub(crate) fn replay_journal(
             journal.lose_segment();
             prev_crc = None;
         }
-        let next = live.get(nth + 1).map(|(_, next)| next);
-        let next = next.filter(|next| next.seg_seq == header.seg_seq + 1);
-        let next_lsn = next.map(|next| next.first_lsn);
-        let read = read_segment(
-            vfs,
-            file,
-            mode,
-            journal.obsolete_bytes(header.seg_seq),
-            &mut bytes,
-        );
-        read.map_err(|error| OpenError::io(&file.path, error))?;
-        let is_noted = header.seg_seq == u64::from(meta.journal_seq);
-        let extent = match is_noted {
-            true => meta.journal_extent,
-            false => JournalExtent::default(),
+
+        let obsolete_bytes = journal.obsolete_bytes(header.seg_seq);
+        read_segment(vfs, file, mode, obsolete_bytes, &mut bytes)
+            .map_err(|error| OpenError::io(&file.path, error))?;
+
+        // The following segment, or `node.meta`, shows how far this one must reach.
+        let next_lsn = match live.get(nth + 1) {
+            Some((_, next)) if next.seg_seq == header.seg_seq + 1 => Some(next.first_lsn),
+            _ => None,
         };
-        prev_crc = journal.take_segment(bytes.as_slice(), file, header, next_lsn, extent, prev_crc);
+        let extent = if header.seg_seq == u64::from(meta.journal_seq) {
+            meta.journal_extent
+        } else {
+            JournalExtent::default()
+        };
+        prev_crc =
+            journal.replay_segment(bytes.as_slice(), file, header, next_lsn, extent, prev_crc);
     }
+
     if journal.end.next_seg_seq <= u64::from(meta.journal_seq) {
         journal.lose_segment();
     }
@@ -270,7 +279,7 @@ impl JournalReplay {
     }
 
     /// Replays one journal segment, and returns the CRC of the segment's last bundle.
-    fn take_segment(
+    fn replay_segment(
         &mut self,
         bytes: &[u8],
         file: &JournalFile,
@@ -282,7 +291,9 @@ impl JournalReplay {
         let highest = self.entries.entry(header.seg_seq).or_default();
         let replay = &mut self.replay;
         let at = |offset_bytes| JournalPosition::new(header.seg_seq, offset_bytes);
-        let take = |found: ScanItem<'_>| match found {
+
+        let apply = |found: ScanItem<'_>| match found {
+            // The checkpoint has made this frame obsolete.
             ScanItem::Frame(frame, _, position) | ScanItem::DamagedFrame(frame, _, position)
                 if at(position) < replay.start_of(frame.group) => {}
             ScanItem::Frame(frame, payload, position) => {
@@ -299,12 +310,12 @@ impl JournalReplay {
                     let highest = highest.entry(frame.group).or_default();
                     *highest = frame.id.index.max(*highest);
                 }
-                replay.frame(frame, payload, locator);
+                replay.apply_frame(frame, payload, locator);
             }
             ScanItem::DamagedFrame(frame, damage, _) => replay.damage(frame.group, damage),
             ScanItem::DamagedStretch(damage, end) => replay.damage_before(at(end), damage),
         };
-        let scanned = scan_segment(bytes, header, next_lsn, extent, prev_crc, take);
+        let scanned = scan_segment(bytes, header, next_lsn, extent, prev_crc, apply);
 
         let used_bytes = JOURNAL_BLOCK_BYTES as u64 + scanned.lsn - header.first_lsn;
         let is_whole = file.len_bytes == u64::from(header.segment_bytes);
@@ -331,13 +342,14 @@ fn read_segment(
     if mode == RecoveryMode::ReadOnly {
         return Ok(());
     }
+
     let (opened, direct) = open_for_writing(vfs, &file.path)?;
     if !direct {
         // Use the header bytes that were read when the journal files were listed. Recovery already depends on those
         // bytes, and the page cache may have dropped them since.
         bytes.pad_to(bytes.len().max(file.start.len()));
         bytes.bytes_from(0)[..file.start.len()].copy_from_slice(&file.start);
-        keep(&*opened, bytes.as_slice())?;
+        rewrite_and_sync(&*opened, bytes.as_slice())?;
     }
     Ok(())
 }
@@ -346,6 +358,7 @@ fn read_segment(
 fn newest_image(vfs: &dyn Vfs, dir: &Path) -> Result<(CheckpointImage, Bytes), OpenError> {
     let mut newest = CheckpointImage::default();
     let mut newest_bytes = Bytes::new();
+
     for generation in 0..2 {
         let path = image_path(dir, generation);
         let bytes = match crate::segment::state_file::read_whole(vfs, &path) {
@@ -353,6 +366,7 @@ fn newest_image(vfs: &dyn Vfs, dir: &Path) -> Result<(CheckpointImage, Bytes), O
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(OpenError::io(path, error)),
         };
+
         match CheckpointImage::decode(&bytes) {
             Ok(image) if image.generation >= newest.generation => {
                 newest = image;
@@ -378,15 +392,17 @@ fn newest_image(vfs: &dyn Vfs, dir: &Path) -> Result<(CheckpointImage, Bytes), O
 fn make_durable(vfs: &dyn Vfs, dir: &Path, journal: &JournalReplay) -> Result<(), OpenError> {
     if journal.generation > 0 {
         let path = image_path(dir, journal.generation);
-        let file = vfs.open(&path, OpenMode::WRITE);
-        let kept = file.and_then(|file| keep(&*file, &journal.image_bytes));
-        kept.map_err(|error| OpenError::io(path, error))?;
+        vfs.open(&path, OpenMode::WRITE)
+            .and_then(|file| rewrite_and_sync(&*file, &journal.image_bytes))
+            .map_err(|error| OpenError::io(path, error))?;
     }
+
     // An unused file counts as preallocated from now on, so its length must be durable too.
     for JournalFile { path, .. } in &journal.files {
         let synced = open_for_writing(vfs, path).and_then(|(file, _)| file.sync_data());
         synced.map_err(|error| OpenError::io(path, error))?;
     }
+
     for dir in [dir.to_owned(), journal_dir(dir), groups_dir(dir)] {
         let synced = vfs.sync_dir(&dir);
         synced.map_err(|error| OpenError::io(dir, error))?;
@@ -403,21 +419,23 @@ fn sort_files(
 ) -> Result<(VecDeque<SealedSegment>, VecDeque<FreeSegment>), OpenError> {
     let mut sealed = BTreeMap::new();
     let mut free = VecDeque::new();
+
     for file in &journal.files {
-        let whole = file.len_bytes == segment_bytes;
-        if file.header.is_none() && !whole {
-            let removed = vfs.remove_file(&file.path);
-            removed.map_err(|error| OpenError::io(&file.path, error))?;
+        let io = |error| OpenError::io(&file.path, error);
+        let is_full_size = file.len_bytes == segment_bytes;
+        if file.header.is_none() && !is_full_size {
+            vfs.remove_file(&file.path).map_err(io)?;
             continue;
         }
-        let opened = open_for_writing(vfs, &file.path);
-        let (opened, direct) = opened.map_err(|error| OpenError::io(&file.path, error))?;
+
+        let (opened, direct) = open_for_writing(vfs, &file.path).map_err(io)?;
         let segment = FreeSegment {
             slot: file.slot,
             file: opened,
             direct,
-            prewritten: whole,
+            prewritten: is_full_size,
         };
+
         match file.header {
             Some(header) => {
                 let entries = journal.entries.remove(&header.seg_seq).unwrap_or_default();

@@ -23,6 +23,7 @@ const BLOCK_BYTES_MIN: u64 = 512;
 pub(crate) fn write_back(file: &dyn VfsFile, range: Range<u64>) -> io::Result<()> {
     let mut at = range.start;
     let mut chunk = Vec::new();
+
     while at < range.end {
         let len = (range.end - at).min(CHUNK_BYTES);
         chunk.resize(usize::try_from(len).map_err(io::Error::other)?, 0);
@@ -30,6 +31,7 @@ pub(crate) fn write_back(file: &dyn VfsFile, range: Range<u64>) -> io::Result<()
         if read == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         match file.write_at(&chunk[..read], at) {
             Err(error) if is_out_of_space(&error) => write_around_holes(file, &chunk[..read], at)?,
             written => written?,
@@ -63,7 +65,7 @@ pub(crate) fn write_back_all(vfs: &dyn Vfs, path: &Path) -> io::Result<Arc<dyn V
 
 /// Writes `bytes` to the start of the file and syncs the file. The caller passes bytes that it read from there
 /// earlier. Reading the file again could return older data, because the kernel may have dropped the cached pages.
-pub(crate) fn keep(file: &dyn VfsFile, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn rewrite_and_sync(file: &dyn VfsFile, bytes: &[u8]) -> io::Result<()> {
     file.write_at(bytes, 0)?;
     file.sync_data()
 }

@@ -155,6 +155,7 @@ impl RaftGroupCore {
         }
         node.budget.appended(charged_bytes);
         let refused = node.queue.push(frames);
+        state.check_invariants();
         drop(state);
         refuse(&node, refused);
         node.budget.evict_if_over_limit();
@@ -362,6 +363,7 @@ impl RaftGroupCore {
             | FrameBody::Delete
             | FrameBody::Nothing => {}
         }
+        state.check_invariants();
         let push = state.enter_write_queue();
         drop(state);
         if push {
@@ -383,6 +385,7 @@ impl RaftGroupCore {
         let Some(committed_bytes) = state.apply(id, self.kind, &node.config, capture) else {
             return;
         };
+        state.check_invariants();
         let offset = state.applied.next_offset;
         let push = state.enter_write_queue();
         drop(state);
@@ -423,6 +426,7 @@ impl RaftGroupCore {
         let mut state = self.state.lock();
         state.check_writable()?;
         let freed_bytes = state.truncate_from(index)?;
+        state.check_invariants();
         state.structural_in_flight += 1;
         let refused =
             self.push_frame_locked(&node, &state, FrameBody::TruncateFrom(index), 0, None);
@@ -469,6 +473,7 @@ impl RaftGroupCore {
         let freed_bytes = state.tail.drop_front(written.index, share_bytes);
         let more = freed_bytes > 0 && state.tail.front().next_index() <= written.index;
         state.in_eviction_queue = more;
+        state.check_invariants();
         (freed_bytes, more)
     }
 

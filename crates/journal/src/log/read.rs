@@ -26,6 +26,7 @@ use crate::segment::reader::CHUNK_BYTES;
 use crate::{ReadError, SegmentInfo};
 
 impl RaftGroupCore {
+    /// Reads the first entries of `range` that fit into `max_bytes`, and at least one.
     pub(crate) async fn read_entries(
         self: &Arc<Self>,
         range: Range<LogIndex>,
@@ -34,6 +35,8 @@ impl RaftGroupCore {
         if range.is_empty() {
             return Ok(Vec::new());
         }
+
+        // A cold read returns `None` if its segment has changed meanwhile. It is then planned again.
         loop {
             let cold = {
                 let state = self.lock();
@@ -46,6 +49,7 @@ impl RaftGroupCore {
                     None => return Err(gap(&state, range.start)),
                 }
             };
+
             let wanted = range.clone();
             let mut bytes = 0;
             let collect = move |out: &mut Vec<Entry>, entry: Entry| {
@@ -56,12 +60,14 @@ impl RaftGroupCore {
                 if entry.index >= wanted.end || (bytes > max_bytes && !out.is_empty()) {
                     return ControlFlow::Break(());
                 }
+
                 // Stop if one more entry of the same size would exceed `max_bytes`. Such an entry would be read
                 // from disk twice: now, and again by the next call.
                 let is_full = bytes + entry.encoded_len() > max_bytes;
                 out.push(entry);
                 stop_when(is_full)
             };
+
             let read = self.scan_cold(cold, Seek::Index(range.start), collect);
             if let Some(entries) = read.await? {
                 match entries.first() {
@@ -72,6 +78,7 @@ impl RaftGroupCore {
         }
     }
 
+    /// Reads applied batches with offsets in `from..upto` that fit into `max_bytes`, and at least one if there is any.
     pub(crate) async fn fetch(
         self: &Arc<Self>,
         from: Offset,
@@ -79,13 +86,14 @@ impl RaftGroupCore {
         upto: Offset,
     ) -> Result<Vec<StampedBatch>, ReadError> {
         loop {
-            let cold = {
+            let (cold, upto) = {
                 let state = self.lock();
                 let upto = upto.min(state.applied.next_offset);
                 check_offset(&state, from)?;
                 if from >= upto {
                     return Ok(Vec::new());
                 }
+
                 if from >= state.tail.front().next_offset {
                     let mut taken = Batches::new(from, max_bytes, upto);
                     for slot in state.tail.reaching_beyond(from) {
@@ -100,30 +108,33 @@ impl RaftGroupCore {
                     None => return Err(out_of_range(&state)),
                 }
             };
-            let (cold, upto) = cold;
+
             let mut taken = Batches::new(from, max_bytes, upto);
             let collect = move |out: &mut Vec<StampedBatch>, entry: Entry| {
                 let flow = taken.take(&entry);
                 // Stop if one more batch of the same size would not fit. Its entry would be read from disk twice: now,
                 // and again by the next fetch.
-                let is_full = |last: &StampedBatch| last.size_bytes() > taken.remaining_bytes;
-                let is_full = taken.out.last().is_some_and(is_full);
+                let last = taken.out.last();
+                let is_full = last.is_some_and(|last| last.size_bytes() > taken.remaining_bytes);
+
                 out.append(&mut taken.out);
-                flow?;
-                stop_when(is_full)
+                stop_when(flow.is_break() || is_full)
             };
+
             if let Some(batches) = self.scan_cold(cold, Seek::Offset(from), collect).await? {
                 return Ok(out_of_chunk(batches));
             }
         }
     }
 
+    /// Finds the first record with `timestamp_ms` or a later timestamp, and returns its offset and timestamp.
     pub(crate) async fn offset_for_timestamp(
         self: &Arc<Self>,
         timestamp_ms: i64,
     ) -> Result<Option<(Offset, i64)>, ReadError> {
         let mut from = LogIndex(0);
         let mut tail_from = Offset::ZERO;
+
         loop {
             let candidate = {
                 let state = self.lock();
@@ -163,6 +174,7 @@ impl RaftGroupCore {
                 // The batch header claimed a timestamp that none of its records has. Continue with
                 // the next segment.
                 Some(None) => from = self.end_of_segment(first_index),
+                // The segment has changed during the read.
                 None => {}
             }
         }
@@ -197,7 +209,7 @@ struct Batches {
     from: Offset,
     upto: Offset,
     remaining_bytes: usize,
-    taken: bool,
+    has_taken_any: bool,
     out: Vec<StampedBatch>,
 }
 
@@ -207,7 +219,7 @@ impl Batches {
             from,
             upto,
             remaining_bytes: max_bytes,
-            taken: false,
+            has_taken_any: false,
             out: Vec::new(),
         }
     }
@@ -217,13 +229,15 @@ impl Batches {
             if batch.next_offset() <= self.from {
                 continue;
             }
+
             let size_bytes = batch.size_bytes();
-            if batch.next_offset() > self.upto || (self.taken && size_bytes > self.remaining_bytes)
-            {
+            let exceeds_limit = self.has_taken_any && size_bytes > self.remaining_bytes;
+            if batch.next_offset() > self.upto || exceeds_limit {
                 return ControlFlow::Break(());
             }
+
             self.remaining_bytes = self.remaining_bytes.saturating_sub(size_bytes);
-            self.taken = true;
+            self.has_taken_any = true;
             self.out.push(batch.clone());
         }
         stop_when(self.remaining_bytes == 0)
@@ -238,6 +252,7 @@ fn out_of_chunk(batches: Vec<StampedBatch>) -> Vec<StampedBatch> {
     if size_bytes >= chunk_bytes / 4 {
         return batches;
     }
+
     let batches = batches.into_iter();
     batches.map(|batch| batch.held_in(chunk_bytes)).collect()
 }
@@ -275,6 +290,7 @@ fn check_index(state: &LogState, index: LogIndex) -> Result<(), ReadError> {
     Ok(())
 }
 
+/// The error for an entry that the log does not have.
 fn gap(state: &LogState, index: LogIndex) -> ReadError {
     match state.damage {
         Some(damage) => ReadError::Damaged(damage),
@@ -329,6 +345,7 @@ fn late_batch_in_tail(state: &LogState, from: Offset, timestamp_ms: i64) -> Opti
         .cloned()
 }
 
+/// The error for a read from a store that has stopped.
 pub(crate) fn stopped() -> ReadError {
     ReadError::Io {
         path: std::path::PathBuf::new(),

@@ -47,6 +47,7 @@ impl RaftGroupCore {
             return Err(AppendError::NotCovered { upto, covered });
         };
         let (unwritten_bytes, freed_bytes) = move_start(&mut state, position);
+        state.check_invariants();
         if state.active_segment().is_none() {
             self.return_to_journal(&node, &mut state, position.next_index());
             state.through.clear();
@@ -98,6 +99,7 @@ impl RaftGroupCore {
         };
         let found = state.segments.states.iter().rev().find(usable).copied()?;
         state.wanted_start = found;
+        state.check_invariants();
         found.id
     }
 
@@ -274,6 +276,7 @@ impl RaftGroupCore {
         state.applied = position;
         state.written = position;
         state.recent_state = None;
+        state.check_invariants();
         let body = FrameBody::LogStart {
             position,
             reset: kept.is_none(),

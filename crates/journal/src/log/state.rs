@@ -7,9 +7,10 @@
 //! - *applied*: the last entry that the state machine reported as committed and applied.
 //! - *written*: the last entry that can be read from a partition segment.
 //!
-//! Invariants:
-//! - `start <= written <= min(applied, durable) <= appended`.
-//! - Every entry above `written` is in the tail.
+//! Invariants, which `check_invariants` asserts after each change of a watermark:
+//! - `start <= written <= applied <= appended`.
+//! - `written <= durable <= appended`, except while an installed snapshot is not durable yet.
+//! - Every entry above `written` is in the tail, unless the log is deleted or rescued.
 //! - An applied entry is never truncated.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Adapts the journal writer to its load, and shares the disk with the background worker (ADR 73).
+//! Adapts the journal writer to its load, and shares the disk with the background worker (ADR 122).
 //!
 //! Left alone, the journal takes most of a saturated disk, fills up, and then stops all producers for a whole
 //! checkpoint. The writer therefore pauses after a large bundle, the longer the further the worker is behind. All Raft

@@ -1,4 +1,4 @@
-//! Tells the other I/O threads when large journal writes saturate the disk, and how fast that disk is (ADR 73).
+//! Tells the other I/O threads when large journal writes saturate the disk, and how fast that disk is (ADR 122).
 //!
 //! Invariant: this affects only speed. A measurement expires by itself, so an idle journal need not withdraw it.
 

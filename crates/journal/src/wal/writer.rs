@@ -12,8 +12,9 @@
 //!   which is safe because it was not acknowledged.
 //! - Any other failed write or sync poisons the store and is never retried.
 
+mod files;
+
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,12 +29,10 @@ use crate::shared::Node;
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::bundle_encoder::{BundleLocation, encode_bundle, padded_bytes};
 use crate::wal::end_mark::EndMarkFile;
-use crate::wal::file::open_for_writing;
-use crate::wal::file_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
+use crate::wal::file_header::SegmentHeader;
 use crate::wal::pace::Pace;
 use crate::wal::position::JournalPosition;
 use crate::wal::queue::{FrameBody, QueuedFrame};
-use crate::wal::restoration::{create_folder, restore};
 use crate::wal::space::{FreeSegment, SealedSegment};
 use crate::wal::write_through::round::Rounds;
 use crate::{StoreError, SyncReceipt};
@@ -44,13 +43,6 @@ const BUNDLE_FRAMES_MAX: usize = 4096;
 /// After this much idle time, the writer appends an empty bundle. Because valid
 /// data then follows the last real write, crash recovery can tell corruption of that write from a torn write.
 const CLOSING_BUNDLE_AFTER: Duration = Duration::from_millis(100);
-/// A safety margin for disk space that others may consume between the free space check and the
-/// write.
-const GROWTH_MARGIN_BYTES: u64 = 1 << 20;
-/// The size of a short journal file, not counting its first bundle.
-const SHORT_FILE_BYTES: u64 = 1 << 20;
-/// A busy writer fills a file that is not preallocated within this time, after which the file can be reused.
-const GROWING_TIME_MAX: Duration = Duration::from_secs(5);
 /// The pause before a write is retried on a full disk.
 const SPACE_RETRY: Duration = Duration::from_millis(200);
 
@@ -82,7 +74,7 @@ pub(crate) struct JournalWriter {
     /// Journal records that were taken from the queue and have not been written yet.
     taken: Vec<QueuedFrame>,
     /// The journal segment of the latest write, if that write is durable but its callbacks have not run yet.
-    written: Option<(u64, JournalExtent)>,
+    written: Option<WrittenSegment>,
     /// Where the latest write began.
     bundle_at: JournalPosition,
     /// The frames that were written since their number last caused a checkpoint.
@@ -92,6 +84,14 @@ pub(crate) struct JournalWriter {
     open_since: Option<Duration>,
 }
 
+/// A journal segment, and how far it is known to be durable.
+#[derive(Clone, Copy)]
+struct WrittenSegment {
+    seg_seq: u64,
+    extent: JournalExtent,
+}
+
+/// The journal segment that receives the next bundle.
 struct CurrentSegment {
     seg_seq: u64,
     segment: FreeSegment,
@@ -147,14 +147,34 @@ impl CurrentSegment {
             {
                 let highest = self.entries.entry(frame.group.id).or_default();
                 *highest = entry.index.max(*highest);
-                size_bytes += if *reappend {
-                    0
-                } else {
-                    entry.encoded_len() as u64
-                };
+                if !reappend {
+                    size_bytes += entry.encoded_len() as u64;
+                }
             }
         }
         size_bytes
+    }
+
+    /// Where the bundle after `end` goes. The first bundle of a segment is written together with the segment's header.
+    fn next_location(&self, node: &Node, end: JournalEnd) -> BundleLocation {
+        let segment_header = if self.used_bytes == 0 {
+            Some(SegmentHeader {
+                node_uuid: node.node_uuid,
+                seg_seq: self.seg_seq,
+                first_lsn: end.lsn,
+                segment_bytes: u32::try_from(node.config.journal_segment_bytes)
+                    .expect("checked at open"),
+            })
+        } else {
+            None
+        };
+
+        BundleLocation {
+            segment_header,
+            seg_seq: self.seg_seq,
+            first_lsn: end.lsn,
+            prev_bundle_crc: end.prev_bundle_crc,
+        }
     }
 
     fn extent(&self) -> JournalExtent {
@@ -183,7 +203,9 @@ impl JournalWriter {
         }
     }
 
-    fn answer(&mut self, seg_seq: u64, extent: JournalExtent) {
+    /// Reports the frames of the latest write as durable, to their groups and to their callers.
+    fn acknowledge(&mut self, written: WrittenSegment) {
+        let WrittenSegment { seg_seq, extent } = written;
         if self.node.space.set_begun(seg_seq, extent) {
             // Wake the background worker, which records the new segment in `node.meta`.
             self.node.work.wake();
@@ -216,11 +238,13 @@ impl JournalWriter {
         }
     }
 
+    /// Fails the taken frames and all queued ones.
     fn fail_all(&mut self, error: &StoreError) {
         loop {
             for done in self.taken.drain(..).filter_map(|frame| frame.done) {
                 done(Err(error.clone()));
             }
+
             self.node.queue.take(&mut self.taken, u64::MAX, usize::MAX);
             if self.taken.is_empty() {
                 return;
@@ -233,6 +257,7 @@ impl JournalWriter {
         if !self.taken.is_empty() {
             self.pace.begin_round(self.node.clock.now());
         }
+
         let bytes_min = self.pace.write_through_bytes(&self.node);
         self.rounds
             .begin(&self.node, &self.taken, bytes_min, self.pace.is_busy())
@@ -247,31 +272,20 @@ impl JournalWriter {
         let Some(current) = &mut self.current else {
             return Step::IdleFor(SPACE_RETRY);
         };
-        let opens = current.used_bytes == 0;
-        let location = BundleLocation {
-            segment_header: opens.then(|| SegmentHeader {
-                node_uuid: self.node.node_uuid,
-                seg_seq: current.seg_seq,
-                first_lsn: self.end.lsn,
-                segment_bytes: u32::try_from(self.node.config.journal_segment_bytes)
-                    .expect("checked at open"),
-            }),
-            seg_seq: current.seg_seq,
-            first_lsn: self.end.lsn,
-            prev_bundle_crc: self.end.prev_bundle_crc,
-        };
+
+        let location = current.next_location(&self.node, self.end);
         let crc = encode_bundle(
             self.rounds.pool(),
             &mut self.taken,
             &location,
             &mut self.buffer,
         );
+
         let bytes = self.buffer.as_slice();
         let began = self.node.clock.now();
         self.node.counters.journal_time.start(began);
         let path = self.node.space.path(current.segment.slot);
-        let written = write_synced(&current.segment, &path, bytes, current.used_bytes);
-        match written {
+        match write_synced(&current.segment, &path, bytes, current.used_bytes) {
             Ok(()) => {}
             // On a copy-on-write file system, even overwriting a preallocated file can run out of
             // space.
@@ -287,6 +301,7 @@ impl JournalWriter {
                 return Step::Again;
             }
         }
+
         let counters = &self.node.counters;
         let took = self.node.clock.now().saturating_sub(began);
         counters.record_sync(took);
@@ -294,16 +309,22 @@ impl JournalWriter {
             self.pace.note_bundle(padded, began);
         }
         count_bundle(counters, self.taken.len(), bytes.len());
+
         let before = current.extent();
         self.bundle_at = JournalPosition::new(current.seg_seq, current.used_bytes);
         current.used_bytes += bytes.len() as u64;
         // The loss of an empty bundle is no damage.
-        let extent = match self.taken.is_empty() {
-            true => before,
-            false => current.extent(),
+        let extent = if self.taken.is_empty() {
+            before
+        } else {
+            current.extent()
         };
-        self.written = Some((current.seg_seq, extent));
+        self.written = Some(WrittenSegment {
+            seg_seq: current.seg_seq,
+            extent,
+        });
         Counters::add(&counters.appended_bytes, current.note_entries(&self.taken));
+
         self.end.lsn += padded;
         self.end.prev_bundle_crc = crc;
         Step::Again
@@ -312,163 +333,18 @@ impl JournalWriter {
     /// Handles a lack of space by keeping the frames for a retry after `wait`.
     fn wait_for_space(&mut self, wait: Step) -> Step {
         self.rounds.rest(&self.node);
+
         // The disk has no space for a new journal file, but a checkpoint may free an existing one.
         if self.node.space.usage().sealed > 0 {
             self.node.work.want_checkpoint();
         }
+
         if self.node.queue.is_closed() && matches!(wait, Step::IdleFor(_)) {
             // During shutdown, fail the frames rather than wait for space.
             self.fail_all(&StoreError::Full);
             self.open_since = None;
         }
         wait
-    }
-
-    /// Ensures that the current segment has space for `padded` bytes, switching to a new segment if
-    /// necessary.
-    fn reserve_space(&mut self, padded: u64) -> Result<(), Step> {
-        let segment_bytes = self.node.config.journal_segment_bytes;
-        if let Some(current) = &self.current
-            && current.used_bytes.max(JOURNAL_BLOCK_BYTES as u64) + padded <= current.limit_bytes
-            && !self.should_leave(current)
-        {
-            if self.can_grow(current, padded) {
-                return Ok(());
-            }
-            // The current file cannot grow. Switch to a preallocated file if one is free, so that
-            // votes can still be written.
-            if self.node.space.usage().free == 0 {
-                self.node.health.refuse_write();
-                self.node.work.wake();
-                return Err(Step::IdleFor(SPACE_RETRY));
-            }
-        }
-        let mut limit_bytes = segment_bytes.max(padded + segment_bytes / 16);
-        let segment = match self.node.space.take() {
-            Ok(segment) => segment,
-            Err(slot) if self.needs_short_file() => {
-                limit_bytes = padded + SHORT_FILE_BYTES;
-                self.make_segment(slot, limit_bytes + GROWTH_MARGIN_BYTES)?
-            }
-            Err(slot) => self.make_segment(slot, segment_bytes)?,
-        };
-        let path = self.node.space.path(segment.slot);
-        self.node.write_mode.note(&path, segment.direct);
-        self.node.space.set_current(segment.slot);
-        let seg_seq = self.end.next_seg_seq;
-        self.end.next_seg_seq += 1;
-        let next = CurrentSegment {
-            seg_seq,
-            segment,
-            used_bytes: 0,
-            limit_bytes,
-            opened_at: self.node.clock.now(),
-            entries: BTreeMap::new(),
-        };
-        if let Some(full) = self.current.replace(next) {
-            self.node.space.seal(SealedSegment {
-                seg_seq: full.seg_seq,
-                segment: full.segment,
-                entries: Arc::new(full.entries),
-            });
-        }
-        let usage = self.node.space.usage();
-        self.node.health.set_journal_full(usage.is_full);
-        if usage.used * 4 >= usage.max {
-            self.node.work.want_journal_space();
-        }
-        Ok(())
-    }
-
-    /// Whether to leave a growing file early for a preallocated one, in which a write needs one disk operation instead of
-    /// several. Large entries bypass the journal, so a node could otherwise stay in its first file for days. On a saturated
-    /// disk, the file is filled so that it can be reused.
-    fn should_leave(&self, current: &CurrentSegment) -> bool {
-        let (node, now) = (&self.node, self.node.clock.now());
-        !current.segment.prewritten
-            && now >= current.opened_at + GROWING_TIME_MAX
-            && current.used_bytes > 0
-            && node.space.has_files_to_spare()
-            && !node.saturation.is_saturated(now)
-    }
-
-    /// Whether the disk has space for the next journal write, of `padded` bytes. A preallocated file needs no
-    /// additional space up to the segment size.
-    fn can_grow(&self, current: &CurrentSegment, padded: u64) -> bool {
-        // The first write is always attempted, because a segment must not be sealed without its header.
-        let fits = current.used_bytes + padded <= self.node.config.journal_segment_bytes;
-        if current.segment.prewritten && (fits || current.used_bytes == 0) {
-            return true;
-        }
-        // Continue if the free space cannot be determined.
-        let free = self.node.vfs.available_bytes(self.node.space.dir());
-        free.map_or(true, |free| free >= padded + GROWTH_MARGIN_BYTES)
-    }
-
-    /// Whether a whole journal file does not fit on the disk, and a checkpoint cannot free one either. The changes that
-    /// free disk space must still be written, also after a restart, which continues only a preallocated file.
-    fn needs_short_file(&self) -> bool {
-        let node = &self.node;
-        let free = node.vfs.available_bytes(node.space.dir());
-        free.is_ok_and(|free| free < node.config.journal_segment_bytes)
-            && node.health.is_disk_full()
-            && !can_checkpoint_free_file(node)
-    }
-
-    /// Creates a journal file without preallocating it. This happens at the first startup and when
-    /// the free pool is empty.
-    fn make_segment(&self, slot: u32, needed_bytes: u64) -> Result<FreeSegment, Step> {
-        let node = &self.node;
-        let path = node.space.path(slot);
-        // Peers must also see a disk that stalls here.
-        node.counters.journal_time.start(node.clock.now());
-        let made = node.vfs.available_bytes(node.space.dir()).and_then(|free| {
-            if free < needed_bytes {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            let (file, direct) = open_for_writing(&*node.vfs, &path)?;
-            node.vfs.sync_dir(node.space.dir())?;
-            Ok((file, direct))
-        });
-        node.counters.journal_time.stop(node.clock.now());
-        match made {
-            Ok((file, direct)) => Ok(FreeSegment {
-                slot,
-                file,
-                direct,
-                prewritten: false,
-            }),
-            Err(source) => {
-                node.space.abandon();
-                let failure = match source.kind() {
-                    io::ErrorKind::NotFound => match create_folder(node) {
-                        Ok(()) => return Err(Step::Again),
-                        Err(failure) => failure,
-                    },
-                    _ => IoFailure::write(&path, source),
-                };
-                // No data was written yet, so it is safe to wait for space and retry.
-                match node.fail(failure) {
-                    StoreError::Full => Err(Step::IdleFor(SPACE_RETRY)),
-                    _ => Err(Step::Again),
-                }
-            }
-        }
-    }
-
-    /// Restores the current file if it was deleted. If the disk lacks the space, the next check of the files asks again.
-    fn restore_if_deleted(&mut self) {
-        let node = &self.node;
-        if let Some(current) = &mut self.current
-            && node.space.take_current_missing()
-            && node.is_missing(&node.space.path(current.segment.slot))
-        {
-            match restore(node, &current.segment) {
-                Ok(Some(restored)) => current.segment = restored,
-                Ok(None) => {}
-                Err(failure) => drop(node.fail(failure)),
-            }
-        }
     }
 
     /// Handles an empty queue. After a delay, appends one empty write that shows crash recovery that the preceding
@@ -478,33 +354,44 @@ impl JournalWriter {
             self.open_since = None;
             return self.write_taken();
         }
+
         let Some(since) = self.open_since else {
             self.rounds.rest(&self.node);
             return Step::Idle;
         };
+
         let idle_for = self.node.clock.now().saturating_sub(since);
-        match CLOSING_BUNDLE_AFTER.checked_sub(idle_for) {
-            Some(left) if !left.is_zero() => Step::IdleFor(left),
-            _ => {
-                self.open_since = None;
-                self.write_taken()
-            }
+        if idle_for < CLOSING_BUNDLE_AFTER {
+            return Step::IdleFor(CLOSING_BUNDLE_AFTER - idle_for);
+        }
+
+        self.open_since = None;
+        self.write_taken()
+    }
+
+    /// Completes the write of the previous step, if there was one.
+    fn finish_write(&mut self) {
+        // This counts as a part of the write, so that peers notice if it hangs.
+        if let Some(written) = self.written
+            && !self.taken.is_empty()
+        {
+            self.end_mark
+                .write(&self.node, written.seg_seq, written.extent);
+        }
+        self.node.counters.journal_time.stop(self.node.clock.now());
+
+        if let Some(written) = self.written.take() {
+            self.pace.end_round(&self.node);
+            self.acknowledge(written);
         }
     }
 }
 
 impl IoMachine for JournalWriter {
     fn step(&mut self) -> Step {
-        // This counts as a part of the write, so that peers notice if it hangs.
-        if let Some((seg_seq, extent)) = self.written.filter(|_| !self.taken.is_empty()) {
-            self.end_mark.write(&self.node, seg_seq, extent);
-        }
-        self.node.counters.journal_time.stop(self.node.clock.now());
-        if let Some((seg_seq, extent)) = self.written.take() {
-            self.pace.end_round(&self.node);
-            self.answer(seg_seq, extent);
-        }
+        self.finish_write();
         self.restore_if_deleted();
+
         if let Some(cause) = self.node.health.poisoned() {
             self.fail_all(&StoreError::Poisoned(cause));
             if self.node.queue.is_closed() {
@@ -514,6 +401,8 @@ impl IoMachine for JournalWriter {
             }
             return Step::Idle;
         }
+
+        // Frames that are left from the previous step are written before new ones are taken.
         let bundle_bytes = BUNDLE_BYTES_MAX.min(self.node.config.journal_segment_bytes / 2);
         let mut closing = false;
         if self.taken.is_empty() {
@@ -521,20 +410,25 @@ impl IoMachine for JournalWriter {
             if !pause.is_zero() {
                 return Step::IdleFor(pause);
             }
+
             let queue = &self.node.queue;
             closing = queue.take(&mut self.taken, bundle_bytes, BUNDLE_FRAMES_MAX);
             if self.begin_round() {
                 return Step::Again;
             }
         }
+
         if !self.taken.is_empty() {
             self.rounds.finish(&self.node, &mut self.taken);
             self.open_since = Some(self.node.clock.now());
             return self.write_taken();
         }
+
         if !closing {
             return self.idle();
         }
+
+        // An empty bundle follows the last write before the writer stops.
         if self.open_since.take().is_some() {
             return self.write_taken();
         }
@@ -551,23 +445,6 @@ fn count_bundle(counters: &Counters, frame_count: usize, size_bytes: usize) {
     Counters::add(&counters.journal_bytes_written, size_bytes as u64);
 }
 
-/// Whether a checkpoint alone frees the oldest journal file. The writer must not wait for anything else, because that
-/// may need disk space or one of the frames that it has yet to write.
-fn can_checkpoint_free_file(node: &Node) -> bool {
-    let Some((seg_seq, entries)) = node.space.sealed().into_iter().next() else {
-        return false;
-    };
-    let groups = node.groups.lock();
-    entries.iter().all(|(id, &highest)| {
-        groups.live.get(id).is_none_or(|group| {
-            let state = group.lock();
-            let needs_only_sync =
-                state.structural_in_flight == 0 && highest < state.written.next_index();
-            needs_only_sync || !state.pins(seg_seq, highest)
-        })
-    })
-}
-
 /// Writes `bytes` so that they are durable on success.
 pub(super) fn write_synced(
     segment: &FreeSegment,
@@ -575,11 +452,17 @@ pub(super) fn write_synced(
     bytes: &[u8],
     at: u64,
 ) -> Result<(), IoFailure> {
-    let written = segment.file.write_at(bytes, at);
-    written.map_err(|source| IoFailure::write(path, source))?;
+    segment
+        .file
+        .write_at(bytes, at)
+        .map_err(|source| IoFailure::write(path, source))?;
+    // A direct write is durable when it returns.
     if segment.direct {
         return Ok(());
     }
-    let synced = segment.file.sync_data();
-    synced.map_err(|source| IoFailure::sync(path, source))
+
+    segment
+        .file
+        .sync_data()
+        .map_err(|source| IoFailure::sync(path, source))
 }

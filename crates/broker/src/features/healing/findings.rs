@@ -14,11 +14,15 @@ use crate::report::wording::{Names, name_of};
 const SCRUB_GRACE: Duration = Duration::from_secs(120);
 
 pub(super) fn check_unreadable(core: &Core, state: &State) -> Option<FindingReport> {
-    let (node, mut groups) = (core.config.node_id, Names::default());
+    let mut groups = Names::default();
     for (group, _) in core.journal.unreadable_files() {
         groups.add(|| name_of(state, group));
     }
-    (!groups.is_empty()).then(|| records_unreadable(node, &groups))
+    if groups.is_empty() {
+        return None;
+    }
+
+    Some(records_unreadable(core.config.node_id, &groups))
 }
 
 pub(super) fn check_deleted(core: &Core) -> Option<FindingReport> {
@@ -38,8 +42,11 @@ pub(super) fn check_deleted(core: &Core) -> Option<FindingReport> {
 
 pub(super) fn check_scrub(core: &Core) -> Option<FindingReport> {
     let age = core.journal.scrub_age()?;
-    (age > core.config.scrub_period + SCRUB_GRACE)
-        .then(|| scrub_overdue(core.config.node_id, age.as_secs()))
+    if age <= core.config.scrub_period + SCRUB_GRACE {
+        return None;
+    }
+
+    Some(scrub_overdue(core.config.node_id, age.as_secs()))
 }
 
 fn records_unreadable(node: NodeId, groups: &Names) -> FindingReport {
@@ -58,6 +65,7 @@ fn scrub_overdue(node: NodeId, age_s: u64) -> FindingReport {
         7_200..172_800 => format!("{} hours", age_s / 3_600),
         _ => format!("{} days", age_s / 86_400),
     };
+
     Message::new(
         format!(
             "node {node} has not verified some of its files for {age}, so damage may go unnoticed"

@@ -29,12 +29,14 @@ pub(crate) fn add(core: &Core, to: &mut Registry) {
     for (name, help, count) in counters {
         to.register(name, help, ConstCounter::new(count));
     }
+
     to.register_with_unit(
         "storage_scrub_age",
         "Time within which the scrub has verified every file. It should stay below `storage.scrub_period`",
         Unit::Seconds,
         seconds(core.journal.scrub_age().unwrap_or_default()),
     );
+
     let unreadable = core.journal.unreadable_files().into_iter();
     to.register(
         "storage_unreadable_files",

@@ -72,6 +72,7 @@ pub(crate) async fn run(healing: Arc<Healing>) {
     };
     let journal = &core.journal;
     let key_files = |group| check_key_files(&healing.tables, group);
+
     tokio::join!(
         journal.watch_files(),
         journal.heal(&peers),
@@ -87,10 +88,13 @@ pub(crate) async fn wait_for_metadata(core: &Core) {
     if log.can_open().await {
         return;
     }
+
     tracing::warn!(
         "the metadata replica is damaged; waiting for the other nodes to send the damaged part"
     );
-    let (mut peers, inbound) = (core.seed_peers(), core.raft.last_inbound_peer());
+
+    let mut peers = core.seed_peers();
+    let inbound = core.raft.last_inbound_peer();
     while !log.can_open().await {
         // Without the metadata, the members that are not seeds are known only when they connect.
         if let Some(peer) = inbound.borrow().clone() {
@@ -120,8 +124,12 @@ impl Peers for OtherReplicas<'_> {
                 !nodes.is_empty() || core.env.clock.now() >= self.started_at + ALONE_AFTER;
             return is_known.then_some(nodes);
         }
+
         let state = core.metadata.state();
-        let nodes = state.replica_set(group)?.kept().map(|one| one.node_id);
+        let nodes = state
+            .replica_set(group)?
+            .kept()
+            .map(|replica| replica.node_id);
         Some(nodes.filter(|node| *node != core.config.node_id).collect())
     }
 
@@ -138,7 +146,9 @@ impl Peers for OtherReplicas<'_> {
         let watch = self.core.metadata.clone();
         let machine: Box<dyn StateMachine> = match watch.state().owner_of(group) {
             _ if group == RaftGroupId::METADATA => {
-                Box::new(MetadataMachine::new(metadata::publisher().0))
+                // Nothing reads what this separate state machine publishes.
+                let (publisher, _) = metadata::publisher();
+                Box::new(MetadataMachine::new(publisher))
             }
             Some(RaftGroupOwner::Partition(_)) => {
                 Box::new(PartitionMachine::new(group, Arc::default(), watch))
@@ -148,6 +158,7 @@ impl Peers for OtherReplicas<'_> {
             }
             Some(RaftGroupOwner::Metadata) | None => return None,
         };
+
         floe_raft::replay_on(machine, state)
     }
 

@@ -34,34 +34,37 @@ impl Recovery<'_> {
         if self.mode != RecoveryMode::Healing {
             return self.take_segment(first_index);
         }
+
         let synced = self.image.synced.next_index();
         let is_reached = self.image.start.next_index() < synced
             && first_index <= synced
             && self.bridge_to(first_index);
-        if !is_reached || next.is_none_or(|next| next > synced) {
+        let is_healable = is_reached && next.is_some_and(|next| next <= synced);
+        if !is_healable {
             return match self.take_segment(first_index) {
                 // One bad block at the end of one log must not keep the whole node from starting.
                 Err(error) if self.mode.heals(&error) && self.has_read_errors(first_index)? => {
-                    Ok(self.refuse(true, Damage::Unreadable))
+                    self.out.damage.get_or_insert(Damage::Unreadable);
+                    Ok(false)
                 }
                 taken => taken,
             };
         }
-        let (count, written) = (self.out.list.len(), self.out.written);
+
+        let count_before = self.out.list.len();
+        let written_before = self.out.written;
         let is_whole = match self.take_segment(first_index) {
             Err(error) if self.mode.heals(&error) => false,
             taken => taken? && Some(self.out.written.next_index()) >= next,
         };
+
         // A segment that ends early has lost its last entries, unless its index says that a whole file is missing.
-        let is_complete = || {
-            self.out
-                .list
-                .get(count)
-                .is_some_and(|meta| meta.index.is_none())
-        };
-        if !is_whole && !is_complete() {
-            self.out.list.truncate(count);
-            (self.out.written, self.out.damage) = (written, None);
+        let added = self.out.list.get(count_before);
+        let matches_index_file = added.is_some_and(|meta| meta.index.is_none());
+        if !is_whole && !matches_index_file {
+            self.out.list.truncate(count_before);
+            self.out.written = written_before;
+            self.out.damage = None;
             self.skipped = Some(first_index);
         }
         Ok(true)
@@ -75,21 +78,32 @@ impl Recovery<'_> {
                 Some(index) if index < self.out.written.next_index() => self.before_start(index),
                 Some(_) | None => self.out.written,
             };
-            let (first_index, mut meta) = (first.next_index(), SegmentMeta::empty(first));
-            (meta.sealed, meta.index) = (true, None);
+            let first_index = first.next_index();
             let file = GroupFile::Segment(first_index);
-            let fits = |summary: &SegmentSummary| summary.end.next_index() <= end_index;
-            if let Some(summary) = self.summary_of(first_index).filter(fits) {
+
+            let mut meta = SegmentMeta::empty(first);
+            meta.sealed = true;
+            meta.index = None;
+
+            if let Some(summary) = self.summary_of(first_index)
+                && summary.end.next_index() <= end_index
+            {
                 self.push_terms(&summary.terms);
-                (meta.end, meta.len_bytes) = (summary.end, summary.log_len);
+                meta.end = summary.end;
+                meta.len_bytes = summary.log_len;
                 meta.max_timestamp_ms = summary.max_timestamp_ms;
                 meta.control_bytes = summary.control_bytes;
                 self.out.suspects.add(file);
             } else if let Some(end) = self.boundary_at(end_index) {
-                self.push_terms(end.id.map(|id| (id.index, id.term)).as_slice());
+                // Without the index file, only the term of the last entry is known.
+                if let Some(last) = end.id {
+                    self.out.terms.push(last.index, last.term);
+                }
+
                 let opened = self.vfs.open(&self.dir.join(file.name()), OpenMode::READ);
                 let len_bytes = opened.and_then(|file| file.len_bytes()).unwrap_or(0);
-                (meta.end, meta.len_bytes) = (end, len_bytes.max(SEGMENT_HEADER_BYTES));
+                meta.end = end;
+                meta.len_bytes = len_bytes.max(SEGMENT_HEADER_BYTES);
                 self.out.suspects.add_essential(file);
             } else {
                 return false;
@@ -113,11 +127,11 @@ impl Recovery<'_> {
         self.header_of(first_index).unwrap_or(unknown)
     }
 
+    /// Reads a whole segment, and returns whether the disk failed to return any part of it.
     fn has_read_errors(&self, first_index: LogIndex) -> io::Result<bool> {
-        let mut reader = DiskReader::open(
-            self.vfs,
-            &self.dir.join(file_name(first_index, FileKind::Log)),
-        )?;
+        let path = self.dir.join(file_name(first_index, FileKind::Log));
+        let mut reader = DiskReader::open(self.vfs, &path)?;
+
         let len_bytes = reader.len_bytes();
         for position in (0..len_bytes).step_by(WINDOW_BYTES) {
             reader.read(position, 1);
@@ -139,11 +153,14 @@ impl Recovery<'_> {
         read_first(&*file, self.image.id, first_index).ok()?
     }
 
+    /// The summary in a segment's index file, if it is intact and reaches beyond the entries recovered so far.
     fn summary_of(&self, first_index: LogIndex) -> Option<SegmentSummary> {
         let path = self.dir.join(file_name(first_index, FileKind::Index));
-        let (summary, _) = decode_summary(self.image.id, &read_whole(self.vfs, &path).ok()?)?;
-        let is_ours = summary.first_index == first_index;
-        (is_ours && summary.end.next_index() > self.out.written.next_index()).then_some(summary)
+        let bytes = read_whole(self.vfs, &path).ok()?;
+        let (summary, _) = decode_summary(self.image.id, &bytes)?;
+
+        let extends_log = summary.end.next_index() > self.out.written.next_index();
+        (summary.first_index == first_index && extends_log).then_some(summary)
     }
 
     /// Makes the healer fetch the gaps that a repair has left, and removes the file of an interrupted healing.
@@ -155,25 +172,24 @@ impl Recovery<'_> {
         if self.mode != RecoveryMode::Healing {
             return Ok(());
         }
+
+        let suspects = &mut self.out.suspects;
         for (_, index) in named.iter().filter(|(kind, _)| *kind == FileKind::Gaps) {
-            self.out.suspects.add(GroupFile::Segment(*index));
-            self.out
-                .suspects
-                .unsettled
-                .insert(GroupFile::Segment(*index), 0);
+            let segment = GroupFile::Segment(*index);
+            suspects.add(segment);
+            suspects.unsettled.insert(segment, 0);
         }
-        if entries
-            .iter()
-            .any(|entry| entry.name == crate::compacted::GAPS_NAME)
-        {
-            let suspects = &mut self.out.suspects;
+
+        let has_file = |name: &str| entries.iter().any(|entry| entry.name == name);
+        if has_file(crate::compacted::GAPS_NAME) {
             suspects.add(GroupFile::Manifest);
             suspects.unsettled.insert(GroupFile::Manifest, 0);
             suspects.has_compacted_gaps = true;
         }
-        match entries.iter().any(|entry| entry.name == HEALING_NAME) {
-            true => self.vfs.remove_file(&self.dir.join(HEALING_NAME)),
-            false => Ok(()),
+
+        if has_file(HEALING_NAME) {
+            self.vfs.remove_file(&self.dir.join(HEALING_NAME))?;
         }
+        Ok(())
     }
 }

@@ -33,15 +33,17 @@ impl Recovery<'_> {
 
     /// Extends `meta` to the end of the first intact entry after a hole. Returns `false` if there is none.
     fn skip_hole(&mut self, file: &dyn VfsFile, meta: &mut SegmentMeta) -> io::Result<bool> {
-        let (replay, first_index, hole) =
-            (self.replay, meta.first.next_index(), meta.end.next_index());
-        if replay
-            .entries
-            .get(&hole)
-            .is_none_or(|it| it.segment != Some(first_index))
-        {
+        let replay = self.replay;
+        let first_index = meta.first.next_index();
+        let hole = meta.end.next_index();
+
+        let damaged = replay.entries.get(&hole);
+        let is_written_through =
+            damaged.is_some_and(|locator| locator.segment == Some(first_index));
+        if !is_written_through {
             return Ok(false);
         }
+
         let later = replay.entries.range(hole.next()..);
         for (&index, locator) in later.take_while(|(index, _)| **index < replay.settled_end()) {
             if locator.segment == Some(first_index)
@@ -52,6 +54,7 @@ impl Recovery<'_> {
                 }
                 meta.len_bytes = locator.position;
                 note_entry(meta, &entry);
+
                 if self.mode == RecoveryMode::Healing {
                     self.out.suspects.add(GroupFile::Segment(first_index));
                 }

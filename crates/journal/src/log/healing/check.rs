@@ -45,20 +45,28 @@ impl Contents {
     pub(crate) fn add_entry(&mut self, entry: &Entry) {
         let position = self.meta.len_bytes;
         note_entry(&mut self.meta, entry);
+
         if self.terms.last().is_none_or(|(_, term)| *term < entry.term) {
             self.terms.push((entry.index, entry.term));
         }
         if entry.is_gap() {
-            let run = self.gaps.pop_if(|run| run.indexes.end == entry.index);
-            let (index, offset, position) = run
-                .map_or((entry.index, entry.base_offset, position), |run| {
-                    (run.indexes.start, run.offsets.start, run.bytes.start)
-                });
-            self.gaps.push(Hole {
-                indexes: index..entry.index.next(),
-                offsets: offset..entry.next_offset(),
+            self.add_gap(entry, position);
+        }
+    }
+
+    /// Adds the gap `entry`, which starts at `position`, to the last run of gaps, or begins a new run.
+    fn add_gap(&mut self, entry: &Entry, position: u64) {
+        match self.gaps.last_mut() {
+            Some(run) if run.indexes.end == entry.index => {
+                run.indexes.end = entry.index.next();
+                run.offsets.end = entry.next_offset();
+                run.bytes.end = self.meta.len_bytes;
+            }
+            _ => self.gaps.push(Hole {
+                indexes: entry.index..entry.index.next(),
+                offsets: entry.base_offset..entry.next_offset(),
                 bytes: position..self.meta.len_bytes,
-            });
+            }),
         }
     }
 
@@ -81,14 +89,68 @@ pub(crate) struct SegmentReport {
 
 /// A check in progress.
 pub(crate) enum Check {
-    Segment(Box<(Survey, SegmentReport)>),
-    /// Compares the CRC of the file from `position` on.
-    Checksum {
-        reader: DiskReader,
-        position: u64,
-        crc: u32,
-        expected: Option<u32>,
-    },
+    Segment(Box<SegmentCheck>),
+    Checksum(ChecksumCheck),
+}
+
+/// Verifies a segment of the Raft log entry by entry.
+pub(crate) struct SegmentCheck {
+    survey: Survey,
+    pub(crate) report: SegmentReport,
+}
+
+/// Compares the CRC of a file from `position` on.
+pub(crate) struct ChecksumCheck {
+    reader: DiskReader,
+    position: u64,
+    crc: u32,
+    expected: Option<u32>,
+}
+
+/// What one step of a check has done.
+pub(crate) struct CheckStep {
+    pub(crate) read_bytes: u64,
+    pub(crate) is_last: bool,
+}
+
+impl SegmentCheck {
+    fn step(&mut self) -> CheckStep {
+        let contents = &mut self.report.contents;
+        let start = contents.meta.len_bytes;
+
+        let mut is_last = false;
+        while !is_last && contents.meta.len_bytes < start + WINDOW_BYTES as u64 {
+            match self.survey.next() {
+                Some(Piece::Entry(entry, _)) => contents.add_entry(&entry),
+                Some(Piece::Hole(hole)) => contents.add_hole(hole),
+                None => {
+                    self.report.has_read_errors = self.survey.reader.has_read_errors();
+                    is_last = true;
+                }
+            }
+        }
+
+        CheckStep {
+            read_bytes: contents.meta.len_bytes - start,
+            is_last,
+        }
+    }
+}
+
+impl ChecksumCheck {
+    fn step(&mut self) -> CheckStep {
+        let left_bytes = self.reader.len_bytes().saturating_sub(self.position);
+        let read_bytes = left_bytes.min(WINDOW_BYTES as u64);
+
+        let part = self.reader.read(self.position, read_bytes as usize);
+        self.crc = crc32c::crc32c_append(self.crc, &part);
+        self.position += read_bytes;
+
+        CheckStep {
+            read_bytes,
+            is_last: read_bytes == left_bytes,
+        }
+    }
 }
 
 impl Check {
@@ -96,14 +158,15 @@ impl Check {
     fn start(node: &Node, group: &RaftGroupCore, file: GroupFile) -> io::Result<Option<Self>> {
         let dir = node.group_dir(group.id);
         let open = || DiskReader::open(&*node.vfs, &dir.join(file.name()));
-        let (reader, position, crc, expected) = match file {
+
+        let check = match file {
             GroupFile::Segment(first_index) => {
                 let Some(meta) = group.segment_at(first_index) else {
                     return Ok(None);
                 };
                 let index_path = dir.join(file_name(first_index, FileKind::Index));
                 let index = DiskReader::open(&*node.vfs, &index_path)?;
-                return Ok(Some(Self::of_segment(group, &meta, open()?, index)));
+                Self::of_segment(group, &meta, open()?, index)
             }
             GroupFile::State(index) => {
                 if group.state_at(index).is_none() {
@@ -112,23 +175,29 @@ impl Check {
                 let mut reader = open()?;
                 let header = reader.read(0, state_file::HEADER_BYTES);
                 let (crc, expected) = state_file::checksums(group.id, index, &header);
-                (reader, header.len() as u64, crc, expected)
+                Self::Checksum(ChecksumCheck {
+                    reader,
+                    position: header.len() as u64,
+                    crc,
+                    expected,
+                })
             }
             GroupFile::Manifest | GroupFile::Compacted(_) => {
                 let Some(expected) = group.compacted_crc(file) else {
                     return Ok(None);
                 };
-                (open()?, 0, 0, Some(expected))
+                Self::Checksum(ChecksumCheck {
+                    reader: open()?,
+                    position: 0,
+                    crc: 0,
+                    expected: Some(expected),
+                })
             }
         };
-        Ok(Some(Self::Checksum {
-            reader,
-            position,
-            crc,
-            expected,
-        }))
+        Ok(Some(check))
     }
 
+    /// Checks a segment's header, length and index file, and leaves its entries to the steps.
     fn of_segment(
         group: &RaftGroupCore,
         meta: &SegmentMeta,
@@ -138,14 +207,16 @@ impl Check {
         let header = decode_header(&log.read(0, SEGMENT_HEADER_BYTES as usize));
         let is_ours = header.is_some_and(|(id, first)| id == group.id && first.id == meta.first.id);
         let is_longer = meta.sealed && log.len_bytes() > meta.len_bytes;
+
         // An index is far smaller than its segment, so a longer file is not worth reading.
         let bytes = index.read(0, index.len_bytes().min(meta.len_bytes + 4096) as usize);
         let summary = index_file::decode_summary(group.id, &bytes);
         let is_index_intact = !index.has_failed()
             && index_file::decode_points(group.id, &bytes).is_some()
             && summary.is_some_and(|(summary, _)| {
-                (summary.log_len, summary.end.id) == (meta.len_bytes, meta.end.id)
+                summary.log_len == meta.len_bytes && summary.end.id == meta.end.id
             });
+
         let report = SegmentReport {
             contents: Contents::new(meta),
             has_read_errors: false,
@@ -153,40 +224,14 @@ impl Check {
             is_index_bad: meta.sealed && !is_index_intact,
         };
         let survey = Survey::new(log, &meta.first, &meta.end, meta.len_bytes);
-        Self::Segment(Box::new((survey, report)))
+        Self::Segment(Box::new(SegmentCheck { survey, report }))
     }
 
-    /// Checks the next part. Returns the bytes that it covered, and whether the check has ended.
-    fn step(&mut self) -> (u64, bool) {
+    /// Checks the next part of the file.
+    fn step(&mut self) -> CheckStep {
         match self {
-            Self::Segment(check) => {
-                let (survey, report) = &mut **check;
-                let contents = &mut report.contents;
-                let start = contents.meta.len_bytes;
-                while contents.meta.len_bytes < start + WINDOW_BYTES as u64 {
-                    match survey.next() {
-                        Some(Piece::Entry(entry, _)) => contents.add_entry(&entry),
-                        Some(Piece::Hole(hole)) => contents.add_hole(hole),
-                        None => {
-                            report.has_read_errors = survey.reader.has_read_errors();
-                            return (contents.meta.len_bytes - start, true);
-                        }
-                    }
-                }
-                (contents.meta.len_bytes - start, false)
-            }
-            Self::Checksum {
-                reader,
-                position,
-                crc,
-                ..
-            } => {
-                let left_bytes = reader.len_bytes().saturating_sub(*position);
-                let part_bytes = left_bytes.min(WINDOW_BYTES as u64);
-                *crc = crc32c::crc32c_append(*crc, &reader.read(*position, part_bytes as usize));
-                *position += part_bytes;
-                (part_bytes, part_bytes == left_bytes)
-            }
+            Self::Segment(check) => check.step(),
+            Self::Checksum(check) => check.step(),
         }
     }
 
@@ -194,17 +239,18 @@ impl Check {
     pub(crate) fn is_clean(&self, start: LogIndex) -> bool {
         match self {
             Self::Segment(check) => {
-                let report = &check.1;
-                let mut lacking = report.contents.holes.iter().chain(&report.contents.gaps);
-                !(report.has_read_errors || report.is_malformed || report.is_index_bad)
-                    && lacking.all(|hole| hole.indexes.end <= start)
+                let report = &check.report;
+                if report.has_read_errors || report.is_malformed || report.is_index_bad {
+                    return false;
+                }
+
+                // Purged entries need no healing.
+                let mut missing = report.contents.holes.iter().chain(&report.contents.gaps);
+                missing.all(|hole| hole.indexes.end <= start)
             }
-            Self::Checksum {
-                reader,
-                crc,
-                expected,
-                ..
-            } => !reader.has_failed() && Some(*crc) == *expected,
+            Self::Checksum(check) => {
+                !check.reader.has_failed() && Some(check.crc) == check.expected
+            }
         }
     }
 }
@@ -214,7 +260,11 @@ impl RaftGroupCore {
     pub(crate) fn segment_at(&self, first_index: LogIndex) -> Option<SegmentMeta> {
         let state = self.lock();
         let segment = state.segments.by_index(first_index)?;
-        (!state.deleted && segment.first.next_index() == first_index).then_some(SegmentMeta {
+        if state.deleted || segment.first.next_index() != first_index {
+            return None;
+        }
+
+        Some(SegmentMeta {
             index: None,
             ..*segment
         })
@@ -227,11 +277,14 @@ impl RaftGroupCore {
     ) -> Result<T, CompactionError> {
         let node = self.node().map_err(|_| StoreError::Closed)?;
         let turn = node.cold_reads.turn().await;
-        let (blocking, group) = (node.clone(), self.clone());
+
+        let blocking_node = node.clone();
+        let group = self.clone();
         let done = node.cold_reads.run(move || {
             let _turn = turn;
-            read(&blocking, &group)
+            read(&blocking_node, &group)
         });
+
         let outcome = done.await.map_err(|_| StoreError::Closed)?;
         Ok(outcome.map_err(|source| StoreError::Io {
             path: node.group_dir(self.id),
@@ -248,16 +301,16 @@ impl RaftGroupCore {
             .await
     }
 
-    /// Performs one step of `check`. Also returns the bytes that the step covered, and whether it was the last.
+    /// Performs one step of `check` on the blocking pool, and returns the check for the next step.
     pub(crate) async fn continue_check(
         self: &Arc<Self>,
         mut check: Check,
-    ) -> Result<(Check, u64, bool), CompactionError> {
-        let step = self.read_blocking(move |_, _| {
-            let (bytes, is_done) = check.step();
-            Ok((check, bytes, is_done))
-        });
-        step.await
+    ) -> Result<(Check, CheckStep), CompactionError> {
+        self.read_blocking(move |_, _| {
+            let step = check.step();
+            Ok((check, step))
+        })
+        .await
     }
 
     /// Checks `file` without pauses. Returns `None` if the file no longer belongs to the log.
@@ -268,11 +321,13 @@ impl RaftGroupCore {
         let Some(mut check) = self.start_check(file).await? else {
             return Ok(None);
         };
+
         loop {
-            match self.continue_check(check).await? {
-                (done, _, true) => return Ok(Some(done)),
-                (unfinished, _, false) => check = unfinished,
+            let (advanced, step) = self.continue_check(check).await?;
+            if step.is_last {
+                return Ok(Some(advanced));
             }
+            check = advanced;
         }
     }
 

@@ -6,13 +6,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use floe_model::{LogIndex, Offset, limits};
+use floe_model::{LogIndex, Term, limits};
 use floe_record::Entry;
 
 use crate::log::core::RaftGroupCore;
 use crate::log::healing::healer::{Healer, REFUSALS_FINAL};
 use crate::log::healing::protocol::Want;
 use crate::log::healing::suspects::GroupFile;
+use crate::log::state::LogState;
 use crate::segment::disk_reader::DiskReader;
 use crate::segment::survey::Hole;
 use crate::shared::Node;
@@ -30,6 +31,33 @@ pub(super) enum Lack {
     Gaps,
 }
 
+/// What the local log knows about the terms of a hole's entries.
+struct KnownTerms {
+    /// The term of the first entry, which a repair may have guessed.
+    first: Option<Term>,
+    /// Whether fetched entries must have exactly the terms that the log remembers.
+    is_exact: bool,
+}
+
+impl KnownTerms {
+    fn of(state: &LogState, file: GroupFile, hole: &Hole, lack: Lack) -> Self {
+        let first = if state.suspects.essential.contains(&file) {
+            None
+        } else {
+            state.log_id_at(hole.indexes.start).map(|id| id.term)
+        };
+
+        // The term of a gap may be guessed too low, unless the log still has that term after the gap.
+        let later = state.log_id_at(hole.indexes.end).or(state.tail.end().id);
+        let is_certain = lack == Lack::Unreadable || first == later.map(|id| id.term);
+
+        Self {
+            first,
+            is_exact: is_certain && first.is_some(),
+        }
+    }
+}
+
 impl Healer<'_> {
     /// Fetches the first entries of `hole`, which lies in the segment that starts at `first_index`.
     pub(super) async fn fetch_entries(
@@ -38,37 +66,38 @@ impl Healer<'_> {
         hole: &Hole,
         lack: Lack,
     ) -> Option<Vec<Entry>> {
-        let (from, before, group) = (hole.indexes.start, hole.indexes.end, self.group.clone());
+        let group = self.group.clone();
         let file = GroupFile::Segment(first_index);
-        let (term, is_exact, failures) = {
+        let terms;
+        let failures;
+        {
             let state = group.lock();
-            let id = state
-                .log_id_at(from)
-                .filter(|_| !state.suspects.essential.contains(&file));
-            // Even a guessed term is sent, because Raft takes a peer's entry with the same log id for the same entry.
-            let term = id.map(|id| id.term);
-            // The term of a gap may be guessed too low, unless the log still has that term after the gap.
-            let later = state.log_id_at(before).or(state.tail.end().id);
-            let is_exact = lack == Lack::Unreadable || term == later.map(|id| id.term);
-            let suspect = state.suspects.files.get(&file);
-            (
-                term,
-                is_exact && term.is_some(),
-                suspect.map_or(0, |suspect| suspect.failures),
-            )
-        };
+            terms = KnownTerms::of(&state, file, hole, lack);
+            failures = state
+                .suspects
+                .files
+                .get(&file)
+                .map_or(0, |suspect| suspect.failures);
+        }
+
         // A state that has passed over a gap does not know the transactions that were aborted in it.
-        let is_passed = lack == Lack::Gaps && !self.is_settling(first_index);
+        let refuses_transactions = lack == Lack::Gaps && !self.is_settling(first_index);
+        let has_known_id =
+            |entry: &Entry| group.lock().log_id_at(entry.index) == Some(entry.log_id());
         let fits = |entries: &Vec<Entry>| {
-            let is_ours =
-                |entry: &Entry| group.lock().log_id_at(entry.index) == Some(entry.log_id());
-            let mut batches = entries.iter().flat_map(Entry::batches);
-            starts(hole, entries)
-                && (!is_exact || entries.iter().all(is_ours))
-                && !(is_passed && batches.any(|batch| batch.header().is_transactional()))
+            fills_start_of(hole, entries)
+                && (!terms.is_exact || entries.iter().all(has_known_id))
+                && !(refuses_transactions && has_transactions(entries))
+        };
+
+        // Even a guessed term is sent, because Raft takes a peer's entry with the same log id for the same entry.
+        let want = Want::Entries {
+            from: hole.indexes.start,
+            before: hole.indexes.end,
+            term: terms.first,
         };
         for peer in self.holders.clone() {
-            let fetched = self.fetch(peer, Want::Entries { from, before, term }).await;
+            let fetched = self.fetch(peer, want).await;
             if let Some(entries) = fetched.and_then(decode_entries).filter(fits) {
                 return Some(entries);
             }
@@ -76,24 +105,26 @@ impl Healer<'_> {
         if lack == Lack::Gaps {
             return None;
         }
-        for peer in self
-            .holders
-            .clone()
-            .into_iter()
-            .filter(|_| from.next() == before)
-        {
-            let Some(theirs) = self.fetch(peer, Want::DamagedEntry(from)).await else {
-                continue;
-            };
-            let bytes = hole.bytes.clone();
-            let combined = group.read_blocking(move |node, group| {
-                let ours = group.read_raw(node, first_index, bytes)?;
-                Ok(combine(&ours, &theirs, decode_entries))
-            });
-            if let Some(entries) = combined.await.ok()?.filter(fits) {
-                return Some(entries);
+
+        // A single entry may be pieced together from two damaged copies.
+        if hole.indexes.start.next() == hole.indexes.end {
+            for peer in self.holders.clone() {
+                let want = Want::DamagedEntry(hole.indexes.start);
+                let Some(theirs) = self.fetch(peer, want).await else {
+                    continue;
+                };
+
+                let bytes = hole.bytes.clone();
+                let combined = group.read_blocking(move |node, group| {
+                    let ours = group.read_raw(node, first_index, bytes)?;
+                    Ok(combine(&ours, &theirs, decode_entries))
+                });
+                if let Some(entries) = combined.await.ok()?.filter(fits) {
+                    return Some(entries);
+                }
             }
         }
+
         // No replica has the entries, so an operator's decision to give them up on one replica holds for this one too.
         if failures < REFUSALS_FINAL {
             return None;
@@ -107,21 +138,20 @@ impl Healer<'_> {
         hole: &Hole,
         fits: impl Fn(&Vec<Entry>) -> bool,
     ) -> Option<Vec<Entry>> {
-        let (from, before) = (hole.indexes.start, hole.indexes.end);
+        let from = hole.indexes.start;
+        let before = hole.indexes.end;
+
         for peer in self.holders.clone() {
             if !self.has_heard_all {
                 break;
             }
+
             let fetched = self.fetch(peer, Want::EntriesOrGaps { from, before }).await;
-            let is_whole = |entries: &Vec<Entry>| {
-                entries
+            if let Some(entries) = fetched.and_then(decode_entries)
+                && fits(&entries)
+                && entries
                     .last()
                     .is_some_and(|last| last.index.next() == before)
-            };
-            if let Some(entries) = fetched
-                .and_then(decode_entries)
-                .filter(&fits)
-                .filter(is_whole)
             {
                 return Some(entries);
             }
@@ -136,17 +166,25 @@ impl Healer<'_> {
         hole: &Hole,
         lack: Lack,
     ) -> Option<Hole> {
-        let (from, before, mut firsts) = (hole.indexes.start.next(), hole.indexes.end, Vec::new());
-        for peer in self.holders.clone().into_iter().filter(|_| from < before) {
-            let fetched = self.fetch(peer, Want::FirstIntact { from, before }).await;
-            let entries = fetched.and_then(decode_entries).into_iter().flatten();
-            firsts.extend(entries.map(|entry| (entry.index, entry.base_offset)));
+        let from = hole.indexes.start.next();
+        let before = hole.indexes.end;
+        if from >= before {
+            return None;
         }
-        let is_inside =
-            |(index, offset): &(LogIndex, Offset)| *index >= from && *offset >= hole.offsets.start;
-        firsts.sort_unstable();
+
+        let mut candidates = Vec::new();
+        for peer in self.holders.clone() {
+            let fetched = self.fetch(peer, Want::FirstIntact { from, before }).await;
+            for entry in fetched.and_then(decode_entries).unwrap_or_default() {
+                if entry.index >= from && entry.base_offset >= hole.offsets.start {
+                    candidates.push((entry.index, entry.base_offset));
+                }
+            }
+        }
+        candidates.sort_unstable();
+
         // The earliest one may be an entry that was never committed.
-        for (index, offset) in firsts.into_iter().filter(is_inside) {
+        for (index, offset) in candidates {
             let part = Hole {
                 indexes: index..before,
                 offsets: offset..hole.offsets.end,
@@ -170,13 +208,14 @@ impl RaftGroupCore {
     ) -> std::io::Result<Bytes> {
         let name = GroupFile::Segment(first_index).name();
         let mut reader = DiskReader::open(&*node.vfs, &node.group_dir(self.id).join(name))?;
+
         let len_bytes = bytes.end.saturating_sub(bytes.start);
         let len_bytes = len_bytes.min(limits::DATA_ENTRY_BYTES_MAX as u64);
         Ok(reader.read(bytes.start, len_bytes as usize))
     }
 }
 
-/// Decodes and verifies a sequence of entries.
+/// Decodes and verifies a sequence of entries. Returns `None` if one is invalid or there are none.
 pub(super) fn decode_entries(mut bytes: Bytes) -> Option<Vec<Entry>> {
     let mut entries = Vec::new();
     while !bytes.is_empty() {
@@ -190,18 +229,27 @@ pub(super) fn decode_entries(mut bytes: Bytes) -> Option<Vec<Entry>> {
     (!entries.is_empty()).then_some(entries)
 }
 
+fn has_transactions(entries: &[Entry]) -> bool {
+    let mut batches = entries.iter().flat_map(Entry::batches);
+    batches.any(|batch| batch.header().is_transactional())
+}
+
 /// Whether `entries` have the first indexes and offsets of `hole`.
-fn starts(hole: &Hole, entries: &[Entry]) -> bool {
-    let (mut index, mut offset) = (hole.indexes.start, hole.offsets.start);
+fn fills_start_of(hole: &Hole, entries: &[Entry]) -> bool {
+    let mut index = hole.indexes.start;
+    let mut offset = hole.offsets.start;
     for entry in entries {
         if entry.index != index || entry.verify_offsets(offset).is_err() {
             return false;
         }
-        (index, offset) = (index.next(), entry.next_offset());
+        index = index.next();
+        offset = entry.next_offset();
     }
-    match index == hole.indexes.end {
-        true => offset == hole.offsets.end,
-        false => index < hole.indexes.end && offset <= hole.offsets.end,
+
+    if index == hole.indexes.end {
+        offset == hole.offsets.end
+    } else {
+        index < hole.indexes.end && offset <= hole.offsets.end
     }
 }
 
@@ -216,6 +264,8 @@ pub(crate) fn combine<T>(
     }
     let places =
         differences(ours, theirs, 0).or_else(|| differences(ours, theirs, SECTOR_BYTES))?;
+
+    // Each bit of `choice` says whether one of the places takes their bytes.
     (1..1_u32 << places.len()).find_map(|choice| {
         let mut bytes = ours.to_vec();
         for (nth, place) in places.iter().enumerate() {
@@ -231,8 +281,10 @@ pub(crate) fn combine<T>(
 fn differences(ours: &[u8], theirs: &[u8], equal_bytes: usize) -> Option<Vec<Range<usize>>> {
     let mut places: Vec<Range<usize>> = Vec::new();
     for at in (0..ours.len()).filter(|at| ours[*at] != theirs[*at]) {
-        let near = places.pop_if(|last| at <= last.end + equal_bytes);
-        places.push(near.map_or(at, |near| near.start)..at + 1);
+        match places.last_mut() {
+            Some(last) if at <= last.end + equal_bytes => last.end = at + 1,
+            _ => places.push(at..at + 1),
+        }
         if places.len() > DIFFERENCES_MAX {
             return None;
         }

@@ -20,19 +20,26 @@ impl Healer<'_> {
     /// Whether the peers have all entries of `run`, or some of them while it may be narrowed.
     pub(super) async fn can_fill(&mut self, first_index: LogIndex, run: &Hole) -> bool {
         let mut rest = run.clone();
-        while !rest.indexes.is_empty() {
-            let Some(entries) = self.fetch_entries(first_index, &rest, Lack::Gaps).await else {
-                return self.may_narrow(first_index)
-                    && (rest != *run
-                        || self
-                            .fetchable_part(first_index, run, Lack::Gaps)
-                            .await
-                            .is_some()
-                        || self.can_improve(run).await);
-            };
+        while !rest.indexes.is_empty()
+            && let Some(entries) = self.fetch_entries(first_index, &rest, Lack::Gaps).await
+        {
             rest = after(&rest, &entries);
         }
-        true
+        if rest.indexes.is_empty() {
+            return true;
+        }
+
+        if !self.may_narrow(first_index) {
+            return false;
+        }
+
+        let has_first_entries = rest != *run;
+        has_first_entries
+            || self
+                .fetchable_part(first_index, run, Lack::Gaps)
+                .await
+                .is_some()
+            || self.can_improve(run).await
     }
 
     /// Whether the replica has stayed closed since its repair, and waits for the gaps of this segment.
@@ -47,8 +54,12 @@ impl Healer<'_> {
 
     /// Whether a peer has more left of `run` than this replica.
     async fn can_improve(&mut self, run: &Hole) -> bool {
-        let remains = self.remains(run).await;
-        remains.is_some_and(|(own, all)| own.entries(run).ne(all.entries(run)))
+        let Some(own) = self.own_remains(run).await else {
+            return false;
+        };
+
+        let all = self.with_remains_of_peers(own.clone(), run).await;
+        own.entries(run).ne(all.entries(run))
     }
 
     /// Adds gaps for the first entries of `run`, which no peer has. Returns the rest of the run.
@@ -60,12 +71,21 @@ impl Healer<'_> {
         let first_index = copy.contents.meta.first.next_index();
         let later = self.fetchable_part(first_index, &run, Lack::Gaps).await;
         if let Some(later) = &later {
-            (run.indexes.end, run.offsets.end) = (later.indexes.start, later.offsets.start);
+            run.indexes.end = later.indexes.start;
+            run.offsets.end = later.offsets.start;
         }
-        let remains = self.remains(&run).await;
-        let remains = remains.filter(|_| self.may_narrow(first_index));
-        let (_, remains) = remains.ok_or(CompactionError::Superseded)?;
+
+        let own = self
+            .own_remains(&run)
+            .await
+            .ok_or(CompactionError::Superseded)?;
+        let remains = self.with_remains_of_peers(own, &run).await;
+        if !self.may_narrow(first_index) {
+            return Err(CompactionError::Superseded);
+        }
         self.write_gaps(copy, &run, &remains).await?;
+
+        // If the peers have no later entry either, the rest is empty.
         run.indexes.start = run.indexes.end;
         Ok(later.unwrap_or(run))
     }
@@ -91,15 +111,19 @@ impl Healer<'_> {
         Ok(())
     }
 
-    /// What this replica has left of `lost`, and what all replicas have. `None` if its own part cannot be read.
-    async fn remains(&mut self, lost: &Hole) -> Option<(Remains, Remains)> {
-        let mut own = Remains::default();
-        self.collect(&mut own, None, lost).await?;
-        let mut all = own.clone();
+    /// What this replica has left of `lost`, or `None` if that cannot be read.
+    async fn own_remains(&mut self, lost: &Hole) -> Option<Remains> {
+        let mut remains = Remains::default();
+        self.collect(&mut remains, None, lost).await?;
+        Some(remains)
+    }
+
+    /// Adds what each peer has left of `lost` to `remains`.
+    async fn with_remains_of_peers(&mut self, mut remains: Remains, lost: &Hole) -> Remains {
         for peer in self.holders.clone() {
-            self.collect(&mut all, Some(peer), lost).await;
+            self.collect(&mut remains, Some(peer), lost).await;
         }
-        Some((own, all))
+        remains
     }
 
     /// Adds the entries that `peer`, or else this replica, has for `lost`. Returns `None` if some are missing.
@@ -112,22 +136,21 @@ impl Healer<'_> {
         let mut from = lost.indexes.start;
         loop {
             // A longer run has its gap batch in a later entry.
-            let before = match from < lost.indexes.end {
-                true => lost.indexes.end,
-                false => self.group.lock().tail.end().next_index(),
+            let before = if from < lost.indexes.end {
+                lost.indexes.end
+            } else {
+                self.group.lock().tail.end().next_index()
             };
-            let entries = match peer {
-                Some(peer) => decode_entries(
-                    self.fetch(peer, Want::EntriesOrGaps { from, before })
-                        .await?,
-                )?,
-                None => self
-                    .group
-                    .read_entries(from..before, PART_BYTES)
-                    .await
-                    .ok()?,
+
+            let entries = if let Some(peer) = peer {
+                let fetched = self.fetch(peer, Want::EntriesOrGaps { from, before }).await;
+                decode_entries(fetched?)?
+            } else {
+                let read = self.group.read_entries(from..before, PART_BYTES).await;
+                read.ok()?
             };
             from = entries.last()?.index.next();
+
             for entry in &entries {
                 remains.add(entry);
                 if entry.index.next() >= lost.indexes.end && entry.next_offset() >= lost.offsets.end

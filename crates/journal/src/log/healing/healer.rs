@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_model::NodeId;
+use floe_model::{Backoff, NodeId, RaftGroupId};
 use futures::future::BoxFuture;
 
 use crate::log::core::RaftGroupCore;
@@ -57,77 +57,140 @@ pub(crate) struct Healer<'a> {
     pub(crate) has_heard_all: bool,
 }
 
+/// When a group's files are healed next.
+#[derive(Clone, Copy)]
+struct Retry {
+    due: Duration,
+    backoff: Backoff,
+}
+
+/// What an attempt leaves to do for a group.
+enum Remaining {
+    Nothing,
+    /// Some files are still suspect, and `unreadable` of them have failed often enough to be reported.
+    Suspects {
+        unreadable: usize,
+    },
+}
+
 impl Journal {
     /// Heals the files in which reads, the restart or the scrub have found damage. Runs until it is dropped.
     pub fn heal<'a>(&'a self, peers: &'a dyn Peers) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let (node, mut retries) = (self.node(), BTreeMap::new());
+            let node = self.node();
             let journal = self.clone();
             let Ok(repaired) = node.spawn.blocking(move || journal.repair_marks()).await else {
                 return;
             };
+
             // The restart, or an earlier call, may have left suspect files.
             let logs = self.groups().into_iter().filter_map(|id| self.group(id));
             for log in logs.filter(|log| !log.core().lock().suspects.files.is_empty()) {
                 node.healing.report(log.id());
             }
+
+            let mut retries = BTreeMap::new();
             loop {
-                let reported = std::mem::take(&mut *node.healing.reported.lock());
-                let now = node.clock.now();
-                retries.extend(reported.into_iter().map(|id| (id, (now, PAUSE_MIN))));
-                let next = retries.iter().map(|(id, (due, pause))| (*due, *id, *pause));
-                let Some((due, id, mut pause)) = next.min() else {
-                    node.healing.wake.notified().await;
-                    continue;
-                };
-                if due > now {
-                    let reported = node.healing.wake.notified();
-                    if tokio::time::timeout(due - now, reported).await.is_ok() {
-                        continue;
+                let (id, mut backoff) = next_due(node, &mut retries).await;
+                let is_repaired = repaired.contains_key(&id);
+
+                let unreadable = match self.heal_group(id, peers, is_repaired, &mut backoff).await {
+                    Remaining::Nothing => {
+                        retries.remove(&id);
+                        0
                     }
+                    Remaining::Suspects { unreadable } => {
+                        let due = node.clock.now() + backoff.next_delay();
+                        retries.insert(id, Retry { due, backoff });
+                        unreadable
+                    }
+                };
+
+                if unreadable > 0 {
+                    node.healing.unreadable.lock().insert(id, unreadable);
+                } else {
+                    node.healing.unreadable.lock().remove(&id);
                 }
-                let group = self.group(id).map(|log| log.core().clone());
-                let unreadable = match group.filter(|group| group.lock().check_writable().is_ok()) {
-                    Some(group) => {
-                        let refusals = || group.lock().suspects.unsettled.values().sum::<u32>();
-                        let (before, is_repaired) = (refusals(), repaired.contains_key(&id));
-                        let left = Box::pin(attempt(node, group.clone(), peers, is_repaired)).await;
-                        if refusals() > before {
-                            pause = pause.min(SETTLING_PAUSE_MAX);
-                        }
-                        left
-                    }
-                    None => None,
-                };
-                match unreadable {
-                    Some(_) => {
-                        retries.insert(id, (node.clock.now() + pause, PAUSE_MAX.min(2 * pause)))
-                    }
-                    None => retries.remove(&id),
-                };
-                match unreadable {
-                    Some(count @ 1..) => node.healing.unreadable.lock().insert(id, count),
-                    Some(0) | None => node.healing.unreadable.lock().remove(&id),
-                };
             }
         })
     }
+
+    /// Makes one attempt, unless the group is deleted or damaged. Keeps the `backoff` short while a repaired replica
+    /// collects the refusals of its peers.
+    async fn heal_group(
+        &self,
+        id: RaftGroupId,
+        peers: &dyn Peers,
+        is_repaired: bool,
+        backoff: &mut Backoff,
+    ) -> Remaining {
+        let Some(group) = self.group(id).map(|log| log.core().clone()) else {
+            return Remaining::Nothing;
+        };
+        if group.lock().check_writable().is_err() {
+            return Remaining::Nothing;
+        }
+
+        let count_refusals = || group.lock().suspects.unsettled.values().sum::<u32>();
+        let refusals_before = count_refusals();
+        let remaining = Box::pin(attempt(self.node(), group.clone(), peers, is_repaired)).await;
+
+        if count_refusals() > refusals_before {
+            backoff.shorten_to(SETTLING_PAUSE_MAX);
+        }
+        remaining
+    }
 }
 
-/// Tries to heal each suspect file once. Returns `None` if none remains, and otherwise how many of them are overdue.
+/// Waits until a group is due, and returns it with its backoff. A group with a new suspect file is due at once.
+async fn next_due(
+    node: &Node,
+    retries: &mut BTreeMap<RaftGroupId, Retry>,
+) -> (RaftGroupId, Backoff) {
+    loop {
+        let reported = std::mem::take(&mut *node.healing.reported.lock());
+        let now = node.clock.now();
+        for id in reported {
+            let backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+            retries.insert(id, Retry { due: now, backoff });
+        }
+
+        let Some((&id, &retry)) = retries.iter().min_by_key(|(_, retry)| retry.due) else {
+            node.healing.wake.notified().await;
+            continue;
+        };
+
+        if retry.due > now {
+            let new_report = node.healing.wake.notified();
+            if tokio::time::timeout(retry.due - now, new_report)
+                .await
+                .is_ok()
+            {
+                continue;
+            }
+        }
+        return (id, retry.backoff);
+    }
+}
+
+/// Tries to heal each suspect file once.
 async fn attempt(
     node: &Arc<Node>,
     group: Arc<RaftGroupCore>,
     peers: &dyn Peers,
     is_repaired: bool,
-) -> Option<usize> {
+) -> Remaining {
     let holders = peers.holders(group.id);
     let is_alone = holders.as_ref().is_some_and(Vec::is_empty);
-    let (files, is_closed) = {
+
+    let files: Vec<GroupFile>;
+    let is_closed;
+    {
         let suspects = &group.lock().suspects;
-        let files: Vec<_> = suspects.files.keys().copied().collect();
-        (files, suspects.keep_closed())
-    };
+        files = suspects.files.keys().copied().collect();
+        is_closed = suspects.keep_closed();
+    }
+
     let mut healer = Healer {
         node,
         group: group.clone(),
@@ -138,63 +201,92 @@ async fn attempt(
         is_closed,
         is_repaired,
     };
+
     let mut has_progressed = false;
     for file in files {
-        let outcome = healer.heal(file).await;
-        // A local failure, such as a full disk, says nothing about what the peers have.
-        if let Ok(outcome) = outcome {
-            healer.count_refusal(file, outcome);
-        }
-        let outcome = outcome.unwrap_or_else(|error| {
-            tracing::debug!(group = %group.id, file = file.name(), %error, "an attempt to heal a file failed");
-            Outcome::Unhealed
-        });
+        let outcome = match healer.heal(file).await {
+            Ok(outcome) => {
+                healer.count_refusal(file, outcome);
+                outcome
+            }
+            // A local failure, such as a full disk, says nothing about what the peers have.
+            Err(error) => {
+                tracing::debug!(group = %group.id, file = file.name(), %error, "an attempt to heal a file failed");
+                Outcome::Unhealed
+            }
+        };
+
         has_progressed |= matches!(outcome, Outcome::Sound | Outcome::Healed);
-        healer.note(file, outcome);
+        healer.record_outcome(file, outcome);
     }
+
     healer.save_due_state().await;
-    let (is_hopeless, unreadable) = {
-        let mut state = group.lock();
-        let start = state
-            .segments
-            .list
-            .first()
-            .map(|one| one.first.next_index());
-        let suspects = &mut state.suspects;
-        suspects
-            .holes
-            .retain(|first, _| start.is_some_and(|start| start <= *first));
-        suspects.is_held &= !is_closed && !suspects.files.is_empty();
-        suspects.held_attempts += u32::from(is_closed && is_alone && !has_progressed);
-        let failures = suspects.files.values().map(|file| file.failures);
-        let unreadable = failures.filter(|count| *count >= FAILURES_REPORTED).count();
-        let unreadable = (!suspects.files.is_empty()).then_some(unreadable);
-        (suspects.held_attempts >= HELD_ATTEMPTS_MAX, unreadable)
-    };
-    if is_hopeless {
-        group.set_damage(Damage::Unreadable);
-    }
-    unreadable
+    healer.end_attempt(is_alone && !has_progressed)
 }
 
 impl Healer<'_> {
+    /// Lets a closed replica try to open again, or marks it as damaged after too many futile attempts. An attempt
+    /// `was_futile` if it healed nothing and there is no peer to wait for.
+    fn end_attempt(&self, was_futile: bool) -> Remaining {
+        let mut state = self.group.lock();
+        let oldest_segment = state
+            .segments
+            .list
+            .first()
+            .map(|segment| segment.first.next_index());
+        let suspects = &mut state.suspects;
+
+        // Forget the holes of purged segments.
+        suspects
+            .holes
+            .retain(|segment, _| oldest_segment.is_some_and(|oldest| oldest <= *segment));
+
+        if self.is_closed || suspects.files.is_empty() {
+            suspects.is_held = false;
+        }
+        if self.is_closed && was_futile {
+            suspects.held_attempts += 1;
+        }
+        let is_hopeless = suspects.held_attempts >= HELD_ATTEMPTS_MAX;
+
+        let remaining = if suspects.files.is_empty() {
+            Remaining::Nothing
+        } else {
+            let files = suspects.files.values();
+            let unreadable = files
+                .filter(|file| file.failures >= FAILURES_REPORTED)
+                .count();
+            Remaining::Suspects { unreadable }
+        };
+        drop(state);
+
+        if is_hopeless {
+            self.group.set_damage(Damage::Unreadable);
+        }
+        remaining
+    }
+
+    /// Heals one file. If the peers have purged what it lacks, this replica takes a snapshot from one of them.
     async fn heal(&mut self, file: GroupFile) -> Result<Outcome, CompactionError> {
         self.ahead.clear();
-        let (outcome, needed) = match file {
+
+        let (outcome, file_index) = match file {
             GroupFile::Manifest => return self.heal_manifest().await,
             GroupFile::Compacted(id) => return self.heal_compacted(id).await,
             GroupFile::Segment(first_index) => (self.heal_segment(first_index).await?, first_index),
             GroupFile::State(index) => (self.heal_state(index).await?, index),
         };
-        if matches!(outcome, Outcome::Unhealed | Outcome::HasGaps) {
-            for peer in std::mem::take(&mut self.ahead) {
-                if self.adopt_snapshot(peer, needed).await? {
-                    // The peers have not been asked yet for the gaps that follow the snapshot.
-                    if let Some(refusals) = self.group.lock().suspects.unsettled.get_mut(&file) {
-                        *refusals = 0;
-                    }
-                    break;
+        if matches!(outcome, Outcome::Sound | Outcome::Healed) {
+            return Ok(outcome);
+        }
+
+        for peer in std::mem::take(&mut self.ahead) {
+            if self.adopt_snapshot(peer, file_index).await? {
+                // The peers have not been asked yet for the gaps that follow the snapshot.
+                if let Some(refusals) = self.group.lock().suspects.unsettled.get_mut(&file) {
+                    *refusals = 0;
                 }
+                break;
             }
         }
         Ok(outcome)
@@ -203,18 +295,24 @@ impl Healer<'_> {
     /// Settles the gaps of `file` once the peers have been asked for them often enough.
     fn count_refusal(&self, file: GroupFile, outcome: Outcome) {
         let suspects = &mut self.group.lock().suspects;
-        if let Some(refusals) = suspects.unsettled.get_mut(&file) {
-            *refusals += u32::from(self.has_heard_all);
-            if *refusals >= REFUSALS_FINAL && outcome == Outcome::HasGaps
-                || *refusals >= FAILURES_REPORTED
-            {
-                suspects.unsettled.remove(&file);
-            }
+        let Some(refusals) = suspects.unsettled.get_mut(&file) else {
+            return;
+        };
+        if self.has_heard_all {
+            *refusals += 1;
+        }
+
+        let are_gaps_final = outcome == Outcome::HasGaps && *refusals >= REFUSALS_FINAL;
+        if are_gaps_final || *refusals >= FAILURES_REPORTED {
+            suspects.unsettled.remove(&file);
         }
     }
 
-    fn note(&self, file: GroupFile, outcome: Outcome) {
-        let (group, name) = (self.group.id, file.name());
+    /// Clears the suspicion of `file`, or counts the failure to heal it.
+    fn record_outcome(&self, file: GroupFile, outcome: Outcome) {
+        let group = self.group.id;
+        let name = file.name();
+
         let suspects = &mut self.group.lock().suspects;
         match (outcome, suspects.files.get_mut(&file)) {
             (Outcome::Sound, _) => suspects.remove(file),
@@ -247,10 +345,13 @@ impl Healer<'_> {
         if !self.holders.contains(&peer) {
             return None;
         }
+
         let asked = self.peers.ask(peer, self.group.id, want.encode(position));
         match asked.await.as_ref().map(Reply::decode) {
             Some(Reply::Part { data, is_last }) => return Some((data, is_last)),
-            Some(Reply::Purged) => drop(self.ahead.insert(peer)),
+            Some(Reply::Purged) => {
+                self.ahead.insert(peer);
+            }
             Some(Reply::Lacking) => {}
             None => {
                 self.holders.retain(|holder| *holder != peer);

@@ -13,6 +13,11 @@ use futures::future::BoxFuture;
 /// The size of one part, which fits into a frame of the connections between nodes.
 pub(crate) const PART_BYTES: usize = 512 << 10;
 
+const STATUS_LACKING: u8 = 0;
+const STATUS_PURGED: u8 = 1;
+const STATUS_PART: u8 = 2;
+const STATUS_LAST_PART: u8 = 3;
+
 /// What healing needs from the rest of the node.
 pub trait Peers: Send + Sync {
     /// The other nodes that may hold a replica of `group`, or `None` if they are not known yet.
@@ -98,6 +103,7 @@ impl Want {
                 (7, [from.0.cast_unsigned(), before.0.cast_unsigned(), 0])
             }
         };
+
         let mut out = vec![kind];
         for field in fields.into_iter().chain([position]) {
             out.put_u64_le(field);
@@ -107,8 +113,11 @@ impl Want {
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<(Self, u64)> {
         let kind = bytes.try_get_u8().ok()?;
-        let mut field = || bytes.try_get_u64_le().ok();
-        let (first, second, third, position) = (field()?, field()?, field()?, field()?);
+        let first = bytes.try_get_u64_le().ok()?;
+        let second = bytes.try_get_u64_le().ok()?;
+        let third = bytes.try_get_u64_le().ok()?;
+        let position = bytes.try_get_u64_le().ok()?;
+
         let want = match kind {
             1 => Self::Entries {
                 from: LogIndex(first),
@@ -168,19 +177,30 @@ impl Reply {
 
     pub(crate) fn encode(&self) -> Bytes {
         match self {
-            Self::Lacking => vec![0].into(),
-            Self::Purged => vec![1].into(),
-            Self::Part { data, is_last } => [&[2 + u8::from(*is_last)], &data[..]].concat().into(),
+            Self::Lacking => vec![STATUS_LACKING].into(),
+            Self::Purged => vec![STATUS_PURGED].into(),
+            Self::Part { data, is_last } => {
+                let status = if *is_last {
+                    STATUS_LAST_PART
+                } else {
+                    STATUS_PART
+                };
+                [&[status], &data[..]].concat().into()
+            }
         }
     }
 
     pub(crate) fn decode(bytes: &Bytes) -> Self {
-        match bytes.first() {
-            Some(1) => Self::Purged,
+        match bytes.first().copied() {
+            Some(STATUS_PURGED) => Self::Purged,
             // An empty part that is not the last would be requested forever.
-            Some(status @ (2 | 3)) if *status == 3 || bytes.len() > 1 => Self::Part {
+            Some(STATUS_PART) if bytes.len() > 1 => Self::Part {
                 data: bytes.slice(1..),
-                is_last: *status == 3,
+                is_last: false,
+            },
+            Some(STATUS_LAST_PART) => Self::Part {
+                data: bytes.slice(1..),
+                is_last: true,
             },
             _ => Self::Lacking,
         }

@@ -50,14 +50,19 @@ impl Remains {
             appended_at_ms: entry.appended_at_ms,
             next_offset: entry.next_offset(),
         };
+
         let known = self.floors.range(..=entry.index).next_back();
         let known = known.map(|(_, known)| *known).unwrap_or_default();
-        if known.join(floor) != known {
-            self.floors.insert(entry.index, known.join(floor));
+        let raised = known.join(floor);
+        if raised != known {
+            self.floors.insert(entry.index, raised);
         }
+
         for batch in entry.batches() {
             match read_gap(batch) {
-                None => drop(self.intact.insert(batch.base_offset(), batch.clone())),
+                None => {
+                    self.intact.insert(batch.base_offset(), batch.clone());
+                }
                 Some(LostMarkers::Unknown) => {}
                 Some(LostMarkers::None | LostMarkers::Known(_)) => {
                     self.informed.push(batch.clone())
@@ -68,14 +73,20 @@ impl Remains {
 
     /// The best replacements for the entries of `lost`.
     pub(super) fn entries(&self, lost: &Hole) -> impl Iterator<Item = Entry> {
-        let (mut floor, mut base) = (Floor::default(), lost.offsets.start);
+        let mut floor = Floor::default();
+        let mut base = lost.offsets.start;
+
         (lost.indexes.start.0..lost.indexes.end.0).map(move |index| {
             let index = LogIndex(index);
             floor = floor.join(self.floors.get(&index).copied().unwrap_or_default());
-            let end = match index.next() == lost.indexes.end {
-                true => lost.offsets.end,
-                false => floor.next_offset.max(base).min(lost.offsets.end),
+
+            // The last entry takes all offsets that are left.
+            let end = if index.next() == lost.indexes.end {
+                lost.offsets.end
+            } else {
+                floor.next_offset.max(base).min(lost.offsets.end)
             };
+
             let mut entry = Entry {
                 term: floor.term,
                 index,
@@ -90,14 +101,18 @@ impl Remains {
                 let batches = gap_batches(base..end, LeaderEpoch(0), &LostMarkers::Unknown);
                 entry.body = EntryBody::Data(batches);
             }
+
             entry.stamp_offsets(base);
             base = end;
             entry
         })
     }
 
+    /// Covers `offsets` with the intact batches, and with gap batches between them.
     fn batches(&self, offsets: Range<Offset>) -> Vec<StampedBatch> {
-        let (mut batches, mut next) = (Vec::new(), offsets.start);
+        let mut batches = Vec::new();
+        let mut next = offsets.start;
+
         for (&base, batch) in self.intact.range(offsets.clone()) {
             if base >= next && batch.next_offset() <= offsets.end {
                 batches.extend(self.gaps(next..base));
@@ -105,10 +120,12 @@ impl Remains {
                 next = batch.next_offset();
             }
         }
+
         batches.extend(self.gaps(next..offsets.end));
         batches
     }
 
+    /// Covers `offsets` with gap batches. A new one begins wherever the knowledge of transaction markers changes.
     fn gaps(&self, offsets: Range<Offset>) -> Vec<StampedBatch> {
         let bounds = self
             .informed
@@ -118,18 +135,22 @@ impl Remains {
             .chain([offsets.start])
             .filter(|at| offsets.contains(at))
             .collect();
+
         let mut parts: Vec<_> = starts
             .into_iter()
             .map(|at| (at, self.markers_at(at)))
             .collect();
-        parts.dedup_by(|next, part| next.1 == part.1);
-        let ends = parts.iter().skip(1).map(|(at, _)| *at).chain([offsets.end]);
-        let parts = parts.iter().zip(ends);
-        parts
-            .flat_map(|((start, markers), end)| gap_batches(*start..end, LeaderEpoch(0), markers))
-            .collect()
+        parts.dedup_by(|(_, markers), (_, previous)| markers == previous);
+
+        let mut batches = Vec::new();
+        for (nth, (start, markers)) in parts.iter().enumerate() {
+            let end = parts.get(nth + 1).map_or(offsets.end, |(next, _)| *next);
+            batches.extend(gap_batches(*start..end, LeaderEpoch(0), markers));
+        }
+        batches
     }
 
+    /// What any replica knows about the transaction markers that were lost around `offset`.
     fn markers_at(&self, offset: Offset) -> LostMarkers {
         let covers = |gap: &&StampedBatch| (gap.base_offset()..gap.next_offset()).contains(&offset);
         // All of them are true, and every replica must choose the same one.

@@ -43,8 +43,16 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 const LEVEL_POLL: Duration = Duration::from_secs(1);
 
 /// A place in the order in which files are checked.
-type Place = (RaftGroupId, GroupFile);
-const FRONT: Place = (RaftGroupId(0), GroupFile::Manifest);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Cursor {
+    group: RaftGroupId,
+    file: GroupFile,
+}
+
+const FRONT: Cursor = Cursor {
+    group: RaftGroupId(0),
+    file: GroupFile::Manifest,
+};
 
 /// Verifies the files that the caller derives from a group's log. Each item is a step, with the bytes that it has read.
 type DerivedFiles<'a> = dyn Fn(RaftGroupId) -> BoxStream<'a, u64> + Sync + 'a;
@@ -57,24 +65,25 @@ struct Progress {
     /// When the current round started or will start.
     round_at_ms: i64,
     /// The first file that the current round has not checked.
-    next: Place,
+    next: Cursor,
 }
 
 impl Progress {
     fn encode(&self) -> Vec<u8> {
-        let (kind, number) = match self.next.1 {
+        let (kind, number) = match self.next.file {
             GroupFile::Manifest => (0, 0),
             GroupFile::Compacted(id) => (1, id),
             GroupFile::Segment(index) => (2, index.0),
             GroupFile::State(index) => (3, index.0),
         };
+
         let mut out = Vec::new();
         out.put_u32_le(MAGIC);
         out.put_u16_le(VERSION);
         out.put_u16_le(kind);
         out.put_i64_le(self.checked_since_ms);
         out.put_i64_le(self.round_at_ms);
-        out.put_u64_le(self.next.0.0);
+        out.put_u64_le(self.next.group.0);
         out.put_u64_le(number);
         out.put_u32_le(crc32c::crc32c(&out));
         out
@@ -87,9 +96,13 @@ impl Progress {
         if !is_ours || !crc.starts_with(&crc32c::crc32c(fields).to_le_bytes()) {
             return None;
         }
+
         let kind = rest.get_u16_le();
-        let (checked_since_ms, round_at_ms) = (rest.get_i64_le(), rest.get_i64_le());
-        let (group, number) = (RaftGroupId(rest.get_u64_le()), rest.get_u64_le());
+        let checked_since_ms = rest.get_i64_le();
+        let round_at_ms = rest.get_i64_le();
+        let group = RaftGroupId(rest.get_u64_le());
+        let number = rest.get_u64_le();
+
         let file = match kind {
             0 => GroupFile::Manifest,
             1 => GroupFile::Compacted(number),
@@ -99,7 +112,7 @@ impl Progress {
         Some(Self {
             checked_since_ms,
             round_at_ms,
-            next: (group, file),
+            next: Cursor { group, file },
         })
     }
 }
@@ -119,13 +132,16 @@ impl Journal {
     /// Checks every file of every group within each `period`, and reports damaged ones to [`heal`](Self::heal). Runs
     /// until it is dropped. After each group, it runs the steps of `derived` at the same pace.
     pub async fn scrub(&self, period: Duration, derived: &DerivedFiles<'_>) {
-        let (node, interval) = (self.node(), INTERVAL_MAX.min(period / 20));
+        let node = self.node();
+        let interval = INTERVAL_MAX.min(period / 20);
         while !node.heals() {
             tokio::time::sleep(interval.min(LEVEL_POLL)).await;
         }
+
         let blocking = node.clone();
         let read = move || read_whole(&*blocking.vfs, &blocking.config.dir.join(FILE_NAME));
         let saved = node.spawn.blocking(read).await.ok().and_then(Result::ok);
+
         let period_ms = i64::try_from(period.as_millis()).unwrap_or(i64::MAX / 4);
         let now_ms = node.clock.wall_ms();
         let first = Progress {
@@ -134,6 +150,7 @@ impl Journal {
             round_at_ms: now_ms + period_ms / 100,
             next: FRONT,
         };
+
         let mut scrub = Scrub {
             journal: self,
             node,
@@ -146,6 +163,7 @@ impl Journal {
             saved_at: Duration::ZERO,
             bytes_per_s: BYTES_PER_S_MIN,
         };
+
         loop {
             scrub.wait_for_round().await;
             scrub.round(derived).await;
@@ -168,7 +186,9 @@ impl RaftGroupCore {
         let mut files = self.compacted_files();
 
         let segments = self.segment_infos().into_iter();
-        files.extend(segments.map(|one| (GroupFile::Segment(one.first_index), one.size_bytes)));
+        files.extend(
+            segments.map(|segment| (GroupFile::Segment(segment.first_index), segment.size_bytes)),
+        );
 
         let states = self.needed_states().into_iter();
         files.extend(states.map(|at| (GroupFile::State(at.next_index()), 0)));
@@ -179,33 +199,40 @@ impl RaftGroupCore {
 impl Scrub<'_> {
     async fn wait_for_round(&mut self) {
         self.save().await;
+
         loop {
-            let (now_ms, progress) = (self.node.clock.wall_ms(), &mut self.progress);
+            let now_ms = self.node.clock.wall_ms();
+            let progress = &mut self.progress;
+
             // The clock may have been set back, or the period may have been shortened.
             progress.checked_since_ms = progress.checked_since_ms.min(now_ms);
             let latest_ms = progress.checked_since_ms.saturating_add(self.period_ms / 2);
             progress.round_at_ms = progress.round_at_ms.min(latest_ms);
-            match u64::try_from(progress.round_at_ms.saturating_sub(now_ms)) {
-                Ok(left_ms @ 1..) => {
-                    tokio::time::sleep(self.interval.min(Duration::from_millis(left_ms))).await;
-                }
-                Ok(0) | Err(_) => return,
+
+            let left_ms = progress.round_at_ms.saturating_sub(now_ms);
+            if left_ms <= 0 {
+                return;
             }
+            let left = Duration::from_millis(left_ms.unsigned_abs());
+            tokio::time::sleep(self.interval.min(left)).await;
         }
     }
 
+    /// Checks all files from the saved cursor on, and schedules the next round.
     async fn round(&mut self, derived: &DerivedFiles<'_>) {
         self.set_pace();
         if self.progress.next == FRONT {
             self.progress.round_at_ms = self.node.clock.wall_ms();
         }
+
         for id in self.journal.groups() {
             for (file, _) in self.unchecked_files(id) {
-                self.progress.next = (id, file);
+                self.progress.next = Cursor { group: id, file };
                 if self.node.clock.now() >= self.saved_at + self.interval {
                     self.save().await;
                     self.set_pace();
                 }
+
                 while let Some(log) = self.journal.group(id)
                     && let Err(error) = self.check(log.core(), file).await
                 {
@@ -213,10 +240,12 @@ impl Scrub<'_> {
                     tokio::time::sleep(self.interval).await;
                 }
             }
-            if id >= self.progress.next.0 {
+
+            if id >= self.progress.next.group {
                 self.check_derived(derived(id)).await;
             }
         }
+
         let started_ms = self.progress.round_at_ms;
         self.progress = Progress {
             checked_since_ms: started_ms,
@@ -228,15 +257,16 @@ impl Scrub<'_> {
 
     /// The files of a group that the current round has yet to check, in order and with their sizes.
     fn unchecked_files(&self, id: RaftGroupId) -> Vec<(GroupFile, u64)> {
-        let log = self
-            .journal
-            .group(id)
-            .filter(|_| id >= self.progress.next.0);
-        let Some(log) = log.filter(|log| log.is_damaged().is_none()) else {
+        if id < self.progress.next.group {
             return Vec::new();
+        }
+        let log = match self.journal.group(id) {
+            Some(log) if log.is_damaged().is_none() => log,
+            _ => return Vec::new(),
         };
+
         let mut files = log.core().needed_files();
-        files.retain(|(file, _)| (id, *file) >= self.progress.next);
+        files.retain(|&(file, _)| Cursor { group: id, file } >= self.progress.next);
         files.sort_unstable();
         files
     }
@@ -246,15 +276,18 @@ impl Scrub<'_> {
         let groups = self.journal.groups().into_iter();
         let files = groups.flat_map(|id| self.unchecked_files(id));
         let left_bytes: u64 = files.map(|(_, bytes)| bytes + FILE_COST_BYTES).sum();
+
         let due_ms = self
             .progress
             .round_at_ms
             .saturating_add(self.period_ms / 5 * 2);
         let left_ms = due_ms.saturating_sub(self.node.clock.wall_ms());
         let left_s = left_ms.clamp(self.period_ms / 50, self.period_ms).max(1) as f64 / 1000.0;
+
         self.bytes_per_s = (left_bytes as f64 / left_s).max(BYTES_PER_S_MIN);
     }
 
+    /// Checks one file at the current pace, and reports it to the healer if it is damaged.
     async fn check(
         &self,
         group: &Arc<RaftGroupCore>,
@@ -264,20 +297,24 @@ impl Scrub<'_> {
         let Some(mut check) = group.start_check(file).await? else {
             return Ok(());
         };
+
         let mut cost_bytes = FILE_COST_BYTES;
         loop {
-            let (read_bytes, is_done);
-            (check, read_bytes, is_done) = group.continue_check(check).await?;
-            Counters::add(&self.node.healing.scrubbed_bytes, read_bytes);
+            let (advanced, step) = group.continue_check(check).await?;
+            check = advanced;
+            Counters::add(&self.node.healing.scrubbed_bytes, step.read_bytes);
+
             let start = group.lock().start.next_index();
-            if is_done && !check.is_clean(start) {
+            if step.is_last && !check.is_clean(start) {
                 group.suspect(file);
             }
-            self.pause(began, cost_bytes + read_bytes).await;
-            if is_done {
+
+            self.pause(began, cost_bytes + step.read_bytes).await;
+            if step.is_last {
                 return Ok(());
             }
-            (began, cost_bytes) = (self.node.clock.now(), 0);
+            began = self.node.clock.now();
+            cost_bytes = 0;
         }
     }
 
@@ -293,19 +330,23 @@ impl Scrub<'_> {
     /// Keeps the pace after a read that started at `began`.
     async fn pause(&self, began: Duration, cost_bytes: u64) {
         let took = self.node.clock.now().saturating_sub(began);
-        let share = Duration::from_secs_f64(cost_bytes as f64 / self.bytes_per_s);
-        let after_read = self.read_pause_max.min(took * PAUSE_PER_READ);
-        tokio::time::sleep(share.saturating_sub(took).max(after_read)).await;
+        let allotted = Duration::from_secs_f64(cost_bytes as f64 / self.bytes_per_s);
+        let pause_min = self.read_pause_max.min(took * PAUSE_PER_READ);
+
+        tokio::time::sleep(allotted.saturating_sub(took).max(pause_min)).await;
     }
 
     async fn save(&mut self) {
         *self.node.healing.checked_since_ms.lock() = Some(self.progress.checked_since_ms);
         self.saved_at = self.node.clock.now();
-        let (node, bytes) = (self.node.clone(), self.progress.encode());
+
+        let node = self.node.clone();
+        let bytes = self.progress.encode();
         let written = self.node.spawn.blocking(move || {
             let path = node.config.dir.join(FILE_NAME);
             node.vfs.open(&path, OpenMode::CREATE)?.write_at(&bytes, 0)
         });
+
         if let Ok(Err(error)) = written.await {
             tracing::debug!(%error, "could not save the progress of the scrub");
         }
@@ -321,7 +362,10 @@ mod tests {
         let progress = Progress {
             checked_since_ms: 5,
             round_at_ms: 6,
-            next: (RaftGroupId(7), GroupFile::Segment(LogIndex(8))),
+            next: Cursor {
+                group: RaftGroupId(7),
+                file: GroupFile::Segment(LogIndex(8)),
+            },
         };
         let mut bytes = b"FSCR\x01\0\x02\0".to_vec();
         bytes.extend([5_u64, 6, 7, 8].into_iter().flat_map(u64::to_le_bytes));

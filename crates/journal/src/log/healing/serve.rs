@@ -29,16 +29,20 @@ impl RaftGroupLog {
 }
 
 impl RaftGroupCore {
+    /// Returns the part of the wanted object from `position` on, or `None` if this replica lacks it.
     async fn serve(self: &Arc<Self>, want: Want, position: u64) -> Option<Reply> {
         let object = match want {
             Want::Entries { from, before, term } => {
-                match self.committed(from, before, term).await {
+                let entries = match self.committed(from, before, term).await {
+                    Ok(entries) => entries,
                     Err(ReadError::Purged { .. }) => return Some(Reply::Purged),
-                    read => encode(read.ok()?.iter().take_while(|entry| !entry.is_gap()))?,
-                }
+                    Err(_) => return None,
+                };
+                encode(entries.iter().take_while(|entry| !entry.is_gap()))?
             }
             Want::EntriesOrGaps { from, before } => {
-                encode(self.committed(from, before, None).await.ok()?.iter())?
+                let entries = self.committed(from, before, None).await.ok()?;
+                encode(entries.iter())?
             }
             Want::FirstIntact { from, before } => self.first_intact(from, before).await?,
             Want::DamagedEntry(index) => self.damaged_entry(index).await?,
@@ -53,9 +57,11 @@ impl RaftGroupCore {
             }
             Want::Batches { from, before } => self.compacted_batches(from..before).await?,
         };
+
         Some(Reply::part_of(&object, position))
     }
 
+    /// Reads the first committed entries of a range. The peer vouches for the entry at `from` if that has `term`.
     async fn committed(
         self: &Arc<Self>,
         from: LogIndex,
@@ -65,22 +71,27 @@ impl RaftGroupCore {
         let end = {
             let state = self.lock();
             // After a restart, the replica may not know yet that its last entries are committed.
-            let is_same = term.is_some() && state.log_id_at(from).map(|id| id.term) == term;
-            let known = if is_same { from.next() } else { from };
-            state.applied.next_index().max(known).min(before)
+            let is_vouched_for = term.is_some() && state.log_id_at(from).map(|id| id.term) == term;
+            let vouched_end = if is_vouched_for { from.next() } else { from };
+            state.applied.next_index().max(vouched_end).min(before)
         };
+
         self.read_entries(from..end, PART_BYTES).await
     }
 
-    /// Includes the entries that are not known to be committed. The peer asks for them again, with their log ids.
+    /// Encodes the first entry of a range that is neither unreadable nor a gap.
+    ///
+    /// It need not be known to be committed, because the peer asks for it again with its log id.
     async fn first_intact(self: &Arc<Self>, mut from: LogIndex, before: LogIndex) -> Option<Bytes> {
         let before = before.min(self.lock().tail.end().next_index());
+
         loop {
             for hole in self.lock().suspects.holes.values().flatten() {
                 if hole.indexes.contains(&from) {
                     from = hole.indexes.end;
                 }
             }
+
             let entries = self.read_entries(from..before, PART_BYTES).await.ok()?;
             if let Some(intact) = entries.iter().find(|entry| !entry.is_gap()) {
                 return encode(std::iter::once(intact));
@@ -89,6 +100,7 @@ impl RaftGroupCore {
         }
     }
 
+    /// The raw bytes of the entry at `index`, if a known hole consists of exactly that entry.
     async fn damaged_entry(self: &Arc<Self>, index: LogIndex) -> Option<Bytes> {
         let (first_index, bytes) = {
             let state = self.lock();
@@ -98,13 +110,16 @@ impl RaftGroupCore {
                 .find(|hole| hole.indexes == (index..index.next()))?;
             (*first_index, hole.bytes.clone())
         };
+
         let read = self.read_blocking(move |node, group| group.read_raw(node, first_index, bytes));
         read.await.ok()
     }
 
     /// Lists the state files. The first is the snapshot, at which a peer may start its log, or 0 for the log's origin.
     fn usable_states(&self) -> Bytes {
-        let (states, log) = (self.needed_states(), self.lock());
+        let states = self.needed_states();
+        let log = self.lock();
+
         let mut out = Vec::new();
         if log.start.id.is_none() {
             out.put_u64_le(0);
@@ -122,19 +137,29 @@ impl RaftGroupCore {
         if self.lock().suspects.has(file) {
             return None;
         }
-        if position == 0 && !self.check(file).await.ok()??.is_clean(LogIndex(0)) {
-            self.suspect(file);
-            return None;
+        if position == 0 {
+            let Ok(Some(check)) = self.check(file).await else {
+                return None;
+            };
+            if !check.is_clean(LogIndex(0)) {
+                self.suspect(file);
+                return None;
+            }
         }
+
         let read = self.read_blocking(move |node, group| {
             let path = node.group_dir(group.id).join(file.name());
             let mut reader = DiskReader::open(&*node.vfs, &path)?;
             let Some(left_bytes) = reader.len_bytes().checked_sub(position) else {
                 return Ok(None);
             };
+
             let data = reader.read(position, left_bytes.min(PART_BYTES as u64) as usize);
+            if reader.has_failed() {
+                return Ok(None);
+            }
             let is_last = data.len() as u64 == left_bytes;
-            Ok((!reader.has_failed()).then_some(Reply::Part { data, is_last }))
+            Ok(Some(Reply::Part { data, is_last }))
         });
         read.await.ok()?
     }
@@ -143,6 +168,13 @@ impl RaftGroupCore {
 /// Encodes entries one after the other. Returns `None` if there are none.
 fn encode<'a>(entries: impl Iterator<Item = &'a Entry>) -> Option<Bytes> {
     let mut out = Vec::new();
-    entries.for_each(|entry| entry.encode_into(&mut out));
-    (!out.is_empty()).then(|| out.into())
+    for entry in entries {
+        entry.encode_into(&mut out);
+    }
+
+    if out.is_empty() {
+        None
+    } else {
+        Some(out.into())
+    }
 }

@@ -144,6 +144,7 @@ impl RaftGroupCore {
         let Some(node) = self.node().ok().filter(|node| node.heals()) else {
             return false;
         };
+
         if self.lock().suspects.add(file) {
             node.healing.report(self.id);
         }
@@ -153,9 +154,11 @@ impl RaftGroupCore {
     /// Handles a read of `file` that the operating system has failed with `error`, and returns the read's error.
     pub(crate) fn failed_to_read(&self, file: GroupFile, error: ReadError) -> ReadError {
         tracing::debug!(group = %self.id, file = file.name(), %error, "a read failed");
-        match self.suspect(file) {
-            true => ReadError::Unreadable { file: file.name() },
-            false => error,
+
+        if self.suspect(file) {
+            ReadError::Unreadable { file: file.name() }
+        } else {
+            error
         }
     }
 
@@ -164,6 +167,7 @@ impl RaftGroupCore {
         if self.suspect(file) {
             return ReadError::Unreadable { file: file.name() };
         }
+
         self.set_damage(damage);
         let recorded = self.lock().damage;
         match recorded {
@@ -209,17 +213,22 @@ impl RaftGroupLog {
 
     /// Reads the latest state and the applied entries after it, and returns whether they need no healing first.
     pub async fn can_open(&self) -> bool {
-        if self.is_damaged().is_some() || !self.core().node().is_ok_and(|node| node.heals()) {
+        let is_healable =
+            self.is_damaged().is_none() && self.core().node().is_ok_and(|node| node.heals());
+        if !is_healable {
             return true;
         }
         if self.awaits_healing() {
             return false;
         }
+
         let Ok(latest) = self.reading_states(Self::latest_state).await else {
             return true;
         };
+
         let mut next = next_index(latest.map(|(id, _)| id));
-        let (end, mut is_readable) = (next_index(self.applied_floor()), !self.lacks_state());
+        let end = next_index(self.applied_floor());
+        let mut is_readable = !self.lacks_state();
         while is_readable && next < end {
             match self.read_entries(next..end, PART_BYTES).await {
                 Ok(entries) => next = entries.last().map_or(end, |last| last.index.next()),
@@ -227,6 +236,7 @@ impl RaftGroupLog {
                 Err(_) => break,
             }
         }
+
         if !is_readable {
             self.note_failed_opening();
         }
