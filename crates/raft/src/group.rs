@@ -21,7 +21,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
-use crate::binding::responder::{Outcome, ProposalResponder};
+use crate::binding::responder::{InFlightPermits, Outcome, ProposalResponder};
 use crate::binding::type_config::{Command, CommandBody};
 use crate::node::core::NodeCore;
 use crate::replica::Replica;
@@ -78,18 +78,22 @@ struct QueuedProposal {
 }
 
 /// A guard that counts one write as waiting for space in openraft's queue.
-struct LateWrite(Arc<Replica>);
+struct LateWrite {
+    replica: Arc<Replica>,
+}
 
 impl LateWrite {
     fn new(replica: &Arc<Replica>) -> Self {
         replica.late_writes.fetch_add(1, Ordering::AcqRel);
-        Self(replica.clone())
+        Self {
+            replica: replica.clone(),
+        }
     }
 }
 
 impl Drop for LateWrite {
     fn drop(&mut self) {
-        self.0.late_writes.fetch_sub(1, Ordering::AcqRel);
+        self.replica.late_writes.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
@@ -151,6 +155,7 @@ impl RaftGroup {
     pub fn expect_readers(&self, node: NodeId, duration: Duration) {
         let core = &self.core;
         let is_new = core.readers.extend(self.id(), node, core.now(), duration);
+
         // The leader may be delaying its last commit position, and a heartbeat carries that position now. If the
         // heartbeat cannot be queued, the delayed append still arrives.
         if is_new
@@ -220,6 +225,7 @@ impl RaftGroup {
     ) -> Result<ObservedProposal, ProposeError> {
         let (observer, local) = oneshot::channel();
         let queued = self.queue(epoch, proposal, Some(observer))?;
+
         let replica = self.replica.clone();
         Ok(ObservedProposal {
             local,
@@ -227,6 +233,7 @@ impl RaftGroup {
         })
     }
 
+    /// Checks that this replica leads in `epoch`, and that storage has room for the proposal.
     fn check_proposal(&self, epoch: LeaderEpoch, proposal: &Proposal) -> Result<(), ProposeError> {
         let role = self.role();
         if role.serving_epoch() != Some(epoch) {
@@ -238,6 +245,7 @@ impl RaftGroup {
         if self.replica.late_writes.load(Ordering::Acquire) > 0 {
             return Err(ProposeError::Busy);
         }
+
         let size_bytes = proposal.size_bytes();
         let limit_bytes = match proposal {
             Proposal::Data(_) => limits::DATA_ENTRY_BYTES_MAX,
@@ -246,15 +254,44 @@ impl RaftGroup {
         if size_bytes > limit_bytes {
             return Err(ProposeError::TooLarge { size_bytes });
         }
+
         let log = &self.replica.log;
         match self.check_store(size_bytes) {
             Err(ProposeError::DiskFull)
                 if proposal.on_full_disk() == OnFullDisk::Accept
-                    && log.has_space_for_replicated(size_bytes as u64) => {}
-            Err(ProposeError::Busy) if self.overtakes_records(proposal) => {}
-            checked => checked?,
+                    && log.has_space_for_replicated(size_bytes as u64) =>
+            {
+                Ok(())
+            }
+            Err(ProposeError::Busy) if self.overtakes_records(proposal) => Ok(()),
+            checked => checked,
         }
-        Ok(())
+    }
+
+    /// Counts a proposal against the limits on in-flight bytes.
+    fn acquire_permits(&self, size_bytes: usize) -> Result<InFlightPermits, ProposeError> {
+        let config = &self.core.config;
+
+        // Only proposals to partitions count against the node's limit, so that produced records cannot block metadata
+        // changes or offset commits.
+        let node = match self.replica.spec.kind {
+            LogKind::Data => Some(reserve(
+                &self.core.budget,
+                size_bytes,
+                config.node_proposal_bytes,
+            )?),
+            LogKind::State => None,
+        };
+        let group = reserve(
+            &self.replica.budget,
+            size_bytes,
+            config.group_proposal_bytes,
+        )?;
+
+        Ok(InFlightPermits {
+            _group: group,
+            _node: node,
+        })
     }
 
     /// Checks a proposal and queues it.
@@ -266,26 +303,16 @@ impl RaftGroup {
     ) -> Result<QueuedProposal, ProposeError> {
         self.check_proposal(epoch, &proposal)?;
         let size_bytes = proposal.size_bytes();
-        // Only proposals to partitions count against the node's limit on in-flight bytes, so that produced records
-        // cannot block metadata changes or offset commits.
-        let node_share = match self.replica.spec.kind {
-            LogKind::Data => Some(reserve(
-                &self.core.budget,
-                size_bytes,
-                self.core.config.node_proposal_bytes,
-            )?),
-            LogKind::State => None,
-        };
-        let group_budget = self.core.config.group_proposal_bytes;
-        let group_share = reserve(&self.replica.budget, size_bytes, group_budget)?;
-        let share = (group_share, node_share);
+        let permits = self.acquire_permits(size_bytes)?;
+
         self.core.note_waiting(&self.replica);
         if matches!(proposal, Proposal::Data(_)) {
             let catch_up = &self.core.recovery.catch_up;
             catch_up.produced(self.id(), size_bytes as u64);
         }
+
         let (answer, answered) = oneshot::channel();
-        let responder = ProposalResponder::new(answer, share);
+        let responder = ProposalResponder::new(answer, permits);
         let command = Command {
             appended_at_ms: self.core.env.clock.wall_ms(),
             body: match proposal {
@@ -294,6 +321,7 @@ impl RaftGroup {
             },
             local,
         };
+
         let raft = self.replica.raft.clone();
         let write = async move {
             let write = raft
@@ -303,16 +331,17 @@ impl RaftGroup {
             write.await.map_err(|_| ProposeError::ShuttingDown)
         };
         let mut write: Write = write.boxed();
-        match tokio::task::unconstrained(&mut write).now_or_never() {
-            Some(written) => written.map(|()| QueuedProposal {
-                write: None,
-                answered,
-            }),
-            None => Ok(QueuedProposal {
-                write: Some((write, LateWrite::new(&self.replica))),
-                answered,
-            }),
-        }
+
+        // The first poll puts the write into openraft's queue, unless that is full.
+        let late = match tokio::task::unconstrained(&mut write).now_or_never() {
+            Some(Ok(())) => None,
+            Some(Err(error)) => return Err(error),
+            None => Some((write, LateWrite::new(&self.replica))),
+        };
+        Ok(QueuedProposal {
+            write: late,
+            answered,
+        })
     }
 
     /// Waits, after [`ProposeError::Busy`], until a proposal of this size is worth retrying. The callers from all Raft
@@ -323,14 +352,16 @@ impl RaftGroup {
             // Always sleep once: the proposal may have hit a limit that the loop below does not
             // check.
             tokio::time::sleep(CAPACITY_POLL).await;
-            let _first = self.core.capacity_queue.lock().await;
-            let node_share = size_bytes.min(self.core.config.node_proposal_bytes);
+
+            let _head_of_queue = self.core.capacity_queue.lock().await;
+            let needed_permits = size_bytes.min(self.core.config.node_proposal_bytes);
             for _ in 0..CAPACITY_POLLS_MAX {
                 let is_busy = matches!(self.check_store(size_bytes), Err(ProposeError::Busy))
-                    || self.core.budget.available_permits() < node_share;
+                    || self.core.budget.available_permits() < needed_permits;
                 if !is_busy || self.role().serving_epoch().is_none() {
                     return;
                 }
+
                 tokio::time::sleep(CAPACITY_POLL).await;
                 self.core.capacity_polls.fetch_add(1, Ordering::Relaxed);
             }
@@ -346,14 +377,17 @@ impl RaftGroup {
     /// Whether the proposal is a partition's command that fits the journal's reserve. Such commands shrink the
     /// partition, so they must not lose the race for space against its producers.
     fn overtakes_records(&self, proposal: &Proposal) -> bool {
-        let (log, size_bytes) = (&self.replica.log, proposal.size_bytes() as u64);
-        self.replica.spec.kind == LogKind::Data
-            && matches!(proposal, Proposal::Control(..))
-            && log
-                .last_log_id()
-                .is_some_and(|last| log.accepts_after(last, size_bytes))
+        if self.replica.spec.kind != LogKind::Data || !matches!(proposal, Proposal::Control(..)) {
+            return false;
+        }
+
+        let log = &self.replica.log;
+        let size_bytes = proposal.size_bytes() as u64;
+        log.last_log_id()
+            .is_some_and(|last| log.accepts_after(last, size_bytes))
     }
 
+    /// Asks the journal whether it would accept an entry of this size.
     fn check_store(&self, size_bytes: usize) -> Result<(), ProposeError> {
         let admitted = self.replica.log.admit(size_bytes as u64);
         admitted.map_err(|error| match error {
@@ -387,6 +421,7 @@ impl RaftGroup {
                     leader: other_leader(&self.replica),
                 });
             };
+
             let read = self.replica.confirm_leadership(epoch.term());
             let read = std::pin::pin!(read);
             match crate::patient_timeout(READ_TIMEOUT, || self.disk_patience(), read).await {
@@ -419,10 +454,13 @@ impl RaftGroup {
             if !advanced && log.purgeable() <= log.log_start() {
                 return Ok(false);
             }
+
             // Trigger a snapshot, which holds the state at the new start of the log. Openraft then purges the entries
             // that the snapshot covers.
-            let asked = self.replica.raft.trigger().snapshot().await;
-            asked.map(|()| true).map_err(|_| ChangeError::ShuttingDown)
+            match self.replica.raft.trigger().snapshot().await {
+                Ok(()) => Ok(true),
+                Err(_) => Err(ChangeError::ShuttingDown),
+            }
         })
     }
 }
@@ -436,6 +474,7 @@ async fn committed(
         write.await?;
         drop(late);
     }
+
     match queued.answered.await {
         Ok(Outcome::Applied(applied)) => Ok(applied),
         Ok(Outcome::NotLeader) => Err(not_leader(replica)),
@@ -464,7 +503,7 @@ fn reserve(
     size_bytes: usize,
     budget_bytes: usize,
 ) -> Result<OwnedSemaphorePermit, ProposeError> {
-    let share = u32::try_from(size_bytes.min(budget_bytes)).unwrap_or(u32::MAX);
-    let permit = budget.clone().try_acquire_many_owned(share);
+    let count = u32::try_from(size_bytes.min(budget_bytes)).unwrap_or(u32::MAX);
+    let permit = budget.clone().try_acquire_many_owned(count);
     permit.map_err(|_| ProposeError::Busy)
 }

@@ -25,22 +25,25 @@ pub(crate) enum Outcome {
     Unknown,
 }
 
-/// The semaphore permits with which a proposal counts against the limits on in-flight bytes: the limit of its Raft
-/// group and, if the proposal contains records, the limit of the node.
-pub(crate) type Share = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+/// The semaphore permits with which a proposal counts against the limits on in-flight bytes, until they are dropped.
+pub(crate) struct InFlightPermits {
+    pub(crate) _group: OwnedSemaphorePermit,
+    /// Only proposals to partitions count against the limit of the node.
+    pub(crate) _node: Option<OwnedSemaphorePermit>,
+}
 
 /// Answers one proposal.
 pub(crate) struct ProposalResponder<T> {
     answer: oneshot::Sender<Outcome>,
-    _share: Share,
+    _permits: InFlightPermits,
     _result: PhantomData<fn(T)>,
 }
 
 impl<T> ProposalResponder<T> {
-    pub(crate) fn new(answer: oneshot::Sender<Outcome>, share: Share) -> Self {
+    pub(crate) fn new(answer: oneshot::Sender<Outcome>, permits: InFlightPermits) -> Self {
         Self {
             answer,
-            _share: share,
+            _permits: permits,
             _result: PhantomData,
         }
     }
@@ -86,11 +89,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_responder_dropped_unanswered_frees_its_share() {
+    async fn a_responder_dropped_unanswered_frees_its_permits() {
         let budget = Arc::new(Semaphore::new(10));
         let own = Arc::clone(&budget).try_acquire_many_owned(7).unwrap();
         let (answer, answered) = oneshot::channel();
-        let responder = ProposalResponder::<ClientWriteResult<Types>>::new(answer, (own, None));
+        let permits = InFlightPermits {
+            _group: own,
+            _node: None,
+        };
+        let responder = ProposalResponder::<ClientWriteResult<Types>>::new(answer, permits);
         assert_eq!(budget.available_permits(), 3);
         drop(responder);
         assert_eq!(budget.available_permits(), 10);

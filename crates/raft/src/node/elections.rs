@@ -1,7 +1,7 @@
 //! Runs elections for leaderless groups, and sends the heartbeats that renew idle leaders' leases.
 //!
 //! One task processes the election queue. Before a replica starts an election, it asks the group's
-//! other voters whether they also consider the group leaderless.
+//! other voters whether they also consider the group leaderless, like Raft's pre-vote.
 //!
 //! Invariant: an election starts only if a majority agrees, so a single node with a broken link
 //! cannot depose a healthy leader.
@@ -18,15 +18,15 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Timeout, timeout};
 
 use super::core::NodeCore;
+use crate::RoleState;
 use crate::liveness::DueAction;
-use crate::{RoleState, Voter};
 
 /// The number of Raft groups for which this node asks the other voters together whether the leader has failed. One
 /// request per peer covers all of these groups.
-const WAVE: usize = 16;
+const PRE_VOTE_BATCH: usize = 16;
 /// The maximum number of concurrent elections. This many are enough to keep the nodes' write-ahead logs busy. If
 /// thousands of elections ran at once, all of them would finish late.
-const AT_ONCE: usize = 128;
+const CONCURRENT_MAX: usize = 128;
 /// The timeout for asking a voter whether a group is leaderless.
 const AGREE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The timeout of one heartbeat, leadership confirmation or election.
@@ -34,47 +34,44 @@ const WORK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Longest sleep without anything due.
 const IDLE: Duration = Duration::from_secs(3600);
 
+/// The running actions. Each has a timeout, so that a stuck group does not block the others.
+type Actions<'a> = FuturesUnordered<Timeout<BoxFuture<'a, ()>>>;
+
+/// One voter's answer to whether a group is leaderless.
+struct PreVote {
+    voter: NodeId,
+    group: RaftGroupId,
+    verdict: LeaderlessVerdict,
+}
+
+/// Performs the actions that liveness has scheduled, until the node stops.
 pub(crate) async fn elect_leaders(core: Arc<NodeCore>) {
     let core = &*core;
-    let mut waves = FuturesUnordered::new();
-    // Each action has a timeout, so that a stuck group does not block the others.
-    let mut work: FuturesUnordered<Timeout<BoxFuture<'_, ()>>> = FuturesUnordered::new();
+    let mut pre_votes = FuturesUnordered::new();
+    let mut work = Actions::new();
+
     loop {
+        // Start everything that is due, as long as a whole batch fits.
         let has_capacity = loop {
-            if (waves.len() + 1) * WAVE + work.len() > AT_ONCE {
+            if (pre_votes.len() + 1) * PRE_VOTE_BATCH + work.len() > CONCURRENT_MAX {
                 break false;
             }
-            let due = core.liveness.lock().due(core.now(), WAVE);
+            let due = core.liveness.lock().due(core.now(), PRE_VOTE_BATCH);
             if due.is_empty() {
                 break true;
             }
-            let mut leaderless = Vec::new();
-            for due in due {
-                let mut limit = WORK_TIMEOUT;
-                let action = match due {
-                    DueAction::Campaign(group) => {
-                        leaderless.push(group);
-                        continue;
-                    }
-                    DueAction::Heartbeat(group) => heartbeat(core, group).boxed(),
-                    DueAction::Confirm(group) => {
-                        // A follower answers only when its earlier entries are durable.
-                        limit += core.liveness.lock().disk_patience(group) / 2;
-                        confirm(core, group).boxed()
-                    }
-                    DueAction::Notify(group, former) => notify(core, group, former).boxed(),
-                };
-                work.push(timeout(limit, action));
-            }
+
+            let leaderless = start_actions(core, due, &work);
             if !leaderless.is_empty() {
-                waves.push(candidates(core, leaderless));
+                pre_votes.push(pre_vote(core, leaderless));
             }
         };
+
         let next = core.liveness.lock().next_due();
         let wait = next.map_or(IDLE, |at| at.saturating_sub(core.now()));
         tokio::select! {
             () = core.stop.cancelled() => return,
-            Some(candidates) = waves.next(), if !waves.is_empty() => {
+            Some(candidates) = pre_votes.next(), if !pre_votes.is_empty() => {
                 let elect = |group| timeout(WORK_TIMEOUT, elect(core, group).boxed());
                 work.extend(candidates.into_iter().map(elect));
             }
@@ -83,6 +80,32 @@ pub(crate) async fn elect_leaders(core: Arc<NodeCore>) {
             () = tokio::time::sleep(wait), if has_capacity => {}
         }
     }
+}
+
+/// Adds the `due` actions to `work`, except for campaigns. Returns their groups, which need a pre-vote first.
+fn start_actions<'a>(
+    core: &'a NodeCore,
+    due: Vec<DueAction>,
+    work: &Actions<'a>,
+) -> Vec<RaftGroupId> {
+    let mut leaderless = Vec::new();
+    for action in due {
+        match action {
+            DueAction::Campaign(group) => leaderless.push(group),
+            DueAction::Heartbeat(group) => {
+                work.push(timeout(WORK_TIMEOUT, heartbeat(core, group).boxed()));
+            }
+            DueAction::Confirm(group) => {
+                // A follower answers only when its earlier entries are durable.
+                let limit = WORK_TIMEOUT + core.liveness.lock().disk_patience(group) / 2;
+                work.push(timeout(limit, confirm(core, group).boxed()));
+            }
+            DueAction::Notify(group, former) => {
+                work.push(timeout(WORK_TIMEOUT, notify(core, group, former).boxed()));
+            }
+        }
+    }
+    leaderless
 }
 
 async fn heartbeat(core: &NodeCore, group: RaftGroupId) {
@@ -98,6 +121,7 @@ async fn confirm(core: &NodeCore, group: RaftGroupId) {
     let Some(replica) = core.replica(group) else {
         return;
     };
+
     let epoch = replica.role.borrow().epoch;
     let confirmed = replica.confirm_leadership(epoch.term()).await;
     if confirmed.is_ok() && core.liveness.lock().confirmed(group, epoch) {
@@ -118,7 +142,7 @@ async fn notify(core: &NodeCore, group: RaftGroupId, former: NodeId) {
 
 /// Asks the other voters, with one call per node, whether `groups` are leaderless. Returns the
 /// groups for which a majority agrees.
-async fn candidates(core: &NodeCore, mut groups: Vec<RaftGroupId>) -> Vec<RaftGroupId> {
+async fn pre_vote(core: &NodeCore, mut groups: Vec<RaftGroupId>) -> Vec<RaftGroupId> {
     let mut requests: BTreeMap<NodeId, Vec<LeaderlessQuestion>> = BTreeMap::new();
     for group in &groups {
         for (node, request) in leaderless_requests(core, *group) {
@@ -128,26 +152,30 @@ async fn candidates(core: &NodeCore, mut groups: Vec<RaftGroupId>) -> Vec<RaftGr
     let asked = requests
         .into_iter()
         .map(|(node, requests)| ask(core, node, requests));
+
     let mut agreeing: BTreeMap<RaftGroupId, BTreeSet<NodeId>> = BTreeMap::new();
-    let mut shorter = BTreeSet::new();
-    for (node, verdicts) in join_all(asked).await {
-        for (group, verdict) in verdicts {
-            match verdict {
-                LeaderlessVerdict::Agreed => {
-                    agreeing.entry(group).or_default().insert(node);
-                }
-                LeaderlessVerdict::LongerLog => {
-                    shorter.insert(group);
-                }
-                LeaderlessVerdict::HasLeader | LeaderlessVerdict::MayNotVote => {}
+    let mut with_longer_log = BTreeSet::new();
+    for vote in join_all(asked).await.into_iter().flatten() {
+        match vote.verdict {
+            LeaderlessVerdict::Agreed => {
+                agreeing.entry(vote.group).or_default().insert(vote.voter);
             }
+            LeaderlessVerdict::LongerLog => {
+                with_longer_log.insert(vote.group);
+            }
+            LeaderlessVerdict::HasLeader | LeaderlessVerdict::MayNotVote => {}
         }
     }
+
     groups.retain(|group| {
         let agreed = agreeing.remove(group).unwrap_or_default();
-        let end = core.replica(*group).and_then(|it| it.log.last_log_id());
-        let (mut liveness, now) = (core.liveness.lock(), core.now());
-        liveness.may_start_election(*group, &agreed, shorter.contains(group), end, now)
+        let is_behind = with_longer_log.contains(group);
+        let end = core
+            .replica(*group)
+            .and_then(|replica| replica.log.last_log_id());
+
+        let mut liveness = core.liveness.lock();
+        liveness.may_start_election(*group, &agreed, is_behind, end, core.now())
     });
     groups
 }
@@ -158,7 +186,8 @@ async fn elect(core: &NodeCore, group: RaftGroupId) {
         return;
     };
     let mut role = replica.role.subscribe();
-    let before = role.borrow_and_update().epoch;
+    let epoch_before = role.borrow_and_update().epoch;
+
     tracing::debug!(%group, "starting an election");
     let pause = replica.pause_direct_appends().await;
     let triggered = replica.raft.trigger().elect(false).await;
@@ -167,10 +196,11 @@ async fn elect(core: &NodeCore, group: RaftGroupId) {
         tracing::debug!(%group, %error, "cannot start an election");
         return;
     }
+
     let not_ready = RoleState::Leader { ready: false };
-    let led = role.wait_for(|role| role.epoch > before && role.state != not_ready);
+    let elected = role.wait_for(|role| role.epoch > epoch_before && role.state != not_ready);
     // The wait fails if the replica was closed, in which case no leader is needed.
-    drop(led.await);
+    drop(elected.await);
 }
 
 /// Builds the "is this group leaderless?" request for each other voter that is not suspected.
@@ -182,41 +212,51 @@ fn leaderless_requests(core: &NodeCore, group: RaftGroupId) -> Vec<(NodeId, Lead
         .log
         .last_log_id()
         .or_else(|| replica.log.log_start());
+
     let liveness = core.liveness.lock();
     let Some(facts) = liveness.facts(group) else {
         return Vec::new();
     };
-    let others = facts
-        .order(group)
-        .into_iter()
-        .filter(|voter| voter.node_id != core.config.node_id && !liveness.suspects(voter.node_id));
-    let ask = |voter: Voter| {
+
+    let mut requests = Vec::new();
+    for voter in facts.order(group) {
+        if voter.node_id == core.config.node_id || liveness.suspects(voter.node_id) {
+            continue;
+        }
+
         let route = Route {
             group,
             from: replica.spec.replica_id,
             to: voter.replica_id,
             to_node_uuid: voter.node_uuid,
         };
-        (voter.node_id, LeaderlessQuestion { route, last_log_id })
-    };
-    others.map(ask).collect()
+        requests.push((voter.node_id, LeaderlessQuestion { route, last_log_id }));
+    }
+    requests
 }
 
-async fn ask(
-    core: &NodeCore,
-    node: NodeId,
-    requests: Vec<LeaderlessQuestion>,
-) -> (NodeId, Vec<(RaftGroupId, LeaderlessVerdict)>) {
-    let groups: Vec<_> = requests.iter().map(|request| request.route.group).collect();
-    let Some(link) = core.links.get(node) else {
-        return (node, Vec::new());
+/// Sends `questions` to `voter` in one call. Returns no answers if the call fails.
+async fn ask(core: &NodeCore, voter: NodeId, questions: Vec<LeaderlessQuestion>) -> Vec<PreVote> {
+    let Some(link) = core.links.get(voter) else {
+        return Vec::new();
     };
-    let request = AgreeLeaderless {
-        questions: requests,
-    };
+    let groups: Vec<_> = questions
+        .iter()
+        .map(|question| question.route.group)
+        .collect();
+
+    let request = AgreeLeaderless { questions };
     let call = link.control(AGREE_TIMEOUT, |api, ctx| async move {
         api.agree_leaderless(ctx, request).await
     });
     let verdicts = call.await.map(|reply| reply.verdicts).unwrap_or_default();
-    (node, groups.into_iter().zip(verdicts).collect())
+
+    let answers = groups.into_iter().zip(verdicts);
+    answers
+        .map(|(group, verdict)| PreVote {
+            voter,
+            group,
+            verdict,
+        })
+        .collect()
 }
