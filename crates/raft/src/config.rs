@@ -8,6 +8,8 @@ use std::time::Duration;
 use floe_model::{NodeId, NodeUuid};
 use floe_rpc::LinkLimits;
 
+use crate::disk;
+
 /// The Raft settings of one node.
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
@@ -54,19 +56,38 @@ pub struct RaftConfig {
     pub checks_start: bool,
 }
 
+// One late beat must neither start an election nor fence a leader.
+const _: () = {
+    let two_beats_ms = 2 * RaftConfig::BEAT_INTERVAL.as_millis();
+    assert!(two_beats_ms <= RaftConfig::SUSPECT_AFTER.as_millis());
+    assert!(two_beats_ms <= RaftConfig::FENCE_AFTER.as_millis());
+    assert!(two_beats_ms <= RaftConfig::CLAIM_GRACE.as_millis());
+};
+// A leader that stopped serving before its followers may elect another one would only lengthen the outage.
+const _: () = assert!(RaftConfig::SUSPECT_AFTER.as_millis() <= RaftConfig::FENCE_AFTER.as_millis());
+
 impl RaftConfig {
+    /// The default of `beat_interval`.
+    pub const BEAT_INTERVAL: Duration = Duration::from_millis(150);
+    /// The default of `suspect_after`.
+    pub const SUSPECT_AFTER: Duration = Duration::from_millis(500);
+    /// The default of `fence_after`.
+    pub const FENCE_AFTER: Duration = Duration::from_millis(600);
+    const CLAIM_GRACE: Duration = Duration::from_millis(300);
+    pub(crate) const IDLE_HEARTBEAT: Duration = Duration::from_secs(6 * 3600);
+
     /// The defaults for `node_id`.
     #[must_use]
     pub fn new(node_id: NodeId) -> Self {
         Self {
             node_id,
-            beat_interval: Duration::from_millis(150),
-            suspect_after: Duration::from_millis(500),
-            fence_after: Duration::from_millis(600),
-            disk_hangs_after: Duration::from_secs(7),
-            claim_grace: Duration::from_millis(300),
+            beat_interval: Self::BEAT_INTERVAL,
+            suspect_after: Self::SUSPECT_AFTER,
+            fence_after: Self::FENCE_AFTER,
+            disk_hangs_after: disk::HANGING_WRITE,
+            claim_grace: Self::CLAIM_GRACE,
             election_retry: Duration::from_millis(300),
-            idle_heartbeat: Duration::from_secs(6 * 3600),
+            idle_heartbeat: Self::IDLE_HEARTBEAT,
             group_proposal_bytes: 8 << 20,
             node_proposal_bytes: 128 << 20,
             recovery_window_bytes: 16 << 20,

@@ -14,6 +14,7 @@
 
 mod binding;
 mod config;
+pub mod disk;
 mod error;
 mod group;
 mod group_spec;

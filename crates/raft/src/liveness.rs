@@ -15,6 +15,7 @@ mod fencing;
 mod group_view;
 mod groups;
 mod hanging_disk;
+mod invariants;
 mod log_checks;
 mod longer_logs;
 mod own_writes;
@@ -47,6 +48,7 @@ const STAGGER: Duration = Duration::from_secs(1);
 /// The delay between the elections of successive candidates in a newly created Raft group. It is longer than `STAGGER`
 /// because the preferred leader may still be opening its replica.
 const FOUNDING_STAGGER: Duration = Duration::from_secs(3);
+const _: () = assert!(STAGGER.as_millis() < FOUNDING_STAGGER.as_millis());
 /// Before an election, a candidate asks the voters whether the leader has failed. If they reply that the leader is
 /// alive, the candidate asks again after this delay, which doubles with each attempt.
 const ASK_AGAIN: Duration = Duration::from_millis(30);
@@ -149,6 +151,7 @@ impl Liveness {
     }
 }
 
+/// Moves the next check of `group` to the time `to`, or cancels it.
 fn move_queued(
     queue: &mut BTreeSet<(Duration, RaftGroupId)>,
     group: RaftGroupId,
@@ -158,9 +161,12 @@ fn move_queued(
     if let Some(at) = std::mem::replace(&mut view.queued, to) {
         queue.remove(&(at, group));
     }
-    queue.extend(to.map(|at| (at, group)));
+    if let Some(at) = to {
+        queue.insert((at, group));
+    }
 }
 
+/// Moves the next heartbeat of `group` to the time `to`, or cancels it.
 fn schedule_heartbeat(
     heartbeats: &mut BTreeSet<(Duration, RaftGroupId)>,
     group: RaftGroupId,
@@ -170,7 +176,9 @@ fn schedule_heartbeat(
     if let Some(at) = std::mem::replace(&mut view.heartbeat_at, to) {
         heartbeats.remove(&(at, group));
     }
-    heartbeats.extend(to.map(|at| (at, group)));
+    if let Some(at) = to {
+        heartbeats.insert((at, group));
+    }
 }
 
 #[cfg(test)]

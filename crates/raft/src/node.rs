@@ -37,7 +37,7 @@ use crate::group::CAPACITY_POLL;
 use crate::links::Links;
 use crate::{
     CallError, NodeHealth, OpenRaftGroupError, PeerAddr, RaftConfig, RaftGroup, RaftGroupSpec,
-    RoleState, SlowDisks, StartError, StateMachine,
+    RoleState, SlowDisks, StartError, StateMachine, disk,
 };
 
 /// Handles the requests from other nodes that are not Raft messages, such as forwarded metadata
@@ -365,9 +365,11 @@ impl RaftNode {
 
     /// Names the slow disks of the cluster, so that elections avoid them and timeouts allow for them.
     pub fn set_slow_disks(&self, disks: SlowDisks) {
-        let limit = appending::VERY_SLOW_WRITE / 2;
-        let is_slow = |node| disks.latencies.get(&node).is_some_and(|&it| it >= limit);
-        self.core.links.set_slow_disks(is_slow);
+        self.core.links.set_slow_disks(|node| {
+            let latency = disks.latencies.get(&node).copied();
+            latency.is_some_and(disk::is_very_slow_write)
+        });
+
         let now = self.core.now();
         if self.core.liveness.lock().set_slow_disks(disks, now) {
             self.core.queue_wake.notify_one();

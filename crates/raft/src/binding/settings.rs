@@ -16,6 +16,7 @@ use crate::RaftConfig;
 /// The duration of openraft's leader lease (one day) in Raft groups without election timers, on leaders and followers
 /// alike.
 const LEASE_MS: u64 = 86_400_000;
+const _: () = assert!(RaftConfig::IDLE_HEARTBEAT.as_millis() < LEASE_MS as u128);
 
 pub(crate) fn openraft_config(config: &RaftConfig, kind: LogKind, timers: bool) -> Config {
     let snapshot_policy = match kind {

@@ -69,6 +69,7 @@ impl Liveness {
         if before != self.update_fence(group, now) {
             changed.push(group);
         }
+        self.check_invariants(group);
     }
 
     /// Lets a fenced leader serve again, after a majority has confirmed this node as the leader in `epoch`. Returns
@@ -86,6 +87,7 @@ impl Liveness {
             move_queued(&mut self.queue, group, view, None);
             self.own.set(group, Some(epoch));
         }
+        self.check_invariants(group);
         true
     }
 

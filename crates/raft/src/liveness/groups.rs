@@ -37,6 +37,7 @@ impl Liveness {
                 longer_logs: LongerLogs::default(),
             },
         );
+        self.check_invariants(group);
     }
 
     pub(crate) fn close(&mut self, group: RaftGroupId) {
@@ -52,6 +53,7 @@ impl Liveness {
             self.remove_unchecked(node, group);
         }
         self.own.set(group, None);
+        self.check_invariants(group);
     }
 
     fn unindex(&mut self, leader: NodeId, group: RaftGroupId) {
@@ -122,6 +124,7 @@ impl Liveness {
         if !leads {
             self.doubt(group, now);
         }
+        self.check_invariants(group);
         fenced
     }
 

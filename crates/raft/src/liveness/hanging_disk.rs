@@ -11,9 +11,8 @@ use std::time::Duration;
 use floe_model::{NodeId, RaftGroupId};
 
 use super::{Effects, Liveness, RaftGroupFacts};
+use crate::disk;
 
-/// A peer's disk is *stalled* unless its writes are this many times faster than a local write that hangs.
-const FASTER_BY: u32 = 8;
 /// How long a disk still counts as stalled, because disks that stall together do not resume at the same moment.
 const STALL_REMEMBERED_FOR: Duration = Duration::from_secs(3);
 
@@ -23,7 +22,7 @@ impl Liveness {
     /// transfer also waits for the disk.
     pub(crate) fn set_writing_for(&mut self, writing_for: Duration, now: Duration) -> Effects {
         let mut effects = Effects::default();
-        let is_hanging = writing_for >= self.config.disk_hangs_after;
+        let is_hanging = disk::is_hanging(writing_for, self.config.disk_hangs_after);
         let have_peers_changed = self.update_stalled_peers(writing_for, now);
         let has_changed = is_hanging != std::mem::replace(&mut self.is_disk_hanging, is_hanging);
         match (has_changed, is_hanging) {
@@ -44,11 +43,11 @@ impl Liveness {
     /// Returns whether the set of stalled peers has changed.
     fn update_stalled_peers(&mut self, writing_for: Duration, now: Duration) -> bool {
         let before = self.stalled_peers();
-        let limit = writing_for.max(self.config.disk_hangs_after) / FASTER_BY;
         for (&node, &latency) in &self.slow_disks.latencies {
+            let is_stalled = disk::is_stalled(latency, writing_for, self.config.disk_hangs_after);
             // A peer's slow moment during the takeover must not bring back a leader that has yielded.
             let may_stall = !self.is_disk_hanging || before.contains(&node);
-            if node != self.me && latency > limit && may_stall {
+            if node != self.me && is_stalled && may_stall {
                 self.stalled_at.insert(node, now);
             }
         }

@@ -16,6 +16,7 @@ use floe_rpc::{LogCondition, LogEnd, LogReport};
 
 use super::slow_disks::patience_with;
 use super::{Liveness, RaftGroupView};
+use crate::disk;
 
 /// This covers a peer that is still opening thousands of replicas.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -87,7 +88,8 @@ impl Liveness {
         let patience = |(node, _): &(NodeId, LogEnd)| {
             let latency = self.slow_disks.latencies.get(node).copied();
             // A disk that hangs cannot store a vote.
-            let latency = latency.filter(|it| *it < self.config.disk_hangs_after);
+            let hangs_after = self.config.disk_hangs_after;
+            let latency = latency.filter(|latency| !disk::is_hanging(*latency, hangs_after));
             patience_with(latency.unwrap_or_default()).max(self.patience_for(view))
         };
         let Some(patience) = view

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use floe_journal::WorkTime;
 
-use super::SlowDisks;
+use crate::disk;
 
 /// How long a slow write is remembered.
 const REMEMBERED_FOR: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ impl OwnWrites {
         let time = work.completed_time.saturating_sub(before.completed_time);
         let mean = time.checked_div(count.unwrap_or(u32::MAX));
         let latency = mean.unwrap_or_default().max(work.running_for);
-        let current = (latency >= SlowDisks::LATENCY_MIN).then_some((latency, now));
+        let current = disk::delays_elections(latency).then_some((latency, now));
         let recent = self.peak.filter(|&(_, at)| now < at + REMEMBERED_FOR);
         self.peak = current.max(recent).filter(|_| latency < REPORTED_WITHIN);
     }

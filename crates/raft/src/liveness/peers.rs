@@ -209,6 +209,7 @@ impl Liveness {
                 at += HEARTBEAT_SPACING;
                 schedule_heartbeat(&mut self.heartbeats, group, view, Some(at));
             }
+            self.check_invariants(group);
         }
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
+use floe_model::{Backoff, LeaderEpoch, NodeId, RaftGroupId};
 
 use super::group_view::{RaftGroupFacts, RaftGroupView};
 use super::{
@@ -150,6 +150,7 @@ impl Liveness {
             let at = view.queued.map_or(at, |queued| queued.min(at));
             move_queued(&mut self.queue, group, view, Some(at));
         }
+        self.check_invariants(group);
     }
 
     /// How long this node waits for higher-ranked candidates before it starts an election.
@@ -186,6 +187,7 @@ impl Liveness {
             if let Some(what) = self.check_group(group, now) {
                 due.push(what);
             }
+            self.check_invariants(group);
         }
         while due.len() < max
             && let Some(&(at, group)) = self.heartbeats.first()
@@ -205,6 +207,7 @@ impl Liveness {
                 schedule_heartbeat(&mut self.heartbeats, group, view, Some(next));
                 due.push(DueAction::Heartbeat(group));
             }
+            self.check_invariants(group);
         }
         due
     }
@@ -286,6 +289,7 @@ impl Liveness {
             let at = now + self.rng.jitter(2 * self.config.election_retry, STAGGER);
             move_queued(&mut self.queue, group, view, Some(at));
         }
+        self.check_invariants(group);
     }
 
     /// Schedules a retry after too few voters agreed that the group is leaderless. The first retry is quick, because
@@ -294,11 +298,12 @@ impl Liveness {
         if let Some(view) = self.groups.get_mut(&group)
             && let Some(queued) = view.queued
         {
-            let pause = ASK_AGAIN.saturating_mul(1 << view.refusals.min(16));
+            let pause = Backoff::new(ASK_AGAIN, Duration::MAX).delay_after(view.refusals.min(16));
             view.refusals += 1;
             let at = queued.min(now + self.rng.jitter(pause, pause));
             move_queued(&mut self.queue, group, view, Some(at));
         }
+        self.check_invariants(group);
     }
 
     /// Handles a voter that does not recognize this node as the group's leader.
@@ -332,6 +337,7 @@ impl Liveness {
             view.longer_logs.is_awaited = true;
             move_queued(&mut self.queue, group, view, Some(now));
         }
+        self.check_invariants(group);
     }
 
     pub(crate) fn next_due(&self) -> Option<Duration> {

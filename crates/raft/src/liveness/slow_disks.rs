@@ -25,15 +25,10 @@ const PATIENCE_MAX: Duration = Duration::from_secs(20);
 /// What a node knows about the slow disks in its cluster, including its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SlowDisks {
-    /// The latency of a journal write, for each node on which it is high enough to matter for timeouts.
+    /// The latency of a journal write, for each node on which it [delays elections](crate::disk::delays_elections).
     pub latencies: BTreeMap<NodeId, Duration>,
     /// The nodes that should not lead, because their disks are much slower than those of other nodes.
     pub avoided: BTreeSet<NodeId>,
-}
-
-impl SlowDisks {
-    /// From this latency on, the writes of an election take longer than the pause before the next candidate starts one.
-    pub const LATENCY_MIN: Duration = Duration::from_millis(50);
 }
 
 /// How much longer an election or a commit may take if it needs a disk with this write latency.

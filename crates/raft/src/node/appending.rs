@@ -21,20 +21,9 @@ use super::divergence;
 use crate::binding::direct_appends::{AppendHeader, DirectState};
 use crate::binding::layout::{self, LayoutError};
 use crate::binding::type_config::{LogEntry, Types, to_raft};
+use crate::disk;
 use crate::replica::Replica;
 
-/// The timeout for an append to become durable on this follower. It is shorter than the timeout that the leader applies
-/// to the append request.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// Replaces `APPEND_TIMEOUT` while this node's journal writes are slow. Otherwise the leader would never learn that an
-/// append has succeeded, and would send it again and again.
-const APPEND_TIMEOUT_SLOW_DISK: Duration = Duration::from_millis(4500);
-/// Replaces `APPEND_TIMEOUT` from a latency of `VERY_SLOW_WRITE` on. An append waits for up to two writes.
-const APPEND_TIMEOUT_VERY_SLOW_DISK: Duration = Duration::from_millis(9500);
-/// The timeout grows further with the latency, up to this limit.
-const APPEND_TIMEOUT_MAX: Duration = Duration::from_millis(19_500);
-/// Leaders extend their own timeout from half of this latency on, so that it stays the longer one.
-pub(super) const VERY_SLOW_WRITE: Duration = Duration::from_secs(2);
 /// An append counts as replica recovery if it ends more than this many entries before the leader's
 /// commit position.
 const RECOVERY_LAG_ENTRIES: u64 = 64;
@@ -66,13 +55,7 @@ pub(super) fn begin_appends(
     let now = core.now();
     let begin = |request: AppendEntries| (request.route.group, begin(core, sender, request, now));
     let attempts: Vec<_> = requests.into_iter().map(begin).collect();
-    let timeout = match core.liveness.lock().write_latency() {
-        Some(latency) if latency >= VERY_SLOW_WRITE => latency
-            .saturating_mul(3)
-            .clamp(APPEND_TIMEOUT_VERY_SLOW_DISK, APPEND_TIMEOUT_MAX),
-        Some(_) => APPEND_TIMEOUT_SLOW_DISK,
-        None => APPEND_TIMEOUT,
-    };
+    let timeout = disk::follower_append_timeout(core.liveness.lock().write_latency());
     async move {
         // One deadline covers the whole call, so that a stuck group cannot delay the other replies for long.
         let mut deadline = std::pin::pin!(tokio::time::sleep(timeout));

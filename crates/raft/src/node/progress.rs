@@ -15,12 +15,14 @@ use std::time::Duration;
 use floe_model::{LeaderEpoch, RaftGroupId};
 
 use super::core::NodeCore;
+use crate::disk;
 use crate::replica::Replica;
 
 /// How often the groups with unanswered proposals are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A leader counts as stuck if it has unanswered proposals and applies nothing for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
+const _: () = assert!(POLL_INTERVAL.as_millis() < STUCK_AFTER.as_millis());
 /// Replaces `STUCK_AFTER` for an unready leader, because thousands of elections can end at once.
 const STUCK_AFTER_ELECTION: Duration = Duration::from_secs(5);
 /// Replaces `STUCK_AFTER` while the disk or a network link to a peer is saturated. Appends then wait in queues for
@@ -28,8 +30,6 @@ const STUCK_AFTER_ELECTION: Duration = Duration::from_secs(5);
 const STUCK_AFTER_SATURATED: Duration = Duration::from_secs(30);
 /// A link or the disk counts as saturated for this long after its last slow request.
 const SATURATED_FOR: Duration = Duration::from_secs(15);
-/// A journal with slow writes is saturated if it takes this much between two checks.
-const SATURATED_BYTES: u64 = 1 << 20;
 
 /// How long a leader may go without applying anything.
 fn patience(now: Duration, saturated_at: Option<Duration>) -> Duration {
@@ -103,7 +103,7 @@ pub(crate) async fn watch_progress(core: Arc<NodeCore>) {
         }
         let waiting: Vec<_> = core.waiting.lock().iter().copied().collect();
         // The followers take the same load, and their reported latencies omit pauses and waits for a checkpoint.
-        let is_loaded = core.journal.written_bytes() - before_bytes >= SATURATED_BYTES;
+        let is_loaded = disk::is_loaded(core.journal.written_bytes() - before_bytes, POLL_INTERVAL);
         if is_loaded && core.liveness.lock().write_latency().is_some() {
             disk_saturated_at = Some(core.now());
         }

@@ -1,16 +1,11 @@
-//! Tells whether the disk of this node or of a peer is full, slow or hanging.
-
-use std::time::Duration;
+//! Tells whether the disk of this node or of a peer is full, slow or hanging. The thresholds are in [`disk`].
 
 use floe_journal::StoreStatus;
 use floe_model::NodeId;
-use floe_raft::SlowDisks;
+use floe_raft::{SlowDisks, disk};
 use floe_rpc::{DiskSpeed, StoreHealth};
 
 use crate::core::Core;
-
-/// Journal writes that take at least this long are slow. A write has at most 4 MiB, so load alone does not cause that.
-pub(crate) const SLOW_WRITE: Duration = Duration::from_millis(250);
 
 /// The size and free space of the file system that holds the data directory, or zero if unknown.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,12 +18,16 @@ impl Core {
     /// Whether one write to the journal has been pending for so long that this node has stopped leading the Raft
     /// groups that others can take over.
     pub(crate) fn is_disk_hanging(&self) -> bool {
-        self.journal.writing_for() >= self.config.raft.disk_hangs_after
+        disk::is_hanging(
+            self.journal.writing_for(),
+            self.config.raft.disk_hangs_after,
+        )
     }
 
     /// Whether the latest measurement of a node's disk shows a write that hangs.
     pub(crate) fn has_hanging_disk(&self, node: NodeId) -> bool {
-        self.disk_speed(node).write_latency >= Some(self.config.raft.disk_hangs_after)
+        let latency = self.disk_speed(node).write_latency;
+        latency.is_some_and(|latency| disk::is_hanging(latency, self.config.raft.disk_hangs_after))
     }
 
     pub(crate) fn store_health(&self) -> StoreHealth {
@@ -70,7 +69,7 @@ impl Core {
 
     /// Whether a node's journal writes are slow, whatever the speed of the other nodes' disks.
     pub(crate) fn has_slow_writes(&self, node: NodeId) -> bool {
-        has_slow_writes(&self.disk_speed(node))
+        disk::has_slow_writes(&self.disk_speed(node))
     }
 
     /// Passes the latest measurements to the Raft layer, which adapts its timeouts and its order of candidates.
@@ -81,24 +80,17 @@ impl Core {
     }
 }
 
-pub(crate) fn has_slow_writes(speed: &DiskSpeed) -> bool {
-    speed.write_latency >= Some(SLOW_WRITE)
-}
-
-/// The latency of a journal write, if it is high enough to delay elections.
-fn election_delay(speed: &DiskSpeed) -> Option<Duration> {
-    speed
-        .write_latency
-        .filter(|&it| it >= SlowDisks::LATENCY_MIN)
-}
-
 pub(crate) fn slow_disks(speeds: impl Iterator<Item = (NodeId, DiskSpeed)>) -> SlowDisks {
     let mut disks = SlowDisks::default();
     for (node, speed) in speeds {
-        disks
-            .latencies
-            .extend(election_delay(&speed).map(|it| (node, it)));
-        disks.avoided.extend(speed.is_slow.then_some(node));
+        if let Some(latency) = speed.write_latency
+            && disk::delays_elections(latency)
+        {
+            disks.latencies.insert(node, latency);
+        }
+        if speed.is_slow {
+            disks.avoided.insert(node);
+        }
     }
     disks
 }

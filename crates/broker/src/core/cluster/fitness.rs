@@ -5,15 +5,12 @@
 //! space for a while, so that leadership does not flap.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use floe_journal::StoreStatus;
 use floe_metadata::DesiredNodeState;
+use floe_raft::disk;
 
 use crate::core::Core;
-
-/// A journal write that takes longer than this is considered stuck.
-const WRITE_HANGS_AFTER: Duration = Duration::from_secs(5);
 
 /// Whether this node should keep its leaderships.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +53,7 @@ pub(crate) fn fitness(core: &Core) -> Fitness {
     if core.draining.is_cancelled() {
         return Fitness::Unfit;
     }
-    if core.journal.writing_for() >= WRITE_HANGS_AFTER {
+    if disk::is_about_to_hang(core.journal.writing_for()) {
         return Fitness::DiskHangs;
     }
     if was_full {

@@ -11,21 +11,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_journal::{DiskWork, WorkTime};
+use floe_raft::disk::{self, has_slow_writes};
 use floe_rpc::DiskSpeed;
 
 use super::SAMPLE_INTERVAL;
 use crate::core::Core;
-use crate::core::cluster::disks::{SLOW_WRITE, has_slow_writes};
 
-/// How many times slower than a peer's a disk must be.
-const SLOW_FACTOR: u32 = 8;
 /// The number of slow samples after which the node gives up its leaderships.
 const SLOW_SAMPLES: u32 = 3;
-/// The same for a *busy* disk, whose journal takes `BUSY_BYTES` per sample with a latency below `BUSY_WRITE_MAX`. Equally
-/// saturated disks take their checkpoints at different times, so each is the slowest for a while.
+/// The same for a [busy](disk::is_busy) disk. Equally saturated disks take their checkpoints at different times, so each
+/// is the slowest for a while.
 const BUSY_SLOW_SAMPLES: u32 = 30;
-const BUSY_BYTES: u64 = 2 << 20;
-const BUSY_WRITE_MAX: Duration = Duration::from_secs(1);
 /// A disk is also busy for `SHARED_LOAD_SAMPLES` after a sample in which it had recently written `SHARED_LOAD_MIB`, and commits
 /// were slow too. Commits need no local write, so the followers are saturated as well.
 const SHARED_LOAD_MIB: f64 = 4.0;
@@ -41,6 +37,7 @@ const DOUBLINGS_MAX: u32 = 5;
 const RELAPSE_SAMPLES: u32 = 3600;
 /// A peer's measurement is not compared if it arrived longer ago than this.
 const REPORT_AGE_MAX: Duration = Duration::from_millis(1500);
+const _: () = assert!(SAMPLE_INTERVAL.as_millis() < REPORT_AGE_MAX.as_millis());
 /// The weight that earlier segment reads and writes keep in each sample.
 const DECAY: f64 = 0.7;
 const MIB: f64 = 1_048_576.0;
@@ -167,12 +164,11 @@ impl Meter {
         // A write in progress probably takes as long as the previous ones, but that is news only if it is slow.
         let running = Some(now.journal.running_for).filter(|time| !time.is_zero());
         let running = running.and(running.max(self.mean));
-        let running = running.filter(|&time| time >= SLOW_WRITE);
+        let running = running.filter(|&time| disk::is_slow_write(time));
+
         let journal_bytes = now.journal_bytes - before.journal_bytes;
         self.journal_mib = self.journal_mib * DECAY + journal_bytes as f64 / MIB;
-        self.is_busy = journal_bytes >= BUSY_BYTES
-            && mean.max(running) < Some(BUSY_WRITE_MAX)
-            && !now.is_behind;
+
         let busy = |work: WorkTime| work.completed_time + work.running_for;
         let busy = busy(now.background).saturating_sub(busy(before.background));
         let written_bytes = now.background_bytes - before.background_bytes;
@@ -182,31 +178,15 @@ impl Meter {
         self.read_mib = self.read_mib * DECAY + read_bytes as f64 / MIB;
         let is_measured = now.is_behind || self.background_mib >= 1.0;
         let per_mib = Duration::try_from_secs_f64(self.background_s / self.background_mib.max(1.0));
-        DiskSpeed {
+
+        let speed = DiskSpeed {
             write_latency: mean.max(running),
             segment_time_per_mib: per_mib.ok().filter(|_| is_measured),
             is_behind: now.is_behind,
             is_slow: false,
-        }
-    }
-}
-
-/// Whether `own` is much slower than one of `others`, or `None` if the measurements do not show that. Both limits are
-/// divided by `strictness`.
-fn is_much_slower(own: &DiskSpeed, others: &[DiskSpeed], strictness: u32) -> Option<bool> {
-    let exceeds = |own: Duration, best: Duration| own >= best * (SLOW_FACTOR / strictness);
-    let by_latency = own.write_latency.and_then(|latency| {
-        if latency < SLOW_WRITE / strictness {
-            return Some(false);
-        }
-        let best = others.iter().filter_map(|it| it.write_latency).min();
-        best.map(|best| exceeds(latency, best))
-    });
-    let best = others.iter().filter_map(|it| it.segment_time_per_mib).min();
-    let costs = own.segment_time_per_mib.zip(best);
-    match own.is_behind && costs.is_some_and(|(own, best)| exceeds(own, best)) {
-        true => Some(true),
-        false => by_latency,
+        };
+        self.is_busy = disk::is_busy(&speed, journal_bytes, SAMPLE_INTERVAL);
+        speed
     }
 }
 
@@ -238,8 +218,7 @@ impl Verdict {
 
     /// Records one sample, and returns whether the disk counts as slow.
     fn sample(&mut self, own: &DiskSpeed, others: &[DiskSpeed], is_busy: bool) -> bool {
-        let strictness = if self.is_slow { 2 } else { 1 };
-        match is_much_slower(own, others, strictness) {
+        match disk::is_much_slower(own, others, self.is_slow) {
             Some(is_slower) if is_slower != self.is_slow => {
                 self.contrary_samples += 1;
                 self.busy_samples += u32::from(is_busy);

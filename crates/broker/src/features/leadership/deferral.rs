@@ -9,12 +9,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_model::NodeId;
-use floe_raft::SlowDisks;
+use floe_raft::disk;
 use floe_rpc::DiskSpeed;
 
 const DEFERRED_MAX: Duration = Duration::from_secs(300);
-/// A disk is saturated if its journal writes take this long, or if they are slow and its segment writes are behind.
-const SATURATED_LATENCY: Duration = Duration::from_millis(100);
 /// A saturated disk must keep up for this many times `leaders_return_after`.
 const CALM_FACTOR: u32 = 5;
 
@@ -44,10 +42,9 @@ impl Deferral {
     ) {
         self.busy_until.retain(|_, until| now < *until);
         for (node, speed) in speeds {
-            let is_slow = speed.write_latency >= Some(SlowDisks::LATENCY_MIN);
-            if (speed.is_behind && is_slow) || speed.write_latency >= Some(SATURATED_LATENCY) {
+            if disk::is_saturated(&speed) {
                 self.busy_until.insert(node, now + self.calm);
-            } else if is_slow {
+            } else if speed.write_latency.is_some_and(disk::delays_elections) {
                 // Such a disk is waited for only until the next sample.
                 self.busy_until.entry(node).or_insert(now);
             }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use floe_metadata::{DesiredNodeState, ReplicaSet, State};
 use floe_model::{NodeId, RaftGroupId};
-use floe_raft::RaftGroup;
+use floe_raft::{RaftGroup, disk};
 use futures::future::join;
 
 use super::Leadership;
@@ -37,8 +37,6 @@ const ALL_MOVED_WITHIN: Duration = Duration::from_secs(3);
 /// How many leaderships a node that is being drained transfers in each periodic check. There is no need to go faster,
 /// because moving the node's replicas takes longer anyway.
 const DRAINED_PER_CHECK: usize = 20;
-/// While writes take this long, no leadership returns, because a transfer would interrupt its group for many seconds.
-const NO_RETURN_LATENCY: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
 pub(crate) async fn run(leadership: Arc<Leadership>) {
@@ -240,7 +238,7 @@ fn first_before_this(
     let core = &leadership.core;
     let me = core.config.node_id;
     let is_chosen = leadership.chosen_groups.lock().contains(&set.raft_group);
-    let is_too_slow = |node| core.disk_speed(node).write_latency >= Some(NO_RETURN_LATENCY);
+    let is_too_slow = |node| disk::has_very_slow_writes(&core.disk_speed(node));
     if set.preferred_leader() == Some(me) || is_chosen || is_too_slow(me) {
         return None;
     }
