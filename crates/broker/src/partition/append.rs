@@ -75,6 +75,7 @@ impl PendingAppend {
             Stage::Sequenced(sequenced) => sequenced,
             Stage::Held(sequenced) => sequenced.await.map_err(|_| Error::Timeout)?,
         };
+
         let mut appended = Appended {
             base_offsets: Vec::with_capacity(accepted.len()),
             leader_epoch: LeaderEpoch(-1),
@@ -92,9 +93,11 @@ impl PendingAppend {
             appended.base_offsets.push(position.base_offset);
             appended.leader_epoch = position.epoch;
         }
+
         let Some(refusal) = refusal else {
             return Ok(appended);
         };
+
         // Report a sequence error only after confirming that this node still leads. A deposed leader does not know what
         // the new leader has appended. A wrong sequence error would make the producer resend, under a new producer
         // identity, records that are already in the log.
@@ -121,10 +124,13 @@ impl Partition {
     ) -> PendingAppend {
         let epoch = self.role().epoch;
         let mut sequencer = self.sequencer.lock();
+
+        // A request is early if it arrives before a new leader is ready. Those that were early go first.
         let is_early = self.role().state == (RoleState::Leader { ready: false });
         if !is_early {
             self.sequence_early(&mut sequencer);
         }
+
         let stage = if is_early || verifier.is_some() {
             let (sequenced, receiver) = oneshot::channel();
             let request = HeldRequest {
@@ -132,14 +138,16 @@ impl Partition {
                 verifier,
                 sequenced,
             };
-            match is_early {
-                true => self.hold_until_ready(&mut sequencer, request),
-                false => self.sequence_or_park(&mut sequencer, request),
+            if is_early {
+                self.hold_until_ready(&mut sequencer, request);
+            } else {
+                self.sequence_or_park(&mut sequencer, request);
             }
             Stage::Held(receiver)
         } else {
             Stage::Sequenced(self.sequence(&mut sequencer, batches, Verification::Impossible))
         };
+
         PendingAppend {
             partition: Arc::clone(self),
             epoch,
@@ -147,23 +155,27 @@ impl Partition {
         }
     }
 
+    /// Holds a request until the new leader is ready. The first such request starts the task that releases them all.
     fn hold_until_ready(self: &Arc<Self>, sequencer: &mut Sequencer, request: HeldRequest) {
         sequencer.early.push_back(request);
-        if sequencer.early.len() == 1 {
-            let partition = Arc::clone(self);
-            let release = async move {
-                let mut role = partition.raft.watch_role();
-                let ready = role.wait_for(|role| role.state != RoleState::Leader { ready: false });
-                // The result of the wait can be ignored. If the wait timed out, the leader is still not ready, and the
-                // held requests are refused below.
-                drop(tokio::time::timeout(EARLY_LIMIT, ready).await);
-                let mut sequencer = partition.sequencer.lock();
-                partition.sequence_early(&mut sequencer);
-            };
-            drop(self.env.spawn.task(self.tasks.track_future(release)));
+        if sequencer.early.len() > 1 {
+            return;
         }
+
+        let partition = Arc::clone(self);
+        let release = async move {
+            let mut role = partition.raft.watch_role();
+            let ready = role.wait_for(|role| role.state != RoleState::Leader { ready: false });
+            // If the wait times out, the leader is still not ready, and the held requests are refused below.
+            drop(tokio::time::timeout(EARLY_LIMIT, ready).await);
+
+            let mut sequencer = partition.sequencer.lock();
+            partition.sequence_early(&mut sequencer);
+        };
+        drop(self.env.spawn.task(self.tasks.track_future(release)));
     }
 
+    /// Passes on the requests that arrived before the leader was ready, in the order of their arrival.
     fn sequence_early(self: &Arc<Self>, sequencer: &mut Sequencer) {
         for request in std::mem::take(&mut sequencer.early) {
             self.sequence_or_park(sequencer, request);
@@ -190,6 +202,19 @@ impl Partition {
         Ok(epoch)
     }
 
+    /// Like [`Partition::enter`], but also fails if a mirror has begun since the produce request was admitted.
+    fn enter_for_produce(&self, sequencer: &mut Sequencer, now: Duration) -> Result<(), Error> {
+        let epoch = self.serving_epoch()?;
+        sequencer.enter(epoch, now)?;
+        self.skip_lost_end(sequencer, epoch);
+
+        if self.state.lock().is_mirroring() {
+            return Err(Error::Busy);
+        }
+        Ok(())
+    }
+
+    /// Checks and queues batches up to the first one that is refused, and wakes the proposer.
     fn sequence(
         self: &Arc<Self>,
         sequencer: &mut Sequencer,
@@ -197,17 +222,7 @@ impl Partition {
         verification: Verification,
     ) -> Sequenced {
         let now = self.env.clock.now();
-        let entered = self.serving_epoch().and_then(|epoch| {
-            sequencer
-                .enter(epoch, now)
-                .map(|()| self.skip_lost_end(sequencer, epoch))
-        });
-        // The request was admitted before a mirror began.
-        let entered = entered.and_then(|()| match self.state.lock().is_mirroring() {
-            true => Err(Error::Busy),
-            false => Ok(()),
-        });
-        if let Err(error) = entered {
+        if let Err(error) = self.enter_for_produce(sequencer, now) {
             for identity in batches.iter().filter_map(|batch| batch.identity) {
                 sequencer.remember_refused(identity, now);
             }
@@ -216,6 +231,7 @@ impl Partition {
                 refusal: Some(error),
             };
         }
+
         let mut accepted = Vec::with_capacity(batches.len());
         let mut refusal = None;
         {
@@ -225,7 +241,7 @@ impl Partition {
                     sequencer.room = self.room();
                 }
                 match sequencer.append_checked(batch, verification, &state, now) {
-                    Ok(one) => accepted.push(one),
+                    Ok(sequenced) => accepted.push(sequenced),
                     Err(error) => {
                         refusal = Some(error);
                         break;
@@ -233,6 +249,7 @@ impl Partition {
                 }
             }
         }
+
         self.propose_soon(sequencer);
         Sequenced { accepted, refusal }
     }

@@ -66,12 +66,14 @@ impl PartitionMachine {
         }
     }
 
+    /// Updates what the state counts against the node's budgets.
     fn charge(&self, state: &PartitionState) {
         if let Some(account) = &self.account {
             account.update(state);
         }
     }
 
+    /// Logs why a snapshot cannot be decoded, and returns the error for Raft.
     fn corrupt(&self, error: snapshot::SnapshotError) -> CorruptState {
         tracing::error!(group = %self.group, %error, "partition state is unreadable");
         CorruptState {
@@ -84,20 +86,25 @@ impl StateMachine for PartitionMachine {
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry> {
         let command = Control::of(entry);
         let is_command = command.is_some();
-        // These are as frequent as records, and no background work depends on them.
+        // The commands of share groups are as frequent as records, and no background work depends on them.
         let is_silent = matches!(command, Some(Control::Share(_)));
+
         let is_skipped = !is_command && matches!(entry.body, EntryBody::Control(_));
         if is_skipped && !entry.is_gap() {
             skip_or_stop(&self.metadata, entry, "unknown control entry")?;
         }
+
         let mut state = self.state.lock();
         let was_empty = state.is_empty();
         state.apply_decoded(entry, command);
         self.charge(&state);
         drop(state);
+
         if is_silent {
             return Ok(Bytes::new());
-        } else if is_command {
+        }
+
+        if is_command {
             self.publish(PartitionEvent::Command);
         } else if is_skipped {
             self.publish(PartitionEvent::CommandSkipped);
@@ -130,6 +137,7 @@ impl StateMachine for PartitionMachine {
 
     fn snapshot(&mut self) -> Bytes {
         self.publish(PartitionEvent::SnapshotTaken);
+
         let level = self.metadata.state().level();
         let state = self.state.lock();
         if level >= Level::TOPIC_DEFAULTS {
@@ -146,11 +154,13 @@ impl StateMachine for PartitionMachine {
             Some(bytes) => snapshot::decode(bytes).map_err(|error| self.corrupt(error))?,
             None => PartitionState::default(),
         };
+
         self.saved_before = Offset::ZERO;
         let mut state = self.state.lock();
         *state = restored;
         self.charge(&state);
         drop(state);
+
         self.publish(PartitionEvent::Restored);
         Ok(())
     }
@@ -165,6 +175,7 @@ impl StateMachine for PartitionMachine {
 
     fn restore_omitted(&mut self, earlier: &[u8]) -> Result<(), CorruptState> {
         let earlier = snapshot::decode_aborted(earlier).map_err(|error| self.corrupt(error))?;
+
         let mut state = self.state.lock();
         let local_start_offset = state.local_start_offset();
         state.transactions.aborted.restore_omitted(&earlier);

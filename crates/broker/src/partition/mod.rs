@@ -56,7 +56,7 @@ pub(crate) use self::events::{PartitionEvent, PartitionListener, news};
 pub(crate) use self::eviction::LogHistory;
 pub(crate) use self::gaps::replace_gaps;
 pub(crate) use self::machine::PartitionMachine;
-pub(crate) use self::parking::Verifier;
+pub(crate) use self::parking::{PARKED_MAX, Verifier};
 pub use self::produce_memory::ProducerAccount;
 pub(crate) use self::produce_memory::{NodeLoad, ProduceMemory};
 use self::produce_policy::ProducePolicy;
@@ -137,7 +137,8 @@ impl Partition {
         tasks: TaskTracker,
         append_seconds: Histogram,
     ) -> Arc<Self> {
-        let sequencer = Mutex::new(Sequencer::charged_to(&account).above(raft.base_term()));
+        let sequencer =
+            Mutex::new(Sequencer::charged_to(&account).with_base_term(raft.base_term()));
         Arc::new(Self {
             key,
             topic,

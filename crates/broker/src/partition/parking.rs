@@ -22,7 +22,7 @@ use super::append::HeldRequest;
 use super::sequencer::{Sequencer, Verification};
 
 /// This exceeds the time for which a coordinator waits until the producer's previous transaction is complete.
-const PARKED_MAX: Duration = Duration::from_secs(2);
+pub(crate) const PARKED_MAX: Duration = Duration::from_secs(2);
 
 type Verified = Result<Verification, TransactionError>;
 

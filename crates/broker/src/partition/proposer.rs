@@ -49,19 +49,18 @@ impl Partition {
         if sequencer.next_entry_at().is_none() {
             return;
         }
+
         if sequencer.has_proposer {
             self.queued.notify_one();
             return;
         }
+
         sequencer.has_proposer = true;
         let propose_all = Arc::clone(self).propose_all();
         // The join handle is not needed, because the node's task tracker joins the task. The task ends once Raft has
         // reported the outcome of its last proposal, and Raft always reports one.
-        drop(
-            self.env
-                .spawn
-                .unboxed_task(self.tasks.track_future(propose_all)),
-        );
+        let task = self.tasks.track_future(propose_all);
+        drop(self.env.spawn.unboxed_task(task));
     }
 
     /// Lets producers add only `bytes` more until the next call, or removes that limit. Further batches stay queued.
@@ -71,11 +70,14 @@ impl Partition {
         self.propose_soon(&mut sequencer);
     }
 
+    /// Proposes entries and reports their outcomes, until nothing is in flight and nothing more may be proposed.
     async fn propose_all(self: Arc<Self>) {
         // The requests that have already arrived on other connections can share the first entry.
         yield_to_ready_tasks().await;
+
         let mut in_flight = FuturesUnordered::new();
         loop {
+            // The size of the entry for which the journal has no space, if there is one.
             let mut lacks_bytes = None;
             let delay = {
                 let mut sequencer = self.sequencer.lock();
@@ -90,6 +92,7 @@ impl Partition {
                         }
                     }
                 }
+
                 if in_flight.is_empty() && lacks_bytes.is_none() {
                     sequencer.has_proposer = false;
                     return;
@@ -114,24 +117,28 @@ impl Partition {
         }
     }
 
+    /// Proposes one entry to Raft, without waiting for its outcome.
     fn propose(
         &self,
         sequencer: &mut Sequencer,
         entry: NextEntry,
         proposed_at: Duration,
     ) -> Attempt {
-        let (epoch, wants_local) = (entry.epoch, entry.wants_local);
+        let epoch = entry.epoch;
         let proposal = Proposal::Data(entry.batches.clone());
         let size_bytes = proposal.size_bytes();
+
         // With one replica, durable means committed. Wait for the commit so that ListOffsets sees the record.
-        let wants_local = wants_local && self.raft.voters().len() > 1;
+        let wants_local = entry.wants_local && self.raft.voters().len() > 1;
         let proposed = if wants_local {
             let proposed = self.raft.propose_observed(epoch, proposal);
             proposed.map(|proposed| (Some(proposed.local), proposed.committed))
         } else {
             Ok((None, self.raft.propose(epoch, proposal).boxed()))
         };
-        let refused_at_once = match proposed {
+
+        // Raft reports a refusal at the first poll, while the sequencer is still locked.
+        let outcome = match proposed {
             Ok((local, mut committed)) => match committed.as_mut().now_or_never() {
                 Some(outcome) => outcome,
                 None => {
@@ -146,19 +153,22 @@ impl Partition {
             },
             Err(error) => Err(error),
         };
-        if matches!(refused_at_once, Err(ProposeError::Busy)) {
-            sequencer.put_back(entry);
-            return Attempt::JournalFull { size_bytes };
+
+        match outcome {
+            Err(ProposeError::Busy) => {
+                sequencer.put_back(entry);
+                return Attempt::JournalFull { size_bytes };
+            }
+            Err(ProposeError::DiskFull) if sequencer.blocks_marker(&entry) => {
+                sequencer.refuse_all_but_markers(entry, proposed_at);
+            }
+            outcome => settle(sequencer, &entry.ids, epoch, outcome, proposed_at),
         }
-        if matches!(refused_at_once, Err(ProposeError::DiskFull)) && sequencer.blocks_marker(&entry)
-        {
-            sequencer.refuse_all_but_markers(entry, proposed_at);
-            return Attempt::Settled;
-        }
-        settle(sequencer, &entry.ids, epoch, refused_at_once, proposed_at);
         Attempt::Settled
     }
 
+    /// Waits until an entry is committed or has failed, and responds to its producers. Those with acks=1 get their
+    /// response as soon as the entry is on this node's disk.
     async fn settle_on_outcome(&self, entry: EntryInFlight) {
         let EntryInFlight {
             ids,
@@ -167,6 +177,7 @@ impl Partition {
             local,
             committed,
         } = entry;
+
         let outcome = match local {
             None => committed.await,
             // The followers can commit the entry before this node's disk has written it.
@@ -174,13 +185,14 @@ impl Partition {
                 Either::Left((durable, committed)) => {
                     if let Ok(durable) = durable {
                         let mut sequencer = self.sequencer.lock();
-                        sequencer.local(&ids, durable.base_offset, epoch);
+                        sequencer.locally_durable(&ids, durable.base_offset, epoch);
                     }
                     committed.await
                 }
                 Either::Right((outcome, _)) => outcome,
             },
         };
+
         let mut sequencer = self.sequencer.lock();
         let now = self.env.clock.now();
         if outcome.is_ok() {
@@ -194,10 +206,12 @@ impl Partition {
                 sequencer.pace.set_round_trip(self.raft.quorum_round_trip());
             }
         }
+
         settle(&mut sequencer, &ids, epoch, outcome, now);
     }
 }
 
+/// Reports the outcome of an entry to the sequencer, which responds to the producers of its batches.
 fn settle(
     sequencer: &mut Sequencer,
     ids: &[BatchId],

@@ -51,8 +51,10 @@ pub(crate) fn read_failure(partition: &Partition, error: &ReadError) -> Error {
         // The healer logs the damage once, and the client's retry succeeds when it has been healed.
         ReadError::Unreadable { .. } => Error::StorageFailed,
         ReadError::Damaged(_) | ReadError::Io { .. } => {
-            let (topic, index) = (&partition.topic, partition.key.partition);
+            let topic = &partition.topic;
+            let index = partition.key.partition;
             tracing::error!(%topic, partition = %index, %error, "failed to read records from the log");
+
             let raft = partition.raft();
             // The other replicas still have these records, and one of them will take over as leader.
             if raft.withdraw_damaged() && raft.voters().len() > 1 {

@@ -15,6 +15,7 @@
 
 mod admission;
 mod entries;
+mod invariants;
 mod outcomes;
 mod transactions;
 
@@ -144,6 +145,7 @@ pub(crate) struct Sequencer {
 }
 
 impl Sequencer {
+    /// An empty sequencer whose memory counts against the budgets of `account`.
     pub(super) fn charged_to(account: &ReplicaAccount) -> Self {
         Self {
             missing: MissingBatches::charged_to(account.refused_batches()),
@@ -152,7 +154,7 @@ impl Sequencer {
         }
     }
 
-    pub(super) fn above(self, base_term: Term) -> Self {
+    pub(super) fn with_base_term(self, base_term: Term) -> Self {
         Self { base_term, ..self }
     }
 
@@ -164,6 +166,7 @@ impl Sequencer {
             // The caller's leader epoch is outdated, because the leadership changed after the caller read it.
             return Err(Error::NotLeader(None));
         }
+
         if epoch > self.epoch {
             self.refuse_queue(&Error::NotLeader(None), now);
             self.unapplied.clear();
@@ -173,12 +176,16 @@ impl Sequencer {
             self.closed = false;
             self.entries_in_flight = 0;
         }
-        self.paused &= self.entries_in_flight > 0;
-        if self.closed || self.paused {
-            Err(Error::NotLeader(None))
-        } else {
-            Ok(())
+
+        if self.entries_in_flight == 0 {
+            self.paused = false;
         }
+        self.check_invariants();
+
+        if self.closed || self.paused {
+            return Err(Error::NotLeader(None));
+        }
+        Ok(())
     }
 
     /// Checks the sequence number of a batch and queues it. Call [`Sequencer::enter`] first.
@@ -188,43 +195,47 @@ impl Sequencer {
         producers: &Producers,
         now: Duration,
     ) -> Result<SequencedBatch, Error> {
-        let mut is_new = false;
-        if let Some(identity) = &new.identity {
-            let id = identity.producer_id;
-            is_new = self.is_new(id, producers);
-            if is_new && self.producer_count(producers) >= self.room.producers {
-                return Err(self.delay(*identity, is_new, now));
+        let Some(identity) = &new.identity else {
+            return Ok(SequencedBatch::Pending(self.accept(new)));
+        };
+
+        let id = identity.producer_id;
+        let is_new_producer = self.is_new(id, producers);
+        if is_new_producer && self.producer_count(producers) >= self.room.producers {
+            return Err(self.delay(*identity, is_new_producer, now));
+        }
+
+        let no_batches = VecDeque::new();
+        let unapplied = self.unapplied.get(&id).unwrap_or(&no_batches);
+        match check_sequence(identity, producers.get(id), unapplied) {
+            Verdict::Append => self.missing.forget(identity),
+            Verdict::UnknownProducer if producers.forgotten.is_continued_by(identity) => {
+                self.missing.forget(identity);
             }
-            let none = VecDeque::new();
-            let unapplied = self.unapplied.get(&id).unwrap_or(&none);
-            match check_sequence(identity, producers.get(id), unapplied) {
-                Verdict::Append => self.missing.forget(identity),
-                Verdict::UnknownProducer if producers.forgotten.is_continued_by(identity) => {
-                    self.missing.forget(identity);
+            Verdict::UnknownProducer => self.wait_for_predecessor(identity, &new, now)?,
+            Verdict::Applied(base_offset) => {
+                self.missing.appended(identity);
+                return Ok(SequencedBatch::Duplicate(BatchPosition {
+                    base_offset,
+                    epoch: self.epoch,
+                }));
+            }
+            Verdict::InFlight(original) => {
+                self.missing.appended(identity);
+                return self.join(original, new.acks).map(SequencedBatch::Pending);
+            }
+            Verdict::Fenced => return Err(Error::ProducerFenced),
+            Verdict::OutOfOrder => {
+                // If the retry of an earlier batch can still fill the gap, the error must be retriable.
+                if self.missing.is_missing_before(identity, now) {
+                    return Err(Error::NotLeader(None));
                 }
-                Verdict::UnknownProducer => self.wait_for_predecessor(identity, &new, now)?,
-                Verdict::Applied(base_offset) => {
-                    self.missing.appended(identity);
-                    return Ok(SequencedBatch::Duplicate(BatchPosition {
-                        base_offset,
-                        epoch: self.epoch,
-                    }));
-                }
-                Verdict::InFlight(id) => {
-                    self.missing.appended(identity);
-                    return self.join(id, new.acks).map(SequencedBatch::Pending);
-                }
-                Verdict::Fenced => return Err(Error::ProducerFenced),
-                Verdict::OutOfOrder => {
-                    return Err(match self.missing.is_missing_before(identity, now) {
-                        true => Error::NotLeader(None),
-                        false => Error::OutOfOrderSequence,
-                    });
-                }
+                return Err(Error::OutOfOrderSequence);
             }
         }
+
         let answer = self.accept(new);
-        if is_new {
+        if is_new_producer {
             self.reserve_for_newest();
         }
         Ok(SequencedBatch::Pending(answer))
@@ -232,12 +243,16 @@ impl Sequencer {
 
     /// Queues a gap batch, for which nobody waits. Call [`Sequencer::enter`] first.
     pub(super) fn append_gap(&mut self, batch: StampedBatch) {
-        self.gap = Some(self.enqueue(batch, None, Acks::Quorum, None).0);
+        let (id, _) = self.enqueue(batch, None, Acks::Quorum, None);
+        self.gap = Some(id);
+        self.check_invariants();
     }
 
     /// Queues a batch of a mirror. Call [`Sequencer::enter`] first.
     pub(super) fn append_copy(&mut self, batch: StampedBatch) -> Answer {
-        self.enqueue(batch, None, Acks::Quorum, None).1
+        let (_, answer) = self.enqueue(batch, None, Acks::Quorum, None);
+        self.check_invariants();
+        answer
     }
 
     /// Whether a gap batch is queued or being replicated.
@@ -264,9 +279,13 @@ impl Sequencer {
         new: &NewBatch,
         now: Duration,
     ) -> Result<(), Error> {
-        if !(new.admitted.client_resends_in_order() && self.missing.is_resent(identity)) {
-            self.wait_for_retries(identity, self.leader_term.is_settled(self.epoch, now), now)?;
+        let is_oldest_outstanding =
+            new.admitted.client_resends_in_order() && self.missing.is_resent(identity);
+        if !is_oldest_outstanding {
+            let is_settled = self.leader_term.is_settled(self.epoch, now);
+            self.wait_for_retries(identity, is_settled, now)?;
         }
+
         self.missing.forget(identity);
         Ok(())
     }
@@ -281,6 +300,7 @@ impl Sequencer {
         if self.missing.may_be_next(identity, is_settled, now) {
             return Ok(());
         }
+
         self.missing.refused(*identity, now);
         Err(Error::NotLeader(None))
     }
@@ -290,14 +310,18 @@ impl Sequencer {
         self.accepted.len()
     }
 
+    /// Queues a batch that has passed all checks, and notes it as its producer's newest.
     fn accept(&mut self, new: NewBatch) -> Answer {
         let producer = new.identity.map(|identity| identity.producer_id);
-        let (id, waiting) = self.enqueue(new.batch, producer, new.acks, Some(new.admitted));
+        let (id, answer) = self.enqueue(new.batch, producer, new.acks, Some(new.admitted));
+
         if let Some(identity) = new.identity {
             let unapplied = self.unapplied.entry(identity.producer_id).or_default();
             unapplied.push_back(UnappliedBatch { id, identity });
         }
-        waiting
+
+        self.check_invariants();
+        answer
     }
 
     fn enqueue(
@@ -310,6 +334,7 @@ impl Sequencer {
         let (answer, waiting) = oneshot::channel();
         let id = self.next_id;
         self.next_id += 1;
+
         let accepted = AcceptedBatch {
             producer,
             offset_count: i64::from(batch.offset_count()),
@@ -318,6 +343,7 @@ impl Sequencer {
             reserved: None,
         };
         self.accepted.insert(id, accepted);
+
         self.queued_bytes += batch.size_bytes();
         self.queue.push_back((id, batch));
         (id, waiting)
@@ -329,7 +355,7 @@ impl Sequencer {
         // The original batch has been removed if its outcome is unknown. No more batches are accepted in this leader
         // epoch in that case, so the producer must retry.
         let accepted = self.accepted.get_mut(&id).ok_or(Error::NotLeader(None))?;
-        let (answer, waiting) = oneshot::channel();
+
         // A retry with acks=1 waits for the commit, because the notification that the original batch is on the local
         // disk may already have been sent.
         let acks = if acks == Acks::None {
@@ -337,12 +363,15 @@ impl Sequencer {
         } else {
             Acks::Quorum
         };
+
+        let (answer, waiting) = oneshot::channel();
         accepted.waiters.push(Waiter { acks, answer });
         Ok(waiting)
     }
 }
 
 impl AcceptedBatch {
+    /// Whether a producer with acks=1 waits for this batch.
     fn wants_local(&self) -> bool {
         self.waiters
             .iter()
@@ -351,7 +380,9 @@ impl AcceptedBatch {
 
     fn answer(self, outcome: &Result<BatchPosition, Error>) {
         // Release the memory first, because a producer sends its next batch as soon as it has the response.
-        drop((self.admitted, self.reserved));
+        drop(self.admitted);
+        drop(self.reserved);
+
         for waiter in self.waiters {
             // The caller may have stopped waiting.
             drop(waiter.answer.send(outcome.clone()));

@@ -69,9 +69,9 @@ impl StableView {
 
     /// The manifest, if `offset` is readable and only the bucket is sure to have it.
     pub(crate) fn remote_at(&self, offset: Offset) -> Option<&Manifest> {
-        self.remote
-            .as_deref()
-            .filter(|_| (self.log_start_offset..self.local_start_offset).contains(&offset))
+        let manifest = self.remote.as_deref()?;
+        let only_remote = self.log_start_offset..self.local_start_offset;
+        only_remote.contains(&offset).then_some(manifest)
     }
 
     /// The manifest and the end of the records that were uploaded before a repair, if `offset` is among them. The log may
@@ -87,6 +87,7 @@ impl StableView {
         if !uploaded.contains(&offset) {
             return None;
         }
+
         let end = partition.recovered_at(epoch)?.min(uploaded.end);
         (offset < end).then_some((manifest, end))
     }
@@ -131,19 +132,20 @@ impl Partition {
         let is_leader = self.role().serving_epoch().is_some();
         let high_watermark = self.log().high_watermark();
         let state = self.state.lock();
-        let open = state
-            .transactions
-            .open()
-            .filter_map(|(producer_id, opening)| {
-                Some(OpenTransaction {
+
+        let mut open = Vec::new();
+        for (producer_id, opening) in state.transactions.open() {
+            if let Some(producer_epoch) = state.open_epoch(producer_id) {
+                open.push(OpenTransaction {
                     producer_id,
-                    producer_epoch: state.open_epoch(producer_id)?,
+                    producer_epoch,
                     first_offset: opening.first_offset,
                     opened_at_ms: opening.at_ms,
-                })
-            });
-        let mut open: Vec<_> = open.collect();
+                });
+            }
+        }
         open.sort_unstable_by_key(|transaction| transaction.first_offset);
+
         PartitionTransactions {
             key: self.key,
             topic: self.topic.clone(),

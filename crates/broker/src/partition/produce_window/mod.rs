@@ -1,4 +1,4 @@
-//! The congestion window of a connection's produce requests, which shares saturated disks equally (ADR 45).
+//! The congestion window of a connection's produce requests, which shares saturated disks equally (ADR 109).
 //!
 //! The queues of partitions, links and journals serve requests in order, so a connection's rate is its bytes in flight
 //! divided by the common latency. In each round trip, a window is divided by the congestion and grows by a constant.

@@ -24,9 +24,10 @@ impl Sequencer {
 
         let is_gathered =
             self.queued_bytes >= GATHERED_BYTES_MIN || self.queue.len() >= ENTRY_BATCHES_MAX;
-        let entries_max = match is_gathered {
-            true => ENTRIES_IN_FLIGHT_MAX,
-            false => LANES,
+        let entries_max = if is_gathered {
+            ENTRIES_IN_FLIGHT_MAX
+        } else {
+            LANES
         };
         if self.entries_in_flight < entries_max {
             return Some(Duration::ZERO);
@@ -58,11 +59,13 @@ impl Sequencer {
             if full && !batches.is_empty() {
                 break;
             }
+
             let (id, batch) = self.queue.pop_front().expect("the queue has a front");
             self.queued_bytes -= batch.size_bytes();
             if let Some(bytes) = &mut self.allowance_bytes {
                 *bytes -= i32::try_from(batch.size_bytes()).unwrap_or(0);
             }
+
             wants_local |= self
                 .accepted
                 .get(&id)
@@ -73,6 +76,8 @@ impl Sequencer {
 
         self.entries_in_flight += 1;
         self.pace.note_sent(LANES, now);
+        self.check_invariants();
+
         Some(NextEntry {
             epoch: self.epoch,
             wants_local,
@@ -88,6 +93,7 @@ impl Sequencer {
             self.queued_bytes += batch.size_bytes();
             self.queue.push_front((id, batch));
         }
+        self.check_invariants();
     }
 
     pub(super) fn leave_flight(&mut self, epoch: LeaderEpoch) {

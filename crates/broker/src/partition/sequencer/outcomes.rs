@@ -11,7 +11,12 @@ use crate::error::Error;
 
 impl Sequencer {
     /// Responds to the producers with acks=1, now that the entry is on this node's disk.
-    pub(crate) fn local(&mut self, ids: &[BatchId], base_offset: Offset, epoch: LeaderEpoch) {
+    pub(crate) fn locally_durable(
+        &mut self,
+        ids: &[BatchId],
+        base_offset: Offset,
+        epoch: LeaderEpoch,
+    ) {
         let mut base_offset = base_offset;
         for id in ids {
             let Some(accepted) = self.accepted.get_mut(id) else {
@@ -32,6 +37,7 @@ impl Sequencer {
     pub(crate) fn committed(&mut self, ids: &[BatchId], base_offset: Offset, epoch: LeaderEpoch) {
         let mut base_offset = base_offset;
         self.leave_flight(epoch);
+
         for id in ids {
             let Some(accepted) = self.accepted.remove(id) else {
                 continue;
@@ -41,6 +47,8 @@ impl Sequencer {
             base_offset = base_offset + accepted.offset_count;
             accepted.answer(&Ok(position));
         }
+
+        self.check_invariants();
     }
 
     /// Fails the batches of an entry that was certainly not appended to the log. All queued batches fail too, because
@@ -59,10 +67,12 @@ impl Sequencer {
                 accepted.answer(&Err(failure.clone()));
             }
         }
+
         if epoch == self.epoch {
             self.refuse_queue(failure, now);
             self.paused = true;
         }
+        self.check_invariants();
     }
 
     /// Fails the batches of an entry whose outcome is unknown because the leadership was lost. No more batches are
@@ -77,15 +87,18 @@ impl Sequencer {
         if epoch == self.epoch {
             self.closed = true;
         }
+
         self.leave_flight(epoch);
         for id in ids {
             if let Some(accepted) = self.accepted.remove(id) {
                 accepted.answer(&Err(failure.clone()));
             }
         }
+
         if epoch == self.epoch {
             self.refuse_queue(&Error::NotLeader(None), now);
         }
+        self.check_invariants();
     }
 
     /// Fails all pending batches because the replica has stopped leading. Queued batches are refused, and batches that
@@ -96,9 +109,11 @@ impl Sequencer {
         for accepted in std::mem::take(&mut self.accepted).into_values() {
             accepted.answer(&Err(Error::Timeout));
         }
+
         self.unapplied.clear();
         self.markers.clear();
         self.paused = true;
+        self.check_invariants();
     }
 
     fn remove(&mut self, id: BatchId) -> Option<AcceptedBatch> {
@@ -113,6 +128,7 @@ impl Sequencer {
         if self.markers.get(&producer).is_some_and(|one| which(one.id)) {
             self.markers.remove(&producer);
         }
+
         if let Some(unapplied) = self.unapplied.get_mut(&producer) {
             unapplied.retain(|one| !which(one.id));
             if unapplied.is_empty() {

@@ -184,7 +184,7 @@ fn acks_leader_is_told_at_the_own_disk_and_quorum_at_the_commit() {
     };
     let mut early = waiting(sequencer.append(early, &none, NOW));
     let entry = sequencer.next_entry(NOW).unwrap();
-    sequencer.local(&entry.ids, Offset(7), EPOCH);
+    sequencer.locally_durable(&entry.ids, Offset(7), EPOCH);
     assert_eq!(outcome(&mut early), Some(Ok(7)));
     sequencer.committed(&entry.ids, Offset(7), EPOCH);
     assert!(sequencer.accepted.is_empty());
@@ -436,4 +436,26 @@ fn batches_beyond_the_allowance_stay_queued_until_the_excess_is_paid_off() {
     assert!(sequencer.next_entry(NOW).is_none());
     sequencer.allow(None);
     assert!(sequencer.next_entry(NOW).is_some());
+}
+
+#[cfg(debug_assertions)]
+#[test]
+#[should_panic(expected = "does not continue")]
+fn a_debug_build_notices_a_sequence_gap_in_the_queue() {
+    let mut sequencer = Sequencer::default();
+    sequencer.enter(EPOCH, NOW).unwrap();
+
+    let _first = sequencer.accept(new_batch(1, Some(0)));
+    let _third = sequencer.accept(new_batch(1, Some(2)));
+}
+
+#[cfg(debug_assertions)]
+#[test]
+#[should_panic(expected = "could overtake a failed one")]
+fn a_debug_build_notices_a_batch_that_is_queued_after_a_failure() {
+    let mut sequencer = Sequencer::default();
+    sequencer.enter(EPOCH, NOW).unwrap();
+    sequencer.fail_pending(NOW);
+
+    let _late = sequencer.accept(new_batch(1, None));
 }

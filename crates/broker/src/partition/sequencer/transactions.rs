@@ -48,12 +48,18 @@ pub(super) struct PendingMarker {
 impl Sequencer {
     /// Whether the batch would open a transaction, so that the coordinator must be asked first.
     pub(crate) fn needs_verification(&self, batch: &BatchIdentity, state: &PartitionState) -> bool {
-        batch.is_transactional
-            && self.open_epoch(batch.producer_id, state) != Some(batch.producer_epoch)
-            && !matches!(
-                self.verdict(batch, state),
-                Verdict::Fenced | Verdict::Applied(_) | Verdict::InFlight(_)
-            )
+        if !batch.is_transactional {
+            return false;
+        }
+        if self.open_epoch(batch.producer_id, state) == Some(batch.producer_epoch) {
+            return false;
+        }
+
+        // A fenced batch and a retry are not appended, so they open nothing.
+        !matches!(
+            self.verdict(batch, state),
+            Verdict::Fenced | Verdict::Applied(_) | Verdict::InFlight(_)
+        )
     }
 
     /// Like [`Sequencer::append`], but first checks the batch against its producer's transaction.
@@ -66,6 +72,7 @@ impl Sequencer {
     ) -> Result<SequencedBatch, Error> {
         if let Some(identity) = &new.identity {
             self.check_transaction(identity, verification, state, now)?;
+
             if matches!(verification, Verification::PassedInOwnEpoch(_))
                 && self.verdict(identity, state) == Verdict::UnknownProducer
             {
@@ -73,6 +80,7 @@ impl Sequencer {
                 self.wait_for_retries(identity, true, now)?;
                 return Err(Error::OutOfOrderSequence);
             }
+
             if state.may_follow_lost_batch(identity, self.base_term, self.epoch)
                 && !self.unapplied.contains_key(&identity.producer_id)
             {
@@ -81,9 +89,12 @@ impl Sequencer {
                 return Ok(SequencedBatch::Pending(self.accept(new)));
             }
         }
+
         self.append(new, &state.producers, now)
     }
 
+    /// Refuses a batch that neither continues its producer's open transaction nor may open one. A batch that is not
+    /// transactional passes only while its producer has no open transaction.
     fn check_transaction(
         &mut self,
         batch: &BatchIdentity,
@@ -95,6 +106,7 @@ impl Sequencer {
         if !self.has_seen_transactions && !state.transactions.has_open() {
             return Ok(());
         }
+
         let verdict = self.verdict(batch, state);
         // Fencing comes first, because Kafka Streams recovers from it, but not from an invalid transaction state.
         if verdict == Verdict::Fenced {
@@ -106,24 +118,28 @@ impl Sequencer {
         if matches!(verdict, Verdict::Applied(_) | Verdict::InFlight(_)) {
             return Ok(());
         }
+
         let open_epoch = self.open_epoch(batch.producer_id, state);
         if batch.is_transactional {
             if open_epoch == Some(batch.producer_epoch) {
                 return Ok(());
             }
+
             self.check_verification(batch, verification, state, now)?;
             if state.transactions.aborted.len() as u64 >= self.room.aborts {
                 let is_new = self.is_new(batch.producer_id, &state.producers);
                 return Err(self.delay(*batch, is_new, now));
             }
         }
+
         // The batch would become part of an open transaction that it does not belong to.
-        match open_epoch {
-            Some(_) => Err(TransactionError::InvalidState.into()),
-            None => Ok(()),
+        if open_epoch.is_some() {
+            return Err(TransactionError::InvalidState.into());
         }
+        Ok(())
     }
 
+    /// Checks that the coordinator has verified the batch for a transaction whose marker is still to come.
     fn check_verification(
         &mut self,
         batch: &BatchIdentity,
@@ -146,6 +162,7 @@ impl Sequencer {
             | Verification::Skipped
             | Verification::Impossible => TransactionError::CoordinatorUnavailable,
         };
+
         if error.code().is_retriable() {
             self.missing.refused(*batch, now);
         }
@@ -159,8 +176,9 @@ impl Sequencer {
         if pending.is_some_and(|pending| pending.marker.producer_epoch > batch.producer_epoch) {
             return Verdict::Fenced;
         }
-        let none = VecDeque::new();
-        let unapplied = self.unapplied.get(&id).unwrap_or(&none);
+
+        let no_batches = VecDeque::new();
+        let unapplied = self.unapplied.get(&id).unwrap_or(&no_batches);
         check_sequence(batch, state.producers.get(id), unapplied)
     }
 
@@ -169,6 +187,7 @@ impl Sequencer {
         if self.markers.contains_key(&id) {
             return None;
         }
+
         match self.unapplied.get(&id).and_then(VecDeque::back) {
             Some(last) if last.identity.is_transactional => Some(last.identity.producer_epoch),
             Some(_) | None => state.open_epoch(id),
@@ -187,20 +206,25 @@ impl Sequencer {
             if pending.marker.number < marker.number {
                 return Err(Error::Busy);
             }
+
+            // This is a retry, which waits for the pending marker in place of the callers that have given up.
             let pending_id = pending.id;
             if let Some(accepted) = self.accepted.get_mut(&pending_id) {
                 accepted.waiters.retain(|waiter| !waiter.answer.is_closed());
             }
             return self.join(pending_id, Acks::Quorum).map(Some);
         }
+
         if marker.number <= state.transactions.last_ended(id) {
             return Ok(None);
         }
+
         // A transaction that has added the partition without writing to it would add its producer with the marker.
         let is_new = self.is_new(id, &state.producers);
         if is_new && self.producer_count(&state.producers) >= self.room.marked_producers {
             return Err(Error::Busy);
         }
+
         let answer = self.accept_marker(marker, timestamp_ms);
         if is_new {
             self.reserve_for_newest();
@@ -220,12 +244,17 @@ impl Sequencer {
         if self.markers.contains_key(&producer_id) {
             return Err(Error::Busy);
         }
-        let opening = state.transactions.opening_of(producer_id);
-        let is_meant =
-            opening.is_some_and(|it| first_offset.is_none_or(|at| at == it.first_offset));
-        let Some(producer_epoch) = state.open_epoch(producer_id).filter(|_| is_meant) else {
+
+        let Some(opening) = state.transactions.opening_of(producer_id) else {
             return Ok(None);
         };
+        if first_offset.is_some_and(|offset| offset != opening.first_offset) {
+            return Ok(None);
+        }
+        let Some(producer_epoch) = state.open_epoch(producer_id) else {
+            return Ok(None);
+        };
+
         let marker = TransactionMarker {
             producer_id,
             producer_epoch,
@@ -242,11 +271,16 @@ impl Sequencer {
         self.has_seen_transactions = true;
         // The producer will not retry the batches of a transaction that has ended.
         self.missing.forget_producer(producer_id);
+
         let batch = marker_batch(marker, timestamp_ms);
         let (id, answer) = self.enqueue(batch, Some(producer_id), Acks::Quorum, None);
-        let marker = *marker;
-        self.markers
-            .insert(producer_id, PendingMarker { id, marker });
+        let pending = PendingMarker {
+            id,
+            marker: *marker,
+        };
+        self.markers.insert(producer_id, pending);
+
+        self.check_invariants();
         answer
     }
 
@@ -261,10 +295,13 @@ impl Sequencer {
         self.put_back(entry);
         let queued = std::mem::take(&mut self.queue).into_iter();
         let (markers, produced): (VecDeque<_>, _) = queued.partition(|(_, batch)| is_marker(batch));
+
         self.queue = produced;
         self.refuse_queue(&Error::DiskFull, now);
+
         self.queued_bytes = markers.iter().map(|(_, batch)| batch.size_bytes()).sum();
         self.queue = markers;
+        self.check_invariants();
     }
 }
 

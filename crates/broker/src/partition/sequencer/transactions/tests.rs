@@ -328,7 +328,7 @@ fn only_a_repair_after_the_base_term_lets_a_producer_skip_sequence_numbers() {
         leader.client.set_resends_in_order(true);
         leader.send(write(0), Impossible).unwrap();
         leader.commit();
-        leader.sequencer = Sequencer::default().above(Term(1_000_019));
+        leader.sequencer = Sequencer::default().with_base_term(Term(1_000_019));
         leader
             .sequencer
             .enter(LeaderEpoch(epoch), leader.now)
