@@ -136,7 +136,7 @@ fn heartbeat(
             )
         }
     };
-    let owned = request.topic_partitions.map(identities).transpose()?;
+    let owned = request.topic_partitions.map(owned_partitions).transpose()?;
     // Drop invalid topic names from the subscription, because a topic with such a name can never be created.
     let names = |names: Vec<String>| {
         names
@@ -160,18 +160,21 @@ fn heartbeat(
     })
 }
 
-fn identities(topics: Vec<TopicIdPartitions>) -> Result<BTreeSet<TopicIdPartition>, ErrorReply> {
-    let mut identities = BTreeSet::new();
+/// Converts the partitions that a member reports as its own. Fails if an index is negative.
+fn owned_partitions(
+    topics: Vec<TopicIdPartitions>,
+) -> Result<BTreeSet<TopicIdPartition>, ErrorReply> {
+    let mut owned = BTreeSet::new();
     for topic in topics {
         for index in topic.partitions {
             let index = u32::try_from(index).map_err(|_| (KafkaError::INVALID_REQUEST, None))?;
-            identities.insert(TopicIdPartition {
+            owned.insert(TopicIdPartition {
                 topic_id: topic.topic_id,
                 partition: PartitionIndex(index),
             });
         }
     }
-    Ok(identities)
+    Ok(owned)
 }
 
 pub(super) fn by_topic(partitions: &BTreeSet<TopicIdPartition>) -> Vec<TopicIdPartitions> {

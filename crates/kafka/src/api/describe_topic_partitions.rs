@@ -29,7 +29,7 @@ pub(crate) async fn handle(
     }
     let endpoints = cx.endpoints();
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
-    let mut page = Page {
+    let mut page = PagedResponse {
         remaining: limit.clamp(1, PAGE_MAX),
         topics: Vec::new(),
         next: None,
@@ -110,8 +110,8 @@ async fn describe(cx: &RequestContext, name: &str) -> Result<TopicInfo, KafkaErr
     found.ok_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
-/// The page that is being filled.
-struct Page {
+/// The response that is being filled, up to the request's limit on partitions.
+struct PagedResponse {
     /// Partitions that still fit.
     remaining: usize,
     topics: Vec<DescribeTopicPartitionsResponseTopic>,
@@ -119,7 +119,7 @@ struct Page {
     next: Option<DescribeTopicPartitionsCursor>,
 }
 
-impl Page {
+impl PagedResponse {
     /// Adds as many partitions of a topic as fit on the page, skipping the topic's first `skip` partitions.
     /// Returns whether all the remaining partitions fit.
     fn add(

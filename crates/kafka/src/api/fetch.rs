@@ -101,11 +101,13 @@ async fn read(
         locality: Locality::of(cx, &request.rack_id),
         view_bytes_max: bytes_max / u32::try_from(partitions.len().max(1)).unwrap_or(u32::MAX),
     };
+    let wait_ms_max = if partitions.is_empty() {
+        0
+    } else {
+        unsigned(request.max_wait_ms)
+    };
     let options = FetchOptions {
-        wait_ms_max: match partitions.is_empty() {
-            true => 0,
-            false => unsigned(request.max_wait_ms),
-        },
+        wait_ms_max,
         min_bytes: unsigned(request.min_bytes),
         bytes_max,
         isolation: isolation_of(request.isolation_level),
@@ -113,12 +115,8 @@ async fn read(
     };
 
     let reading = broker.fetch_in_session(&checks, partitions, options);
-    match cx
-        .connection
-        .session_ended
-        .run_until_cancelled(reading)
-        .await
-    {
+    let session_ended = &cx.connection.session_ended;
+    match session_ended.run_until_cancelled(reading).await {
         Some(reads) if !cx.principal.has_session_ended() => Ok(reads),
         // A client whose token has expired reconnects with a new one, so its error must be retriable.
         _ if cx.principal.token.is_some() => Err(KafkaError::NOT_LEADER_OR_FOLLOWER),
@@ -139,19 +137,24 @@ fn respond(
 
     let mut hints = LeaderHints::new(cx);
     let mut answer = TopicResponses::default();
-    opened.partitions.respond(reads, |one, result| {
+    opened.partitions.respond(reads, |wanted, result| {
         let mut response = match result {
-            Ok(read) => answered(read, &mut hints),
-            Err(fault) => failed(&fault, &mut hints),
+            Ok(read) => read_response(read, &mut hints),
+            Err(fault) => fault_response(&fault, &mut hints),
         };
         if uses_racks {
-            locality::redirect_to_leader(&mut response, one.position.current_leader_epoch);
+            locality::redirect_to_leader(&mut response, wanted.position.current_leader_epoch);
         }
 
-        response.partition_index = one.partition.1;
-        let aborted = response.aborted_transactions.take();
-        response.aborted_transactions = read_committed.then(|| aborted.unwrap_or_default());
-        answer.push(&one.partition.0, response);
+        if read_committed {
+            response.aborted_transactions.get_or_insert_default();
+        } else {
+            response.aborted_transactions = None;
+        }
+
+        let (topic, index) = &wanted.partition;
+        response.partition_index = *index;
+        answer.push(topic, response);
     });
 
     let session_id = opened.session_id;
@@ -162,12 +165,12 @@ fn respond(
         cx.shared.fetch_sessions.put_back(opened);
     }
 
-    let read_bytes = answer.size_bytes();
+    let throttle_time_ms = match answer.size_bytes() {
+        0 => 0,
+        bytes => cx.charge(QuotaKey::ConsumerByteRate, bytes as f64),
+    };
     FetchResponse {
-        throttle_time_ms: match read_bytes {
-            0 => 0,
-            bytes => cx.charge(QuotaKey::ConsumerByteRate, bytes as f64),
-        },
+        throttle_time_ms,
         session_id,
         responses: answer.topics,
         node_endpoints: hints.into_endpoints(),
@@ -197,12 +200,14 @@ fn unsigned(number: i32) -> u32 {
     u32::try_from(number).unwrap_or(0)
 }
 
-fn answered(read: PartitionRead, hints: &mut LeaderHints<'_>) -> FetchPartitionResponse {
-    let aborted = read.aborted.iter().map(|one| AbortedTransaction {
-        producer_id: one.producer_id.0,
-        first_offset: one.first_offset.0,
+/// The response for a partition that the broker has read, or has failed to read.
+fn read_response(read: PartitionRead, hints: &mut LeaderHints<'_>) -> FetchPartitionResponse {
+    let aborted = read.aborted.iter().map(|transaction| AbortedTransaction {
+        producer_id: transaction.producer_id.0,
+        first_offset: transaction.first_offset.0,
     });
     let aborted_transactions = Some(aborted.collect());
+
     match read.outcome {
         Ok(batches) => FetchPartitionResponse {
             high_watermark: read.high_watermark.0,
@@ -218,17 +223,19 @@ fn answered(read: PartitionRead, hints: &mut LeaderHints<'_>) -> FetchPartitionR
             // The client needs the log start offset to tell whether its fetch offset is before the start of the
             // log or past the end.
             log_start_offset: read.log_start_offset.0,
-            ..failed(&Fault::Node(failure), hints)
+            ..fault_response(&Fault::Node(failure), hints)
         },
     }
 }
 
-fn failed(fault: &Fault, hints: &mut LeaderHints<'_>) -> FetchPartitionResponse {
+/// A response without records, which reports an error, a diverged log or a redirect.
+fn fault_response(fault: &Fault, hints: &mut LeaderHints<'_>) -> FetchPartitionResponse {
     let response = FetchPartitionResponse {
         high_watermark: -1,
         records: Some(RecordSlices::default()),
         ..FetchPartitionResponse::default()
     };
+
     match fault {
         Fault::Here(error_code) => FetchPartitionResponse {
             error_code: *error_code,
@@ -276,21 +283,22 @@ impl TopicResponses {
     fn push(&mut self, topic: &FetchedTopic, partition: FetchPartitionResponse) {
         let position = match self.positions.get(topic) {
             Some(&position) => position,
-            None => {
-                self.topics.push(match topic {
-                    FetchedTopic::Named(name) => FetchTopicResponse {
-                        topic: name.to_string(),
-                        ..FetchTopicResponse::default()
-                    },
-                    FetchedTopic::Identified(topic_id) => FetchTopicResponse {
-                        topic_id: *topic_id,
-                        ..FetchTopicResponse::default()
-                    },
-                });
-                self.positions.insert(topic.clone(), self.topics.len() - 1);
-                self.topics.len() - 1
-            }
+            None => self.add_topic(topic),
         };
         self.topics[position].partitions.push(partition);
+    }
+
+    /// Appends an empty response for a topic, and returns its position.
+    fn add_topic(&mut self, topic: &FetchedTopic) -> usize {
+        let mut response = FetchTopicResponse::default();
+        match topic {
+            FetchedTopic::Named(name) => response.topic = name.to_string(),
+            FetchedTopic::Identified(topic_id) => response.topic_id = *topic_id,
+        }
+
+        let position = self.topics.len();
+        self.topics.push(response);
+        self.positions.insert(topic.clone(), position);
+        position
     }
 }

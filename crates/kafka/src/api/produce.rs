@@ -14,6 +14,7 @@ pub(crate) mod resend_order;
 pub(crate) mod validation;
 
 use std::time::Duration;
+use std::vec;
 
 use bytes::Bytes;
 use floe_access::QuotaKey;
@@ -27,7 +28,7 @@ use floe_kafka_codec::messages::{
     ProduceResponse, ProduceTopic, ProduceTopicResponse,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
-use floe_model::{Acks, TopicName, TransactionalId};
+use floe_model::{Acks, TopicId, TopicName, TransactionalId};
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
 
@@ -73,6 +74,14 @@ struct BegunTopic {
     partitions: Vec<(i32, BegunPartition)>,
 }
 
+impl BegunTopic {
+    fn is_denied(&self) -> bool {
+        self.partitions
+            .iter()
+            .any(|(_, begun)| matches!(begun, BegunPartition::Denied))
+    }
+}
+
 /// The parts of a request that its response depends on, apart from its partitions.
 struct BegunRequest {
     version: i16,
@@ -101,7 +110,9 @@ impl Producer {
         if cx.client_id.as_deref().is_some_and(id_resends_in_order) {
             cx.connection.producer.set_resends_in_order(true);
         }
-        let (size_bytes, timeout_ms) = (records_bytes(request), timeout_ms(request));
+
+        let size_bytes = records_bytes(request);
+        let timeout_ms = timeout_ms(request);
         let free_bytes = || self.budget.free_bytes();
         let broker = cx.broker();
         broker
@@ -115,9 +126,12 @@ fn timeout_ms(request: &ProduceRequest) -> u32 {
 }
 
 fn records_bytes(request: &ProduceRequest) -> usize {
-    let partitions = request.topic_data.iter().flat_map(|t| &t.partition_data);
+    let partitions = request
+        .topic_data
+        .iter()
+        .flat_map(|topic| &topic.partition_data);
     partitions
-        .map(|p| p.records.as_ref().map_or(0, Bytes::len))
+        .map(|partition| partition.records.as_ref().map_or(0, Bytes::len))
         .sum()
 }
 
@@ -128,25 +142,35 @@ pub(crate) async fn begin(
     request: ProduceRequest,
     admission: ProduceAdmission,
 ) -> impl Future<Output = Outcome> + Send + 'static {
-    let began = cx.broker().has_quotas().then(|| cx.env().clock.now());
+    let began_at = if cx.broker().has_quotas() {
+        Some(cx.env().clock.now())
+    } else {
+        None
+    };
     let acks = acks_of(&request);
-    let (timeout_ms, all_bytes) = (timeout_ms(&request), records_bytes(&request));
+    let timeout_ms = timeout_ms(&request);
+    let all_bytes = records_bytes(&request);
     let throttle_ms = cx.charge(QuotaKey::ProducerByteRate, all_bytes as f64);
+
     let stated_id = request.transactional_id.as_deref();
     let transactional_id = stated_id.and_then(|id| allowed_id_for_now(&cx, id));
-    let denied_id = request
-        .transactional_id
-        .filter(|_| transactional_id.is_none());
+    let denied_id = match transactional_id {
+        Some(_) => None,
+        None => request.transactional_id,
+    };
     let begun = BegunRequest {
         version,
         is_silent: matches!(acks, Ok(Acks::None)),
         throttle_ms,
         denied_id,
     };
+
     let mut parts = Vec::new();
-    let topics = request.topic_data.into_iter();
-    let topics = topics.map(|topic| begin_topic(&cx, &begun, &acks, topic, &mut parts));
-    let topics: Vec<BegunTopic> = topics.collect();
+    let topics: Vec<BegunTopic> = request
+        .topic_data
+        .into_iter()
+        .map(|topic| begin_topic(&cx, &begun, &acks, topic, &mut parts))
+        .collect();
     release_frame(&mut parts, all_bytes);
 
     let mut started = None;
@@ -163,31 +187,33 @@ pub(crate) async fn begin(
             transaction,
             parts,
         };
+
         let client_id = cx.client_id.as_deref().unwrap_or_default();
         cx.broker()
             .observe_producer(client_id, cx.peer_addr.ip(), &request);
         started = Some(cx.broker().start_produce(request, admission).await);
     }
 
-    if let Some(began) = began {
+    if let Some(began_at) = began_at {
         let idle = started
             .as_ref()
             .map_or(Duration::ZERO, StartedProduce::idle);
-        cx.charge_time(cx.env().clock.now().saturating_sub(began + idle));
+        cx.charge_time(cx.env().clock.now().saturating_sub(began_at + idle));
     }
 
     // Combinators, because an async block would hold a second copy of the broker's future.
     OptionFuture::from(started.map(StartedProduce::replies)).then(move |replies| {
         let replies = replies.unwrap_or(Ok(Vec::new()));
-        settle(cx, begun, topics, replies)
+        respond(cx, begun, topics, replies)
     })
 }
 
 /// Returns the transactional id if it is valid, and this node's current metadata allows the client to write with it.
 fn allowed_id_for_now(cx: &RequestContext, id: &str) -> Option<TransactionalId> {
-    let is_allowed =
-        cx.broker().supports_transactions() && cx.may_write_transactional_id_for_now(id);
-    TransactionalId::new(id).ok().filter(|_| is_allowed)
+    if !cx.broker().supports_transactions() || !cx.may_write_transactional_id_for_now(id) {
+        return None;
+    }
+    TransactionalId::new(id).ok()
 }
 
 /// Checks the batches for one topic, and appends the accepted ones to `parts`.
@@ -202,15 +228,17 @@ fn begin_topic(
         name: topic.name,
         partitions: Vec::with_capacity(topic.partition_data.len()),
     };
+
     let is_allowed = request.denied_id.is_none() && cx.may_write_for_now(&begun.name);
     let name = TopicName::new(begun.name.as_str());
-    let topic_id = name
-        .as_ref()
-        .ok()
-        .and_then(|n| cx.broker().topic_id_named(n));
+    let topic_id = match &name {
+        Ok(name) => cx.broker().topic_id_named(name),
+        Err(_) => None,
+    };
+
     for partition in topic.partition_data {
         let index = partition.index;
-        let one = match (acks, &name, topic_id) {
+        let state = match (acks, &name, topic_id) {
             _ if !is_allowed => BegunPartition::Denied,
             (Err(refusal), ..) => BegunPartition::Refused(refusal.clone()),
             (Ok(_), Err(_), _) => {
@@ -225,8 +253,7 @@ fn begin_topic(
             }
             (Ok(_), Ok(name), None) => BegunPartition::Unknown(name.clone()),
             (Ok(_), Ok(_), Some(topic_id)) => {
-                let key = partition_key(topic_id, index).ok();
-                match part_of(cx, request.version, key, partition) {
+                match part_of(cx, request.version, topic_id, partition) {
                     Ok(part) => {
                         let key = part.key;
                         parts.push(part);
@@ -236,7 +263,7 @@ fn begin_topic(
                 }
             }
         };
-        begun.partitions.push((index, one));
+        begun.partitions.push((index, state));
     }
     begun
 }
@@ -246,10 +273,13 @@ fn begin_topic(
 /// the whole buffer alive.
 fn release_frame(parts: &mut [ProducePart], all_bytes: usize) {
     let offered = parts.iter().flat_map(|part| &part.batches);
-    if offered.map(|batch| batch.len()).sum::<usize>() < all_bytes {
-        for batch in parts.iter_mut().flat_map(|part| &mut part.batches) {
-            *batch = Bytes::copy_from_slice(batch);
-        }
+    let offered_bytes: usize = offered.map(Bytes::len).sum();
+    if offered_bytes >= all_bytes {
+        return;
+    }
+
+    for batch in parts.iter_mut().flat_map(|part| &mut part.batches) {
+        *batch = Bytes::copy_from_slice(batch);
     }
 }
 
@@ -262,23 +292,27 @@ fn acks_of(request: &ProduceRequest) -> Result<Acks, BatchRefusal> {
     }
 }
 
+/// Checks one partition's records against the rules of the Kafka protocol, and converts them for the broker.
 fn part_of(
     cx: &RequestContext,
     version: i16,
-    key: Option<PartitionKey>,
+    topic_id: TopicId,
     partition: ProducePartition,
 ) -> Result<ProducePart, BatchRefusal> {
-    let key = key.ok_or_else(|| BatchRefusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION))?;
+    let key = partition_key(topic_id, partition.index)
+        .map_err(|_| BatchRefusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION))?;
     let batch = check(partition.records, version, || {
         cx.broker().supports_transactions()
     })?;
+
     Ok(ProducePart {
         key,
         batches: vec![batch],
     })
 }
 
-async fn settle(
+/// Merges the broker's replies with the gateway's own refusals, in the order of the request.
+async fn respond(
     cx: RequestContext,
     request: BegunRequest,
     topics: Vec<BegunTopic>,
@@ -289,6 +323,7 @@ async fn settle(
         None => None,
     };
     let denied = confirm_denied(&cx, &topics).await;
+
     let mut replies = replies.map(Vec::into_iter);
     let mut hints = LeaderHints::new(&cx);
     let mut failed = false;
@@ -298,45 +333,68 @@ async fn settle(
         for (index, begun) in topic.partitions {
             let mut response = match begun {
                 BegunPartition::Offered(key) => {
-                    let reply = replies.as_mut().map_err(|failure| failure.clone());
-                    let outcome = reply.and_then(|replies| match replies.next() {
-                        Some(reply) => reply.outcome,
-                        None => Err(Error::Internal),
-                    });
-                    answer(&cx, key, outcome, &mut hints)
+                    partition_response(&cx, key, next_outcome(&mut replies), &mut hints)
                 }
-                BegunPartition::Refused(refusal) => refused(&refusal),
-                BegunPartition::Denied => {
-                    let denied = denied
-                        .as_ref()
-                        .and_then(|denied| denied.check(&topic.name).err());
-                    // If the second ACL check allowed the write after all, return a retriable error, because
-                    // the batch was already dropped after the first check.
-                    let error = denied.unwrap_or(KafkaError::NOT_LEADER_OR_FOLLOWER);
-                    refused(id_refusal.as_ref().unwrap_or(&BatchRefusal::of(error)))
+                BegunPartition::Refused(refusal) => refused_response(&refusal),
+                BegunPartition::Denied => match &id_refusal {
+                    Some(refusal) => refused_response(refusal),
+                    None => refused_response(&denied_topic_refusal(denied.as_ref(), &topic.name)),
+                },
+                BegunPartition::Unknown(name) => {
+                    refused_response(&Box::pin(unknown_topic_refusal(&cx, name)).await)
                 }
-                BegunPartition::Unknown(name) => refused(&Box::pin(unknown(&cx, name)).await),
             };
+
             response.index = index;
             response.error_code =
                 for_version(response.error_code, ApiKey::Produce, request.version);
             failed |= response.error_code != KafkaError::NONE;
             partitions.push(response);
         }
+
         responses.push(ProduceTopicResponse {
             name: topic.name,
             partition_responses: partitions,
         });
     }
-    match (request.is_silent, failed) {
-        (true, false) => Outcome::Silent,
-        (true, true) => Outcome::Close,
-        (false, _) => Outcome::Respond(ProduceResponse {
-            responses,
-            throttle_time_ms: request.throttle_ms,
-            node_endpoints: hints.into_endpoints(),
-        }),
+
+    if request.is_silent {
+        return if failed {
+            Outcome::Close
+        } else {
+            Outcome::Silent
+        };
     }
+    Outcome::Respond(ProduceResponse {
+        responses,
+        throttle_time_ms: request.throttle_ms,
+        node_endpoints: hints.into_endpoints(),
+    })
+}
+
+/// The broker's result for the next partition that was offered to it. A failure of the whole request applies to each.
+fn next_outcome(
+    replies: &mut Result<vec::IntoIter<ProducePartReply>, Error>,
+) -> Result<ProduceReceipt, Error> {
+    match replies {
+        Ok(replies) => match replies.next() {
+            Some(reply) => reply.outcome,
+            None => Err(Error::Internal),
+        },
+        Err(failure) => Err(failure.clone()),
+    }
+}
+
+/// The error for a topic that the first ACL check has denied, given the result of the second check.
+fn denied_topic_refusal(confirmed: Option<&AllowedTopics>, topic: &str) -> BatchRefusal {
+    if let Some(allowed) = confirmed
+        && let Err(error) = allowed.check(topic)
+    {
+        return BatchRefusal::of(error);
+    }
+
+    // The write is allowed after all, but the batch was already dropped, so make the client retry.
+    BatchRefusal::of(KafkaError::NOT_LEADER_OR_FOLLOWER)
 }
 
 /// Rechecks a denied transactional id against current metadata. Returns `None` unless the denial is certain.
@@ -350,19 +408,18 @@ async fn confirm_denied_id(cx: &RequestContext, id: &str) -> Option<BatchRefusal
     }
 }
 
-/// Rechecks the denied topics against current ACLs.
+/// Rechecks the denied topics against current ACLs. Returns `None` if no topic was denied.
 async fn confirm_denied(cx: &RequestContext, topics: &[BegunTopic]) -> Option<AllowedTopics> {
-    let is_denied = |topic: &&BegunTopic| {
-        let mut partitions = topic.partitions.iter();
-        partitions.any(|(_, begun)| matches!(begun, BegunPartition::Denied))
-    };
-    let mut denied = topics.iter().filter(is_denied).peekable();
-    denied.peek()?;
+    if !topics.iter().any(BegunTopic::is_denied) {
+        return None;
+    }
+
+    let denied = topics.iter().filter(|topic| topic.is_denied());
     let names = denied.map(|topic| topic.name.as_str());
     Some(Box::pin(cx.may_use_topics(ApiKey::Produce, names)).await)
 }
 
-fn answer(
+fn partition_response(
     cx: &RequestContext,
     key: PartitionKey,
     outcome: Result<ProduceReceipt, Error>,
@@ -371,7 +428,7 @@ fn answer(
     match outcome {
         Ok(produced) => appended_response(cx, key, &produced),
         Err(failure) => {
-            let mut response = refused(&refusal(&failure));
+            let mut response = refused_response(&refusal_of(&failure));
             response.current_leader = hints.of(&failure);
             if let Some(ends) = cx.broker().log_ends(key) {
                 response.log_start_offset = ends.log_start_offset.0;
@@ -388,6 +445,7 @@ fn appended_response(
 ) -> ProducePartitionResponse {
     let base_offset = produced.base_offsets.first().map_or(-1, |offset| offset.0);
     let ends = cx.broker().log_ends(key);
+
     ProducePartitionResponse {
         base_offset,
         log_append_time_ms: produced.append_time_ms.unwrap_or(-1),
@@ -396,9 +454,11 @@ fn appended_response(
     }
 }
 
-fn refusal(failure: &Error) -> BatchRefusal {
+/// Converts the broker's error, with the indexes of the records at fault if it names any.
+fn refusal_of(failure: &Error) -> BatchRefusal {
     let error = kafka_error(failure, RequestFamily::Produce);
     let mut refusal = BatchRefusal::new(error, failure.to_string());
+
     if let Error::InvalidBatch { fault, .. } = failure
         && let BatchFault::Records { indexes, .. } = &**fault
     {
@@ -410,34 +470,35 @@ fn refusal(failure: &Error) -> BatchRefusal {
     refusal
 }
 
-fn refused(refusal: &BatchRefusal) -> ProducePartitionResponse {
-    let record_errors = refusal
-        .records
-        .iter()
-        .enumerate()
-        .map(|(place, &batch_index)| ProduceRecordError {
+fn refused_response(refusal: &BatchRefusal) -> ProducePartitionResponse {
+    let message = || refusal.text.as_deref().map(str::to_owned);
+
+    let mut record_errors = Vec::with_capacity(refusal.records.len());
+    for &batch_index in &refusal.records {
+        let has_message = record_errors.len() < RECORD_MESSAGES_MAX;
+        record_errors.push(ProduceRecordError {
             batch_index,
-            batch_index_error_message: match place < RECORD_MESSAGES_MAX {
-                true => refusal.text.as_deref().map(str::to_owned),
-                false => None,
-            },
+            batch_index_error_message: if has_message { message() } else { None },
         });
+    }
+
     ProducePartitionResponse {
         error_code: refusal.error,
         base_offset: -1,
-        record_errors: record_errors.collect(),
-        error_message: refusal.text.as_deref().map(str::to_owned),
+        record_errors,
+        error_message: message(),
         ..ProducePartitionResponse::default()
     }
 }
 
 /// Returns the error for a topic that was missing from this node's metadata when the request arrived. Asks the
 /// controller whether the topic exists in order to choose the error.
-async fn unknown(cx: &RequestContext, name: TopicName) -> BatchRefusal {
+async fn unknown_topic_refusal(cx: &RequestContext, name: TopicName) -> BatchRefusal {
     let request = floe_broker::api::TopicsRequest {
         names: Some(vec![name]),
         auto_create: false,
     };
+
     match cx.broker().topics(request).await {
         Ok(found) if found.topics.is_empty() => {
             BatchRefusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
@@ -450,7 +511,7 @@ async fn unknown(cx: &RequestContext, name: TopicName) -> BatchRefusal {
 
 #[cfg(test)]
 mod tests {
-    use floe_model::{PartitionIndex, TopicId};
+    use floe_model::PartitionIndex;
 
     use super::*;
 

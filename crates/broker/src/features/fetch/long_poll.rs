@@ -90,6 +90,7 @@ impl<'a, P: FetchProtocol> LongPoll<'a, P> {
         }
     }
 
+    /// Serves the fetch, and returns the results of the partitions that it has looked at.
     pub(super) async fn run(mut self, access_phase: Option<Phase>) -> SessionReads<P::Fault> {
         let core = &*self.fetching.core;
         let access_version = core.metadata.state().access().version();
@@ -99,7 +100,7 @@ impl<'a, P: FetchProtocol> LongPoll<'a, P> {
             Err(failure) => Box::pin(self.refuse_all(failure)).await,
         }
 
-        if self.may_follow() && self.names_leader() {
+        if self.allows_followers() && self.names_leader() {
             Box::pin(follower::delay_if_stopping(core)).await;
         }
         if core.metadata.state().access().version() != access_version {
@@ -108,19 +109,20 @@ impl<'a, P: FetchProtocol> LongPoll<'a, P> {
         SessionReads(self.examined)
     }
 
+    /// Reads in passes, and waits between them, until the response is large enough or the wait has ended.
     async fn read_and_wait(&mut self, access_phase: Option<Phase>) {
         let wait = Duration::from_millis(self.options.wait_ms_max.into()).min(WAIT_MAX);
         let mut end = pin!(sleep(wait));
 
         let due = self.begin(access_phase, wait);
         self.admit(due).await;
-        if self.may_follow() {
+        if self.allows_followers() {
             Box::pin(follower::acquire_leases(self.fetching, &self.targets, wait)).await;
         }
 
         let mut pass = loop {
             let mut pass = self.read().await;
-            self.settle(&mut pass);
+            self.retire_finished(&mut pass);
             if pass.is_enough() || self.is_last {
                 break pass;
             }
@@ -133,29 +135,32 @@ impl<'a, P: FetchProtocol> LongPoll<'a, P> {
             .confirm_owners(&self.targets, &mut pass.replies)
             .await;
         self.fetching.count(&pass);
-        for (place, read) in std::mem::take(&mut self.targets)
-            .into_keys()
-            .zip(pass.replies)
-        {
+
+        let places = std::mem::take(&mut self.targets).into_keys();
+        for (place, read) in places.zip(pass.replies) {
             self.conclude(place, Ok(read));
         }
     }
 
-    fn may_follow(&self) -> bool {
+    fn allows_followers(&self) -> bool {
         self.options.source == Source::LeaderOrFollower
     }
 
+    /// Whether some partition's result refers the client to its leader.
     fn names_leader(&self) -> bool {
         let mut reads = self.examined.values().flat_map(|examined| &examined.result);
         reads.any(|read| matches!(read.outcome, Err(Error::NotLeader(Some(_)))))
     }
 
+    /// Returns the partitions that the first pass must read. These are all if a read lease has changed since the last fetch.
     fn begin(&mut self, access_phase: Option<Phase>, wait: Duration) -> Vec<Place> {
         let core = &self.fetching.core;
         let leases = &self.fetching.read_leases;
 
-        let lease_changes = self.may_follow().then(|| leases.changed.subscribe());
-        let earlier = std::mem::replace(&mut self.session.lease_changes, lease_changes);
+        let earlier = self.session.lease_changes.take();
+        if self.allows_followers() {
+            self.session.lease_changes = Some(leases.changed.subscribe());
+        }
         if earlier.is_some_and(|changes| changes.has_changed().unwrap_or(true)) {
             self.session.invalidate();
         }
@@ -177,6 +182,7 @@ impl<'a, P: FetchProtocol> LongPoll<'a, P> {
 
         let admissions = self.protocol.admit(self.session.wanted_at(&places)).await;
         debug_assert_eq!(admissions.len(), places.len());
+
         for (place, admission) in places.into_iter().zip(admissions) {
             match admission {
                 Admission::Granted(part) => {
@@ -216,7 +222,7 @@ impl<'a, P: FetchProtocol> LongPoll<'a, P> {
     }
 
     /// Removes the partitions that are quiet, or whose result the protocol rejects, from the targets and from `pass`.
-    fn settle(&mut self, pass: &mut ReadPass) {
+    fn retire_finished(&mut self, pass: &mut ReadPass) {
         let mut replies = std::mem::take(&mut pass.replies).into_iter();
         self.targets.retain(|&place, target| {
             let Some((read, wanted)) = replies.next().zip(self.session.get(place)) else {
@@ -253,7 +259,12 @@ impl<'a, P: FetchProtocol> LongPoll<'a, P> {
             .lease_changes
             .as_mut()
             .map(watch::Receiver::changed);
-        let next_poll = (!self.polled.is_empty()).then(|| sleep(POLL_INTERVAL));
+        let next_poll = if self.polled.is_empty() {
+            None
+        } else {
+            Some(sleep(POLL_INTERVAL))
+        };
+
         // A fetch that waits for memory ignores news, so that it keeps its position in the queue for memory.
         let has_memory = lacking_bytes.is_none();
         let mut are_all_due = false;
@@ -283,9 +294,12 @@ impl<'a, P: FetchProtocol> LongPoll<'a, P> {
 
     /// Records a result after which the partition is still due.
     fn conclude(&mut self, place: Place, result: Result<PartitionRead, P::Fault>) {
-        let is_quiet = false;
+        let examined = Examined {
+            result,
+            is_quiet: false,
+        };
         self.targets.remove(&place);
-        self.examined.insert(place, Examined { result, is_quiet });
+        self.examined.insert(place, examined);
     }
 
     /// Responds for a node that is stopping or has failed.
@@ -295,7 +309,7 @@ impl<'a, P: FetchProtocol> LongPoll<'a, P> {
 
         for (place, admission) in places.into_iter().zip(admissions) {
             let result = match admission {
-                Admission::Granted(part) if self.may_follow() => {
+                Admission::Granted(part) if self.allows_followers() => {
                     Ok(follower::refuse(self.fetching, &part, &failure))
                 }
                 Admission::Granted(part) => Ok(failed(&part, failure.clone())),
@@ -312,7 +326,11 @@ impl<'a, P: FetchProtocol> LongPoll<'a, P> {
     /// Replaces the results of the partitions that the client may no longer read.
     async fn withhold_refused(&mut self) {
         let mut places = self.session.all_places();
-        places.retain(|place| self.examined.get(place).is_none_or(|it| it.result.is_ok()));
+        places.retain(|place| {
+            self.examined
+                .get(place)
+                .is_none_or(|examined| examined.result.is_ok())
+        });
         let admissions = self.protocol.admit(self.session.wanted_at(&places)).await;
 
         for (place, admission) in places.into_iter().zip(admissions) {

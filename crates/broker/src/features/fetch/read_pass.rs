@@ -61,6 +61,7 @@ pub(super) struct ReadBounds {
 }
 
 impl ReadBounds {
+    /// Fails unless the replica leads, or is a follower with a read lease that `source` allows.
     pub(super) fn of(
         fetching: &Fetching,
         partition: &Partition,
@@ -76,6 +77,7 @@ impl ReadBounds {
                 (epoch, Some(leader_end))
             }
         };
+
         let view = partition.stable_view();
         Ok(Self {
             leader_epoch,
@@ -87,6 +89,27 @@ impl ReadBounds {
             isolation,
             view,
         })
+    }
+
+    fn is_follower(&self) -> bool {
+        self.leader_end.is_some()
+    }
+}
+
+impl Target {
+    /// The replica and what it may return, if it can serve this fetch.
+    fn serving_replica(
+        &self,
+        fetching: &Fetching,
+        request: FetchOptions,
+    ) -> Result<(&Partition, ReadBounds), Error> {
+        let partition = self.partition.as_deref().map_err(Error::clone)?;
+        let bounds = ReadBounds::of(fetching, partition, request.isolation, request.source)?;
+
+        if bounds.is_follower() {
+            follower::check_compacted(partition, self.part.offset)?;
+        }
+        Ok((partition, bounds))
     }
 }
 
@@ -106,68 +129,84 @@ impl ReadPass {
             None => core.fetch_budget.share_bytes(),
         };
         let bytes_max = BYTES_MAX.min(request.bytes_max as usize).min(share_bytes);
-        let mut pass = Self {
-            replies: Vec::with_capacity(targets.len()),
+        let mut pass = Self::new(targets.len(), request.min_bytes as usize, bytes_max);
+
+        for target in targets.values() {
+            let part = &target.part;
+            let (partition, bounds) = match target.serving_replica(fetching, request) {
+                Ok(serving) => serving,
+                Err(error) => {
+                    pass.push(failed(part, error));
+                    continue;
+                }
+            };
+
+            // Without memory, or without new records, only the offset is checked.
+            let allowed = pass.allowed_bytes(part, bytes_max);
+            let permit = if part.offset < bounds.end {
+                pass.reserve(core, partition, allowed, &mut waited_for)
+            } else {
+                None
+            };
+            let asked = if permit.is_some() { allowed } else { 0 };
+
+            let remote = bounds.remote_at(core, partition, part.offset).await;
+            let mut reply = match remote {
+                Some(manifest) if asked > 0 => {
+                    let log = RemoteLog::new(core, partition.group(), manifest);
+                    reply_with(part, &bounds, pass.read_remote(log, part, asked, is_last))
+                }
+                Some(_) | None => read_local(partition, part, &bounds, asked, is_last).await,
+            };
+            if let Some(permit) = permit
+                && let Ok(batches) = &mut reply.outcome
+            {
+                hold(permit, batches);
+            }
+
+            if bounds.is_follower() {
+                pass.note_follower_read(fetching, partition, &mut reply, remote.is_some());
+            }
+            pass.note_rest(part, &bounds, asked, &reply);
+            pass.push(reply);
+        }
+        pass
+    }
+
+    fn new(partition_count: usize, min_bytes: usize, bytes_max: usize) -> Self {
+        Self {
+            replies: Vec::with_capacity(partition_count),
             bytes: 0,
             follower_bytes: 0,
             // Cap `min_bytes` at half of the size limit. Whole batches seldom fill a response exactly, so a minimum
             // near the limit would never be reached.
-            min_bytes: (bytes_max / 2).max(1).min(request.min_bytes as usize),
+            min_bytes: (bytes_max / 2).max(1).min(min_bytes),
             unfillable_bytes: 0,
             can_grow: false,
             failed: false,
             lacking_bytes: None,
             loads: Vec::new(),
-        };
-        for Target { part, partition } in targets.values() {
-            let left = bytes_max.saturating_sub(pass.bytes);
-            // The first batch is always allowed. Otherwise a batch larger than the limit could never be read.
-            let left = if pass.bytes == 0 { left.max(1) } else { left };
-            let found = partition.as_ref().map_err(Error::clone);
-            let served = found.and_then(|partition| {
-                let bounds =
-                    ReadBounds::of(fetching, partition, request.isolation, request.source)?;
-                if bounds.leader_end.is_some() {
-                    follower::check_compacted(partition, part.offset)?;
-                }
-                Ok((partition, bounds))
-            });
-            let reply = match served {
-                Ok((partition, bounds)) => {
-                    let asked = left.min((part.bytes_max as usize).max(1));
-                    let permit = match part.offset < bounds.end {
-                        true => pass.reserve(core, partition, asked, &mut waited_for),
-                        false => None,
-                    };
-                    let asked = if permit.is_some() { asked } else { 0 };
-                    let remote = bounds.remote_at(core, partition, part.offset).await;
-                    let mut reply = match remote.filter(|_| asked > 0) {
-                        Some(manifest) => {
-                            let log = RemoteLog::new(core, partition.group(), manifest);
-                            reply_with(part, &bounds, pass.read_remote(log, part, asked, is_last))
-                        }
-                        None => read(partition, part, &bounds, asked, is_last).await,
-                    };
-                    if let Some((permit, batches)) = permit.zip(reply.outcome.as_mut().ok()) {
-                        hold(permit, batches);
-                    }
-                    if bounds.leader_end.is_some() {
-                        pass.note_follower_read(fetching, partition, &mut reply, remote.is_some());
-                    }
-                    pass.note_rest(part, &bounds, asked, &reply);
-                    reply
-                }
-                Err(error) => failed(part, error),
-            };
-            match &reply.outcome {
-                Ok(batches) => {
-                    pass.bytes += batches.iter().map(StampedBatch::size_bytes).sum::<usize>()
-                }
-                Err(_) => pass.failed = true,
-            }
-            pass.replies.push(reply);
         }
-        pass
+    }
+
+    /// How many bytes a partition may add to a response whose limit is `bytes_max`.
+    fn allowed_bytes(&self, part: &FetchPart, bytes_max: usize) -> usize {
+        let mut left_bytes = bytes_max.saturating_sub(self.bytes);
+        if self.bytes == 0 {
+            // The first batch is always allowed. Otherwise a batch larger than the limit could never be read.
+            left_bytes = left_bytes.max(1);
+        }
+
+        let partition_bytes_max = (part.bytes_max as usize).max(1);
+        left_bytes.min(partition_bytes_max)
+    }
+
+    fn push(&mut self, reply: PartitionRead) {
+        match &reply.outcome {
+            Ok(batches) => self.bytes += size_bytes(batches),
+            Err(_) => self.failed = true,
+        }
+        self.replies.push(reply);
     }
 
     /// Reads records from the bucket's cache, or notes the load to wait for. An error is reported only at the end of the
@@ -180,12 +219,14 @@ impl ReadPass {
         is_last: bool,
     ) -> Result<Option<StoredRecords>, Error> {
         let read = log.read(part.offset, asked);
+
         // Asking for a consumed block again would keep it in memory, in the place of the blocks ahead.
         let last = read
             .as_ref()
             .ok()
             .and_then(|records| records.batches.last());
         log.read_ahead(last.map_or(part.offset, StampedBatch::next_offset));
+
         match read {
             Ok(records) => Ok(Some(records)),
             Err(NotLoaded {
@@ -207,9 +248,7 @@ impl ReadPass {
         is_remote: bool,
     ) {
         match &mut reply.outcome {
-            Ok(batches) => {
-                self.follower_bytes += batches.iter().map(StampedBatch::size_bytes).sum::<usize>();
-            }
+            Ok(batches) => self.follower_bytes += size_bytes(batches),
             // A failure of the bucket is no reason to give up the read lease.
             Err(failure) if is_remote => *failure = follower::referral(partition),
             Err(failure) => *failure = follower::refer_to_leader(fetching, partition, failure),
@@ -225,15 +264,14 @@ impl ReadPass {
         reply: &PartitionRead,
     ) {
         let batches = reply.outcome.as_deref().unwrap_or_default();
-        if batches
+        let read_until = batches
             .last()
-            .map_or(part.offset, StampedBatch::next_offset)
-            >= bounds.end
-        {
+            .map_or(part.offset, StampedBatch::next_offset);
+
+        if read_until >= bounds.end {
             self.can_grow = true;
         } else if !batches.is_empty() {
-            let read_bytes = batches.iter().map(StampedBatch::size_bytes).sum();
-            self.unfillable_bytes += asked.saturating_sub(read_bytes);
+            self.unfillable_bytes += asked.saturating_sub(size_bytes(batches));
         }
     }
 
@@ -257,17 +295,25 @@ impl ReadPass {
         if asked == 0 || self.lacking_bytes.is_some() {
             return None;
         }
+
         let policy = partition.produce_policy(&core.metadata.state());
         let batch_bytes_max = policy.limits.batch_bytes_max;
         let bytes = asked.max(batch_bytes_max);
+
         let permit = core.fetch_budget.take(waited_for.take(), bytes);
-        self.lacking_bytes = permit.is_none().then_some(batch_bytes_max);
+        if permit.is_none() {
+            self.lacking_bytes = Some(batch_bytes_max);
+        }
         permit
     }
 }
 
+fn size_bytes(batches: &[StampedBatch]) -> usize {
+    batches.iter().map(StampedBatch::size_bytes).sum()
+}
+
 /// Reads up to `asked` bytes of a partition, but at least one batch. If `asked` is 0, only checks the offset.
-async fn read(
+async fn read_local(
     partition: &Partition,
     part: &FetchPart,
     bounds: &ReadBounds,
@@ -276,6 +322,7 @@ async fn read(
 ) -> PartitionRead {
     let log = partition.log();
     let mut log_start_offset = partition.log_start_offset();
+
     let outcome = if part.offset < log_start_offset {
         let end = log.next_offset();
         Err(out_of_range(part.offset, log_start_offset, end))
@@ -284,20 +331,21 @@ async fn read(
     {
         // The consumer has come from a replica that is ahead of this follower, so it waits for the follower. An offset
         // that the leader is not known to have reached may be out of range, which only the leader can decide.
-        match is_last && part.offset > leader_end {
-            true => Err(Error::OffsetNotAvailable),
-            false => Ok(Vec::new()),
+        if is_last && part.offset > leader_end {
+            Err(Error::OffsetNotAvailable)
+        } else {
+            Ok(Vec::new())
         }
     } else if part.offset > log.next_offset() {
         // A deposed leader may lack records that the new leader has, so confirm that this node still leads before
         // reporting the offset as out of range.
-        let certain = partition.leads_for_certain(bounds.leader_epoch).await;
+        let is_leader = partition.leads_for_certain(bounds.leader_epoch).await;
         let end = log.next_offset();
-        Err(if certain && part.offset > end {
-            out_of_range(part.offset, log_start_offset, end)
+        if is_leader && part.offset > end {
+            Err(out_of_range(part.offset, log_start_offset, end))
         } else {
-            Error::OffsetNotAvailable
-        })
+            Err(Error::OffsetNotAvailable)
+        }
     } else if part.offset > bounds.view.high_watermark {
         // The offset is appended but not committed: it will either be committed soon or be truncated.
         if is_last {
@@ -308,22 +356,21 @@ async fn read(
     } else if part.offset >= bounds.end || asked == 0 {
         Ok(Vec::new())
     } else {
-        let read = partition.read(part.offset, asked, bounds.end).await;
-        let read = read.map(|batches| bounds.before_uploaded_gap(partition, part.offset, batches));
-        read.map_err(|error| {
-            // Retention may have removed the records in the meantime, so report the current log start offset.
-            log_start_offset = partition.log_start_offset();
-            read_failure(partition, &error)
-        })
+        match partition.read(part.offset, asked, bounds.end).await {
+            Ok(batches) => Ok(bounds.before_uploaded_gap(partition, part.offset, batches)),
+            Err(error) => {
+                // Retention may have removed the records in the meantime, so report the current log start offset.
+                log_start_offset = partition.log_start_offset();
+                Err(read_failure(partition, &error))
+            }
+        }
     };
+
     let aborted = bounds.view.aborted.clone();
+    let records = outcome.map(|batches| Some(StoredRecords { batches, aborted }));
     PartitionRead {
         log_start_offset,
-        ..reply_with(
-            part,
-            bounds,
-            outcome.map(|batches| Some(StoredRecords { batches, aborted })),
-        )
+        ..reply_with(part, bounds, records)
     }
 }
 
@@ -333,30 +380,32 @@ fn reply_with(
     bounds: &ReadBounds,
     records: Result<Option<StoredRecords>, Error>,
 ) -> PartitionRead {
-    let mut listed = Vec::new();
-    let prepare = |StoredRecords {
-                       mut batches,
-                       aborted,
-                   }| {
-        replace_gaps(
-            &mut batches,
-            bounds.end,
-            bounds.isolation == Isolation::HideAborted,
-        );
-        match bounds.isolation {
-            Isolation::ReadCommitted => listed = aborted.listed_for(&batches),
-            Isolation::HideAborted => aborted.hide_in(&mut batches),
-            Isolation::ReadUncommitted => {}
+    let mut listed_aborts = Vec::new();
+    let outcome = match records {
+        Ok(Some(StoredRecords {
+            mut batches,
+            aborted,
+        })) => {
+            let hides_aborted = bounds.isolation == Isolation::HideAborted;
+            replace_gaps(&mut batches, bounds.end, hides_aborted);
+
+            match bounds.isolation {
+                Isolation::ReadCommitted => listed_aborts = aborted.listed_for(&batches),
+                Isolation::HideAborted => aborted.hide_in(&mut batches),
+                Isolation::ReadUncommitted => {}
+            }
+            Ok(batches)
         }
-        batches
+        Ok(None) => Ok(Vec::new()),
+        Err(error) => Err(error),
     };
-    let outcome = records.map(|records| records.map(prepare).unwrap_or_default());
+
     PartitionRead {
         key: part.key,
         log_start_offset: bounds.view.log_start_offset,
         high_watermark: bounds.view.high_watermark,
         last_stable_offset: bounds.view.last_stable_offset,
-        aborted: listed,
+        aborted: listed_aborts,
         leader_epoch: bounds.leader_epoch,
         outcome,
     }

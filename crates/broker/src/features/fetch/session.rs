@@ -82,7 +82,11 @@ struct Bounds {
 
 impl Bounds {
     fn of(read: &PartitionRead) -> Option<Self> {
-        read.outcome.is_ok().then_some(Self {
+        if read.outcome.is_err() {
+            return None;
+        }
+
+        Some(Self {
             key: read.key,
             leader_epoch: read.leader_epoch,
             log_start_offset: read.log_start_offset,
@@ -201,10 +205,11 @@ impl<W: Wanted> FetchSession<W> {
                 Some(_) | None => self.by_name.get(wanted.name()).copied(),
             };
 
-            listed.push(match known {
+            let slot = match known {
                 Some(slot) => self.list_again(slot, wanted, first_turn),
                 None => self.add(wanted),
-            });
+            };
+            listed.push(slot);
         }
 
         if listed.len() < self.len() {
@@ -251,17 +256,19 @@ impl<W: Wanted> FetchSession<W> {
         reads: SessionReads<F>,
         mut report: impl FnMut(&W, Result<PartitionRead, F>),
     ) {
+        let SessionReads(reads) = reads;
         let listed = self.listed.take();
         let is_full = listed.is_some();
-        let slots = listed.unwrap_or_else(|| reads.0.keys().map(|place| place.slot).collect());
+        let slots = listed.unwrap_or_else(|| reads.keys().map(|place| place.slot).collect());
 
-        let mut reads = reads.0.into_iter().peekable();
+        let mut reads = reads.into_iter().peekable();
         for slot in slots {
             let examined = reads.next_if(|(place, _)| place.slot == slot);
             let Some(entry) = &mut self.slots[slot] else {
                 continue;
             };
             let Some((_, Examined { result, is_quiet })) = examined else {
+                // The partition was quiet and has not been read, so its last bounds still hold.
                 debug_assert!(entry.reported.is_some() && entry.watch.is_some());
                 if let Some(bounds) = entry.reported {
                     report(&entry.wanted, Ok(bounds.without_records()));
@@ -300,6 +307,8 @@ impl<W: Wanted> FetchSession<W> {
         let old = std::mem::take(self);
         self.last_turn = old.last_turn;
         self.weight = old.weight;
+
+        // The slots are renumbered, and a watch names its slot, so every partition must be watched and read again.
         for mut entry in old.slots.into_iter().flatten() {
             let slot = self.slots.len();
             entry.watch = None;
@@ -382,11 +391,13 @@ impl<W: Wanted> FetchSession<W> {
             return slot;
         }
 
+        // The request names this partition more than once.
         let further = self.occupy(wanted);
         self.repeated.push(further);
         further
     }
 
+    /// Stores what the client now asks of a partition, which becomes due if that has changed.
     fn update(&mut self, slot: usize, wanted: W) {
         if let Some(entry) = &mut self.slots[slot]
             && entry.wanted != wanted
@@ -404,6 +415,7 @@ impl<W: Wanted> FetchSession<W> {
         slot
     }
 
+    /// Puts a partition into a free slot, as due and as the last in the order of a response.
     fn occupy(&mut self, wanted: W) -> usize {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
@@ -429,6 +441,7 @@ impl<W: Wanted> FetchSession<W> {
         }
     }
 
+    /// Removes the partitions that have not had a turn since `turn`, because a full request no longer lists them.
     fn forget_before(&mut self, turn: u64) {
         for slot in 0..self.slots.len() {
             if let Some(entry) = &self.slots[slot]

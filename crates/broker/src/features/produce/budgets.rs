@@ -33,7 +33,9 @@ const REFUSED_BATCHES: Budget = Budget {
 
 pub(crate) fn all(core: &Core) -> [BudgetUsage; 3] {
     let budgets = &core.state_budgets;
-    let (usage, (refused, refused_max)) = (budgets.usage(), budgets.refused_batches());
+    let usage = budgets.usage();
+    let (refused, refused_max) = budgets.refused_batches();
+
     [
         PRODUCER_STATE.usage(
             usage.producers * PRODUCER_BYTES,

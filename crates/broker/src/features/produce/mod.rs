@@ -70,12 +70,17 @@ impl Producing {
     pub(crate) fn new(core: &Arc<Core>, transactions: &Arc<Transactions>) -> Arc<Self> {
         let config = &core.config;
         // A frame counts until its request is answered, so this budget covers the admitted requests and half as many more.
-        let frames = || FrameBudget::new(config.produce_bytes_max / 2 * 3);
+        let frames = if config.memory.total_bytes().is_some() {
+            Some(FrameBudget::new(config.produce_bytes_max / 2 * 3))
+        } else {
+            None
+        };
+
         Arc::new(Self {
             core: Arc::clone(core),
             transactions: Arc::clone(transactions),
             budget: ByteBudget::new(config.produce_bytes_max),
-            frames: config.memory.total_bytes().map(|_| frames()),
+            frames,
             scheduler: Scheduler::new(core.env.spawn.cores()),
             load: node_load(core),
             metrics: Counters::default(),
@@ -84,8 +89,10 @@ impl Producing {
 
     /// Creates the gate that controls reading from a new native connection.
     pub(crate) fn read_gate(&self) -> ReadGate {
-        let frames = self.frames.clone();
-        frames.map_or_else(ReadGate::default, ReadGate::within)
+        match &self.frames {
+            Some(frames) => ReadGate::within(frames.clone()),
+            None => ReadGate::default(),
+        }
     }
 }
 
@@ -158,7 +165,7 @@ enum PendingPart {
 /// Why this node accepts no batches for a partition.
 enum Refusal {
     /// This node does not lead the partition.
-    NotLed(Error),
+    NotLeader(Error),
     /// A mirror owns the partition, according to this node's metadata.
     Mirrored(Weak<Partition>),
     /// The partition is missing from this node's metadata, which may be stale.
@@ -188,10 +195,11 @@ impl StartedProduce {
     /// # Errors
     /// The node is stopping, or the request timed out before it was validated. Nothing was written.
     pub async fn replies(self) -> Result<Vec<ProducePartReply>, Error> {
-        Ok(self
+        let replies = self
             .producing
             .finish_parts(self.parts?, self.acks, self.limit)
-            .await)
+            .await;
+        Ok(replies)
     }
 }
 
@@ -217,34 +225,41 @@ impl Producing {
         let budget = &self.budget;
         let free_bytes =
             || (budget.bytes_max() - budget.bytes_in_use()).min(free_elsewhere_bytes());
+
         // Producers with acks=0 often send no timeout, but back pressure must slow them down too.
         let limit = match timeout_ms {
             0 => TIMEOUT_MAX,
             _ => timeout_of(timeout_ms),
         };
         let window_timeout = limit.min(WINDOW_TIMEOUT_MAX);
-        let taking = async {
+
+        let reserving = async {
             account
                 .wait_for_window(&*self.core.env.clock, window_timeout)
                 .await;
             account.wait_for_own_requests(free_bytes).await;
+
             let permit = match budget.take(size_bytes) {
                 Some(permit) => permit,
                 None => Box::pin(budget.wait(size_bytes)).await,
             };
             account.charge(permit, size_bytes, Arc::clone(&self.load))
         };
-        let mut taking = std::pin::pin!(taking);
-        if let Some(memory) = taking.as_mut().now_or_never() {
+        let mut reserving = std::pin::pin!(reserving);
+
+        // Most requests fit at once, and need no timer.
+        if let Some(memory) = reserving.as_mut().now_or_never() {
             return ProduceAdmission {
                 memory: Ok(memory),
                 waited: Duration::ZERO,
             };
         }
-        let begun = self.core.env.clock.now();
-        let memory = Box::pin(tokio::time::timeout(limit, taking)).await;
-        let waited = self.core.env.clock.now().saturating_sub(begun);
+
+        let began_at = self.core.env.clock.now();
+        let memory = Box::pin(tokio::time::timeout(limit, reserving)).await;
+        let waited = self.core.env.clock.now().saturating_sub(began_at);
         self.note_produce_wait(waited);
+
         ProduceAdmission {
             memory: memory.map_err(|_| Error::ProduceBudgetExhausted {
                 in_use_bytes: budget.bytes_in_use(),
@@ -286,9 +301,10 @@ impl Producing {
         let deadline =
             clock.now() + timeout_of(request.timeout_ms).saturating_sub(admission.waited);
         // A producer that awaits no result would not send its records again.
-        let validation_deadline = match acks == Acks::None || request.timeout_ms == 0 {
-            true => Duration::MAX,
-            false => deadline,
+        let validation_deadline = if acks == Acks::None || request.timeout_ms == 0 {
+            Duration::MAX
+        } else {
+            deadline
         };
 
         let validated = match self.prepare(request.parts, acks, admission.memory) {
@@ -303,10 +319,15 @@ impl Producing {
             self.core.metrics.failed("produce", error);
         }
 
+        let idle = validated
+            .as_ref()
+            .map_or(Duration::ZERO, |validation| validation.idle);
+        let parts =
+            validated.map(|validation| self.append_parts(validation.parts, request.transaction));
         StartedProduce {
             producing: Arc::clone(self),
-            idle: validated.as_ref().map_or(Duration::ZERO, |it| it.idle),
-            parts: validated.map(|it| self.append_parts(it.parts, request.transaction)),
+            idle,
+            parts,
             acks,
             limit: deadline.saturating_sub(clock.now()),
         }
@@ -320,19 +341,13 @@ impl Producing {
         memory: Result<ProduceMemory, Error>,
     ) -> Result<RequestValidation, Error> {
         self.core.check_serving()?;
-        let memory = memory.inspect_err(|_| {
-            for part in &parts {
-                if let Location::Here(partition) = self.core.locate(part.key) {
-                    partition.remember_refused(identities(&part.batches));
-                }
-            }
-        })?;
+        let memory = memory.inspect_err(|_| self.remember_refused(&parts))?;
 
         let state = self.core.metadata.state();
         let now_ms = self.core.clock.wall_ms();
         let request_bytes = size_bytes(&parts);
         let prepare_part = |ProducePart { key, batches }| {
-            let partition = self.writable(key, &state, identities(&batches));
+            let partition = self.writable(key, &state, producer_sequences(&batches));
             let validation = partition.map(|partition| {
                 let policy = partition.produce_policy(&state);
                 let schema_rules = SchemaRules::of(&partition.topic, &policy, state.schemas());
@@ -347,6 +362,15 @@ impl Producing {
         Ok(RequestValidation::new(parts, acks, memory))
     }
 
+    /// Keeps later batches of the same producers from overtaking those of a refused request.
+    fn remember_refused(&self, parts: &[ProducePart]) {
+        for part in parts {
+            if let Location::Here(partition) = self.core.locate(part.key) {
+                partition.remember_refused(producer_sequences(&part.batches));
+            }
+        }
+    }
+
     /// Returns the partition if producers may write to it on this node. Otherwise, it remembers `batches` as refused.
     fn writable(
         &self,
@@ -356,13 +380,13 @@ impl Producing {
     ) -> Result<Arc<Partition>, Refusal> {
         let partition = match self.core.locate(key) {
             Location::Here(partition) => partition,
-            Location::Elsewhere(error) => return Err(Refusal::NotLed(error)),
+            Location::Elsewhere(error) => return Err(Refusal::NotLeader(error)),
             Location::Unknown => return Err(Refusal::Unknown),
         };
 
         if let Err(error) = partition.check_elected() {
             partition.remember_refused(batches);
-            return Err(Refusal::NotLed(error));
+            return Err(Refusal::NotLeader(error));
         }
         if partition.check_not_mirrored(state).is_err() {
             partition.remember_refused(batches);
@@ -371,17 +395,18 @@ impl Producing {
         Ok(partition)
     }
 
+    /// Queues the validated batches at their partitions, and returns the state of each part in request order.
     fn append_parts(
         &self,
         parts: Vec<Part>,
         transaction: Option<ProduceTransaction>,
     ) -> Vec<(PartitionKey, PendingPart)> {
         let state = self.core.metadata.state();
-        let verifier = transaction.map(|it| self.verifier(it));
+        let verifier = transaction.map(|transaction| self.verifier(transaction));
 
         let append = |Part { key, validation }| {
             let pending =
-                validation.and_then(|it| self.append_part(key, it, &state, verifier.clone()));
+                validation.and_then(|part| self.append_part(key, part, &state, verifier.clone()));
             (key, pending.unwrap_or_else(PendingPart::Refused))
         };
         parts.into_iter().map(append).collect()
@@ -395,25 +420,24 @@ impl Producing {
         state: &State,
         verifier: Option<Verifier>,
     ) -> Result<PendingPart, Refusal> {
-        // The partition may have changed hands during a long validation.
-        let partition =
-            self.writable(key, state, part.valid.iter().filter_map(|it| it.identity))?;
+        // The partition may have got a new leader or a mirror during a long validation.
+        let sequences = part.valid.iter().filter_map(|new| new.identity);
+        let partition = self.writable(key, state, sequences)?;
 
         // The time is read only now, because other connections may have appended during the validation.
-        let append_time_ms = part
-            .validator
-            .stamps_append_time()
-            .then(|| self.core.clock.wall_ms());
-        if let Some(at_ms) = append_time_ms {
+        let mut append_time_ms = None;
+        if part.validator.stamps_append_time() {
+            let now_ms = self.core.clock.wall_ms();
             for new in &mut part.valid {
-                new.batch = new.batch.with_append_time(at_ms);
+                new.batch = new.batch.with_append_time(now_ms);
             }
+            append_time_ms = Some(now_ms);
         }
 
         let records = part
             .valid
             .iter()
-            .map(|it| u64::from(it.batch.offset_count()));
+            .map(|new| u64::from(new.batch.offset_count()));
         self.metrics.produce_records.inc_by(records.sum());
         self.metrics.produce_bytes.inc_by(part.examined_bytes);
 
@@ -425,6 +449,7 @@ impl Producing {
         })
     }
 
+    /// Waits for the result of each part. All parts share the time `limit`.
     async fn finish_parts(
         &self,
         parts: Vec<(PartitionKey, PendingPart)>,
@@ -433,6 +458,7 @@ impl Producing {
     ) -> Vec<ProducePartReply> {
         let deadline = tokio::time::sleep(limit);
         tokio::pin!(deadline);
+
         let mut replies = Vec::with_capacity(parts.len());
         for (key, part) in parts {
             let outcome = tokio::select! {
@@ -440,6 +466,7 @@ impl Producing {
                 outcome = self.finish_part(key, part, acks) => outcome,
                 () = &mut deadline => Err(timed_out(WaitTarget::Majority, limit)),
             };
+
             if let Err(error) = &outcome {
                 self.core.metrics.failed("produce", error);
             }
@@ -448,6 +475,7 @@ impl Producing {
         replies
     }
 
+    /// Waits until the batches of one part are as durable as `acks` requires, or finds the error for its refusal.
     async fn finish_part(
         &self,
         key: PartitionKey,
@@ -476,15 +504,20 @@ impl Producing {
                 if let Some(error) = invalid {
                     return Err(error);
                 }
+
+                // A duplicate keeps the timestamp of the original batch, which is not known here.
+                let append_time_ms = if appended.has_duplicate {
+                    None
+                } else {
+                    append_time_ms
+                };
                 Ok(ProduceReceipt {
                     base_offsets: appended.base_offsets,
                     leader_epoch: appended.leader_epoch,
-                    // Report no append time if a batch was a duplicate. A duplicate keeps the timestamp of the original
-                    // batch, which is not known here.
-                    append_time_ms: append_time_ms.filter(|_| !appended.has_duplicate),
+                    append_time_ms,
                 })
             }
-            PendingPart::Refused(Refusal::NotLed(error)) => Err(error),
+            PendingPart::Refused(Refusal::NotLeader(error)) => Err(error),
             PendingPart::Refused(Refusal::SchemaUnconfirmed) => Err(Error::Busy),
             // The refusal is final, so it must not rest on metadata that lacks the beginning of a promotion.
             PendingPart::Refused(Refusal::Mirrored(partition)) => {
@@ -492,7 +525,10 @@ impl Producing {
                 let state = Box::pin(self.core.confirmed_metadata())
                     .await
                     .map_err(|_| Error::Busy)?;
-                partition.check_not_mirrored(&state).and(Err(Error::Busy))
+                partition.check_not_mirrored(&state)?;
+
+                // The mirror has ended, but the batches were dropped, so the client must retry.
+                Err(Error::Busy)
             }
             PendingPart::Refused(Refusal::Unknown) => {
                 Box::pin(self.core.resolve(key)).await?;
@@ -504,16 +540,20 @@ impl Producing {
     }
 }
 
+/// Creates the measure of the node's write load, which reads the journal's progress.
 fn node_load(core: &Arc<Core>) -> Arc<NodeLoad> {
     // Queued batches hold the reader, and `Core` owns their partitions.
     let core = Arc::downgrade(core);
     NodeLoad::new(move || {
-        let progress = core.upgrade().map(|core| JournalProgress {
+        let Some(core) = core.upgrade() else {
+            return JournalProgress::default();
+        };
+
+        JournalProgress {
             at: core.env.clock.now(),
             written_bytes: core.journal.written_bytes(),
             large_append_bytes: core.journal.large_append_bytes(),
-        });
-        progress.unwrap_or_default()
+        }
     })
 }
 
@@ -527,8 +567,9 @@ fn size_bytes(parts: &[ProducePart]) -> usize {
 }
 
 /// The producer ids and sequence numbers in the headers of batches that have not been validated.
-fn identities(batches: &[Bytes]) -> impl Iterator<Item = BatchIdentity> {
-    batches
-        .iter()
-        .filter_map(|batch| BatchIdentity::of(&BatchHeader::read(batch).ok()?))
+fn producer_sequences(batches: &[Bytes]) -> impl Iterator<Item = BatchIdentity> {
+    batches.iter().filter_map(|batch| {
+        let header = BatchHeader::read(batch).ok()?;
+        BatchIdentity::of(&header)
+    })
 }

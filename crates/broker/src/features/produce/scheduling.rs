@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 
 use super::validation::{BatchValidator, Interruption};
 use super::work::{OverBudget, WorkBudget};
-use super::{Refusal, identities};
+use super::{Refusal, producer_sequences};
 use crate::core::Core;
 use crate::core::locating::Location;
 use crate::error::{BatchFault, Error, RecordFault};
@@ -61,6 +61,7 @@ enum SchemaDoubt {
     Settled,
 }
 
+/// Whether a batch was refused for a schema that is not in the topic's subjects.
 fn names_foreign_schema(error: &Error) -> bool {
     let Error::InvalidBatch { fault, .. } = error else {
         return false;
@@ -87,6 +88,7 @@ impl PartValidation {
         }
     }
 
+    /// Validates the remaining batches until one is invalid, one needs confirmed metadata, or `work` is used up.
     fn advance(
         &mut self,
         acks: Acks,
@@ -122,11 +124,15 @@ impl PartValidation {
 
     fn accept(&mut self, new: NewBatch) {
         // One verification covers the whole part, so it must not mix transactions.
-        if let Some(producer) = new.identity.and_then(|it| it.transactional_producer())
-            && *self.transactional_producer.get_or_insert(producer) != producer
+        if let Some(producer) = new
+            .identity
+            .and_then(|identity| identity.transactional_producer())
         {
-            self.invalid = Some(TransactionError::InvalidState.into());
-            return;
+            let first_producer = *self.transactional_producer.get_or_insert(producer);
+            if producer != first_producer {
+                self.invalid = Some(TransactionError::InvalidState.into());
+                return;
+            }
         }
 
         self.valid.push(new);
@@ -143,7 +149,7 @@ impl Part {
     fn has_schema_doubt(&self) -> bool {
         self.validation
             .as_ref()
-            .is_ok_and(|it| it.schema_doubt == SchemaDoubt::Open)
+            .is_ok_and(|validation| validation.schema_doubt == SchemaDoubt::Open)
     }
 
     /// Keeps later batches of the same producers from overtaking these.
@@ -151,8 +157,9 @@ impl Part {
         if let Ok(validation) = &self.validation
             && let Location::Here(partition) = core.locate(self.key)
         {
-            let valid = validation.valid.iter().filter_map(|it| it.identity);
-            partition.remember_refused(valid.chain(identities(validation.remaining.as_slice())));
+            let validated = validation.valid.iter().filter_map(|new| new.identity);
+            let remaining = producer_sequences(validation.remaining.as_slice());
+            partition.remember_refused(validated.chain(remaining));
         }
     }
 }
@@ -191,7 +198,7 @@ impl RequestValidation {
 
         Position {
             part: self.finished_parts,
-            batch: validation.map_or(0, |it| it.valid.len()),
+            batch: validation.map_or(0, |part| part.valid.len()),
         }
     }
 
@@ -202,7 +209,7 @@ impl RequestValidation {
         let confirmed = core.confirmer.confirm(CONFIRM_LIMIT).await;
         self.idle += core.env.clock.now().saturating_sub(asked_at);
 
-        for part in self.parts.iter_mut().filter(|it| it.has_schema_doubt()) {
+        for part in self.parts.iter_mut().filter(|part| part.has_schema_doubt()) {
             if let Ok(state) = &confirmed
                 && let Ok(validation) = &mut part.validation
                 && let Some(rules) = &mut validation.validator.schema_rules
@@ -214,6 +221,8 @@ impl RequestValidation {
                 part.validation = Err(Refusal::SchemaUnconfirmed);
             }
         }
+
+        // Visit all parts again. Those that are complete have nothing left to validate.
         self.finished_parts = 0;
     }
 
@@ -221,6 +230,7 @@ impl RequestValidation {
         self.finished_parts == self.parts.len()
     }
 
+    /// Validates the unfinished parts in order, until `work` is used up.
     fn advance(&mut self, work: &mut WorkBudget) {
         for part in &mut self.parts[self.finished_parts..] {
             if let Ok(validation) = &mut part.validation
@@ -260,10 +270,9 @@ impl Scheduler {
         while !request.is_finished() || request.parts.iter().any(Part::has_schema_doubt) {
             core.check_serving()?;
             if core.env.clock.now() >= deadline {
-                request
-                    .parts
-                    .iter()
-                    .for_each(|it| it.remember_refused(core));
+                for part in &request.parts {
+                    part.remember_refused(core);
+                }
                 return Err(Error::Timeout);
             }
 
@@ -301,6 +310,7 @@ impl Scheduler {
     }
 }
 
+/// Continues the validation for one turn on a compute thread.
 async fn take_turn(
     core: &Core,
     mut request: RequestValidation,

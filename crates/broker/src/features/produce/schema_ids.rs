@@ -41,6 +41,7 @@ impl Rule {
             ""
         };
         let subject = [topic.as_str(), "-", suffix].concat().parse().ok();
+
         Self {
             part,
             strategy,
@@ -48,6 +49,7 @@ impl Rule {
         }
     }
 
+    /// Whether the schema `id` is registered under a subject that this rule accepts.
     fn allows(&self, schemas: &Schemas, id: SchemaId) -> bool {
         // Only a parser could tell the name of the record's type.
         if self.strategy == SubjectStrategy::Record {
@@ -58,18 +60,19 @@ impl Rule {
         };
 
         let found = schemas.first_subject_from(id, wanted);
-        match self.strategy == SubjectStrategy::Topic {
-            true => found == Some(wanted),
-            false => found.is_some_and(|it| it.as_str().starts_with(wanted.as_str())),
+        if self.strategy == SubjectStrategy::Topic {
+            return found == Some(wanted);
         }
+        found.is_some_and(|subject| subject.as_str().starts_with(wanted.as_str()))
     }
 
-    fn fault(&self, named: Named) -> RecordFault {
+    /// Explains to the producer why this rule refuses a key or value.
+    fn fault(&self, named: NamedSchema) -> RecordFault {
         let part = self.part;
         let schema = match named {
-            Named::Id(id) => format!("id {id}"),
-            Named::Guid(guid) => format!("GUID {guid}"),
-            Named::Nothing => {
+            NamedSchema::Id(id) => format!("id {id}"),
+            NamedSchema::Guid(guid) => format!("GUID {guid}"),
+            NamedSchema::Nothing => {
                 return RecordFault::MissingSchema(format!(
                     "the {part} has no valid schema id, which confluent.{part}.schema.validation requires"
                 ));
@@ -90,13 +93,13 @@ impl Rule {
 
 /// How a key or value names its schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Named {
+enum NamedSchema {
     Id(SchemaId),
     Guid(SchemaGuid),
     Nothing,
 }
 
-impl Named {
+impl NamedSchema {
     fn in_header(value: &[u8]) -> Self {
         let guid = value
             .strip_prefix(&[GUID_MAGIC])
@@ -124,10 +127,12 @@ impl SchemaRules {
         }
 
         Some(Box::new(Self {
-            key: policy.key_subjects.map(|it| Rule::new(topic, "key", it)),
+            key: policy
+                .key_subjects
+                .map(|strategy| Rule::new(topic, "key", strategy)),
             value: policy
                 .value_subjects
-                .map(|it| Rule::new(topic, "value", it)),
+                .map(|strategy| Rule::new(topic, "value", strategy)),
             schemas: Arc::clone(schemas),
         }))
     }
@@ -158,7 +163,7 @@ impl SchemaRules {
 
             // A missing id is refused without asking the controller, so the other ids of that batch may be valid.
             let first = *first.get_or_insert(violation);
-            if first.named != Named::Nothing || violation.named == Named::Nothing {
+            if first.named != NamedSchema::Nothing || violation.named == NamedSchema::Nothing {
                 indexes.push(index);
             }
             if indexes.len() == RECORDS_REPORTED_MAX {
@@ -166,7 +171,8 @@ impl SchemaRules {
             }
         }
 
-        let fault = first.map(|it| it.rule.fault(it.named))?;
+        let first = first?;
+        let fault = first.rule.fault(first.named);
         Some(BatchFault::Records { fault, indexes })
     }
 }
@@ -174,7 +180,7 @@ impl SchemaRules {
 #[derive(Clone, Copy)]
 struct Violation<'a> {
     rule: &'a Rule,
-    named: Named,
+    named: NamedSchema,
 }
 
 /// Checks either the keys or the values of one batch.
@@ -182,7 +188,7 @@ struct PartCheck<'a> {
     rule: Option<&'a Rule>,
     schemas: &'a Schemas,
     /// What a header of the current record names.
-    header: Option<Named>,
+    header: Option<NamedSchema>,
     accepted_ids: [Option<SchemaId>; REMEMBERED],
     accepted_guids: [Option<SchemaGuid>; REMEMBERED],
     lookups: usize,
@@ -207,15 +213,19 @@ impl<'a> PartCheck<'a> {
         let header = self.header.take();
         let Some(bytes) = bytes else { return };
 
+        // A schema that an earlier record of the batch has used needs no lookup.
         let named = match (header, unframe(bytes)) {
             (None, Some((id, _))) if self.accepted_ids[id_slot(id)] == Some(id) => return,
-            (Some(Named::Guid(guid)), _) if self.accepted_guids[guid_slot(guid)] == Some(guid) => {
+            (Some(NamedSchema::Guid(guid)), _)
+                if self.accepted_guids[guid_slot(guid)] == Some(guid) =>
+            {
                 return;
             }
             (Some(named), _) => named,
-            (None, Some((id, _))) => Named::Id(id),
-            (None, None) => Named::Nothing,
+            (None, Some((id, _))) => NamedSchema::Id(id),
+            (None, None) => NamedSchema::Nothing,
         };
+
         if violation.is_none() && !self.look_up(rule, named) {
             *violation = Some(Violation { rule, named });
         }
@@ -223,17 +233,17 @@ impl<'a> PartCheck<'a> {
 
     /// Asks the registry, and remembers a schema that is accepted.
     #[cold]
-    fn look_up(&mut self, rule: &Rule, named: Named) -> bool {
+    fn look_up(&mut self, rule: &Rule, named: NamedSchema) -> bool {
         let schemas = self.schemas;
         let allows = |id| rule.allows(schemas, id);
         self.lookups += 1;
 
         match named {
-            Named::Id(id) if allows(id) => self.accepted_ids[id_slot(id)] = Some(id),
-            Named::Guid(guid) if schemas.with_guid(guid).any(allows) => {
+            NamedSchema::Id(id) if allows(id) => self.accepted_ids[id_slot(id)] = Some(id),
+            NamedSchema::Guid(guid) if schemas.with_guid(guid).any(allows) => {
                 self.accepted_guids[guid_slot(guid)] = Some(guid);
             }
-            Named::Id(_) | Named::Guid(_) | Named::Nothing => return false,
+            NamedSchema::Id(_) | NamedSchema::Guid(_) | NamedSchema::Nothing => return false,
         }
         true
     }
@@ -268,9 +278,9 @@ impl RecordObserver for BatchCheck<'_> {
     #[inline(always)]
     fn header(&mut self, key: &[u8], value: Option<&[u8]>) {
         if key == VALUE_HEADER {
-            self.value.header = value.map(Named::in_header);
+            self.value.header = value.map(NamedSchema::in_header);
         } else if key == KEY_HEADER {
-            self.key.header = value.map(Named::in_header);
+            self.key.header = value.map(NamedSchema::in_header);
         }
     }
 

@@ -32,15 +32,15 @@ impl Producing {
                 participant: Participant::Partition(key),
                 adds_participant: transaction.adds_partitions,
             };
-            let passed = match transaction.adds_partitions {
-                true => partition::Verification::PassedInOwnEpoch,
-                false => partition::Verification::Passed,
-            };
+            let adds_partitions = transaction.adds_partitions;
+
             async move {
-                transactions
-                    .verify_transaction(verification)
-                    .await
-                    .map(passed)
+                let number = transactions.verify_transaction(verification).await?;
+                if adds_partitions {
+                    Ok(partition::Verification::PassedInOwnEpoch(number))
+                } else {
+                    Ok(partition::Verification::Passed(number))
+                }
             }
             .boxed()
         })

@@ -74,6 +74,7 @@ impl WorkBudget {
         if !self.is_strict || compression == Compression::None {
             return Ok(usize::MAX);
         }
+
         let affordable_bytes = (self.limit_ns - self.spent_ns) * DECOMPRESSED_BYTES_PER_NS;
         if affordable_bytes < size_bytes * AFFORDABLE_RATIO_MIN {
             return Err(OverBudget);
@@ -97,13 +98,14 @@ impl WorkBudget {
         size_bytes: usize,
         recompress: Option<Compression>,
     ) -> Result<(), OverBudget> {
-        self.spend(match recompress {
+        let cost_ns = match recompress {
             None | Some(Compression::None) => 4 * size_bytes,
             Some(Compression::Lz4 | Compression::Snappy | Compression::Zstd) => {
                 ENCODER_NS + 8 * size_bytes
             }
             Some(Compression::Gzip) => ENCODER_NS + 32 * size_bytes,
-        })
+        };
+        self.spend(cost_ns)
     }
 
     /// Spends the rest, after work of unknown size.
