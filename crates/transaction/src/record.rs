@@ -137,7 +137,11 @@ impl Record {
     /// The marker that every participant must receive, if the record is in a `Prepare` phase.
     #[must_use]
     pub fn marker(&self, coordinator_epoch: LeaderEpoch) -> Option<TransactionMarker> {
-        let last = self.last.filter(|_| self.is_prepared())?;
+        if !self.is_prepared() {
+            return None;
+        }
+
+        let last = self.last?;
         Some(TransactionMarker {
             producer_id: last.producer.producer_id,
             producer_epoch: last.marker_epoch,
@@ -151,8 +155,11 @@ impl Record {
     #[must_use]
     pub fn committed(&self) -> Option<(ProducerId, TransactionNumber)> {
         use TransactionOutcome::Commit;
-        let is_committed = matches!(self.phase, Phase::Prepare(Commit) | Phase::Complete(Commit));
-        let last = self.last.filter(|_| is_committed)?;
+        if !matches!(self.phase, Phase::Prepare(Commit) | Phase::Complete(Commit)) {
+            return None;
+        }
+
+        let last = self.last?;
         Some((last.producer.producer_id, self.number))
     }
 
@@ -161,7 +168,11 @@ impl Record {
     #[must_use]
     pub fn exclusive_epoch(&self) -> Option<ProducerEpoch> {
         let last = self.last?;
-        Some(last.producer.producer_epoch).filter(|epoch| *epoch != last.marker_epoch)
+        let records_epoch = last.producer.producer_epoch;
+        if records_epoch == last.marker_epoch {
+            return None;
+        }
+        Some(records_epoch)
     }
 
     /// Returns the number of the open transaction of `producer`, if `participant` is part of it.
@@ -174,33 +185,38 @@ impl Record {
         participant: &Participant,
     ) -> Result<TransactionNumber, TransactionError> {
         self.check_current(producer)?;
-        match self.phase == Phase::Ongoing && self.participants.contains(participant) {
-            true => Ok(self.number),
-            false => Err(TransactionError::NotInTransaction),
+
+        if self.phase != Phase::Ongoing || !self.participants.contains(participant) {
+            return Err(TransactionError::NotInTransaction);
         }
+        Ok(self.number)
     }
 
     /// Whether `action` is valid, but cannot be applied until the last transaction is complete.
     #[must_use]
     pub fn delays(&self, action: &Action) -> bool {
-        self.is_prepared()
-            && match action {
-                Action::Init { current, .. } => current.is_none_or(|one| self.may_continue(one)),
-                Action::Add { producer, .. } => self.is_current(*producer),
-                Action::End {
-                    producer,
-                    outcome,
-                    bumps_epoch,
-                    ..
-                } => self.is_empty_abort(*producer, *outcome, *bumps_epoch),
-                Action::Abort { .. } | Action::Complete { .. } | Action::Extend { .. } => false,
-            }
+        if !self.is_prepared() {
+            return false;
+        }
+
+        match action {
+            Action::Init { current, .. } => current.is_none_or(|sender| self.may_continue(sender)),
+            Action::Add { producer, .. } => self.is_current(*producer),
+            Action::End {
+                producer,
+                outcome,
+                bumps_epoch,
+                ..
+            } => self.is_empty_abort(*producer, *outcome, *bumps_epoch),
+            Action::Abort { .. } | Action::Complete { .. } | Action::Extend { .. } => false,
+        }
     }
 
     pub(crate) fn apply(&mut self, at_ms: i64, action: Action) -> Outcome {
         if self.delays(&action) {
             return Err(TransactionError::Concurrent);
         }
+
         match action {
             Action::Init {
                 current,
@@ -223,10 +239,13 @@ impl Record {
                 producer,
                 number,
                 participant,
-            } => match self.phase == Phase::Ongoing && self.number == number {
-                true => self.add(at_ms, producer, vec![participant]),
-                false => self.verify(producer, &participant).map(Effect::Added),
-            },
+            } => {
+                if self.phase == Phase::Ongoing && self.number == number {
+                    self.add(at_ms, producer, vec![participant])
+                } else {
+                    self.verify(producer, &participant).map(Effect::Added)
+                }
+            }
         }
     }
 
@@ -238,10 +257,12 @@ impl Record {
         if let Some(last) = &mut self.last {
             last.by = Decider::Successor;
         }
+
         self.producer.producer_epoch = EXHAUSTED;
         self.previous = None;
     }
 
+    /// Applies [`Action::Init`]. If a transaction is open, it only aborts that, and the caller repeats the action.
     fn init(
         &mut self,
         current: Option<ProducerIdentity>,
@@ -251,21 +272,31 @@ impl Record {
         if current.is_some_and(|sender| !self.may_continue(sender)) {
             return Err(TransactionError::Fenced);
         }
+
         if self.phase == Phase::Ongoing {
-            let by = current.map_or(Decider::Successor, |_| Decider::Producer);
+            let by = match current {
+                Some(_) => Decider::Producer,
+                None => Decider::Successor,
+            };
             self.decide(TransactionOutcome::Abort, by, true);
             self.previous = current;
             return Ok(Effect::Aborting);
         }
+
+        // A producer that has missed the response gets the same identity again.
         let is_repeated = current.is_some() && current == self.previous;
         let Some(next) = self.next_identity(!is_repeated, spare) else {
             return Ok(Effect::NeedsProducerId);
         };
-        (self.producer, self.previous) = (next, current);
-        (self.phase, self.timeout_ms) = (Phase::Empty, timeout_ms);
+
+        self.producer = next;
+        self.previous = current;
+        self.phase = Phase::Empty;
+        self.timeout_ms = timeout_ms;
         Ok(Effect::Initialized(next))
     }
 
+    /// Applies [`Action::Add`], which begins a transaction if none is open.
     fn add(
         &mut self,
         at_ms: i64,
@@ -273,14 +304,19 @@ impl Record {
         participants: Vec<Participant>,
     ) -> Outcome {
         self.check_current(producer)?;
+
         if self.phase != Phase::Ongoing {
             self.number.0 += 1;
-            (self.phase, self.began_at_ms, self.previous) = (Phase::Ongoing, at_ms, None);
+            self.phase = Phase::Ongoing;
+            self.began_at_ms = at_ms;
+            self.previous = None;
         }
+
         self.participants.extend(participants);
         Ok(Effect::Added(self.number))
     }
 
+    /// Applies [`Action::End`], which decides the outcome of the sender's transaction.
     fn end(
         &mut self,
         sender: ProducerIdentity,
@@ -292,11 +328,14 @@ impl Record {
         if !is_open && !self.is_empty_abort(sender, outcome, bumps_epoch) {
             return self.end_again(sender, outcome, bumps_epoch, spare);
         }
+
         let Some(next) = self.next_identity(bumps_epoch, spare) else {
             return Ok(Effect::NeedsProducerId);
         };
+
         self.decide(outcome, Decider::Producer, bumps_epoch);
         if !is_open {
+            // An empty abort has no participants that would need a marker.
             self.phase = Phase::Complete(outcome);
         }
         self.producer = next;
@@ -315,11 +354,14 @@ impl Record {
             self.check_current(sender)?;
             return Err(TransactionError::InvalidState);
         };
-        let (is_same, may_continue) = (last.outcome == outcome, self.may_continue(sender));
+
+        let is_same_outcome = last.outcome == outcome;
+        let may_continue = self.may_continue(sender);
         match last.by {
-            Decider::Producer if is_same => {}
+            Decider::Producer if is_same_outcome => {}
             Decider::Producer if may_continue => return Err(TransactionError::InvalidState),
-            Decider::Coordinator if is_same && bumps_epoch && may_continue => {}
+            // In version 2 of the protocol, a producer continues after a timeout by aborting too.
+            Decider::Coordinator if is_same_outcome && bumps_epoch && may_continue => {}
             Decider::Producer | Decider::Coordinator | Decider::Successor => {
                 return Err(TransactionError::Fenced);
             }
@@ -327,6 +369,7 @@ impl Record {
         if !may_continue {
             return Ok(Effect::Ended(None));
         }
+
         let Some(next) = self.next_identity(false, spare) else {
             return Ok(Effect::NeedsProducerId);
         };
@@ -338,6 +381,7 @@ impl Record {
         if self.phase != Phase::Ongoing || self.number != number {
             return Effect::Unchanged;
         }
+
         self.decide(TransactionOutcome::Abort, Decider::Coordinator, true);
         Effect::Changed
     }
@@ -360,6 +404,7 @@ impl Record {
             self.producer = bumped(producer);
             self.previous = Some(producer);
         }
+
         self.phase = Phase::Prepare(outcome);
         self.last = Some(Decision {
             producer,
@@ -375,14 +420,16 @@ impl Record {
         bumps_epoch: bool,
         spare: Option<ProducerId>,
     ) -> Option<ProducerIdentity> {
-        let next = match bumps_epoch {
-            true => bumped(self.producer),
-            false => self.producer,
+        let next = if bumps_epoch {
+            bumped(self.producer)
+        } else {
+            self.producer
         };
-        match next.producer_epoch == EXHAUSTED {
-            true => spare.map(first_identity),
-            false => Some(next),
+
+        if next.producer_epoch == EXHAUSTED {
+            return spare.map(first_identity);
         }
+        Some(next)
     }
 
     fn is_prepared(&self) -> bool {
@@ -393,6 +440,7 @@ impl Record {
         sender == self.producer && sender.producer_epoch != EXHAUSTED
     }
 
+    /// Whether the sender has the current identity, or may have missed the response that carried it.
     fn may_continue(&self, sender: ProducerIdentity) -> bool {
         self.is_current(sender) || self.previous == Some(sender)
     }
@@ -408,17 +456,20 @@ impl Record {
         bumps_epoch && outcome == TransactionOutcome::Abort && self.is_current(sender)
     }
 
+    /// Refuses any sender but the current producer: as fenced if the record knows its producer id, or else as unknown.
     fn check_current(&self, sender: ProducerIdentity) -> Result<(), TransactionError> {
         if self.is_current(sender) {
             return Ok(());
         }
+
         let last = self.last.map(|last| last.producer);
         let mut known = [Some(self.producer), self.previous, last]
             .into_iter()
             .flatten();
-        match known.any(|one| one.producer_id == sender.producer_id) {
-            true => Err(TransactionError::Fenced),
-            false => Err(TransactionError::UnknownProducer),
+        if known.any(|producer| producer.producer_id == sender.producer_id) {
+            Err(TransactionError::Fenced)
+        } else {
+            Err(TransactionError::UnknownProducer)
         }
     }
 }

@@ -43,29 +43,39 @@ impl Transactions {
         self.clock = self.clock.after(at_ms);
         match command {
             Command::Change(id, action) => self.change(at_ms, id, action),
-            Command::Expire { idle_ms } => {
-                let (clock, count) = (self.clock, self.records.len());
-                self.records.retain(|id, record| {
-                    let is_expired = has_expired(record, clock, idle_ms);
-                    self.ids_bytes -= usize::from(is_expired) * id_bytes(id);
-                    !is_expired
-                });
-                Ok(match self.records.len() < count {
-                    true => Effect::Changed,
-                    false => Effect::Unchanged,
-                })
-            }
+            Command::Expire { idle_ms } => Ok(self.expire(idle_ms)),
         }
     }
 
+    /// Forgets the ids that have been idle for `idle_ms`.
+    fn expire(&mut self, idle_ms: u64) -> Effect {
+        let count_before = self.records.len();
+        self.records.retain(|id, record| {
+            let is_expired = has_expired(record, self.clock, idle_ms);
+            if is_expired {
+                self.ids_bytes -= id_bytes(id);
+            }
+            !is_expired
+        });
+
+        if self.records.len() < count_before {
+            Effect::Changed
+        } else {
+            Effect::Unchanged
+        }
+    }
+
+    /// Applies an action to the record of `id`, and updates what is derived from the records.
     fn change(&mut self, at_ms: i64, id: TransactionalId, action: Action) -> Outcome {
         let Some(record) = self.records.get_mut(&id) else {
             return self.create(id, &action);
         };
-        let others = self.participant_count - record.participants().len();
+
+        let other_participants = self.participant_count - record.participants().len();
         let effect = record.apply(at_ms, action)?;
-        self.participant_count = others + record.participants().len();
+        self.participant_count = other_participants + record.participants().len();
         record.used_at_ms = self.clock.elapsed_ms();
+
         if record.is_unfinished() {
             self.unfinished.insert(id);
         } else {
@@ -85,6 +95,7 @@ impl Transactions {
                 let mut record = Record::new(producer_id, current, timeout_ms);
                 record.used_at_ms = self.clock.elapsed_ms();
                 let producer = record.producer();
+
                 self.ids_bytes += id_bytes(&id);
                 self.records.insert(id, Box::new(record));
                 Ok(Effect::Initialized(producer))
@@ -127,8 +138,9 @@ impl Transactions {
         match (self.get(id), action) {
             (None, Action::Init { .. }) => id_bytes(id),
             (Some(record), Action::Add { participants, .. }) => {
-                let added = participants.iter();
-                let added = added.filter(|one| !record.participants().contains(one));
+                let added = participants
+                    .iter()
+                    .filter(|participant| !record.participants().contains(participant));
                 added.count() * PARTICIPANT_BYTES
             }
             (Some(_), Action::Extend { .. }) => PARTICIPANT_BYTES,
@@ -162,7 +174,9 @@ impl Transactions {
     /// would otherwise fall behind.
     #[must_use]
     pub fn is_expiry_due(&self, now_ms: i64, idle_ms: u64) -> bool {
-        let (is_stale, clock) = (self.clock.is_stale(now_ms), self.clock.after(now_ms));
+        let is_stale = self.clock.is_stale(now_ms);
+        let clock = self.clock.after(now_ms);
+
         let mut records = self.records.values();
         records.any(|record| is_stale || has_expired(record, clock, idle_ms))
     }
@@ -188,9 +202,14 @@ impl Transactions {
     /// Fails if the bytes have an unknown version or are malformed.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (clock, records) = versioned::decode_any_size::<(LogClock, Records)>(bytes)?;
-        let unfinished = records.iter().filter(|(_, record)| record.is_unfinished());
-        let unfinished = unfinished.map(|(id, _)| id.clone()).collect();
+
+        let unfinished = records
+            .iter()
+            .filter(|(_, record)| record.is_unfinished())
+            .map(|(id, _)| id.clone())
+            .collect();
         let participants = records.values().map(|record| record.participants().len());
+
         Ok(Self {
             clock,
             ids_bytes: records.keys().map(id_bytes).sum(),

@@ -15,8 +15,9 @@ const TRANSACTIONS: Budget = Budget {
 pub(super) fn all(transactions: &Transactions) -> Vec<BudgetUsage> {
     let active = transactions.coordinators.active().into_iter();
     let used = active
-        .map(|one| one.state.transactions.lock().size_bytes())
+        .map(|coordinator| coordinator.state.transactions.lock().size_bytes())
         .max();
+
     let limit = StateKind::Transactions.limit(&transactions.core.config.state_limits);
     vec![TRANSACTIONS.usage(used.unwrap_or(0) as u64, limit)]
 }

@@ -46,16 +46,16 @@ pub(crate) fn start(
     let core = &transactions.core;
     let replaced = replica.replaced.clone();
     let budget = core.budget(StateKind::Transactions);
-    let (coordinator, requests) =
-        transactions
-            .coordinators
-            .insert(|mailbox| TransactionCoordinator {
-                replica,
-                state,
-                budget,
-                repairs: Mutex::default(),
-                mailbox,
-            });
+
+    let create = |mailbox| TransactionCoordinator {
+        replica,
+        state,
+        budget,
+        repairs: Mutex::default(),
+        mailbox,
+    };
+    let (coordinator, requests) = transactions.coordinators.insert(create);
+
     let running = run(Arc::clone(transactions), coordinator, requests);
     core.spawn_until_stop(async move {
         let _replaced = replaced.run_until_cancelled(running).await;
@@ -70,6 +70,7 @@ async fn run(
 ) {
     let replica = &coordinator.replica;
     let refuse = |request: TransactionRequest, error| request.answer(Err(error));
+
     while let Some(epoch) = refuse_until(replica.leadership_begins(), &mut requests, refuse).await {
         let active = ActiveCoordinator::new(transactions.clone(), Arc::clone(&coordinator), epoch);
         tokio::select! {
@@ -130,6 +131,7 @@ impl ActiveCoordinator {
             }
             self.waiting.expire(now);
             self.propose_due(now);
+
             let pause = self.next_due().map(|due| due.saturating_sub(now));
             let has_room = self.queued.len() < ENTRY_COMMANDS_MAX;
             tokio::select! {
@@ -156,21 +158,34 @@ impl ActiveCoordinator {
     /// When the task must wake up even if nothing happens. A coordinator without transactional ids has no timer.
     fn next_due(&self) -> Option<Duration> {
         let has_ids = !self.coordinator.state.transactions.lock().is_empty();
-        let can_propose = self.proposals.len() < ENTRIES_IN_FLIGHT_MAX;
-        let due = [
-            has_ids.then_some(self.sweep_due),
-            self.tracker.next_due().filter(|_| can_propose),
-            self.waiting.next_deadline(),
-        ];
-        due.into_iter().flatten().min()
+        let sweep = has_ids.then_some(self.sweep_due);
+
+        // Timeouts and completions need a log entry, so they cannot be served while too many are in flight.
+        let proposal = if self.can_propose() {
+            self.tracker.next_due()
+        } else {
+            None
+        };
+
+        [sweep, proposal, self.waiting.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
+    fn can_propose(&self) -> bool {
+        self.proposals.len() < ENTRIES_IN_FLIGHT_MAX
+    }
+
+    /// Compares all unfinished transactions with the replicated state, in case the result of a proposal was lost.
     fn sweep(&mut self, now: Duration) {
         self.sweep_due = now + SWEEP_INTERVAL;
+
         let mut ids: BTreeSet<TransactionalId> = self.tracker.ids().cloned().collect();
         let state = self.coordinator.state.transactions.lock();
         ids.extend(state.unfinished().map(|(id, _)| id.clone()));
         drop(state);
+
         for id in &ids {
             self.follow(id, now);
             self.tracker.schedule_completion(id, now);
@@ -181,12 +196,15 @@ impl ActiveCoordinator {
     fn follow(&mut self, id: &TransactionalId, now: Duration) {
         let state = self.coordinator.state.transactions.lock();
         let record = state.get(id);
-        if self.tracker.follow(id, record, now)
+        let needs_markers = self.tracker.follow(id, record, now);
+
+        if needs_markers
             && let Some(record) = record
             && let Some(marker) = record.marker(self.epoch)
         {
             let participants = record.participants().iter().copied().collect();
-            let (transactions, id) = (self.transactions.clone(), id.clone());
+            let transactions = Arc::clone(&self.transactions);
+            let id = id.clone();
             let replica = Arc::clone(&self.coordinator.replica);
             self.markers.push(Box::pin(async move {
                 markers::write_all(&transactions, &replica, marker, participants).await;
@@ -198,19 +216,24 @@ impl ActiveCoordinator {
     /// Queues a request for the next entry, unless the request must wait for markers.
     fn admit(&mut self, request: TransactionRequest) {
         self.follow(&request.id, self.now());
+
         let state = self.coordinator.state.transactions.lock();
         let record = state.get(&request.id);
         let is_delayed = record.is_some_and(|record| record.delays(&request.action));
         drop(state);
-        match is_delayed && self.tracker.completion(&request.id).is_none() {
-            true => self.waiting.push(request),
-            false => self.queued.push_back(request),
+
+        if is_delayed && self.tracker.completion(&request.id).is_none() {
+            self.waiting.push(request);
+        } else {
+            self.queued.push_back(request);
         }
     }
 
+    /// Notes that all markers of a transaction are written, and resumes the requests that waited for them.
     fn finish_markers(&mut self, id: &TransactionalId, number: TransactionNumber) {
         let now = self.now();
         self.tracker.markers_written(id, number, now);
+
         for request in self.waiting.take(id) {
             self.admit(request);
         }
@@ -218,27 +241,15 @@ impl ActiveCoordinator {
 
     /// Proposes entries for the queued requests and for what is due, as far as the limit on entries in flight allows.
     fn propose_due(&mut self, now: Duration) {
-        while self.proposals.len() < ENTRIES_IN_FLIGHT_MAX
-            && (!self.queued.is_empty() || self.tracker.next_due().is_some_and(|due| due <= now))
-        {
+        while self.can_propose() && self.has_due_commands(now) {
             let requests = self.take_requests();
-            let mut actions = self.tracker.take_actions(now, ENTRY_COMMANDS_MAX);
-            // A request carries the completion that it depends on, because an earlier entry with it may still fail.
-            for request in &requests {
-                let completion = self.tracker.completion(&request.id);
-                let completion = completion.map(|action| (request.id.clone(), action));
-                if let Some(completion) = completion.filter(|one| !actions.contains(one)) {
-                    actions.push(completion);
-                }
-            }
-            let requested = requests.iter();
-            actions.extend(requested.map(|request| (request.id.clone(), request.action.clone())));
-            if actions.is_empty() {
+            let commands = self.take_commands(&requests, now);
+            if commands.is_empty() {
                 continue;
             }
-            let change = |(id, action)| Command::Change(id, action);
-            let commands: Vec<Command> = actions.into_iter().map(change).collect();
-            let (coordinator, epoch) = (Arc::clone(&self.coordinator), self.epoch);
+
+            let coordinator = Arc::clone(&self.coordinator);
+            let epoch = self.epoch;
             self.proposals.push(Box::pin(async move {
                 let outcomes = coordinator.propose(epoch, &commands).await;
                 ProposedEntry {
@@ -250,10 +261,41 @@ impl ActiveCoordinator {
         }
     }
 
+    fn has_due_commands(&self, now: Duration) -> bool {
+        !self.queued.is_empty() || self.tracker.next_due().is_some_and(|due| due <= now)
+    }
+
+    /// The commands of the next entry: first the coordinator's own aborts and completions, then one for each request.
+    fn take_commands(&mut self, requests: &[TransactionRequest], now: Duration) -> Vec<Command> {
+        let mut actions = self.tracker.take_actions(now, ENTRY_COMMANDS_MAX);
+
+        // A request carries the completion that it depends on, because an earlier entry with it may still fail.
+        for request in requests {
+            if let Some(action) = self.tracker.completion(&request.id) {
+                let completion = (request.id.clone(), action);
+                if !actions.contains(&completion) {
+                    actions.push(completion);
+                }
+            }
+        }
+
+        let requested = requests
+            .iter()
+            .map(|request| (request.id.clone(), request.action.clone()));
+        actions.extend(requested);
+
+        actions
+            .into_iter()
+            .map(|(id, action)| Command::Change(id, action))
+            .collect()
+    }
+
     /// Takes the requests for one entry from the queue. It drops those whose caller has given up, so that the retries
     /// of a producer during an outage do not use up its epochs.
     fn take_requests(&mut self) -> Vec<TransactionRequest> {
-        let (mut requests, mut participant_count) = (Vec::new(), 0);
+        let mut requests = Vec::new();
+        let mut participant_count = 0;
+
         while requests.len() < ENTRY_COMMANDS_MAX
             && participant_count < ENTRY_PARTICIPANTS_MAX
             && let Some(request) = self.queued.pop_front()
@@ -265,9 +307,11 @@ impl ActiveCoordinator {
                 requests.push(request);
             }
         }
+
         requests
     }
 
+    /// Acts on the state that an entry has left, and responds to its requests.
     fn finish_entry(&mut self, entry: ProposedEntry) {
         let now = self.now();
         for command in &entry.commands {
@@ -275,6 +319,7 @@ impl ActiveCoordinator {
                 self.follow(id, now);
             }
         }
+
         let outcomes = match entry.outcomes {
             Ok(outcomes) => outcomes,
             Err(failure) => {
@@ -284,15 +329,19 @@ impl ActiveCoordinator {
                 return;
             }
         };
-        let others = entry.commands.len() - entry.requests.len();
-        log_aborts(&entry.commands, &outcomes, others);
-        let outcomes = outcomes.into_iter().skip(others);
+
+        let own_count = entry.commands.len() - entry.requests.len();
+        log_aborts(&entry.commands, &outcomes, own_count);
+
+        let outcomes = outcomes.into_iter().skip(own_count);
         for (request, outcome) in entry.requests.into_iter().zip(outcomes) {
             match outcome {
+                // The request must be repeated once the markers of the previous transaction are written.
                 Ok(Effect::Aborting) | Err(TransactionError::Concurrent) => {
-                    match now < request.waits_until {
-                        true => self.admit(request),
-                        false => waiting_requests::refuse(request),
+                    if now < request.waits_until {
+                        self.admit(request);
+                    } else {
+                        waiting_requests::refuse(request);
                     }
                 }
                 outcome => request.answer(outcome.map_err(Error::from)),

@@ -19,6 +19,7 @@ pub(crate) async fn run(transactions: Arc<Transactions>) {
     let mut timer = core.expiry_timer();
     loop {
         let _moment = timer.tick().await;
+
         for coordinator in transactions.coordinators.all() {
             expire_ids(core, &coordinator).await;
         }
@@ -32,12 +33,21 @@ async fn expire_ids(core: &Core, coordinator: &TransactionCoordinator) {
     let Ok(epoch) = coordinator.replica.serving_epoch() else {
         return;
     };
+
     let idle_ms =
         u64::try_from(core.config.transactional_id_expiry.as_millis()).unwrap_or(u64::MAX);
-    let (transactions, now_ms) = (&coordinator.state.transactions, core.clock.wall_ms());
-    let is_due = transactions.lock().is_expiry_due(now_ms, idle_ms);
+    let now_ms = core.clock.wall_ms();
+    let is_due = coordinator
+        .state
+        .transactions
+        .lock()
+        .is_expiry_due(now_ms, idle_ms);
+    if !is_due {
+        return;
+    }
+
     let commands = [Command::Expire { idle_ms }];
-    if is_due && let Err(failure) = coordinator.propose(epoch, &commands).await {
+    if let Err(failure) = coordinator.propose(epoch, &commands).await {
         tracing::debug!(index = coordinator.replica.index, %failure, "failed to expire transactional ids");
     }
 }
@@ -46,10 +56,15 @@ async fn expire_producers(core: &Core, coordinator: &Coordinator) {
     let Ok(epoch) = coordinator.replica.serving_epoch() else {
         return;
     };
+
     let now_ms = core.clock.wall_ms();
     let is_due = coordinator.state.lock().is_producer_expiry_due(now_ms);
+    if !is_due {
+        return;
+    }
+
     let command = offsets::Command::ExpireProducers;
-    if is_due && let Err(failure) = coordinator.command(epoch, &command).await {
+    if let Err(failure) = coordinator.command(epoch, &command).await {
         tracing::debug!(index = coordinator.replica.index, %failure, "failed to expire transactional producers");
     }
 }

@@ -14,15 +14,27 @@ const OPEN_FOR_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// `held_back` lists the partitions that `node` leads, oldest transaction first.
 pub(crate) fn check(node: NodeId, held_back: &[HeldBack]) -> Option<FindingReport> {
-    let (mut partitions, mut unstable_offsets) = (Names::default(), 0);
-    for one in held_back.iter().filter(|one| one.open_for >= OPEN_FOR_MAX) {
-        let name = &one.partition;
-        partitions.add(|| format!("{}-{}", name.topic, name.partition));
-        unstable_offsets += one.unstable_offsets;
+    let mut partitions = Names::default();
+    let mut unstable_offsets = 0;
+    for held in held_back {
+        if held.open_for >= OPEN_FOR_MAX {
+            let name = &held.partition;
+            partitions.add(|| format!("{}-{}", name.topic, name.partition));
+            unstable_offsets += held.unstable_offsets;
+        }
     }
-    let open_for_ms = u64::try_from(held_back.first()?.open_for.as_millis()).unwrap_or(u64::MAX);
-    (!partitions.is_empty())
-        .then(|| long_transaction(node, &partitions, open_for_ms, unstable_offsets))
+    if partitions.is_empty() {
+        return None;
+    }
+
+    let oldest = held_back.first()?;
+    let open_for_ms = u64::try_from(oldest.open_for.as_millis()).unwrap_or(u64::MAX);
+    Some(long_transaction(
+        node,
+        &partitions,
+        open_for_ms,
+        unstable_offsets,
+    ))
 }
 
 fn long_transaction(
@@ -39,7 +51,8 @@ fn long_transaction(
         ),
         "restart its producer, abort it or wait for its timeout; to find its transactional id",
     )
-    .command("floe transaction list").warning("long_transaction", Some(node))
+    .command("floe transaction list")
+    .warning("long_transaction", Some(node))
 }
 
 #[cfg(test)]

@@ -57,6 +57,7 @@ impl TransactionCoordinator {
         waits_until: Duration,
     ) -> Result<Effect, Error> {
         let _reserved = self.admit(&id, &action)?;
+
         let (reply, response) = oneshot::channel();
         let request = TransactionRequest {
             id,
@@ -70,6 +71,7 @@ impl TransactionCoordinator {
                 TrySendError::Full(_) => Error::Busy,
                 TrySendError::Closed(_) => Error::NotCoordinator(None),
             })?;
+
         match self.replica.in_time(response).await {
             Ok(Ok(result)) => result,
             // The leadership has ended. The action may still be applied, and the next coordinator answers the retry.
@@ -81,11 +83,10 @@ impl TransactionCoordinator {
     /// Reserves the memory for the transactional id or the participants that an action would add.
     fn admit(&self, id: &TransactionalId, action: &Action) -> Result<Reservation<'_>, Error> {
         let state = self.state.transactions.lock();
-        let (used, growth) = (
-            state.size_bytes() as u64,
-            state.growth_bytes(id, action) as u64,
-        );
+        let used = state.size_bytes() as u64;
+        let growth = state.growth_bytes(id, action) as u64;
         let temporary = state.participants_bytes() as u64;
+
         match action {
             Action::Add { .. } | Action::Extend { .. } => {
                 self.budget.reserve_temporary(used, temporary, growth)
@@ -105,6 +106,7 @@ impl TransactionCoordinator {
             ProposeError::NotLeader { .. } => Error::NotCoordinator(None),
             other => Error::from(other),
         })?;
+
         floe_transaction::decode_outcomes(&outcomes).map_err(|error| {
             tracing::error!(%error, "unreadable outcome of a transaction command");
             Error::Timeout
@@ -124,7 +126,8 @@ impl Transactions {
         &self,
         id: &TransactionalId,
     ) -> Result<Arc<TransactionCoordinator>, Error> {
-        Ok(self.coordinator_at(transaction_partition_of(id))?.0)
+        let (coordinator, _) = self.coordinator_at(transaction_partition_of(id))?;
+        Ok(coordinator)
     }
 
     /// The coordinator of an offsets partition and its epoch, if this node leads the partition.
@@ -136,6 +139,7 @@ impl Transactions {
         if coordinator.replica.is_taking_over() {
             return Err(Error::CoordinatorLoading);
         }
+
         let epoch = coordinator.replica.serving_epoch()?;
         Ok((coordinator, epoch))
     }

@@ -6,6 +6,7 @@ use floe_model::TopicPartition;
 use floe_model::ordering::OrderBy as _;
 
 use crate::core::Core;
+use crate::partition::PartitionTransactions;
 
 /// A partition whose last stable offset is below its high watermark.
 pub(crate) struct HeldBack {
@@ -15,25 +16,37 @@ pub(crate) struct HeldBack {
     pub(crate) unstable_offsets: i64,
 }
 
+impl HeldBack {
+    /// Returns `None` unless the replica leads and has an open transaction.
+    fn of(replica: PartitionTransactions, now_ms: i64) -> Option<Self> {
+        if !replica.is_leader {
+            return None;
+        }
+
+        let opened_at_ms = replica.open.iter().map(|open| open.opened_at_ms).min()?;
+        let open_for_ms = u64::try_from(now_ms.saturating_sub(opened_at_ms)).unwrap_or(0);
+
+        Some(Self {
+            partition: TopicPartition {
+                topic: replica.topic,
+                partition: replica.key.partition,
+            },
+            open_for: Duration::from_millis(open_for_ms),
+            unstable_offsets: replica.high_watermark.0 - replica.last_stable_offset.0,
+        })
+    }
+}
+
 /// The partitions with an open transaction that this node leads, oldest transaction first.
 pub(crate) fn of_local_leaders(core: &Core) -> Vec<HeldBack> {
     let now_ms = core.clock.wall_ms();
     let partitions = core.partitions.all();
-    let transactional = partitions.iter().filter(|one| one.has_transactions());
-    let held_back = transactional.filter_map(|partition| {
-        let found = partition.transactions();
-        let opened_at_ms = found.open.iter().map(|one| one.opened_at_ms).min()?;
-        let open_for_ms = u64::try_from(now_ms.saturating_sub(opened_at_ms)).unwrap_or(0);
-        found.is_leader.then(|| HeldBack {
-            partition: TopicPartition {
-                topic: found.topic.clone(),
-                partition: found.key.partition,
-            },
-            open_for: Duration::from_millis(open_for_ms),
-            unstable_offsets: found.high_watermark.0 - found.last_stable_offset.0,
-        })
-    });
-    let mut held_back: Vec<_> = held_back.collect();
-    held_back.order_by_key(|one| std::cmp::Reverse(one.open_for));
+
+    let mut held_back: Vec<_> = partitions
+        .iter()
+        .filter(|partition| partition.has_transactions())
+        .filter_map(|partition| HeldBack::of(partition.transactions(), now_ms))
+        .collect();
+    held_back.order_by_key(|held| std::cmp::Reverse(held.open_for));
     held_back
 }

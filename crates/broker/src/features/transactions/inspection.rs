@@ -42,6 +42,7 @@ impl Transactions {
         self.core.check_serving()?;
         let coordinator = self.coordinator_for(id)?;
         coordinator.replica.read_index().await?;
+
         let state = coordinator.state.transactions.lock();
         Ok(state.get(id).map(|record| info(&self.core, id, record)))
     }
@@ -56,26 +57,41 @@ impl Transactions {
         keep: impl Fn(&TransactionInfo) -> bool + Send,
     ) -> Result<Vec<TransactionInfo>, Error> {
         let coordinators = self.confirmed_coordinators().await?;
+        self.check_all_have_leaders(&coordinators)?;
+
+        let mut listed = Vec::new();
+        for coordinator in coordinators {
+            let state = coordinator.state.transactions.lock();
+            for (id, record) in state.records(None) {
+                let transaction = info(&self.core, id, record);
+                if keep(&transaction) {
+                    listed.push(transaction);
+                }
+            }
+        }
+
+        listed.order_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+        Ok(listed)
+    }
+
+    /// Checks that each offsets partition is served by one of this node's `coordinators`, or has a leader elsewhere.
+    fn check_all_have_leaders(
+        &self,
+        coordinators: &[Arc<TransactionCoordinator>],
+    ) -> Result<(), Error> {
         let metadata = self.core.metadata.state();
         for partition in metadata.offsets_partitions() {
             let set = &partition.replica_set;
             let is_served_here = coordinators
                 .iter()
-                .any(|one| one.replica.raft.id() == set.raft_group);
+                .any(|coordinator| coordinator.replica.raft.id() == set.raft_group);
+
             let leader = self.core.live_leader(set);
             if !is_served_here && leader.is_none_or(|leader| leader == self.core.config.node_id) {
                 return Err(Error::CoordinatorLoading);
             }
         }
-        let mut listed = Vec::new();
-        for coordinator in coordinators {
-            let state = coordinator.state.transactions.lock();
-            let infos = state.records(None);
-            let infos = infos.map(|(id, record)| info(&self.core, id, record));
-            listed.extend(infos.filter(|one| keep(one)));
-        }
-        listed.order_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
-        Ok(listed)
+        Ok(())
     }
 
     /// One page of the transactional ids that this node coordinates, for Floe's own protocol.
@@ -88,27 +104,39 @@ impl Transactions {
     ) -> Result<TransactionsPage, Error> {
         let after = request.after.map(TransactionalId::new).transpose();
         let after = after.map_err(|error| Error::invalid_request(error.to_string()))?;
+
         let mut transactions = Vec::new();
         for coordinator in self.confirmed_coordinators().await? {
             let state = coordinator.state.transactions.lock();
-            let records = state.records(after.as_ref());
-            let records =
-                records.filter(|(_, record)| request.includes_idle || record.is_unfinished());
-            let records = records.take(PAGE_IDS_MAX + 1);
+            // One id more than a page shows whether another page follows.
+            let records = state
+                .records(after.as_ref())
+                .filter(|(_, record)| request.includes_idle || record.is_unfinished())
+                .take(PAGE_IDS_MAX + 1);
             transactions.extend(records.map(|(id, record)| info(&self.core, id, record)));
         }
+
         Ok(first_page(transactions))
     }
 
     /// A summary of the transactional ids that this node coordinates. It is read from memory without waiting.
     pub(crate) fn transaction_stats(&self) -> TransactionStats {
-        stats(self)
+        let mut stats = TransactionStats::default();
+        for coordinator in self.coordinators.active() {
+            let state = coordinator.state.transactions.lock();
+            stats.ids += state.len();
+            for (id, record) in state.unfinished() {
+                stats.unfinished.push(info(&self.core, id, record));
+            }
+        }
+        stats
     }
 
     /// Counts what the running offsets replicas on this node hold, including followers: the unfinished transactions,
     /// and the transactions that have staged offsets. Tests and the simulator use it to detect hanging transactions.
     pub(crate) fn transaction_backlog(&self) -> (usize, usize) {
-        let (mut unfinished, mut staging) = (0, 0);
+        let mut unfinished = 0;
+        let mut staging = 0;
         for coordinator in self.coordinators.all() {
             if coordinator.replica.raft.role().state != RoleState::Stopped {
                 let state = &coordinator.state;
@@ -122,6 +150,7 @@ impl Transactions {
     /// The active coordinators of this node, once their state includes everything that was committed before the call.
     async fn confirmed_coordinators(&self) -> Result<Vec<Arc<TransactionCoordinator>>, Error> {
         self.core.check_serving()?;
+
         let mut confirmed = Vec::new();
         for coordinator in self.coordinators.all() {
             if coordinator.replica.is_taking_over() {
@@ -137,26 +166,17 @@ impl Transactions {
     }
 }
 
-/// See `transaction_stats`.
-pub(crate) fn stats(transactions: &Transactions) -> TransactionStats {
-    let mut stats = TransactionStats::default();
-    for coordinator in transactions.coordinators.active() {
-        let state = coordinator.state.transactions.lock();
-        stats.ids += state.len();
-        let unfinished = state.unfinished();
-        let unfinished = unfinished.map(|(id, record)| info(&transactions.core, id, record));
-        stats.unfinished.extend(unfinished);
-    }
-    stats
-}
-
+/// Sorts the transactions by id, and keeps as many as fit into one page.
 fn first_page(mut transactions: Vec<TransactionInfo>) -> TransactionsPage {
     transactions.order_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
-    let (mut count, mut partitions) = (0, 0);
+
+    let mut count = 0;
+    let mut partitions = 0;
     while count < transactions.len().min(PAGE_IDS_MAX) && partitions < PAGE_PARTITIONS_MAX {
         partitions += transactions[count].partitions.len();
         count += 1;
     }
+
     let has_more = count < transactions.len();
     transactions.truncate(count);
     TransactionsPage {
@@ -165,6 +185,7 @@ fn first_page(mut transactions: Vec<TransactionInfo>) -> TransactionsPage {
     }
 }
 
+/// Describes the record of a transactional id for a client.
 fn info(core: &Core, id: &TransactionalId, record: &Record) -> TransactionInfo {
     let mut partitions = Vec::new();
     let mut has_offsets = false;
@@ -174,9 +195,11 @@ fn info(core: &Core, id: &TransactionalId, record: &Record) -> TransactionInfo {
             Participant::Offsets(_) => has_offsets = true,
         }
     }
+
     let age_ms = |began_at_ms: i64| {
         u64::try_from(core.clock.wall_ms().saturating_sub(began_at_ms)).unwrap_or(0)
     };
+
     TransactionInfo {
         transactional_id: id.as_str().to_owned(),
         phase: match record.phase() {

@@ -1,4 +1,4 @@
-//! Aborts a transaction at its commit if a repair may have taken some of its records in a partition (ADR 62).
+//! Aborts a transaction at its commit if a repair may have taken some of its records in a partition (ADR 120).
 //!
 //! The coordinator asks a partition only if the transaction may be older than that partition's history, or if the
 //! partition has no leader, because only an election reveals a repair. The question is a marker with the number 0,
@@ -16,6 +16,7 @@ use floe_metadata::ReplicaSet;
 use floe_model::{
     LeaderEpoch, NodeId, Participant, ProducerId, ProducerIdentity, TopicIdPartition,
     TransactionError, TransactionMarker, TransactionNumber, TransactionOutcome, TransactionalId,
+    timeouts,
 };
 use floe_raft::survivor::history_of;
 use floe_rpc::{TransactionCall, TransactionReply};
@@ -31,6 +32,7 @@ use crate::error::Error;
 pub(super) const QUESTION: TransactionNumber = TransactionNumber(0);
 /// How long one attempt to commit waits for the answers. An attempt of the native client takes two seconds.
 const ANSWER_WAIT: Duration = Duration::from_millis(1500);
+const _: () = assert!(ANSWER_WAIT.as_millis() < timeouts::CLIENT_ATTEMPT.as_millis());
 /// The pause between two attempts to ask a partition.
 const RETRY: Duration = Duration::from_millis(20);
 /// For this long after a node's last report, a coordinator assumes that the node has not been repaired.
@@ -62,6 +64,7 @@ pub(super) async fn prepare(
         // A transaction that begins with this action then does not count as older.
         note_repaired(core, coordinator, &partitions_of(participants))?;
     }
+
     let &Action::End {
         producer,
         outcome: TransactionOutcome::Commit,
@@ -70,49 +73,68 @@ pub(super) async fn prepare(
     else {
         return Ok(());
     };
-    let Some(OpenTransaction {
-        number,
-        began_at_ms,
-        keys,
-    }) = open_transaction(coordinator, id, producer)
-    else {
+    let Some(open) = open_transaction(coordinator, id, producer) else {
         return Ok(());
     };
-    // The claims are read before the histories, so that an election cannot end unnoticed in between.
-    let is_unknown = |set: &ReplicaSet| {
-        core.claimant(set.raft_group).is_none() && must_answer(core, set, began_at_ms)
+    if !has_lost_records(transactions, coordinator, producer, &open).await? {
+        return Ok(());
+    }
+
+    let abort = Action::Abort {
+        number: open.number,
     };
-    let unknown: Vec<_> = keys
-        .iter()
-        .map(|key| has_replicas(core, *key, is_unknown))
-        .collect();
-    let mut repaired = note_repaired(core, coordinator, &keys)?;
-    if !coordinator
-        .repairs
-        .lock()
-        .older
-        .contains(&(producer.producer_id, number))
-    {
-        repaired.clear();
-    }
-    let mut questions = Vec::new();
-    for (key, is_unknown) in keys.into_iter().zip(unknown) {
-        let is_repaired = repaired.contains(&key);
-        if is_repaired || is_unknown {
-            let is_needed =
-                move |set: &ReplicaSet| is_repaired || must_answer(core, set, began_at_ms);
-            questions.push(has_lost(transactions, key, producer, is_needed));
-        }
-    }
-    let answers = join_all(questions).await;
-    if !answers.contains(&Ok(true)) {
-        return answers.into_iter().try_for_each(|answer| answer.map(drop));
-    }
-    let aborted = coordinator.submit(id.clone(), Action::Abort { number }, core.env.clock.now());
-    if aborted.await? == Effect::Changed {
+    let effect = coordinator
+        .submit(id.clone(), abort, core.env.clock.now())
+        .await?;
+    if effect == Effect::Changed {
         tracing::warn!(transactional_id = ?id.as_str(), "refused a commit, because a repair has discarded a part of the transaction");
     }
     Ok(())
+}
+
+/// Asks the partitions that may have been repaired since the transaction began whether they have lost a part of it.
+async fn has_lost_records(
+    transactions: &Transactions,
+    coordinator: &TransactionCoordinator,
+    producer: ProducerIdentity,
+    open: &OpenTransaction,
+) -> Result<bool, Error> {
+    let core = &transactions.core;
+    let began_at_ms = open.began_at_ms;
+
+    // The claims are read before the histories, so that an election cannot end unnoticed in between.
+    let awaits_election = |set: &ReplicaSet| {
+        core.claimant(set.raft_group).is_none() && must_answer(core, set, began_at_ms)
+    };
+    let leaderless: Vec<bool> = open
+        .keys
+        .iter()
+        .map(|key| has_replicas(core, *key, awaits_election))
+        .collect();
+
+    let repaired = note_repaired(core, coordinator, &open.keys)?;
+    let transaction = (producer.producer_id, open.number);
+    let may_predate_repair = coordinator.repairs.lock().older.contains(&transaction);
+
+    let mut questions = Vec::new();
+    for (&key, is_leaderless) in open.keys.iter().zip(leaderless) {
+        let is_repaired = may_predate_repair && repaired.contains(&key);
+        if is_repaired || is_leaderless {
+            let is_needed =
+                move |set: &ReplicaSet| is_repaired || must_answer(core, set, began_at_ms);
+            questions.push(ask_partition(transactions, key, producer, is_needed));
+        }
+    }
+
+    // One reported loss decides, even if other partitions have not answered.
+    let answers = join_all(questions).await;
+    if answers.contains(&Ok(true)) {
+        return Ok(true);
+    }
+    for answer in answers {
+        answer?;
+    }
+    Ok(false)
 }
 
 /// Serves the question on the leader of a partition.
@@ -125,23 +147,26 @@ pub(super) async fn answer_here(
     if partition.history(epoch) == 0 {
         return Ok(());
     }
+
     let (partition, _) = core.led_for_certain(key, Some(epoch)).await?;
-    match partition
+    let can_commit = partition
         .can_commit(question.producer_id, question.producer_epoch)
-        .await?
-    {
-        true => Ok(()),
-        false => Err(TransactionError::InvalidState.into()),
+        .await?;
+    if !can_commit {
+        return Err(TransactionError::InvalidState.into());
     }
+    Ok(())
 }
 
 fn partitions_of<'a>(
     participants: impl IntoIterator<Item = &'a Participant>,
 ) -> Vec<TopicIdPartition> {
-    let keys = participants.into_iter().filter_map(|one| match one {
-        Participant::Partition(key) => Some(*key),
-        Participant::Offsets(_) => None,
-    });
+    let keys = participants
+        .into_iter()
+        .filter_map(|participant| match participant {
+            Participant::Partition(key) => Some(*key),
+            Participant::Offsets(_) => None,
+        });
     keys.collect()
 }
 
@@ -158,10 +183,13 @@ fn open_transaction(
 ) -> Option<OpenTransaction> {
     let state = coordinator.state.transactions.lock();
     let record = state.get(id)?;
-    let began_at_ms = record.began_at_ms()?;
-    (record.phase() == Phase::Ongoing && record.producer() == producer).then(|| OpenTransaction {
+    if record.phase() != Phase::Ongoing || record.producer() != producer {
+        return None;
+    }
+
+    Some(OpenTransaction {
         number: record.number(),
-        began_at_ms,
+        began_at_ms: record.began_at_ms()?,
         keys: partitions_of(record.participants()),
     })
 }
@@ -173,32 +201,40 @@ fn note_repaired(
     keys: &[TopicIdPartition],
 ) -> Result<BTreeSet<TopicIdPartition>, Error> {
     let state = core.metadata.state();
-    let history = |key: &TopicIdPartition| {
-        let (_, epoch) = core.newest_leader(&state.partition(key)?.replica_set);
+    let mut histories = Vec::new();
+    for key in keys {
+        let Some(partition) = state.partition(key) else {
+            continue;
+        };
+        let (_, epoch) = core.newest_leader(&partition.replica_set);
         let history = history_of(epoch.term());
-        (history > history_of(state.base_term(&key.topic_id))).then_some((*key, history))
-    };
-    let histories: Vec<_> = keys.iter().filter_map(history).collect();
+        if history > history_of(state.base_term(&key.topic_id)) {
+            histories.push((*key, history));
+        }
+    }
     if histories.is_empty() {
         return Ok(BTreeSet::new());
     }
+
     let mut known = coordinator.repairs.lock();
     let epoch = coordinator.replica.serving_epoch()?;
     if known.epoch != epoch || known.histories.len() > HISTORIES_MAX {
         known.epoch = epoch;
         known.histories.clear();
     }
+
     let mut has_changed = false;
     for &(key, history) in &histories {
         has_changed |= known.histories.insert(key, history) != Some(history);
     }
     if has_changed {
         let records = coordinator.state.transactions.lock();
-        let unfinished = records.unfinished();
-        known.older = unfinished
-            .map(|(_, one)| (one.producer().producer_id, one.number()))
+        known.older = records
+            .unfinished()
+            .map(|(_, record)| (record.producer().producer_id, record.number()))
             .collect();
     }
+
     Ok(histories.into_iter().map(|(key, _)| key).collect())
 }
 
@@ -207,10 +243,11 @@ fn note_repaired(
 fn must_answer(core: &Core, set: &ReplicaSet, began_at_ms: i64) -> bool {
     let age_ms = core.clock.wall_ms().saturating_sub(began_at_ms);
     let age = Duration::from_millis(u64::try_from(age_ms).unwrap_or(0));
+
     has_running_majority(core, set)
         || set
             .kept()
-            .any(|one| may_be_repaired(core, one.node_id, age))
+            .any(|replica| may_be_repaired(core, replica.node_id, age))
 }
 
 /// Whether a node may have finished a repair that began within the last `period`.
@@ -221,14 +258,19 @@ fn may_be_repaired(core: &Core, node: NodeId, period: Duration) -> bool {
         Some(heard) if now.saturating_sub(heard.heard_at) <= REPORT_LEASE => heard.since_start(now),
         Some(_) | None => return true,
     };
+
+    // A repair runs while the node is down, so it must fit between the period's beginning and the node's start.
     since_start + REPORT_LEASE < period
 }
 
 fn has_running_majority(core: &Core, set: &ReplicaSet) -> bool {
-    let running = set.kept().filter(|one| core.is_running(one.node_id));
+    let running = set
+        .kept()
+        .filter(|replica| core.is_running(replica.node_id));
     2 * running.count() > set.kept().count()
 }
 
+/// Whether the partition exists and its replicas meet `condition`.
 fn has_replicas(
     core: &Core,
     key: TopicIdPartition,
@@ -237,12 +279,12 @@ fn has_replicas(
     let state = core.metadata.state();
     state
         .partition(&key)
-        .is_some_and(|one| condition(&one.replica_set))
+        .is_some_and(|partition| condition(&partition.replica_set))
 }
 
 /// Whether a partition says that it cannot commit the producer's transaction. If an answer is needed but
 /// missing, the error makes the producer retry.
-async fn has_lost(
+async fn ask_partition(
     transactions: &Transactions,
     key: TopicIdPartition,
     producer: ProducerIdentity,
@@ -255,6 +297,7 @@ async fn has_lost(
         outcome: TransactionOutcome::Abort,
         coordinator_epoch: LeaderEpoch(-1),
     };
+
     let asking = async {
         loop {
             let call = TransactionCall::WriteMarker(Participant::Partition(key), question);
@@ -266,6 +309,7 @@ async fn has_lost(
             tokio::time::sleep(RETRY).await;
         }
     };
+
     let core = &transactions.core;
     match tokio::time::timeout(ANSWER_WAIT, asking).await {
         Ok(is_lost) => Ok(is_lost),

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use floe_group::offsets;
-use floe_model::{Participant, TopicIdPartition, TransactionMarker};
+use floe_model::{Backoff, Participant, TopicIdPartition, TransactionMarker};
 use floe_rpc::{TransactionCall, TransactionReply};
 use futures::future::join_all;
 
@@ -31,10 +31,10 @@ pub(super) async fn write_all(
     participants: Vec<Participant>,
 ) {
     let mut pending = attempt(transactions, marker, &participants).await;
-    let mut pause = RETRY_MIN;
+
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     while !pending.is_empty() {
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(RETRY_MAX);
+        tokio::time::sleep(backoff.next_delay()).await;
         if replica.read_index().await.is_ok() {
             pending = attempt(transactions, marker, &pending).await;
         }
@@ -54,8 +54,12 @@ async fn attempt(
             sends.push(send(transactions, participant, marker));
         }
         let are_done = join_all(sends).await;
-        let results = chunk.iter().zip(are_done);
-        pending.extend(results.filter_map(|(&one, is_done)| (!is_done).then_some(one)));
+
+        for (&participant, is_done) in chunk.iter().zip(are_done) {
+            if !is_done {
+                pending.push(participant);
+            }
+        }
     }
     pending
 }
@@ -71,6 +75,7 @@ async fn send(
     {
         return is_deleted(transactions, key).await;
     }
+
     let call = TransactionCall::WriteMarker(participant, marker);
     peers::call(transactions, call).await == TransactionReply::Written
 }
@@ -91,6 +96,7 @@ pub(super) async fn write_here(
         Participant::Partition(key) => return transactions.write_marker(key, marker).await,
         Participant::Offsets(index) => index,
     };
+
     let (coordinator, epoch) = transactions.groups.coordinator_at(index)?;
     let command = offsets::Command::EndTransaction {
         producer_id: marker.producer_id,

@@ -34,7 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::State;
-use floe_model::{Level, TransactionError};
+use floe_model::{Level, TransactionError, timeouts};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -52,6 +52,7 @@ use crate::report::gauges::Scrape;
 /// How long a request waits for a new cluster to raise its level. The native client must get the refusal before its
 /// attempt times out, which takes two seconds.
 const NEW_CLUSTER_WAIT: Duration = Duration::from_millis(1500);
+const _: () = assert!(NEW_CLUSTER_WAIT.as_millis() < timeouts::CLIENT_ATTEMPT.as_millis());
 
 /// The transaction coordinators of this node, and its calls to those of other nodes.
 pub(crate) struct Transactions {
@@ -135,6 +136,7 @@ impl Transactions {
         if self.supports_transactions() {
             return Ok(());
         }
+
         let config = &self.core.config;
         if config.level_newest >= Level::TRANSACTIONS && !config.is_upgrade_manual {
             // Only confirmed metadata shows reliably when the cluster was formed.
@@ -142,9 +144,11 @@ impl Transactions {
             let raised = self.core.await_level(Level::TRANSACTIONS);
             drop(tokio::time::timeout(NEW_CLUSTER_WAIT, raised).await);
         }
-        match self.core.confirmed_metadata().await?.level() >= Level::TRANSACTIONS {
-            true => Ok(()),
-            false => Err(TransactionError::Unsupported.into()),
+
+        let level = self.core.confirmed_metadata().await?.level();
+        if level < Level::TRANSACTIONS {
+            return Err(TransactionError::Unsupported.into());
         }
+        Ok(())
     }
 }

@@ -21,6 +21,7 @@ impl Transactions {
     ) -> Result<(), Error> {
         self.core.check_serving()?;
         let partition = self.core.resolve(key).await?;
+
         let now_ms = self.core.clock.wall_ms();
         partition.write_marker(marker, now_ms).await
     }
@@ -41,6 +42,7 @@ impl Transactions {
     ) -> Result<bool, Error> {
         self.core.check_serving()?;
         let (partition, _) = self.core.led_for_certain(key, None).await?;
+
         let now_ms = self.core.clock.wall_ms();
         partition
             .force_abort(producer_id, first_offset, now_ms)
@@ -50,7 +52,9 @@ impl Transactions {
     /// The replicas on this node that have an open transaction or keep an aborted one.
     pub(crate) fn partition_transactions(&self) -> Vec<PartitionTransactions> {
         let partitions = self.core.partitions.all();
-        let affected = partitions.iter().filter(|one| one.has_transactions());
+        let affected = partitions
+            .iter()
+            .filter(|partition| partition.has_transactions());
         affected.map(|partition| partition.transactions()).collect()
     }
 

@@ -27,6 +27,7 @@ use crate::error::Error;
 const SERVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the sender waits for the response to a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(2500);
+const _: () = assert!(SERVE_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// How many requests with one kind of call are in flight to one node.
 const REQUESTS_IN_FLIGHT_MAX: usize = 8;
 /// How many calls share a request. Even with the longest transactional ids, they fit into a control frame.
@@ -51,6 +52,7 @@ pub(super) async fn call(transactions: &Transactions, call: TransactionCall) -> 
     if let Some(leader) = reachable_leader(transactions, &call) {
         return call_leader(transactions, leader, call).await;
     }
+
     let Some(relay) = random_relay(&transactions.core) else {
         return TransactionReply::Unavailable;
     };
@@ -62,6 +64,7 @@ async fn relay(transactions: &Transactions, call: TransactionCall) -> Transactio
     let Some(leader) = reachable_leader(transactions, &call) else {
         return TransactionReply::Unavailable;
     };
+
     let timeout = SERVE_TIMEOUT + transactions.core.controller.disk_patience();
     let replied = tokio::time::timeout(timeout, call_leader(transactions, leader, call)).await;
     replied.unwrap_or(TransactionReply::Unavailable)
@@ -82,8 +85,10 @@ fn reachable_leader(transactions: &Transactions, call: &TransactionCall) -> Opti
             state.partition(key)?.replica_set.raft_group
         }
     };
-    let (leader, _) = transactions.core.leader_of(&state, group)?;
-    (leader == core.config.node_id || core.raft.reaches(leader)).then_some(leader)
+
+    let (leader, _) = core.leader_of(&state, group)?;
+    let is_reachable = leader == core.config.node_id || core.raft.reaches(leader);
+    is_reachable.then_some(leader)
 }
 
 /// A reachable peer. The choice is random, so that a repeated call eventually finds one that reaches the leader.
@@ -91,6 +96,7 @@ fn random_relay(core: &Core) -> Option<NodeId> {
     let state = core.metadata.state();
     let nodes = state.nodes().map(|node| node.registration.node_id);
     let peers: Vec<NodeId> = nodes.filter(|&node| core.raft.reaches(node)).collect();
+
     let index = core.env.rng.below(peers.len().max(1) as u64);
     peers.get(usize::try_from(index).ok()?).copied()
 }
@@ -100,12 +106,14 @@ async fn call_leader(
     leader: NodeId,
     call: TransactionCall,
 ) -> TransactionReply {
-    match leader == transactions.core.config.node_id {
-        true => serve(transactions, call).await,
-        false => call_peer(transactions, leader, false, call).await,
+    if leader == transactions.core.config.node_id {
+        serve(transactions, call).await
+    } else {
+        call_peer(transactions, leader, false, call).await
     }
 }
 
+/// Hands a call to the task that sends requests, and waits for its reply.
 async fn call_peer(
     transactions: &Transactions,
     to: NodeId,
@@ -113,23 +121,22 @@ async fn call_peer(
     call: TransactionCall,
 ) -> TransactionReply {
     let (reply, response) = oneshot::channel();
-    let outbox = &transactions.outbox;
-    let sent = async {
-        outbox
-            .send(OutgoingCall {
-                to,
-                is_relayed,
-                call,
-                reply,
-            })
-            .await
-            .ok()?;
+    let exchange = async {
+        let outgoing = OutgoingCall {
+            to,
+            is_relayed,
+            call,
+            reply,
+        };
+        transactions.outbox.send(outgoing).await.ok()?;
         response.await.ok()
     };
+
     let timeout = 2 * REQUEST_TIMEOUT + transactions.core.controller.disk_patience();
-    let replied = tokio::time::timeout(timeout, sent).await;
-    let replied = replied.ok().flatten();
-    replied.unwrap_or(TransactionReply::Unavailable)
+    match tokio::time::timeout(timeout, exchange).await {
+        Ok(Some(reply)) => reply,
+        Ok(None) | Err(_) => TransactionReply::Unavailable,
+    }
 }
 
 /// Executes the calls of a request from another node concurrently.
@@ -140,14 +147,16 @@ pub(crate) async fn serve_all(
 ) -> Vec<TransactionReply> {
     let mut served: Vec<BoxFuture<'_, TransactionReply>> = Vec::with_capacity(calls.len());
     for call in calls {
-        served.push(match is_relayed {
-            true => Box::pin(relay(transactions, call)),
-            false => serve(transactions, call),
-        });
+        if is_relayed {
+            served.push(Box::pin(relay(transactions, call)));
+        } else {
+            served.push(serve(transactions, call));
+        }
     }
     join_all(served).await
 }
 
+/// Executes a call on this node. Any failure but a refusal, and a timeout, are reported as `Unavailable`.
 fn serve(transactions: &Transactions, call: TransactionCall) -> BoxFuture<'_, TransactionReply> {
     Box::pin(async move {
         let timeout = SERVE_TIMEOUT + transactions.core.controller.disk_patience();
@@ -164,6 +173,7 @@ async fn execute(
     call: TransactionCall,
 ) -> Result<TransactionReply, Error> {
     transactions.core.check_serving()?;
+
     match call {
         TransactionCall::Verify(asked) => {
             let number = verification::verify_here(transactions, asked).await?;
@@ -197,10 +207,40 @@ struct Route {
     carries_markers: bool,
 }
 
+impl Route {
+    fn of(outgoing: &OutgoingCall) -> Self {
+        Self {
+            to: outgoing.to,
+            is_relayed: outgoing.is_relayed,
+            carries_markers: matches!(outgoing.call, TransactionCall::WriteMarker(..)),
+        }
+    }
+}
+
 #[derive(Default)]
 struct RouteQueue {
     calls: VecDeque<OutgoingCall>,
     requests_in_flight: usize,
+}
+
+impl RouteQueue {
+    /// Queues a call. A full queue drops it, which its caller sees as `Unavailable`.
+    fn push(&mut self, call: OutgoingCall) {
+        if self.calls.len() < QUEUED_CALLS_MAX {
+            self.calls.push_back(call);
+        }
+    }
+
+    /// Takes the calls for the next request, if one may be sent now.
+    fn start_request(&mut self) -> Option<Vec<OutgoingCall>> {
+        if self.calls.is_empty() || self.requests_in_flight >= REQUESTS_IN_FLIGHT_MAX {
+            return None;
+        }
+
+        self.requests_in_flight += 1;
+        let count = self.calls.len().min(REQUEST_CALLS_MAX);
+        Some(self.calls.drain(..count).collect())
+    }
 }
 
 /// Sends this node's calls to other nodes. Runs until it is dropped.
@@ -209,6 +249,7 @@ pub(crate) async fn run(transactions: Arc<Transactions>) {
     let Some(mut outgoing) = outgoing else {
         return;
     };
+
     let mut queues: BTreeMap<Route, RouteQueue> = BTreeMap::new();
     let mut requests: FuturesUnordered<BoxFuture<'static, Route>> = FuturesUnordered::new();
     let mut received = Vec::new();
@@ -220,22 +261,13 @@ pub(crate) async fn run(transactions: Arc<Transactions>) {
                 return;
             },
         }
-        for one in received.drain(..) {
-            let route = Route {
-                to: one.to,
-                is_relayed: one.is_relayed,
-                carries_markers: matches!(one.call, TransactionCall::WriteMarker(..)),
-            };
-            let calls = &mut queues.entry(route).or_default().calls;
-            if calls.len() < QUEUED_CALLS_MAX {
-                calls.push_back(one);
-            }
+
+        for call in received.drain(..) {
+            queues.entry(Route::of(&call)).or_default().push(call);
         }
+
         for (&route, queue) in &mut queues {
-            while queue.requests_in_flight < REQUESTS_IN_FLIGHT_MAX && !queue.calls.is_empty() {
-                let count = queue.calls.len().min(REQUEST_CALLS_MAX);
-                let calls = queue.calls.drain(..count).collect();
-                queue.requests_in_flight += 1;
+            while let Some(calls) = queue.start_request() {
                 requests.push(Box::pin(send(Arc::clone(&transactions.core), route, calls)));
             }
         }
@@ -245,21 +277,22 @@ pub(crate) async fn run(transactions: Arc<Transactions>) {
 
 /// Sends one request, and passes the replies to the callers that are still waiting.
 async fn send(core: Arc<Core>, route: Route, mut outgoing: Vec<OutgoingCall>) -> Route {
-    outgoing.retain(|one| !one.reply.is_closed());
+    outgoing.retain(|queued| !queued.reply.is_closed());
     if outgoing.is_empty() {
         return route;
     }
+
     let (calls, callers): (Vec<_>, Vec<_>) = outgoing
         .into_iter()
-        .map(|one| (one.call, one.reply))
+        .map(|queued| (queued.call, queued.reply))
         .unzip();
     let request = ClusterRequest::Transactions {
         calls,
         is_relayed: route.is_relayed,
     };
     let timeout = REQUEST_TIMEOUT + core.controller.disk_patience();
-    let asked = core.raft.cluster_call(route.to, request, timeout);
-    match asked.await {
+
+    match core.raft.cluster_call(route.to, request, timeout).await {
         Ok(ClusterReply::Transactions(replies)) if replies.len() == callers.len() => {
             for (caller, reply) in callers.into_iter().zip(replies) {
                 let _is_waiting = caller.send(reply).is_ok();

@@ -20,17 +20,21 @@ impl Transactions {
     pub(crate) async fn is_committing(&self, producer_id: ProducerId) -> Option<bool> {
         // A partition does not know the transactional id. Unless a local replica does, all coordinators are asked.
         let local = self.coordinators.all();
-        let indexes = match local.iter().find(|one| look_up(one, producer_id).is_some()) {
+        let known = local
+            .iter()
+            .find(|coordinator| look_up(coordinator, producer_id).is_some());
+        let indexes = match known {
             Some(known) => known.replica.index..known.replica.index + 1,
             None => 0..OFFSETS_PARTITIONS,
         };
+
         let mut replies = FuturesUnordered::new();
         for index in indexes {
-            replies.push(peers::call(
-                self,
-                TransactionCall::IsCommitting(index, producer_id),
-            ));
+            let call = TransactionCall::IsCommitting(index, producer_id);
+            replies.push(peers::call(self, call));
         }
+
+        // The producer's own coordinator decides. Without its reply, the answer is no only if none knows the producer.
         let mut answer = Some(false);
         while let Some(reply) = replies.next().await {
             match reply {
@@ -54,20 +58,28 @@ pub(super) async fn answer_here(
 ) -> Result<TransactionReply, Error> {
     let (coordinator, _) = transactions.coordinator_at(index)?;
     coordinator.replica.read_index().await?;
+
     let unknown = TransactionReply::Refused(TransactionError::UnknownProducer);
     Ok(look_up(&coordinator, producer_id).unwrap_or(unknown))
 }
 
+/// The reply for the producer's unfinished transaction: `Verified` if it is committed, and `Concurrent` if it is open or
+/// aborted. Returns `None` if this coordinator has no such transaction.
 fn look_up(
     coordinator: &TransactionCoordinator,
     producer_id: ProducerId,
 ) -> Option<TransactionReply> {
     let state = coordinator.state.transactions.lock();
-    state
-        .unfinished()
-        .find_map(|(_, record)| match record.committed() {
-            Some((id, number)) => (id == producer_id).then_some(TransactionReply::Verified(number)),
-            None => (record.producer().producer_id == producer_id)
-                .then_some(TransactionReply::Refused(TransactionError::Concurrent)),
-        })
+    for (_, record) in state.unfinished() {
+        match record.committed() {
+            Some((id, number)) if id == producer_id => {
+                return Some(TransactionReply::Verified(number));
+            }
+            None if record.producer().producer_id == producer_id => {
+                return Some(TransactionReply::Refused(TransactionError::Concurrent));
+            }
+            Some(_) | None => {}
+        }
+    }
+    None
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::{Command, MetadataEffect};
-use floe_model::{ProducerEpoch, ProducerId};
+use floe_model::{ProducerEpoch, ProducerId, timeouts};
 use floe_rpc::ProducerIdentity;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
@@ -23,6 +23,7 @@ const BLOCK: u32 = 1000;
 /// How long to wait for the controller to reserve a block of producer ids. Floe's own client waits 2 s per node, and
 /// this timeout is shorter so that the client receives the reason for a failure.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(1500);
+const _: () = assert!(CONTROLLER_TIMEOUT.as_millis() < timeouts::CLIENT_ATTEMPT.as_millis());
 
 /// The producer ids that this node can hand out.
 pub(crate) struct ProducerIds {
@@ -44,32 +45,35 @@ impl ProducerIds {
             producer_id_prefix: 1 + core.env.rng.below((1 << 31) - 1).cast_signed(),
         })
     }
-}
 
-impl ProducerIds {
     /// Issues a new producer id, with epoch 0.
     ///
     /// # Errors
     /// The controller did not answer, or no ids are left.
     pub(crate) async fn init_producer(&self) -> Result<ProducerIdentity, Error> {
         self.core.check_serving_metadata()?;
+
         let taken = self.producer_ids.lock().next();
         let id = match taken {
             Some(id) => id,
             None => self.reserve().await?,
         };
+
         Ok(ProducerIdentity {
             producer_id: ProducerId(id ^ (self.producer_id_prefix << 32)),
             producer_epoch: ProducerEpoch(0),
         })
     }
 
-    /// On slow disks, the client may give up before the block is reserved. Its next attempt then finds it.
+    /// Reserves a block of ids and returns the first, if possible in a task that outlives the request. On slow disks, the
+    /// client may give up before the block is reserved. Its next attempt then finds it.
     async fn reserve(&self) -> Result<i64, Error> {
-        let (core, ids) = (Arc::clone(&self.core), Arc::clone(&self.producer_ids));
+        let core = Arc::clone(&self.core);
+        let ids = Arc::clone(&self.producer_ids);
         let Ok(permit) = Arc::clone(&self.detached).try_acquire_owned() else {
             return reserve_block(&core, &ids).await;
         };
+
         let (done, reserved) = oneshot::channel();
         self.core.spawn_until_stop(async move {
             let _permit = permit;
@@ -82,15 +86,17 @@ impl ProducerIds {
 /// Reserves a block of ids, returns the first one, and stores the others in `ids`.
 async fn reserve_block(core: &Core, ids: &Mutex<Range<i64>>) -> Result<i64, Error> {
     let command = Command::AllocateProducerIds { count: BLOCK };
-    let block = core
+    let effect = core
         .controller
         .propose(&command, CONTROLLER_TIMEOUT)
         .await?;
-    let MetadataEffect::ProducerIds { first, count } = block else {
+    let MetadataEffect::ProducerIds { first, count } = effect else {
         return Err(Error::Internal);
     };
+
     // Two requests may each reserve a block of ids at the same time. The second block then replaces the first, and the
     // remaining ids of the first block are never used.
-    *ids.lock() = first.0 + 1..first.0 + i64::from(count);
-    Ok(first.0)
+    let ProducerId(first) = first;
+    *ids.lock() = first + 1..first + i64::from(count);
+    Ok(first)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use floe_metadata::{offsets_partition_of, transaction_partition_of};
 use floe_model::{
     GroupName, NodeAddress, Participant, ProducerIdentity, TopicIdPartition, TransactionError,
-    TransactionOutcome, TransactionalId,
+    TransactionOutcome, TransactionalId, timeouts,
 };
 use floe_transaction::{Action, Effect, Record};
 
@@ -20,6 +20,7 @@ use crate::error::Error;
 /// How long a request waits for the markers of the previous transaction. Waiting here is faster than the back-off with
 /// which clients retry `CONCURRENT_TRANSACTIONS`.
 pub(super) const MARKERS_WAIT: Duration = Duration::from_secs(1);
+const _: () = assert!(MARKERS_WAIT.as_millis() < timeouts::CLIENT_ATTEMPT.as_millis());
 
 /// The message for every invalid transactional id. The text of `InvalidName` states the stricter rule for topics.
 pub const INVALID_TRANSACTIONAL_ID: &str =
@@ -63,11 +64,14 @@ impl Transactions {
     ) -> Result<ProducerIdentity, Error> {
         let max_ms = self.core.config.transaction_timeout_max.as_millis();
         let max_ms = u32::try_from(max_ms).unwrap_or(u32::MAX);
-        let timeout_ms = u32::try_from(timeout_ms).ok();
-        let timeout_ms = timeout_ms.filter(|timeout_ms| (1..=max_ms).contains(timeout_ms));
+        let timeout_ms = match u32::try_from(timeout_ms) {
+            Ok(timeout_ms) if (1..=max_ms).contains(&timeout_ms) => timeout_ms,
+            _ => return Err(TransactionError::InvalidTimeout { max_ms }.into()),
+        };
+
         let action = Action::Init {
             current,
-            timeout_ms: timeout_ms.ok_or(TransactionError::InvalidTimeout { max_ms })?,
+            timeout_ms,
             spare: None,
         };
         match self.change_transaction(id, action).await? {
@@ -125,6 +129,7 @@ impl Transactions {
             bumps_epoch,
             spare: None,
         };
+
         let id = producer.transactional_id;
         match self.change_transaction(id, action).await? {
             Effect::Ended(next) => Ok(next),
@@ -140,13 +145,17 @@ impl Transactions {
         self.require_transactions().await?;
         let coordinator = self.coordinator_for(&id)?;
         coordinator.replica.read_index().await?;
+
         let transactions = &coordinator.state.transactions;
         let number = transactions.lock().get(&id).map(Record::number);
         let Some(number) = number else {
             return Ok(false);
         };
-        let effect = self.change_transaction(id, Action::Abort { number }).await;
-        Ok(effect? == Effect::Changed)
+
+        let effect = self
+            .change_transaction(id, Action::Abort { number })
+            .await?;
+        Ok(effect == Effect::Changed)
     }
 
     async fn add_participants(
@@ -158,6 +167,7 @@ impl Transactions {
             producer: producer.identity,
             participants,
         };
+
         let id = producer.transactional_id;
         match self.change_transaction(id, action).await? {
             Effect::Added(_) => Ok(()),
@@ -174,18 +184,25 @@ impl Transactions {
         self.require_transactions().await?;
         let coordinator = self.coordinator_for(&id)?;
         Box::pin(lost_records::prepare(self, &coordinator, &id, &action)).await?;
+
         let until = self.core.env.clock.now() + MARKERS_WAIT;
+
+        // A new transactional id always needs a producer id. Any other action is first tried without one.
         let is_new = matches!(action, Action::Init { .. })
             && coordinator.state.transactions.lock().get(&id).is_none();
         if !is_new {
-            let submitted = coordinator.submit(id.clone(), action.clone(), until);
-            let effect = submitted.await?;
+            let effect = coordinator
+                .submit(id.clone(), action.clone(), until)
+                .await?;
             if effect != Effect::NeedsProducerId {
                 return Ok(effect);
             }
         }
-        let action = action.with_spare(self.producer_ids.init_producer().await?.producer_id);
-        coordinator.submit(id, action, until).await
+
+        let spare = self.producer_ids.init_producer().await?.producer_id;
+        coordinator
+            .submit(id, action.with_spare(spare), until)
+            .await
     }
 }
 

@@ -41,17 +41,22 @@ impl Transactions {
     ) -> Result<(), Error> {
         self.core.check_serving()?;
         let (coordinator, epoch) = self.groups.coordinator_for(&group)?;
+
         let producer_id = producer.identity.producer_id;
         rewind_old_positions(&self.core, &coordinator, &group, false, &mut offsets).await?;
         let number = self
             .verify_group(producer, &coordinator, adds_group)
             .await?;
         let offsets = kafka_commits(&self.core, &group, offsets);
+
         let mut tries_left = COMMIT_TRIES;
         loop {
             let committer = match &member {
                 Some(sender) => Some(member_of(&coordinator, &group, sender, &offsets).await?),
-                None => ensure_fenced(&coordinator, &group).await.map(|()| None)?,
+                None => {
+                    ensure_fenced(&coordinator, &group).await?;
+                    None
+                }
             };
             let command = Command::Stage(Stage {
                 producer_id,
@@ -60,6 +65,7 @@ impl Transactions {
                 committer,
                 offsets: offsets.clone(),
             });
+
             tries_left -= 1;
             match coordinator.command(epoch, &command).await {
                 Ok(OffsetsEffect::Done) => return Ok(()),
@@ -82,16 +88,20 @@ impl Transactions {
     ) -> Result<(), Error> {
         self.core.check_serving()?;
         let (coordinator, epoch) = self.groups.coordinator_for(&commit.group)?;
+
         let producer_id = producer.identity.producer_id;
         let number = self.verify_group(producer, &coordinator, true).await?;
+
         let committer = if commit.member_id.is_empty() {
             coordinator.standalone(commit.group.clone()).await?;
             Committer::Standalone
         } else {
             check_token_holder(&coordinator.state.lock(), &commit)?;
-            let number = commit.number;
-            Committer::Owner { number }
+            Committer::Owner {
+                number: commit.number,
+            }
         };
+
         let command = Command::Stage(Stage {
             producer_id,
             number,
@@ -104,6 +114,7 @@ impl Transactions {
         Ok(())
     }
 
+    /// Verifies that the group's offsets partition is part of the producer's transaction, and returns that one's number.
     async fn verify_group(
         &self,
         producer: TransactionalProducer,
@@ -147,6 +158,7 @@ async fn ensure_fenced(coordinator: &Coordinator, group: &GroupName) -> Result<(
     if is_fenced {
         return Ok(());
     }
+
     match coordinator.standalone(group.clone()).await {
         Ok(()) | Err(Error::GroupNotEmpty) => Ok(()),
         Err(failure) => Err(failure),

@@ -24,10 +24,16 @@ enum Progress {
     MarkersWritten,
 }
 
+/// The unfinished transaction of one transactional id.
+struct Tracked {
+    number: TransactionNumber,
+    progress: Progress,
+}
+
 /// The unfinished transactions of one coordinator. All times are readings of the monotonic clock.
 #[derive(Default)]
 pub(super) struct Tracker {
-    tracked: BTreeMap<TransactionalId, (TransactionNumber, Progress)>,
+    tracked: BTreeMap<TransactionalId, Tracked>,
     deadlines: BTreeSet<(Duration, TransactionalId)>,
     /// The ids whose completion has yet to be proposed.
     completions: BTreeSet<TransactionalId>,
@@ -46,22 +52,27 @@ impl Tracker {
             self.forget(id);
             return false;
         };
+
+        let number = record.number();
         let is_open = record.phase() == Phase::Ongoing;
-        let is_known = self.tracked.get(id).is_some_and(|(number, progress)| {
-            *number == record.number() && is_open == matches!(progress, Progress::Open { .. })
-        });
-        if is_known {
-            return false;
+        if let Some(tracked) = self.tracked.get(id) {
+            let was_open = matches!(tracked.progress, Progress::Open { .. });
+            if tracked.number == number && was_open == is_open {
+                return false;
+            }
         }
+
         self.forget(id);
         if is_open {
             let timeout = Duration::from_millis(record.timeout_ms().into());
-            self.set_deadline(id.clone(), record.number(), now + timeout);
-        } else {
-            let writing = (record.number(), Progress::WritingMarkers);
-            self.tracked.insert(id.clone(), writing);
+            self.set_deadline(id.clone(), number, now + timeout);
+            return false;
         }
-        !is_open
+
+        let progress = Progress::WritingMarkers;
+        self.tracked
+            .insert(id.clone(), Tracked { number, progress });
+        true
     }
 
     /// The ids of all tracked transactions.
@@ -77,17 +88,21 @@ impl Tracker {
         now: Duration,
     ) {
         if let Some(tracked) = self.tracked.get_mut(id)
-            && *tracked == (number, Progress::WritingMarkers)
+            && tracked.number == number
+            && tracked.progress == Progress::WritingMarkers
         {
-            tracked.1 = Progress::MarkersWritten;
+            tracked.progress = Progress::MarkersWritten;
             self.schedule_completion(id, now);
         }
     }
 
     /// The action that completes the id's transaction, if all its markers are written.
     pub(super) fn completion(&self, id: &TransactionalId) -> Option<Action> {
-        let &(number, progress) = self.tracked.get(id)?;
-        (progress == Progress::MarkersWritten).then_some(Action::Complete { number })
+        let &Tracked { number, progress } = self.tracked.get(id)?;
+        match progress {
+            Progress::MarkersWritten => Some(Action::Complete { number }),
+            Progress::Open { .. } | Progress::WritingMarkers => None,
+        }
     }
 
     /// Schedules the completion of the id's transaction if all its markers are written, for example again after a
@@ -102,7 +117,7 @@ impl Tracker {
     /// When the tracker needs a log entry of its own.
     pub(super) fn next_due(&self) -> Option<Duration> {
         let timeout = self.deadlines.first().map(|(deadline, _)| *deadline);
-        timeout.into_iter().chain(self.completions_due).min()
+        [timeout, self.completions_due].into_iter().flatten().min()
     }
 
     /// Returns up to `count_max` actions for the next log entry: aborts of timed-out transactions, and completions.
@@ -116,30 +131,37 @@ impl Tracker {
             && self.deadlines.first().is_some_and(|(at, _)| *at <= now)
             && let Some((_, id)) = self.deadlines.pop_first()
         {
-            if let Some(&(number, _)) = self.tracked.get(&id) {
+            if let Some(&Tracked { number, .. }) = self.tracked.get(&id) {
+                // The proposal may fail, so the abort is repeated until the state shows it.
                 self.set_deadline(id.clone(), number, now + ABORT_RETRY);
                 actions.push((id, Action::Abort { number }));
             }
         }
+
         while actions.len() < count_max
             && let Some(id) = self.completions.pop_first()
         {
-            actions.extend(self.completion(&id).map(|action| (id, action)));
+            if let Some(action) = self.completion(&id) {
+                actions.push((id, action));
+            }
         }
         if self.completions.is_empty() {
             self.completions_due = None;
         }
+
         actions
     }
 
     fn set_deadline(&mut self, id: TransactionalId, number: TransactionNumber, deadline: Duration) {
+        let progress = Progress::Open { deadline };
         self.deadlines.insert((deadline, id.clone()));
-        self.tracked
-            .insert(id, (number, Progress::Open { deadline }));
+        self.tracked.insert(id, Tracked { number, progress });
     }
 
     fn forget(&mut self, id: &TransactionalId) {
-        if let Some((_, Progress::Open { deadline })) = self.tracked.remove(id) {
+        if let Some(tracked) = self.tracked.remove(id)
+            && let Progress::Open { deadline } = tracked.progress
+        {
             self.deadlines.remove(&(deadline, id.clone()));
         }
     }

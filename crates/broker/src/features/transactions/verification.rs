@@ -19,6 +19,7 @@ use crate::features::transactions::handle::TransactionCoordinator;
 
 /// The time limit of a verification on fast disks, including its last attempt.
 const TIMEOUT: Duration = Duration::from_millis(1400);
+const _: () = assert!(TIMEOUT.as_millis() < crate::partition::PARKED_MAX.as_millis());
 /// How long one attempt waits in the coordinator for the markers of the previous transaction. It is short because the
 /// attempt may share its message with those of other producers.
 const ATTEMPT_WAIT: Duration = Duration::from_millis(50);
@@ -37,6 +38,7 @@ impl Transactions {
         verified.unwrap_or(Err(TransactionError::CoordinatorUnavailable))
     }
 
+    /// Repeats the call while the coordinator is unavailable or still completes the previous transaction.
     async fn verify_with_retries(
         &self,
         verification: Verification,
@@ -46,6 +48,7 @@ impl Transactions {
             Err(Error::Transaction(refusal)) => return Err(refusal),
             Err(_) => return Err(TransactionError::CoordinatorUnavailable),
         }
+
         let until = self.core.env.clock.now() + MARKERS_WAIT;
         loop {
             let call = TransactionCall::Verify(verification.clone());
@@ -59,6 +62,7 @@ impl Transactions {
                     TransactionError::CoordinatorUnavailable
                 }
             };
+
             if self.core.env.clock.now() >= until {
                 return Err(failure);
             }
@@ -76,28 +80,35 @@ pub(super) async fn verify_here(
     if let Ok(number) = look_up(&coordinator, &verification) {
         return Ok(number);
     }
-    let (producer, participant) = (verification.producer, verification.participant);
+
+    let producer = verification.producer;
+    let participant = verification.participant;
     let action = if verification.adds_participant {
         Action::Add {
             producer,
             participants: vec![participant],
         }
     } else {
+        // A refusal must rest on current state.
         coordinator.replica.read_index().await?;
         match look_up(&coordinator, &verification) {
-            Err(TransactionError::NotInTransaction) => Action::Extend {
-                producer,
-                number: Box::pin(with_deleted_predecessor(
+            Err(TransactionError::NotInTransaction) => {
+                let number = Box::pin(with_deleted_predecessor(
                     transactions,
                     &coordinator,
                     &verification,
                 ))
-                .await?,
-                participant,
-            },
+                .await?;
+                Action::Extend {
+                    producer,
+                    number,
+                    participant,
+                }
+            }
             verified => return Ok(verified?),
         }
     };
+
     let until = transactions.core.env.clock.now() + ATTEMPT_WAIT;
     let submitted = coordinator.submit(verification.transactional_id, action, until);
     match submitted.await? {
@@ -118,9 +129,13 @@ async fn with_deleted_predecessor(
     let refusal = Err(TransactionError::NotInTransaction.into());
     let id = &verification.transactional_id;
     let record = coordinator.state.transactions.lock().get(id).cloned();
-    let (Some(record), Participant::Partition(key)) = (record, verification.participant) else {
+    let Some(record) = record else {
         return refusal;
     };
+    let Participant::Partition(key) = verification.participant else {
+        return refusal;
+    };
+
     let mut candidates = Vec::new();
     for participant in record.participants() {
         if let Participant::Partition(added) = participant
@@ -133,13 +148,16 @@ async fn with_deleted_predecessor(
     if candidates.is_empty() || transactions.core.metadata.state().level() < Level::TOPIC_DEFAULTS {
         return refusal;
     }
+
     let state = transactions.core.confirmed_metadata().await?;
-    match candidates.iter().any(|id| state.topic(id).is_none()) {
-        true => Ok(record.number()),
-        false => refusal,
+    let has_deleted_topic = candidates.iter().any(|id| state.topic(id).is_none());
+    if !has_deleted_topic {
+        return refusal;
     }
+    Ok(record.number())
 }
 
+/// Verifies a write against the local replica's state, which may be stale.
 fn look_up(
     coordinator: &TransactionCoordinator,
     verification: &Verification,

@@ -24,6 +24,7 @@ impl WaitingRequests {
         if self.count >= REQUESTS_MAX {
             return refuse(request);
         }
+
         self.count += 1;
         self.deadlines
             .insert((request.waits_until, request.id.clone()));
@@ -51,9 +52,10 @@ impl WaitingRequests {
             && let Some((_, id)) = self.deadlines.pop_first()
         {
             for request in self.take(&id) {
-                match request.waits_until <= now {
-                    true => refuse(request),
-                    false => self.push(request),
+                if request.waits_until <= now {
+                    refuse(request);
+                } else {
+                    self.push(request);
                 }
             }
         }
