@@ -42,9 +42,11 @@ impl Stamp {
     /// Reads the last part of a name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        let (at_ms, random) = name
-            .split_once('-')
-            .filter(|(at_ms, random)| (at_ms.len(), random.len()) == (15, 16))?;
+        let (at_ms, random) = name.split_once('-')?;
+        if at_ms.len() != 15 || random.len() != 16 {
+            return None;
+        }
+
         Some(Self {
             at_ms: at_ms.parse().ok()?,
             random: u64::from_str_radix(random, 16).ok()?,
@@ -129,9 +131,10 @@ impl GroupBackup {
     /// The offsets that a partition has after a restore. One without saved records continues at its former end.
     #[must_use]
     pub fn restored_offsets(&self) -> std::ops::Range<Offset> {
-        match self.has_content() {
-            true => self.log_start_offset..self.saved_offset,
-            false => self.high_watermark..self.high_watermark,
+        if self.has_content() {
+            self.log_start_offset..self.saved_offset
+        } else {
+            self.high_watermark..self.high_watermark
         }
     }
 }

@@ -33,10 +33,10 @@ impl BlockInfo {
         if bytes.len() != self.size_bytes as usize {
             return Err(FormatError::Malformed);
         }
-        match crc32c::crc32c(bytes) == self.crc {
-            true => Ok(()),
-            false => Err(FormatError::Checksum),
+        if crc32c::crc32c(bytes) != self.crc {
+            return Err(FormatError::Checksum);
         }
+        Ok(())
     }
 }
 
@@ -50,7 +50,10 @@ pub fn batches_in(
     from: Offset,
     max_bytes: usize,
 ) -> Result<Vec<StampedBatch>, FormatError> {
-    let (mut start, mut end, mut sizes) = (0, 0, Vec::new());
+    // The selected batches are `block[start..end]`.
+    let mut start = 0;
+    let mut end = 0;
+    let mut sizes = Vec::new();
     while end < block.len() {
         let (size, last_offset) = extent_of(&block[end..]).ok_or(FormatError::Malformed)?;
         if sizes.is_empty() && last_offset < from {
@@ -62,6 +65,7 @@ pub fn batches_in(
         }
         end += size;
     }
+
     let mut copy = Bytes::copy_from_slice(&block[start..end]);
     let split = |size| StampedBatch::split(copy.split_to(size)).map_err(|_| FormatError::Malformed);
     sizes.into_iter().map(split).collect()
@@ -72,6 +76,7 @@ fn extent_of(bytes: &[u8]) -> Option<(usize, Offset)> {
     let base = i64::from_be_bytes(*bytes.first_chunk()?);
     let length = u32::from_be_bytes(bytes.get(8..BATCH_HEAD_BYTES)?.try_into().ok()?);
     let batch = bytes.get(..BATCH_HEAD_BYTES.checked_add(length as usize)?)?;
+
     let delta = i32::from_be_bytes(batch.get(LAST_OFFSET_DELTA)?.try_into().ok()?);
     Some((batch.len(), Offset(base.checked_add(delta.into())?)))
 }

@@ -14,6 +14,8 @@ use crate::{Backup, GroupBackup, Stamp};
 
 /// How far the clocks of a leader and the controller may differ. Two backups are at least twice as far apart.
 const CLOCK_TOLERANCE_MS: i64 = 500;
+const _: () =
+    assert!(2 * CLOCK_TOLERANCE_MS <= floe_model::timeouts::BACKUP_INTERVAL_MIN.as_millis() as i64);
 
 /// The part of a backup that exists from feature level 17 on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,9 +53,14 @@ impl Cut {
     /// Whether `saved` has all records of the partition that the offsets may depend on.
     #[must_use]
     pub fn is_reached_by(&self, group: RaftGroupId, saved: Option<&GroupBackup>) -> bool {
-        let known = self.ends.get(&group).zip(saved);
+        if group >= self.next_group {
+            return true;
+        }
 
-        group >= self.next_group || known.is_some_and(|(end, saved)| saved.saved_offset >= *end)
+        match (self.ends.get(&group), saved) {
+            (Some(end), Some(saved)) => saved.saved_offset >= *end,
+            _ => false,
+        }
     }
 }
 
@@ -93,16 +100,16 @@ impl Backup {
             Some(details) => !details.unanswered.contains(&group),
             None => reported_at_ms.saturating_add(CLOCK_TOLERANCE_MS) >= stamp.at_ms,
         };
+        if !is_end_known {
+            return None;
+        }
+
         let count = saved
             .high_watermark
             .0
             .saturating_sub(saved.log_start_offset.0);
-
-        is_end_known.then(|| {
-            u64::try_from(count)
-                .unwrap_or(0)
-                .saturating_sub(saved.restored_count())
-        })
+        let count = u64::try_from(count).unwrap_or(0);
+        Some(count.saturating_sub(saved.restored_count()))
     }
 }
 

@@ -71,6 +71,7 @@ impl Footer {
         let mut out = vec![VERSION];
         out.put_u64_le(self.group.0);
         self.object.encode(&mut out);
+
         fields::put_list(&mut out, &self.blocks, |block, out| {
             out.put_i64_le(block.next_offset.0);
             out.put_i64_le(block.max_timestamp_ms);
@@ -83,10 +84,13 @@ impl Footer {
             out.put_i64_le(aborted.marker_offset.0);
         });
         out.extend(self.manifest.encode());
+
+        // The object's description includes the size of the footer, which is known only now.
         self.object.footer_bytes = fields::length(out.len() + TRAILER_BYTES);
         let mut object = Vec::new();
         self.object.encode(&mut object);
         out[OBJECT_AT..OBJECT_AT + RemoteObject::ENCODED_BYTES].copy_from_slice(&object);
+
         out.put_u32_le(crc32c::crc32c(&out));
         out.put_u32_le(self.object.footer_bytes);
         out.put_slice(Self::MAGIC);
@@ -102,17 +106,21 @@ impl Footer {
             .split_last_chunk::<TRAILER_BYTES>()
             .ok_or(FormatError::Malformed)?;
         let mut trailer = &trailer[..];
-        let (crc, size_bytes) = (trailer.get_u32_le(), trailer.get_u32_le() as usize);
+        let crc = trailer.get_u32_le();
+        let size_bytes = trailer.get_u32_le() as usize;
+        if trailer != Self::MAGIC {
+            return Err(FormatError::Malformed);
+        }
+
         let start = bytes
             .len()
             .checked_sub(size_bytes)
-            .filter(|_| trailer == Self::MAGIC);
-        let body = start
-            .and_then(|start| before.get(start..))
             .ok_or(FormatError::Malformed)?;
+        let body = before.get(start..).ok_or(FormatError::Malformed)?;
         if crc32c::crc32c(body) != crc {
             return Err(FormatError::Checksum);
         }
+
         match body.split_first() {
             Some((&VERSION, fields)) => Self::decode_fields(fields).ok_or(FormatError::Malformed),
             Some((&version, _)) => Err(FormatError::Version(version)),
@@ -130,10 +138,10 @@ impl Footer {
         bytes: &[u8],
     ) -> Result<Self, FormatError> {
         let footer = Self::decode(bytes)?;
-        match (footer.group, footer.object) == (group, *object) {
-            true => Ok(footer),
-            false => Err(FormatError::Misplaced),
+        if footer.group != group || footer.object != *object {
+            return Err(FormatError::Misplaced);
         }
+        Ok(footer)
     }
 
     fn decode_fields(mut rest: &[u8]) -> Option<Self> {
@@ -152,6 +160,7 @@ impl Footer {
                 marker_offset: fields::offset(rest)?,
             })
         };
+
         Some(Self {
             group: RaftGroupId(rest.try_get_u64_le().ok()?),
             object: RemoteObject::decode(&mut rest)?,

@@ -7,7 +7,11 @@
 //!
 //! Invariants:
 //! - The folds and then the objects cover the offsets from the log start offset to the uploaded offset without a gap.
-//! - The local start offset never decreases. Unless a repair has lost rows, it does not exceed the uploaded offset.
+//! - The local start offset never decreases. It exceeds the uploaded offset only if a repair has lost rows, or if
+//!   tiering was turned off.
+
+#[cfg(debug_assertions)]
+mod invariants;
 
 use bytes::{Buf as _, BufMut as _};
 use floe_model::Offset;
@@ -117,14 +121,19 @@ impl Manifest {
 
     /// The rows that end after `offset`, oldest first.
     pub fn rows_from(&self, offset: Offset) -> impl DoubleEndedIterator<Item = Row> {
-        let folds = self
+        let first_fold = self
             .folds
             .partition_point(|fold| fold.newest.next_offset <= offset);
-        let objects = self
+        let first_object = self
             .objects
             .partition_point(|object| object.next_offset <= offset);
-        let folds = self.folds[folds..].iter().copied().map(Row::Fold);
-        folds.chain(self.objects[objects..].iter().copied().map(Row::Object))
+
+        let folds = self.folds[first_fold..].iter().copied().map(Row::Fold);
+        let objects = self.objects[first_object..]
+            .iter()
+            .copied()
+            .map(Row::Object);
+        folds.chain(objects)
     }
 
     /// All rows, oldest first.
@@ -144,32 +153,42 @@ impl Manifest {
     /// Adds `object` if it continues the manifest, and returns whether it did. A late or repeated object is ignored.
     /// With `ends_fold`, it and the objects before it become a fold.
     pub fn add(&mut self, object: RemoteObject, ends_fold: bool, log_start: Offset) -> bool {
+        // Records that were trimmed before their upload may be left out.
         let needed = self.uploaded_offset.max(log_start);
-        if !(self.uploaded_offset..=needed).contains(&object.base_offset)
-            || object.next_offset <= needed
-        {
+        let is_continuation = (self.uploaded_offset..=needed).contains(&object.base_offset);
+        if !is_continuation || object.next_offset <= needed {
             return false;
         }
+
         self.uploaded_offset = object.next_offset;
         self.objects.push(object);
         if ends_fold {
-            let objects = std::mem::take(&mut self.objects);
-            let timestamps = objects.iter().map(|one| one.max_timestamp_ms);
-            self.folds.push(Fold {
-                base_offset: objects[0].base_offset,
-                size_bytes: objects.iter().map(|one| u64::from(one.data_bytes)).sum(),
-                max_timestamp_ms: timestamps.fold(i64::MIN, i64::max),
-                newest: object,
-            });
+            self.fold_objects(object);
         }
+
+        #[cfg(debug_assertions)]
+        self.check_newest_rows(log_start);
         true
+    }
+
+    /// Replaces the unfolded objects, which end with `newest`, by one fold.
+    fn fold_objects(&mut self, newest: RemoteObject) {
+        let objects = std::mem::take(&mut self.objects);
+        let sizes = objects.iter().map(|object| u64::from(object.data_bytes));
+        let timestamps = objects.iter().map(|object| object.max_timestamp_ms);
+
+        self.folds.push(Fold {
+            base_offset: objects[0].base_offset,
+            size_bytes: sizes.sum(),
+            max_timestamp_ms: timestamps.fold(i64::MIN, i64::max),
+            newest,
+        });
     }
 
     /// Advances the local start offset, but not beyond the uploaded offset.
     pub fn drop_local_before(&mut self, offset: Offset) {
-        self.local_start_offset = self
-            .local_start_offset
-            .max(offset.min(self.uploaded_offset));
+        let droppable = offset.min(self.uploaded_offset);
+        self.local_start_offset = self.local_start_offset.max(droppable);
     }
 
     /// Takes the rows of `other`. The local start offset does not decrease, because the records below it may be deleted.
@@ -178,6 +197,10 @@ impl Manifest {
             local_start_offset: self.local_start_offset.max(other.local_start_offset),
             ..other.clone()
         };
+
+        // The log start offset is not known here. The trim that follows checks the earlier rows.
+        #[cfg(debug_assertions)]
+        self.check_invariants(self.uploaded_offset);
     }
 
     /// Removes the rows that lie wholly below the log start offset.
@@ -185,6 +208,9 @@ impl Manifest {
         self.folds
             .retain(|fold| fold.newest.next_offset > log_start);
         self.objects.retain(|object| object.next_offset > log_start);
+
+        #[cfg(debug_assertions)]
+        self.check_invariants(log_start);
     }
 
     /// The manifest as bytes.
@@ -193,6 +219,7 @@ impl Manifest {
         let mut out = Vec::new();
         out.put_i64_le(self.uploaded_offset.0);
         out.put_i64_le(self.local_start_offset.0);
+
         fields::put_list(&mut out, &self.folds, |fold, out| {
             out.put_i64_le(fold.base_offset.0);
             out.put_u64_le(fold.size_bytes);
@@ -214,6 +241,7 @@ impl Manifest {
                 newest: RemoteObject::decode(rest)?,
             })
         };
+
         let manifest = Self {
             uploaded_offset: fields::offset(&mut rest)?,
             local_start_offset: fields::offset(&mut rest)?,

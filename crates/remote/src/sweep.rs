@@ -25,6 +25,7 @@ impl ObjectName {
         let [base, next, at_ms, random] = name.split('-').collect::<Vec<_>>()[..] else {
             return None;
         };
+
         Some(Self {
             base_offset: Offset(base.parse().ok()?),
             next_offset: Offset(next.parse().ok()?),
@@ -51,8 +52,10 @@ impl ObjectName {
     /// The whole name in the bucket.
     #[must_use]
     pub fn name(&self, cluster: ClusterId, group: RaftGroupId) -> String {
-        let (base, next, Stamp { at_ms, random }) =
-            (self.base_offset.0, self.next_offset.0, self.stamp);
+        let base = self.base_offset.0;
+        let next = self.next_offset.0;
+        let Stamp { at_ms, random } = self.stamp;
+
         format!(
             "{cluster}/{}/{base:020}-{next:020}-{at_ms}-{random:016x}",
             group_folder(group)

@@ -68,8 +68,10 @@ impl ObjectWriter {
             self.block
                 .reserve_exact(self.block_bytes_max.max(batch.size_bytes()));
         }
+
         self.block.extend_from_slice(batch.prefix());
         self.block.extend_from_slice(batch.body());
+
         self.block_max_timestamp_ms = self
             .block_max_timestamp_ms
             .max(batch.header().max_timestamp_ms);
@@ -83,6 +85,7 @@ impl ObjectWriter {
         if block.is_empty() {
             return;
         }
+
         block.shrink_to_fit();
         self.blocks.push(BlockInfo {
             next_offset: self.next_offset,
@@ -102,6 +105,9 @@ impl ObjectWriter {
         manifest: Manifest,
     ) -> Option<(RemoteObject, Vec<Bytes>)> {
         self.end_block();
+        let timestamps = self.blocks.iter().map(|block| block.max_timestamp_ms);
+        let max_timestamp_ms = timestamps.max()?;
+
         let mut footer = Footer {
             group: origin.group,
             object: RemoteObject {
@@ -112,17 +118,14 @@ impl ObjectWriter {
                 random: origin.random,
                 data_bytes: fields::length(self.size_bytes),
                 footer_bytes: 0,
-                max_timestamp_ms: self
-                    .blocks
-                    .iter()
-                    .map(|block| block.max_timestamp_ms)
-                    .max()?,
+                max_timestamp_ms,
                 uploaded_at_ms: origin.at_ms,
             },
             blocks: self.blocks,
             aborted,
             manifest,
         };
+
         self.parts.push(footer.seal().into());
         Some((footer.object, self.parts))
     }

@@ -29,12 +29,42 @@ pub(super) enum Part {
     Block(usize),
 }
 
-pub(super) type Key = (RaftGroupId, RemoteObject, Part);
+/// Identifies a cached part. The parts of one partition are adjacent in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    pub(super) group: RaftGroupId,
+    pub(super) object: RemoteObject,
+    pub(super) part: Part,
+}
+
+impl Key {
+    /// The lowest key of a partition.
+    fn first_of(group: RaftGroupId) -> Self {
+        Self {
+            group,
+            object: RemoteObject::default(),
+            part: Part::Footer,
+        }
+    }
+}
+
+/// A decoded footer. Its manifest is kept apart, because blocks hold on to the rest.
+#[derive(Clone)]
+pub(super) struct LoadedFooter {
+    pub(super) footer: Arc<Footer>,
+    pub(super) manifest: Arc<Manifest>,
+}
+
+/// An object of which a part is in the cache.
+pub(super) struct CachedObject {
+    pub(super) object: RemoteObject,
+    /// Its footer, if one of those parts is a block.
+    pub(super) footer: Option<Arc<Footer>>,
+}
 
 #[derive(Clone)]
 pub(super) enum Content {
-    /// The manifest is kept apart, because blocks hold on to the rest.
-    Footer(Arc<Footer>, Arc<Manifest>),
+    Footer(LoadedFooter),
     Block(Bytes),
 }
 
@@ -107,6 +137,13 @@ struct Entry {
 }
 
 impl Entry {
+    fn has_failed(&self) -> bool {
+        match self.state {
+            State::Loading { has_failed, .. } => has_failed,
+            State::Loaded { .. } => false,
+        }
+    }
+
     fn is_unused(&self, now: Duration) -> bool {
         let has_waiters =
             matches!(&self.state, State::Loading { waiters, .. } if waiters.receiver_count() > 0);
@@ -125,30 +162,22 @@ impl Cache {
         self.entries.len()
     }
 
-    /// The object that contains `offset`, if any part of it is here, and its footer if a block is.
-    pub(super) fn object_at(
-        &self,
-        group: RaftGroupId,
-        offset: Offset,
-    ) -> Option<(RemoteObject, Option<Arc<Footer>>)> {
-        let entries = self
-            .entries
-            .range((group, RemoteObject::default(), Part::Footer)..);
-        let of_group = entries.take_while(|(key, _)| key.0 == group);
+    /// The object that contains `offset`, if any part of it is here.
+    pub(super) fn object_at(&self, group: RaftGroupId, offset: Offset) -> Option<CachedObject> {
+        let entries = self.entries.range(Key::first_of(group)..);
+        let of_group = entries.take_while(|(key, _)| key.group == group);
+
         // The manifest may no longer list an object that cannot be loaded.
-        let containing = of_group.filter(|((_, object, _), entry)| {
-            (object.base_offset..object.next_offset).contains(&offset)
-                && !entry.is_inherited
-                && !matches!(
-                    entry.state,
-                    State::Loading {
-                        has_failed: true,
-                        ..
-                    }
-                )
+        let containing = of_group.filter(|(key, entry)| {
+            let offsets = key.object.base_offset..key.object.next_offset;
+            offsets.contains(&offset) && !entry.is_inherited && !entry.has_failed()
         });
+
         let (key, entry) = containing.max_by_key(|(_, entry)| entry.footer.is_some())?;
-        Some((key.1, entry.footer.clone()))
+        Some(CachedObject {
+            object: key.object,
+            footer: entry.footer.clone(),
+        })
     }
 
     /// Returns `None` if the part is neither in memory nor being loaded.
@@ -159,8 +188,10 @@ impl Cache {
         now: Duration,
     ) -> Option<Result<Content, NotLoaded>> {
         let entry = self.entries.get_mut(key)?;
-        (entry.urgency, entry.used_at) = (entry.urgency.max(urgency), now);
+        entry.urgency = entry.urgency.max(urgency);
+        entry.used_at = now;
         entry.is_inherited = false;
+
         Some(match &entry.state {
             State::Loaded { content, .. } => {
                 if urgency == Urgency::Needed {
@@ -178,6 +209,7 @@ impl Cache {
         })
     }
 
+    /// Registers a load, so that further readers wait for it instead of starting their own.
     pub(super) fn begin(
         &mut self,
         key: Key,
@@ -197,10 +229,12 @@ impl Cache {
             is_inherited: false,
             footer,
         };
+
         self.entries.insert(key, entry);
         Load(load)
     }
 
+    /// Stores loaded content. This closes the load's channel, which wakes its readers.
     pub(super) fn finish(
         &mut self,
         key: &Key,
@@ -219,12 +253,17 @@ impl Cache {
 
     /// Makes the readers of a load report an error. The load itself continues.
     pub(super) fn mark_failed(&mut self, key: &Key) {
-        if let Some(State::Loading {
+        let Some(entry) = self.entries.get_mut(key) else {
+            return;
+        };
+
+        if let State::Loading {
             waiters,
             has_failed,
-        }) = self.entries.get_mut(key).map(|it| &mut it.state)
-            && !std::mem::replace(has_failed, true)
+        } = &mut entry.state
+            && !*has_failed
         {
+            *has_failed = true;
             waiters.send_replace(());
         }
     }
@@ -234,7 +273,8 @@ impl Cache {
         let is_unused = self
             .entries
             .get(key)
-            .is_none_or(|it| it.urgency < Urgency::Needed || it.is_unused(now));
+            .is_none_or(|entry| entry.urgency < Urgency::Needed || entry.is_unused(now));
+
         if is_unused {
             self.entries.remove(key);
         }
@@ -242,10 +282,8 @@ impl Cache {
     }
 
     pub(super) fn note_opened(&mut self, group: RaftGroupId) {
-        let entries = self
-            .entries
-            .range_mut((group, RemoteObject::default(), Part::Footer)..);
-        for (_, entry) in entries.take_while(|(key, _)| key.0 == group) {
+        let entries = self.entries.range_mut(Key::first_of(group)..);
+        for (_, entry) in entries.take_while(|(key, _)| key.group == group) {
             entry.is_inherited = true;
         }
     }
@@ -262,11 +300,15 @@ impl Cache {
             let is_idle = urgency == Urgency::Needed && now >= entry.used_at + entry.protected_for;
             matches!(entry.state, State::Loaded { .. }) && (entry.urgency < urgency || is_idle)
         };
+
         let candidates = self.entries.iter().filter(|(_, entry)| may_evict(entry));
-        let victim = candidates
-            .min_by_key(|(_, entry)| (entry.urgency, entry.used_at))
-            .map(|(key, _)| *key);
-        victim.and_then(|key| self.entries.remove(&key)).is_some()
+        let victim = candidates.min_by_key(|(_, entry)| (entry.urgency, entry.used_at));
+        let Some((&key, _)) = victim else {
+            return false;
+        };
+
+        self.entries.remove(&key);
+        true
     }
 
     pub(super) fn remove_unused(&mut self, now: Duration) {
@@ -288,7 +330,10 @@ mod tests {
             ByteBudget::new(1 << 20),
             Duration::from_secs,
         );
-        let key = |number| (RaftGroupId(1), RemoteObject::default(), Part::Block(number));
+        let key = |number| Key {
+            part: Part::Block(number),
+            ..Key::first_of(RaftGroupId(1))
+        };
         for (number, urgency) in [Urgency::Needed, Urgency::Ahead, Urgency::Needed]
             .into_iter()
             .enumerate()
@@ -320,10 +365,8 @@ mod tests {
 
     #[test]
     fn a_load_continues_while_a_fetch_waits_for_it() {
-        let (mut cache, key) = (
-            Cache::default(),
-            (RaftGroupId(1), RemoteObject::default(), Part::Footer),
-        );
+        let mut cache = Cache::default();
+        let key = Key::first_of(RaftGroupId(1));
         let load = cache.begin(key, None, Urgency::Needed, Duration::ZERO);
         assert!(!cache.give_up_if_unused(&key, UNUSED_MAX * 5));
         drop(load);

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{Bucket, BucketError, Env};
-use floe_model::{Offset, RaftGroupId};
-use floe_remote::{BlockInfo, Footer, FormatError, Manifest, RemoteObject};
+use floe_model::{Backoff, Offset, RaftGroupId};
+use floe_remote::{BlockInfo, Footer, FormatError, RemoteObject};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::cache::{Cache, Content, Key, NotLoaded, Part, Urgency};
+use super::cache::{Cache, CachedObject, Content, Key, LoadedFooter, NotLoaded, Part, Urgency};
 use crate::config::NodeConfig;
 use crate::core::byte_budget::ByteBudget;
 
@@ -80,7 +80,7 @@ impl Download {
     fn memory_bytes(&self) -> usize {
         match self.block {
             Some(block) => block.size_bytes as usize,
-            None => self.key.1.footer_bytes as usize * FOOTER_MEMORY_FACTOR,
+            None => self.key.object.footer_bytes as usize * FOOTER_MEMORY_FACTOR,
         }
     }
 }
@@ -128,15 +128,20 @@ impl RemoteReads {
         group: RaftGroupId,
         object: RemoteObject,
         urgency: Urgency,
-    ) -> Result<(Arc<Footer>, Arc<Manifest>), NotLoaded> {
+    ) -> Result<LoadedFooter, NotLoaded> {
         let download = Download {
-            key: (group, object, Part::Footer),
+            key: Key {
+                group,
+                object,
+                part: Part::Footer,
+            },
             range: object.footer_range(),
             block: None,
             footer: None,
         };
+
         match self.request(download, urgency)? {
-            Content::Footer(footer, manifest) => Ok((footer, manifest)),
+            Content::Footer(loaded) => Ok(loaded),
             Content::Block(_) => Err(NotLoaded::failed()),
         }
     }
@@ -148,11 +153,16 @@ impl RemoteReads {
         urgency: Urgency,
     ) -> Result<Bytes, NotLoaded> {
         let download = Download {
-            key: (footer.group, footer.object, Part::Block(number)),
+            key: Key {
+                group: footer.group,
+                object: footer.object,
+                part: Part::Block(number),
+            },
             range: footer.block_range(number),
             block: Some(*footer.blocks.get(number).ok_or_else(NotLoaded::failed)?),
             footer: Some(Arc::clone(footer)),
         };
+
         match self.request(download, urgency)? {
             Content::Block(block) => Ok(block),
             Content::Footer(..) => Err(NotLoaded::failed()),
@@ -160,16 +170,16 @@ impl RemoteReads {
     }
 
     /// See [`Cache::object_at`].
-    pub(super) fn object_at(
-        &self,
-        group: RaftGroupId,
-        offset: Offset,
-    ) -> Option<(RemoteObject, Option<Arc<Footer>>)> {
+    pub(super) fn object_at(&self, group: RaftGroupId, offset: Offset) -> Option<CachedObject> {
         self.cache.lock().object_at(group, offset)
     }
 
     pub(super) fn release(&self, group: RaftGroupId, object: RemoteObject, part: Part) {
-        self.cache.lock().release(&(group, object, part));
+        self.cache.lock().release(&Key {
+            group,
+            object,
+            part,
+        });
     }
 
     /// Makes a replica that is being opened look its objects up in its own manifest.
@@ -191,44 +201,60 @@ impl RemoteReads {
         self.failure.lock().clone()
     }
 
+    /// Returns a part from the cache, or starts to load it.
     fn request(
         self: &Arc<Self>,
         download: Download,
         urgency: Urgency,
     ) -> Result<Content, NotLoaded> {
-        let (mut cache, now) = (self.cache.lock(), self.env.clock.now());
+        let mut cache = self.cache.lock();
+        let now = self.env.clock.now();
         if let Some(found) = cache.get(&download.key, urgency, now) {
             return found;
         }
+
         let bucket = self.bucket.clone().ok_or_else(NotLoaded::failed)?;
         if cache.len() >= ENTRIES_MAX && !cache.evict_for(urgency, now) {
             return Err(NotLoaded::later());
         }
+
+        // Reading ahead uses only spare capacity. A needed load waits for its memory in its task.
         let mut memory = None;
         if urgency == Urgency::Ahead {
             if self.turn.try_lock().is_err() || self.requests.available_permits() == 0 {
                 return Err(NotLoaded::later());
             }
-            memory = Some(
-                self.take_memory(&mut cache, &download, urgency)
-                    .ok_or_else(NotLoaded::later)?,
-            );
+            memory = self.take_memory(&mut cache, &download, urgency);
+            if memory.is_none() {
+                return Err(NotLoaded::later());
+            }
         }
+
         let load = cache.begin(download.key, download.footer.clone(), urgency, now);
         drop(cache);
-        let (reads, stop) = (Arc::clone(self), self.stop.clone());
-        let task =
-            stop.run_until_cancelled_owned(
-                async move { reads.load(&*bucket, &download, memory).await },
-            );
-        // The task tracker joins the task.
-        drop(self.env.spawn.task(self.tasks.track_future(task)));
+
+        self.spawn_load(bucket, download, memory);
         Err(NotLoaded {
             load: Some(load),
             has_failed: false,
         })
     }
 
+    fn spawn_load(
+        self: &Arc<Self>,
+        bucket: Arc<dyn Bucket>,
+        download: Download,
+        memory: Option<OwnedSemaphorePermit>,
+    ) {
+        let reads = Arc::clone(self);
+        let load = async move { reads.load(&*bucket, &download, memory).await };
+        let task = self.stop.clone().run_until_cancelled_owned(load);
+
+        // The task tracker joins the task.
+        drop(self.env.spawn.task(self.tasks.track_future(task)));
+    }
+
+    /// Reserves the memory for a download, and evicts less wanted content if necessary.
     fn take_memory(
         &self,
         cache: &mut Cache,
@@ -246,59 +272,80 @@ impl RemoteReads {
     /// Returns `None` if the load has been given up meanwhile.
     async fn wait_for_memory(&self, download: &Download) -> Option<OwnedSemaphorePermit> {
         let _turn = self.turn.lock().await;
-        while !self
-            .cache
-            .lock()
-            .give_up_if_unused(&download.key, self.env.clock.now())
-        {
+
+        loop {
+            let now = self.env.clock.now();
+            if self.cache.lock().give_up_if_unused(&download.key, now) {
+                return None;
+            }
+
             let memory = self.take_memory(&mut self.cache.lock(), download, Urgency::Needed);
             if memory.is_some() {
                 return memory;
             }
             tokio::time::sleep(EVICTION_INTERVAL).await;
         }
-        None
     }
 
+    /// Repeats a download until it succeeds or nobody needs it.
     async fn load(
         &self,
         bucket: &dyn Bucket,
         download: &Download,
         mut reserved: Option<OwnedSemaphorePermit>,
     ) {
-        let (key @ (group, object, _), began_at) = (download.key, self.env.clock.now());
+        let began_at = self.env.clock.now();
+        let backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+
         for attempt in 0_u32.. {
             let memory = match reserved.take() {
                 Some(memory) => Some(memory),
                 None => self.wait_for_memory(download).await,
             };
             let Some(memory) = memory else { return };
+
             let error = match self.download(bucket, download).await {
                 Ok(content) => {
-                    self.cache
-                        .lock()
-                        .finish(&key, content, memory, self.env.clock.now());
-                    let is_over =
-                        |it: &mut FailedLoad| !it.error.is_of_object() || it.object == object;
-                    return drop(self.failure.lock().take_if(is_over));
+                    self.record_success(&download.key, content, memory);
+                    return;
                 }
                 Err(error) => error,
             };
             drop(memory);
             self.failed_downloads.inc();
-            let at = self.env.clock.now();
-            // The first wrong answer may have been caused on its way.
-            if (error.is_of_object() && attempt > 0) || at >= began_at + FAILING_MAX {
-                *self.failure.lock() = Some(FailedLoad {
-                    group,
-                    object,
-                    error,
-                    at,
-                });
-                self.cache.lock().mark_failed(&key);
+
+            // The first bad response may have been damaged in transit.
+            let is_object_lost = error.is_of_object() && attempt > 0;
+            let now = self.env.clock.now();
+            if is_object_lost || now >= began_at + FAILING_MAX {
+                self.record_failure(&download.key, error, now);
             }
-            tokio::time::sleep((RETRY_MIN * (1 << attempt.min(8))).min(RETRY_MAX)).await;
+
+            tokio::time::sleep(backoff.delay_after(attempt)).await;
         }
+    }
+
+    fn record_success(&self, key: &Key, content: Content, memory: OwnedSemaphorePermit) {
+        let now = self.env.clock.now();
+        self.cache.lock().finish(key, content, memory, now);
+
+        // Any success ends an outage of the bucket, but it says nothing about another object.
+        let mut failure = self.failure.lock();
+        if let Some(failed) = &*failure
+            && (!failed.error.is_of_object() || failed.object == key.object)
+        {
+            *failure = None;
+        }
+    }
+
+    fn record_failure(&self, key: &Key, error: LoadError, at: Duration) {
+        *self.failure.lock() = Some(FailedLoad {
+            group: key.group,
+            object: key.object,
+            error,
+            at,
+        });
+        self.cache.lock().mark_failed(key);
     }
 
     async fn download(
@@ -307,19 +354,25 @@ impl RemoteReads {
         download: &Download,
     ) -> Result<Content, LoadError> {
         let _request = self.requests.acquire().await;
-        let ((group, object, _), range) = (download.key, download.range.clone());
+
+        let Key { group, object, .. } = download.key;
+        let range = download.range.clone();
         let timeout = request_timeout(range.end - range.start);
         let bytes =
             tokio::time::timeout(timeout, bucket.get(&object.name(group), Some(range))).await;
         let bytes = bytes.unwrap_or(Err(BucketError::TimedOut))?;
         self.downloaded_bytes.inc_by(bytes.len() as u64);
-        Ok(match download.block {
-            Some(block) => block.verify(&bytes).map(|()| Content::Block(bytes))?,
-            None => {
-                let mut footer = Footer::decode_of(group, &object, &bytes)?;
-                let manifest = std::mem::take(&mut footer.manifest);
-                Content::Footer(footer.into(), manifest.into())
-            }
-        })
+
+        if let Some(block) = download.block {
+            block.verify(&bytes)?;
+            return Ok(Content::Block(bytes));
+        }
+
+        let mut footer = Footer::decode_of(group, &object, &bytes)?;
+        let manifest = std::mem::take(&mut footer.manifest);
+        Ok(Content::Footer(LoadedFooter {
+            footer: footer.into(),
+            manifest: manifest.into(),
+        }))
     }
 }

@@ -58,42 +58,54 @@ impl<'a> RemoteLog<'a> {
 
     /// Reads from the batch that contains `from`, up to `max_bytes` or the first block that is not loaded.
     pub(crate) fn read(&self, from: Offset, max_bytes: usize) -> Result<StoredRecords, NotLoaded> {
-        let (mut batches, mut aborted) = (Vec::<StampedBatch>::new(), Vec::new());
-        let (mut next, mut left_bytes, mut urgency) = (from, max_bytes, Urgency::Needed);
+        let mut batches = Vec::<StampedBatch>::new();
+        let mut aborted = Vec::new();
+        let mut next = from;
+        let mut left_bytes = max_bytes;
+        let mut urgency = Urgency::Needed;
+
         loop {
             let (footer, read) = match self.read_block(next, left_bytes, urgency) {
                 Err(not_loaded) if batches.is_empty() => return Err(not_loaded),
                 Err(_) => break,
                 Ok(found) => found,
             };
+
             let size_bytes: usize = read.iter().map(StampedBatch::size_bytes).sum();
             // The gap of a repair can begin within the previous object.
             let overlaps = read.first().is_some_and(|first| first.base_offset() < next);
             if (size_bytes > left_bytes || overlaps) && !batches.is_empty() {
                 break;
             }
+
             let number = footer.block_at(next);
-            aborted.extend(
-                footer
-                    .aborted
-                    .iter()
-                    .filter(|one| one.marker_offset >= next)
-                    .copied(),
-            );
+            let overlapping = footer
+                .aborted
+                .iter()
+                .filter(|transaction| transaction.marker_offset >= next);
+            aborted.extend(overlapping.copied());
             batches.extend(read);
             next = batches.last().map_or(next, StampedBatch::next_offset);
-            if footer.blocks.get(number).map(|it| it.next_offset) != Some(next) {
+
+            let block_end = footer.blocks.get(number).map(|block| block.next_offset);
+            if block_end != Some(next) {
                 break;
             }
+
+            // The block is consumed. The response does not wait for further ones.
             self.reads
                 .release(self.group, footer.object, Part::Block(number));
-            (left_bytes, urgency) = (left_bytes.saturating_sub(size_bytes), Urgency::Ahead);
+            urgency = Urgency::Ahead;
+            left_bytes = left_bytes.saturating_sub(size_bytes);
             if left_bytes == 0 || next >= self.manifest.local_start_offset() {
                 break;
             }
         }
+
         // A transaction that spans two blocks is listed for both.
-        aborted.sort_unstable_by_key(|one| (one.marker_offset, one.first_offset));
+        aborted.sort_unstable_by_key(|transaction| {
+            (transaction.marker_offset, transaction.first_offset)
+        });
         aborted.dedup();
         let aborted = AbortedList::of_object(aborted.iter());
         Ok(StoredRecords { batches, aborted })
@@ -108,14 +120,17 @@ impl<'a> RemoteLog<'a> {
     ) -> Result<(Arc<Footer>, Vec<StampedBatch>), NotLoaded> {
         let footer = self.footer_at(from, urgency)?;
         let block = self.reads.block(&footer, footer.block_at(from), urgency)?;
-        let batches = batches_in(&block, from, max_bytes).ok();
-        let batches = batches.filter(|it| !it.is_empty());
-        Ok((footer, batches.ok_or_else(NotLoaded::failed)?))
+
+        match batches_in(&block, from, max_bytes) {
+            Ok(batches) if !batches.is_empty() => Ok((footer, batches)),
+            Ok(_) | Err(_) => Err(NotLoaded::failed()),
+        }
     }
 
     /// Starts loading what follows `from`, as far as memory is free. Small objects are loaded several at a time.
     pub(crate) fn read_ahead(&self, mut from: Offset) {
         let mut left_bytes = BYTES_AHEAD;
+
         for _ in 0..PARTS_AHEAD {
             if left_bytes == 0 || from >= self.manifest.local_start_offset() {
                 return;
@@ -123,15 +138,19 @@ impl<'a> RemoteLog<'a> {
             let Ok(object) = self.object_at(from, Urgency::Ahead) else {
                 return;
             };
-            let (mut size_bytes, mut next) = (object.data_bytes, object.next_offset);
+
             if let Ok(footer) = self.footer_at(from, Urgency::Ahead)
                 && let number = footer.block_at(from)
                 && let Some(block) = footer.blocks.get(number)
             {
                 drop(self.reads.block(&footer, number, Urgency::Ahead));
-                (size_bytes, next) = (block.size_bytes, block.next_offset);
+                from = block.next_offset;
+                left_bytes = left_bytes.saturating_sub(block.size_bytes);
+            } else {
+                // The object's blocks are unknown until its footer has arrived.
+                from = object.next_offset;
+                left_bytes = left_bytes.saturating_sub(object.data_bytes);
             }
-            (from, left_bytes) = (next, left_bytes.saturating_sub(size_bytes));
         }
     }
 
@@ -141,39 +160,43 @@ impl<'a> RemoteLog<'a> {
     }
 
     fn objects_with(&self, row: &Row, urgency: Urgency) -> Result<Vec<RemoteObject>, NotLoaded> {
-        Ok(match row {
-            Row::Object(object) => vec![*object],
+        match row {
+            Row::Object(object) => Ok(vec![*object]),
             Row::Fold(fold) => {
-                fold.members(&self.reads.footer(self.group, fold.newest, urgency)?.1)
+                let newest = self.reads.footer(self.group, fold.newest, urgency)?;
+                Ok(fold.members(&newest.manifest))
             }
-        })
+        }
     }
 
     fn footer_at(&self, offset: Offset, urgency: Urgency) -> Result<Arc<Footer>, NotLoaded> {
-        match self.reads.object_at(self.group, offset) {
-            Some((_, Some(footer))) => Ok(footer),
-            _ => Ok(self
-                .reads
-                .footer(self.group, self.object_at(offset, urgency)?, urgency)?
-                .0),
+        if let Some(cached) = self.reads.object_at(self.group, offset)
+            && let Some(footer) = cached.footer
+        {
+            return Ok(footer);
         }
+
+        let object = self.object_at(offset, urgency)?;
+        Ok(self.reads.footer(self.group, object, urgency)?.footer)
     }
 
     fn object_at(&self, offset: Offset, urgency: Urgency) -> Result<RemoteObject, NotLoaded> {
-        if let Some((object, _)) = self.reads.object_at(self.group, offset) {
-            return Ok(object);
+        if let Some(cached) = self.reads.object_at(self.group, offset) {
+            return Ok(cached.object);
         }
+
         let row = self
             .manifest
             .rows_from(offset)
             .next()
             .ok_or_else(NotLoaded::failed)?;
         let mut objects = self.objects_with(&row, urgency)?.into_iter();
-        let object = objects.find(|object| object.next_offset > offset);
-        // Serving a later object would skip records.
-        object
-            .filter(|object| object.base_offset <= offset)
-            .ok_or_else(NotLoaded::failed)
+
+        match objects.find(|object| object.next_offset > offset) {
+            Some(object) if object.base_offset <= offset => Ok(object),
+            // Serving a later object would skip records.
+            Some(_) | None => Err(NotLoaded::failed()),
+        }
     }
 }
 
@@ -193,6 +216,7 @@ pub(crate) async fn when_loaded<T>(
             }
         }
     };
+
     let outcome = tokio::time::timeout(WAIT_MAX, loaded).await;
     outcome.unwrap_or(Err(Error::StorageFailed))
 }

@@ -10,6 +10,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
 use floe_env::BucketError;
+use floe_model::Backoff;
 
 use super::request_timeout;
 
@@ -76,7 +77,7 @@ fn backoff(name: &str, attempts: u32) -> Duration {
     (name, attempts).hash(&mut hasher);
     let [jitter, ..] = hasher.finish().to_le_bytes();
 
-    let half = BACKOFF_MAX.min(BACKOFF_MIN * (1 << (attempts - 1))) / 2;
+    let half = Backoff::new(BACKOFF_MIN, BACKOFF_MAX).delay_after(attempts - 1) / 2;
     half + half * u32::from(jitter) / u32::from(u8::MAX)
 }
 

@@ -8,7 +8,7 @@ use floe_env::{Bucket, BucketError, Listing};
 use floe_model::{ClusterId, Offset, RaftGroupId, versioned};
 use floe_remote::{
     BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, Chunk, CopyIndex, Footer, FormatError, GroupBackup,
-    Manifest, ManifestEnd, ObjectName, RemoteObject, Row, Stamp, marker_name,
+    Manifest, ManifestEnd, ObjectName, RemoteObject, Row, Stamp, group_folder, marker_name,
 };
 
 use super::retry::{Size, with_retries};
@@ -63,8 +63,8 @@ impl BackupError {
     }
 }
 
-fn damaged(name: String) -> impl FnOnce(FormatError) -> BackupError {
-    |source| BackupError::Format { name, source }
+fn damaged(name: String, source: FormatError) -> BackupError {
+    BackupError::Format { name, source }
 }
 
 async fn request<T, F: Future<Output = Result<T, BucketError>>>(
@@ -133,13 +133,18 @@ impl BackupStore<'_> {
 
     /// The backups or the chunks, oldest first. Objects with other names are ignored.
     pub(crate) async fn stamps(&self, folder: &str) -> Result<Vec<Stamp>, BackupError> {
-        Ok(self
-            .list(folder)
-            .await?
-            .objects
-            .iter()
-            .filter_map(|name| Stamp::parse(name))
-            .collect())
+        let names = self.list(folder).await?.objects;
+        Ok(names.iter().filter_map(|name| Stamp::parse(name)).collect())
+    }
+
+    /// The objects in a partition's folder, whether or not a manifest lists them.
+    pub(crate) async fn object_names(
+        &self,
+        group: RaftGroupId,
+    ) -> Result<Vec<ObjectName>, BackupError> {
+        let names = self.list(&group_folder(group)).await?.objects;
+        let objects = names.iter().filter_map(|name| ObjectName::parse(name));
+        Ok(objects.collect())
     }
 
     pub(crate) async fn delete(&self, names: &[String]) -> Result<(), BackupError> {
@@ -154,7 +159,9 @@ impl BackupStore<'_> {
 
     pub(crate) async fn backup(&self, stamp: Stamp) -> Result<Backup, BackupError> {
         let name = stamp.name(self.cluster, BACKUPS_FOLDER);
-        Backup::decode(&self.get(&name, None, Size::Unknown).await?).map_err(damaged(name))
+        let bytes = self.get(&name, None, Size::Unknown).await?;
+
+        Backup::decode(&bytes).map_err(|error| damaged(name, error))
     }
 
     pub(crate) async fn check_backup_exists(&self, stamp: Stamp) -> Result<(), BackupError> {
@@ -163,21 +170,19 @@ impl BackupStore<'_> {
     }
 
     pub(crate) async fn check_marker_exists(&self, marker: u64) -> Result<(), BackupError> {
-        self.get(&marker_name(self.cluster, marker), None, Size::Bytes(0))
-            .await
-            .map(drop)
+        let name = marker_name(self.cluster, marker);
+        self.get(&name, None, Size::Bytes(0)).await.map(drop)
     }
 
     pub(crate) async fn chunk(&self, chunk: &Chunk) -> Result<Bytes, BackupError> {
         let name = chunk.stamp.name(self.cluster, CHUNKS_FOLDER);
-        let bytes = self
-            .get(&name, None, Size::Bytes(chunk.size_bytes.into()))
-            .await?;
-        chunk
-            .holds(&bytes)
-            .then_some(bytes)
-            .ok_or(FormatError::Checksum)
-            .map_err(damaged(name))
+        let size = Size::Bytes(chunk.size_bytes.into());
+        let bytes = self.get(&name, None, size).await?;
+
+        if !chunk.holds(&bytes) {
+            return Err(damaged(name, FormatError::Checksum));
+        }
+        Ok(bytes)
     }
 
     pub(crate) async fn file(&self, chunks: &[Chunk]) -> Result<Vec<u8>, BackupError> {
@@ -196,11 +201,13 @@ impl BackupStore<'_> {
         let Some(first) = chunks.first() else {
             return Ok(None);
         };
-        let index = versioned::decode_any_size(&self.file(chunks).await?)
-            .map_err(|_| FormatError::Malformed);
-        index
-            .map(Some)
-            .map_err(damaged(first.stamp.name(self.cluster, CHUNKS_FOLDER)))
+
+        let file = self.file(chunks).await?;
+        let Ok(index) = versioned::decode_any_size(&file) else {
+            let name = first.stamp.name(self.cluster, CHUNKS_FOLDER);
+            return Err(damaged(name, FormatError::Malformed));
+        };
+        Ok(Some(index))
     }
 
     pub(crate) async fn footer(
@@ -209,14 +216,10 @@ impl BackupStore<'_> {
         object: &RemoteObject,
     ) -> Result<Footer, BackupError> {
         let name = object.name(group);
-        let bytes = self
-            .get(
-                &name,
-                Some(object.footer_range()),
-                Size::Bytes(object.footer_bytes.into()),
-            )
-            .await?;
-        Footer::decode_of(group, object, &bytes).map_err(damaged(name))
+        let size = Size::Bytes(object.footer_bytes.into());
+        let bytes = self.get(&name, Some(object.footer_range()), size).await?;
+
+        Footer::decode_of(group, object, &bytes).map_err(|error| damaged(name, error))
     }
 
     /// Downloads an object block by block, and compares it with its checksums.
@@ -233,7 +236,9 @@ impl BackupStore<'_> {
             let bytes = self
                 .get(&name, Some(footer.block_range(number)), size)
                 .await?;
-            block.verify(&bytes).map_err(damaged(name.clone()))?;
+            block
+                .verify(&bytes)
+                .map_err(|error| damaged(name.clone(), error))?;
         }
         Ok(())
     }
@@ -245,10 +250,13 @@ impl BackupStore<'_> {
         object: &ObjectName,
     ) -> Result<Footer, BackupError> {
         let name = object.name(self.cluster, group);
-        let footer = Footer::decode(&self.get(&name, None, Size::Unknown).await?);
-        let is_named = |it: &Footer| it.object.name(it.group) == name;
-        let footer = footer.and_then(|it| Some(it).filter(is_named).ok_or(FormatError::Misplaced));
-        footer.map_err(damaged(name))
+        let bytes = self.get(&name, None, Size::Unknown).await?;
+
+        match Footer::decode(&bytes) {
+            Ok(footer) if footer.object.name(footer.group) == name => Ok(footer),
+            Ok(_) => Err(damaged(name, FormatError::Misplaced)),
+            Err(error) => Err(damaged(name, error)),
+        }
     }
 
     /// The readable objects of a partition's backup that lie in the rows which overlap `offsets`, oldest first.
@@ -261,21 +269,24 @@ impl BackupStore<'_> {
         let Some(end) = saved.manifest else {
             return Ok(Vec::new());
         };
-        let (manifest, mut objects) = (
-            self.manifest(group, end, saved.log_start_offset).await?,
-            Vec::new(),
-        );
-        let rows = manifest
+
+        let manifest = self.manifest(group, end, saved.log_start_offset).await?;
+        let rows: Vec<_> = manifest
             .rows_from(offsets.start)
-            .take_while(|row| row.base_offset() < offsets.end);
-        for row in rows.collect::<Vec<_>>() {
+            .take_while(|row| row.base_offset() < offsets.end)
+            .collect();
+
+        let mut objects = Vec::new();
+        for row in rows {
             match row {
                 Row::Object(object) => objects.push(object),
                 Row::Fold(fold) => {
-                    objects.extend(fold.members(&self.footer(group, &fold.newest).await?.manifest))
+                    let footer = self.footer(group, &fold.newest).await?;
+                    objects.extend(fold.members(&footer.manifest));
                 }
             }
         }
+
         objects.retain(|object| object.next_offset > saved.log_start_offset);
         Ok(objects)
     }
@@ -289,10 +300,10 @@ impl BackupStore<'_> {
     ) -> Result<Manifest, BackupError> {
         let mut manifest = self.footer(group, &end.newest).await?.manifest;
         manifest.trim_before(log_start);
-        let is_added = manifest.add(end.newest, end.ends_fold, log_start);
-        is_added
-            .then_some(manifest)
-            .ok_or(FormatError::Misplaced)
-            .map_err(damaged(end.newest.name(group)))
+
+        if !manifest.add(end.newest, end.ends_fold, log_start) {
+            return Err(damaged(end.newest.name(group), FormatError::Misplaced));
+        }
+        Ok(manifest)
     }
 }

@@ -32,24 +32,41 @@ struct History {
     /// When the latest successful probe began.
     worked_at: Option<Duration>,
     successes: u32,
-    /// When the first of the current failures ended, and how many there are.
-    failures: Option<(Duration, u32)>,
+    failures: Option<Failures>,
     /// Why the node avoids leading.
     cause: Option<String>,
 }
 
+/// Probes that have failed in a row.
+struct Failures {
+    /// When the first one ended.
+    since: Duration,
+    count: u32,
+}
+
 impl History {
     fn note_success(&mut self, began_at: Duration) {
-        (self.worked_at, self.failures) = (Some(began_at), None);
+        self.worked_at = Some(began_at);
+        self.failures = None;
         self.successes = self.successes.saturating_add(1);
-        self.cause.take_if(|_| self.successes >= SUCCESSES_MIN);
+
+        if self.successes >= SUCCESSES_MIN {
+            self.cause = None;
+        }
     }
 
     /// `peer_worked_at` is the latest success of a peer that was known before the probe began.
     fn note_failure(&mut self, cause: String, peer_worked_at: Option<Duration>, now: Duration) {
-        let (since, count) = self.failures.get_or_insert((now, 0));
-        (*count, self.successes) = (count.saturating_add(1), 0);
-        if self.cause.is_some() || (*count >= FAILURES_MIN && peer_worked_at > Some(*since)) {
+        let failures = self.failures.get_or_insert(Failures {
+            since: now,
+            count: 0,
+        });
+        failures.count = failures.count.saturating_add(1);
+        self.successes = 0;
+
+        let is_local_fault =
+            failures.count >= FAILURES_MIN && peer_worked_at > Some(failures.since);
+        if self.cause.is_some() || is_local_fault {
             self.cause = Some(cause);
         }
     }
@@ -57,64 +74,83 @@ impl History {
 
 /// Whether this node can use the bucket.
 #[derive(Default)]
-pub(super) struct Access(Mutex<History>);
+pub(super) struct Access {
+    history: Mutex<History>,
+}
 
 impl Access {
     /// How long ago this node last reached the cluster's bucket.
     pub(super) fn worked_ago(&self, now: Duration) -> Option<Duration> {
-        self.0.lock().worked_at.map(|at| now.saturating_sub(at))
+        let worked_at = self.history.lock().worked_at?;
+        Some(now.saturating_sub(worked_at))
     }
 
     /// Why the node cannot use the bucket, if another node can.
     pub(super) fn failure(&self) -> Option<String> {
-        self.0.lock().cause.clone()
+        self.history.lock().cause.clone()
     }
 }
 
-/// Runs until the future is dropped.
+/// Probes the bucket regularly. Runs until the future is dropped.
 pub(super) async fn run(remote: Arc<Remote>) {
-    let (core, history) = (&*remote.core, &remote.access.0);
+    let core = &*remote.core;
+
     loop {
         tokio::time::sleep(PROBE_INTERVAL.min(core.config.retention_check * 5)).await;
-        let (began_at, peer_worked_at) = (core.env.clock.now(), peer_worked_at(core));
-        let name = needed_marker(&core.metadata.state());
-        match name {
-            None => *history.lock() = History::default(),
-            Some(name) => match probe(core, name).await {
-                Ok(()) => history.lock().note_success(began_at),
-                Err(cause) => {
-                    history
-                        .lock()
-                        .note_failure(cause, peer_worked_at, core.env.clock.now())
-                }
-            },
+
+        record_probe(core, &remote.access.history).await;
+        publish_failure(core, remote.access.failure());
+    }
+}
+
+/// Adds one probe to `history`, or clears it if no topic depends on the bucket.
+async fn record_probe(core: &Core, history: &Mutex<History>) {
+    let began_at = core.env.clock.now();
+    let peer_worked_at = peer_worked_at(core);
+    let Some(marker) = needed_marker(&core.metadata.state()) else {
+        *history.lock() = History::default();
+        return;
+    };
+
+    let outcome = probe(core, marker).await;
+
+    let mut history = history.lock();
+    match outcome {
+        Ok(()) => history.note_success(began_at),
+        Err(cause) => history.note_failure(cause, peer_worked_at, core.env.clock.now()),
+    }
+}
+
+/// Sets the flag by which this node avoids leading, and logs when it changes.
+fn publish_failure(core: &Core, cause: Option<String>) {
+    let lacks_bucket = &core.cluster.lacks_bucket;
+    let was_failing = lacks_bucket.swap(cause.is_some(), Ordering::Relaxed);
+
+    match cause {
+        Some(cause) if !was_failing => {
+            tracing::warn!(%cause, "only other nodes can use the bucket, so this node stops leading");
         }
-        let cause = remote.access.failure();
-        let lacked = core
-            .cluster
-            .lacks_bucket
-            .swap(cause.is_some(), Ordering::Relaxed);
-        match (lacked, cause) {
-            (false, Some(cause)) => {
-                tracing::warn!(%cause, "only other nodes can use the bucket, so this node stops leading");
-            }
-            (true, None) => tracing::info!("this node can use the bucket again"),
-            (false, None) | (true, Some(_)) => {}
-        }
+        None if was_failing => tracing::info!("this node can use the bucket again"),
+        Some(_) | None => {}
     }
 }
 
 /// The name of the marker, if any topic depends on the bucket.
 fn needed_marker(state: &State) -> Option<String> {
-    let name = marker_name(state.formation()?.cluster_id, state.bucket_marker()?);
-    let mut topics = state.topics();
-    topics.any(|topic| topic.config.is_tiered()).then_some(name)
+    let cluster = state.formation()?.cluster_id;
+    let marker = state.bucket_marker()?;
+    if !state.topics().any(|topic| topic.config.is_tiered()) {
+        return None;
+    }
+
+    Some(marker_name(cluster, marker))
 }
 
+/// When any peer last reached the bucket, by this node's clock.
 fn peer_worked_at(core: &Core) -> Option<Duration> {
     let reports = core.cluster.peer_facts.all().into_values();
     reports
-        .filter_map(|it| it.heard_at.checked_sub(it.facts.bucket_worked_ago?))
+        .filter_map(|report| report.heard_at.checked_sub(report.facts.bucket_worked_ago?))
         .max()
 }
 
@@ -122,6 +158,7 @@ async fn probe(core: &Core, name: String) -> Result<(), String> {
     let Some(bucket) = &core.config.remote.bucket else {
         return Err("remote.url is not set".to_owned());
     };
+
     let found = tokio::time::timeout(PROBE_TIMEOUT, bucket.get(&name, None)).await;
     match found.unwrap_or(Err(BucketError::TimedOut)) {
         Ok(_) | Err(BucketError::Unreadable(_)) => Ok(()),

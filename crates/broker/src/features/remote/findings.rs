@@ -34,11 +34,12 @@ pub(super) fn check(remote: &Remote, state: &State) -> Vec<FindingReport> {
 }
 
 /// The tiered partitions that this node leads.
-pub(super) fn led_uploading(core: &Core, state: &State) -> Vec<Arc<Partition>> {
+pub(super) fn tiered_leader_partitions(core: &Core, state: &State) -> Vec<Arc<Partition>> {
     let tiered = state.topics().filter(|topic| topic.config.is_tiered());
     let groups = tiered
         .flat_map(|topic| &topic.partitions)
         .map(|partition| partition.replica_set.raft_group);
+
     let replicas = groups.filter_map(|group| core.partitions.by_group(group));
     replicas
         .filter(|partition| partition.serving_epoch().is_ok())
@@ -49,58 +50,68 @@ fn check_configured(core: &Core, state: &State) -> Option<FindingReport> {
     if core.config.remote.bucket.is_some() {
         return None;
     }
-    let (node, mut topics) = (core.config.node_id, Names::default());
+
+    let mut topics = Names::default();
     for topic in state.topics().filter(|topic| topic.config.is_tiered()) {
         topics.add(|| topic.name.to_string());
     }
+    if topics.is_empty() {
+        return None;
+    }
+
+    let node = core.config.node_id;
     let what = format!(
         "node {node} has no bucket, so it can neither upload nor read the remote records of {}",
         topics.as_topics()
     );
-    let message = Message::new(
-        what,
-        "give the node the same remote.url as the other nodes, and restart it",
-    );
-    (!topics.is_empty()).then(|| message.error("remote_not_configured", Some(node)))
+    let advice = "give the node the same remote.url as the other nodes, and restart it";
+    Some(Message::new(what, advice).error("remote_not_configured", Some(node)))
 }
 
 fn check_access(remote: &Remote) -> Option<FindingReport> {
-    let (node, cause) = (remote.core.config.node_id, remote.access.failure()?);
+    let node = remote.core.config.node_id;
+    let cause = remote.access.failure()?;
+
     let what =
         format!("node {node} avoids leading, because only other nodes can use the bucket: {cause}");
     Some(Message::new(what, CHECK_ADVICE).error("remote_bucket_unusable", Some(node)))
 }
 
 fn check_uploads(remote: &Remote) -> Option<FindingReport> {
-    let (core, node) = (&remote.core, remote.core.config.node_id);
-    let failing = remote
-        .uploads
-        .outage
-        .failing()
-        .filter(|_| !remote.uploads.is_idle())?;
+    let core = &remote.core;
+    let failing = remote.uploads.outage.failing()?;
+    if remote.uploads.is_idle() {
+        return None;
+    }
+
     let lasted = core.env.clock.now().saturating_sub(failing.since);
     let free_bytes = core.disk_use().free_bytes;
+    if lasted < OUTAGE_MIN {
+        return None;
+    }
+
+    let grown_bytes = failing.free_bytes.saturating_sub(free_bytes);
     let usable_bytes = free_bytes.saturating_sub(core.config.journal.disk_reserve_bytes);
-    let outlook = outlook(
-        failing.free_bytes.saturating_sub(free_bytes),
-        lasted,
-        usable_bytes,
-    );
+    let outlook = outlook(grown_bytes, lasted, usable_bytes);
+
+    let node = core.config.node_id;
     let what = format!(
         "node {node} has been unable to upload to the bucket for {}: {}; {outlook}",
         rounded(lasted),
         failing.cause
     );
-    (lasted >= OUTAGE_MIN)
-        .then(|| Message::new(what, CHECK_ADVICE).warning("remote_uploads_failing", Some(node)))
+    Some(Message::new(what, CHECK_ADVICE).warning("remote_uploads_failing", Some(node)))
 }
 
 /// Says when the disk will be full, if it keeps growing by `grown_bytes` every `lasted`.
 fn outlook(grown_bytes: u64, lasted: Duration, usable_bytes: u64) -> String {
-    match Duration::try_from_secs_f64(
-        lasted.as_secs_f64() * usable_bytes as f64 / grown_bytes as f64,
-    ) {
-        _ if usable_bytes == 0 => "its disk is full".to_owned(),
+    if usable_bytes == 0 {
+        return "its disk is full".to_owned();
+    }
+
+    // Without growth, the quotient is not finite.
+    let seconds_left = lasted.as_secs_f64() * usable_bytes as f64 / grown_bytes as f64;
+    match Duration::try_from_secs_f64(seconds_left) {
         Ok(left) => format!("its disk will be full in about {}", rounded(left)),
         Err(_) => "its disk is not filling up".to_owned(),
     }
@@ -116,15 +127,20 @@ fn rounded(time: Duration) -> String {
 }
 
 fn check_reads(core: &Core, state: &State) -> Option<FindingReport> {
-    let (node, now) = (core.config.node_id, core.env.clock.now());
-    let failed = core
-        .remote
-        .latest_failure()
-        .filter(|it| now < it.at + READ_FAILURE_SHOWN_FOR)?;
-    let (partition, object) = (core.partitions.by_group(failed.group)?, failed.object);
+    let node = core.config.node_id;
+    let now = core.env.clock.now();
+    let failed = core.remote.latest_failure()?;
+    if now >= failed.at + READ_FAILURE_SHOWN_FOR {
+        return None;
+    }
+
+    // An object that has been trimmed since is no longer needed.
+    let partition = core.partitions.by_group(failed.group)?;
+    let object = failed.object;
     if partition.log_start_offset() >= object.next_offset {
         return None;
     }
+
     let what = format!(
         "node {node} cannot read the offsets {} to {} of {} from the object {}: {}",
         object.base_offset,
@@ -133,20 +149,20 @@ fn check_reads(core: &Core, state: &State) -> Option<FindingReport> {
         object.name(failed.group),
         failed.error
     );
-    let advice = match failed.error.is_of_object() {
-        true => {
-            "check that this node has the same remote.url as the others; if the object is lost, restore it from the bucket's versions, or give up these records by letting the consumers seek past them"
-        }
-        false => CHECK_ADVICE,
+    let advice = if failed.error.is_of_object() {
+        "check that this node has the same remote.url as the others; if the object is lost, restore it from the bucket's versions, or give up these records by letting the consumers seek past them"
+    } else {
+        CHECK_ADVICE
     };
     Some(Message::new(what, advice).error("remote_records_unreadable", Some(node)))
 }
 
 fn check_unlisted(core: &Core, state: &State) -> Option<FindingReport> {
-    let led = led_uploading(core, state);
-    let (partition, unlisted) = led
+    let partitions = tiered_leader_partitions(core, state);
+    let (partition, unlisted) = partitions
         .iter()
-        .find_map(|it| Some((it, it.unlisted_offsets()?)))?;
+        .find_map(|partition| Some((partition, partition.unlisted_offsets()?)))?;
+
     let what = format!(
         "after a recovery, the offsets {} to {} of {} are on no disk and were not found in the bucket, so uploads have stopped",
         unlisted.start,
@@ -161,23 +177,33 @@ fn check_unlisted(core: &Core, state: &State) -> Option<FindingReport> {
 }
 
 fn check_transactions(core: &Core, state: &State) -> Option<FindingReport> {
-    let before_ms = core.clock.wall_ms().saturating_sub(millis(
-        core.config
-            .remote
-            .upload_interval
-            .max(core.config.transaction_timeout_max),
-    ));
-    led_uploading(core, state).iter().find_map(|partition| {
-        let oldest = partition.transactions().open.into_iter().next().filter(|it| it.opened_at_ms < before_ms)?;
+    let config = &core.config;
+    let age_max = config
+        .remote
+        .upload_interval
+        .max(config.transaction_timeout_max);
+    let before_ms = core.clock.wall_ms().saturating_sub(millis(age_max));
+
+    for partition in tiered_leader_partitions(core, state) {
+        let Some(oldest) = partition.transactions().open.into_iter().next() else {
+            continue;
+        };
+        if oldest.opened_at_ms >= before_ms {
+            continue;
+        }
+
         let what = format!(
             "an open transaction of producer {} keeps the records of {} from offset {} on out of the bucket",
             oldest.producer_id,
             name_of(state, partition.group()),
             oldest.first_offset
         );
-        let message = Message::new(what, "find the transaction, and end or abort it").command("floe transaction list");
-        Some(message.warning("remote_uploads_blocked", Some(core.config.node_id)))
-    })
+        let message = Message::new(what, "find the transaction, and end or abort it")
+            .command("floe transaction list");
+        return Some(message.warning("remote_uploads_blocked", Some(config.node_id)));
+    }
+
+    None
 }
 
 /// Kafka refuses this combination of settings. Floe accepts it, so that uploads can be paused.
@@ -191,7 +217,7 @@ fn suspends_local_retention(config: &TopicConfig) -> bool {
 
 fn check_local_retention(core: &Core, state: &State) -> Option<FindingReport> {
     let mut partitions = Names::default();
-    for partition in led_uploading(core, state) {
+    for partition in tiered_leader_partitions(core, state) {
         let topic = state.topic(&partition.key.topic_id)?;
         if suspends_local_retention(&topic.config) && pending_bytes(&partition) > 0 {
             partitions.add(|| name_of(state, partition.group()));

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use floe_model::{LeaderEpoch, Offset, RaftGroupId};
-use floe_remote::{Manifest, ManifestEnd, ObjectName, group_folder};
+use floe_remote::{Manifest, ManifestEnd, ObjectName};
 use parking_lot::Mutex;
 
 use crate::core::Core;
@@ -20,100 +20,121 @@ use crate::partition::{Control, Partition};
 
 /// The leader epochs in which this node has replicated the whole manifests of its partitions.
 #[derive(Default)]
-pub(super) struct ManifestSyncs(Mutex<BTreeMap<RaftGroupId, LeaderEpoch>>);
+pub(super) struct ManifestSyncs {
+    epochs: Mutex<BTreeMap<RaftGroupId, LeaderEpoch>>,
+}
 
 impl ManifestSyncs {
     pub(super) fn is_due(&self, partition: &Partition) -> bool {
-        let is_due_in = |epoch| {
-            partition.history(epoch) > 0 && self.0.lock().get(&partition.group()) != Some(&epoch)
+        if partition.unlisted_offsets().is_some() {
+            return true;
+        }
+        let Ok(epoch) = partition.serving_epoch() else {
+            return false;
         };
-        partition.unlisted_offsets().is_some() || partition.serving_epoch().is_ok_and(is_due_in)
+
+        let was_recovered = partition.history(epoch) > 0;
+        was_recovered && self.epochs.lock().get(&partition.group()) != Some(&epoch)
     }
 
     pub(super) fn forget(&self, group: RaftGroupId) {
-        self.0.lock().remove(&group);
+        self.epochs.lock().remove(&group);
     }
 
+    /// Replicates the leader's whole manifest, after rebuilding it from the bucket if it lacks records.
     pub(super) async fn sync(
         &self,
         core: &Core,
         store: BackupStore<'_>,
         partition: &Partition,
     ) -> Result<(), Error> {
-        let (epoch, group) = (partition.serving_epoch()?, partition.group());
-        let (manifest, log_start) = match partition.unlisted_offsets() {
-            None => (
-                partition.manifest().unwrap_or_default(),
-                partition.log_start_offset(),
-            ),
-            Some(unlisted) => {
-                let rebuilt = rebuild(core, store, partition, unlisted.end).await;
-                let rebuilt = rebuilt.inspect_err(
-                    |error| tracing::debug!(%group, %error, "cannot rebuild a manifest"),
-                );
-                let (manifest, log_start) = rebuilt.ok().flatten().ok_or(Error::StorageFailed)?;
-                tracing::info!(%group, from = %unlisted.start, to = %unlisted.end, "found unlisted records in the bucket");
-                (manifest.into(), log_start)
-            }
+        let epoch = partition.serving_epoch()?;
+        let group = partition.group();
+
+        let command = match partition.unlisted_offsets() {
+            None => Control::ReplaceManifest {
+                manifest: partition.manifest().unwrap_or_default(),
+                log_start: partition.log_start_offset(),
+            },
+            Some(unlisted) => match rebuild(core, store, partition, unlisted.end).await {
+                Ok(Some(command)) => {
+                    tracing::info!(%group, from = %unlisted.start, to = %unlisted.end, "found unlisted records in the bucket");
+                    command
+                }
+                Ok(None) => return Err(Error::StorageFailed),
+                Err(error) => {
+                    tracing::debug!(%group, %error, "cannot rebuild a manifest");
+                    return Err(Error::StorageFailed);
+                }
+            },
         };
+
         // In a later epoch, another leader may have extended the manifest.
-        partition
-            .control_in(
-                epoch,
-                Control::ReplaceManifest {
-                    log_start,
-                    manifest,
-                },
-            )
-            .await?;
-        self.0.lock().insert(group, epoch);
+        partition.control_in(epoch, command).await?;
+        self.epochs.lock().insert(group, epoch);
         Ok(())
     }
 }
 
-/// The manifest that ends with the newest object that reaches `local_start`, and the first offset that it can serve.
+/// Finds the newest object that reaches `local_start`, and returns the command that installs the manifest ending with it.
 async fn rebuild(
     core: &Core,
     store: BackupStore<'_>,
     partition: &Partition,
     local_start: Offset,
-) -> Result<Option<(Manifest, Offset)>, BackupError> {
-    let (group, view) = (partition.group(), partition.stable_view());
-    let names = store.list(&group_folder(group)).await?.objects;
-    let stored: Vec<_> = names
-        .iter()
-        .filter_map(|name| ObjectName::parse(name))
-        .collect();
+) -> Result<Option<Control>, BackupError> {
+    let group = partition.group();
+    let view = partition.stable_view();
+    let stored = store.object_names(group).await?;
+
     // The objects of a history that an earlier recovery has abandoned are older than those of this one.
-    let reaching = stored
+    let newest = stored
         .iter()
-        .filter(|it| (local_start..=view.high_watermark).contains(&it.next_offset));
-    let Some(newest) = reaching.max_by_key(|it| (it.stamp.at_ms, it.next_offset)) else {
+        .filter(|object| (local_start..=view.high_watermark).contains(&object.next_offset))
+        .max_by_key(|object| (object.stamp.at_ms, object.next_offset));
+    let Some(newest) = newest else {
         return Ok(None);
     };
+
     let footer = store.footer_named(group, newest).await?;
-    let mut log_start = footer
-        .manifest
-        .rows()
-        .next()
-        .map_or(newest.base_offset, |row| row.base_offset());
-    if footer.manifest.uploaded_offset() < newest.base_offset {
-        log_start = newest.base_offset;
-    } else if footer
-        .manifest
-        .rows()
-        .all(|row| row.newest().cluster == store.cluster)
-    {
-        // A fold may begin with objects that were swept after a trim, which the repair has lost too.
-        let first_stored = stored.iter().map(|it| it.base_offset).min();
-        log_start = log_start.max(first_stored.unwrap_or_default());
-    }
-    let log_start = log_start.max(view.log_start_offset);
+    let log_start =
+        first_stored_offset(store, &footer.manifest, newest, &stored).max(view.log_start_offset);
     let end = ManifestEnd {
         newest: footer.object,
         ends_fold: footer.manifest.unfolded_count() + 1 >= core.config.remote.fold_objects,
     };
+
     let mut manifest = store.manifest(group, end, log_start).await?;
     manifest.drop_local_before(local_start);
-    Ok(Some((manifest, log_start)))
+    Ok(Some(Control::ReplaceManifest {
+        log_start,
+        manifest: manifest.into(),
+    }))
+}
+
+/// The first offset that `newest` and the `earlier` manifest in its footer can serve. `stored` lists the partition's folder.
+fn first_stored_offset(
+    store: BackupStore<'_>,
+    earlier: &Manifest,
+    newest: &ObjectName,
+    stored: &[ObjectName],
+) -> Offset {
+    if earlier.uploaded_offset() < newest.base_offset {
+        return newest.base_offset;
+    }
+
+    let first_listed = match earlier.rows().next() {
+        Some(row) => row.base_offset(),
+        None => newest.base_offset,
+    };
+    let has_inherited_objects = earlier
+        .rows()
+        .any(|row| row.newest().cluster != store.cluster);
+    if has_inherited_objects {
+        return first_listed;
+    }
+
+    // A fold may begin with objects that were swept after a trim, which the repair has lost too.
+    let first_stored = stored.iter().map(|object| object.base_offset).min();
+    first_listed.max(first_stored.unwrap_or_default())
 }

@@ -19,6 +19,7 @@ use crate::error::Error;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Fails unless `bucket` has the cluster's marker. Creates the marker if the cluster has none yet.
 pub(crate) async fn check(
     core: &Core,
     bucket: &dyn Bucket,
@@ -29,19 +30,15 @@ pub(crate) async fn check(
         let name = marker_name(cluster, random);
         with_retries(&name, Size::Bytes(0), || bucket.put(&name, Vec::new())).await?;
 
-        let proposed = core
-            .propose_once(&Command::RecordBucket { marker: random }, TIMEOUT)
-            .await;
-        proposed.map_err(Error::from)?;
+        let command = Command::RecordBucket { marker: random };
+        core.propose_once(&command, TIMEOUT)
+            .await
+            .map_err(Error::from)?;
     }
-    let name = marker_name(
-        cluster,
-        core.metadata
-            .state()
-            .bucket_marker()
-            .ok_or(Error::Timeout)?,
-    );
 
+    // Another node may have recorded its marker first.
+    let marker = core.metadata.state().bucket_marker();
+    let name = marker_name(cluster, marker.ok_or(Error::Timeout)?);
     match with_retries(&name, Size::Bytes(0), || bucket.get(&name, None)).await {
         // A marker that a lifecycle rule has archived still identifies the bucket.
         Ok(_) | Err(BucketError::Unreadable(_)) => Ok(()),

@@ -4,11 +4,18 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
 use super::Remote;
-use super::findings::led_uploading;
+use super::findings::tiered_leader_partitions;
 use super::plan::pending_bytes;
 
 pub(super) fn add(remote: &Remote, to: &mut Registry) {
-    let (core, uploads) = (&remote.core, &remote.uploads);
+    add_counters(remote, to);
+    add_gauges(remote, to);
+}
+
+fn add_counters(remote: &Remote, to: &mut Registry) {
+    let core = &remote.core;
+    let uploads = &remote.uploads;
+
     let counters = [
         (
             "remote_uploaded_bytes",
@@ -34,27 +41,36 @@ pub(super) fn add(remote: &Remote, to: &mut Registry) {
     for (name, help, counter) in counters {
         to.register(name, help, counter.clone());
     }
-    let led = led_uploading(core, &core.metadata.state());
-    let manifests = led.iter().filter_map(|partition| partition.manifest());
+}
+
+fn add_gauges(remote: &Remote, to: &mut Registry) {
+    let core = &remote.core;
+    let memory_bytes = remote.uploads.memory.bytes_in_use() + core.remote.memory.bytes_in_use();
+
+    let mut total_pending_bytes = 0;
+    let mut total_stored_bytes = 0;
+    for partition in tiered_leader_partitions(core, &core.metadata.state()) {
+        total_pending_bytes += pending_bytes(&partition);
+        if let Some(manifest) = partition.manifest() {
+            total_stored_bytes += manifest.rows().map(|row| row.size_bytes()).sum::<u64>();
+        }
+    }
+
     let gauges = [
         (
             "remote_pending_bytes",
             "Bytes of the tiered partitions that this node leads that are not in the bucket yet",
-            led.iter()
-                .map(|partition| pending_bytes(partition))
-                .sum::<u64>(),
+            total_pending_bytes,
         ),
         (
             "remote_stored_bytes",
             "Bytes of the tiered partitions that this node leads that are in the bucket",
-            manifests
-                .map(|manifest| manifest.rows().map(|row| row.size_bytes()).sum::<u64>())
-                .sum(),
+            total_stored_bytes,
         ),
         (
             "remote_memory_bytes",
             "Memory that uploads and downloaded blocks take",
-            (uploads.memory.bytes_in_use() + core.remote.memory.bytes_in_use()) as u64,
+            memory_bytes as u64,
         ),
     ];
     for (name, help, value) in gauges {

@@ -71,6 +71,7 @@ impl Feature for Remote {
     fn on_joined(self: Arc<Self>) {
         let core = &self.core;
         core.spawn_until_stop(access::run(Arc::clone(&self)));
+
         let Some(bucket) = &core.config.remote.bucket else {
             return;
         };
@@ -108,11 +109,14 @@ pub(crate) fn millis(time: Duration) -> i64 {
 
 /// Visits the partitions that are due. Runs until the future is dropped.
 async fn run(remote: Arc<Remote>) {
-    let (remote, core) = (&*remote, &*remote.core);
+    let remote = &*remote;
+    let core = &*remote.core;
     let mut timer = core.expiry_timer_every(remote.interval());
+
     loop {
         let moment = timer.tick().await;
         core.remote.remove_unused();
+
         let now = core.env.clock.now();
         let visit = |group| async move {
             if let Some(partition) = core.partitions.by_group(group)
@@ -128,39 +132,61 @@ async fn run(remote: Arc<Remote>) {
 
 /// Does what is due for one replica. Returns when to visit it again, or `None` if an event will say so.
 async fn visit(remote: &Remote, partition: &Partition, moment: Moment) -> Option<Duration> {
-    let (core, state) = (&*remote.core, remote.core.metadata.state());
+    let core = &*remote.core;
+    let state = core.metadata.state();
     let config = &state.topic(&partition.key.topic_id)?.config;
+    let is_leader = partition.serving_epoch().is_ok();
+
     let mut next_visit = None;
-    if partition.serving_epoch().is_ok() {
-        if config.is_tiered() && remote.manifest_syncs.is_due(partition) {
-            remote.uploads.request(partition.group(), moment);
-            next_visit = Some(remote.interval() * IDLE_VISIT_FACTOR);
-        } else if config.is_tiered() {
-            let plan = Plan::of(core, partition, config, moment);
-            if plan.upload_before.is_some() {
-                remote.uploads.request(partition.group(), moment);
-            }
-            if let Some(offset) = plan.drop_before {
-                propose(partition, Control::DropLocalBefore(offset)).await;
-            }
-            let factor = if plan.pending_bytes > 0 {
-                1
-            } else {
-                IDLE_VISIT_FACTOR
-            };
-            next_visit = Some(remote.interval() * factor);
-        } else if config.discards_remote_records()
-            && (partition.local_start_offset() > partition.log_start_offset()
-                || partition.manifest().is_some_and(|it| it.end().is_some()))
-        {
-            discard_remote_records(core, partition).await;
-            next_visit = Some(remote.interval());
-        }
+    if is_leader && config.is_tiered() {
+        next_visit = Some(visit_tiered_leader(remote, partition, config, moment).await);
+    } else if is_leader && config.discards_remote_records() && has_remote_records(partition) {
+        discard_remote_records(core, partition).await;
+        next_visit = Some(remote.interval());
     }
+
     let has_segments_left = delete_segments(partition).await;
-    has_segments_left
-        .then_some(remote.interval())
-        .or(next_visit)
+    if has_segments_left {
+        return Some(remote.interval());
+    }
+    next_visit
+}
+
+/// Requests an upload and advances the local start offset, if either is due. Returns when to visit the partition again.
+async fn visit_tiered_leader(
+    remote: &Remote,
+    partition: &Partition,
+    config: &TopicConfig,
+    moment: Moment,
+) -> Duration {
+    let idle_interval = remote.interval() * IDLE_VISIT_FACTOR;
+
+    // An upload task syncs the manifest, which must precede any other change to it.
+    if remote.manifest_syncs.is_due(partition) {
+        remote.uploads.request(partition.group(), moment);
+        return idle_interval;
+    }
+
+    let plan = Plan::of(&remote.core, partition, config, moment);
+    if plan.upload_before.is_some() {
+        remote.uploads.request(partition.group(), moment);
+    }
+    if let Some(offset) = plan.drop_before {
+        propose(partition, Control::DropLocalBefore(offset)).await;
+    }
+
+    if plan.pending_bytes > 0 {
+        remote.interval()
+    } else {
+        idle_interval
+    }
+}
+
+fn has_remote_records(partition: &Partition) -> bool {
+    partition.local_start_offset() > partition.log_start_offset()
+        || partition
+            .manifest()
+            .is_some_and(|manifest| manifest.end().is_some())
 }
 
 /// Gives up the partition's objects, if the controller confirms that tiering was turned off. If it is turned on again, all
@@ -170,6 +196,7 @@ async fn discard_remote_records(core: &Core, partition: &Partition) {
     let Ok(state) = core.confirmer.confirm(CONFIRM_LIMIT).await else {
         return;
     };
+
     let config = state
         .topic(&partition.key.topic_id)
         .map(|topic| &topic.config);
@@ -193,20 +220,26 @@ async fn delete_segments(partition: &Partition) -> bool {
     if partition.manifest().is_none() {
         return false;
     }
-    let (log, start) = (partition.log(), partition.local_start_offset());
+
+    let log = partition.log();
+    let start = partition.local_start_offset();
     let segments = log.segments();
     if log.first_offset() >= start {
         return false;
     }
-    let is_gone = matches!(&segments[..], [first, _, ..] if first.next_offset <= start);
+
+    // The last segment is the active one, so it does not count.
+    let is_first_deletable = segments.len() > 1 && segments[0].next_offset <= start;
+
     // A segment counts as closed only once its last entries have been written, which no event reports.
-    let is_closing = segments
+    let last_base_offset = segments
         .last()
-        .map_or(log.first_offset(), |last| last.base_offset)
-        < log.growing_from();
-    if is_gone && matches!(partition.raft().trim(start).await, Ok(false)) {
+        .map_or(log.first_offset(), |last| last.base_offset);
+    let is_closing = last_base_offset < log.growing_from();
+
+    if is_first_deletable && matches!(partition.raft().trim(start).await, Ok(false)) {
         // Only synced segments can be deleted.
         log.request_checkpoint();
     }
-    is_gone || is_closing
+    is_first_deletable || is_closing
 }

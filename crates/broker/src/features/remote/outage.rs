@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use floe_model::Backoff;
 use parking_lot::Mutex;
 use tokio::sync::MutexGuard;
 
@@ -19,7 +20,7 @@ pub(super) struct Failing {
     pub(super) free_bytes: u64,
     /// The latest error.
     pub(super) cause: String,
-    backoff: Duration,
+    backoff: Backoff,
     retry_at: Duration,
 }
 
@@ -47,33 +48,37 @@ impl Outage {
             Health::Untried => Duration::ZERO,
             Health::Failing(failing) => failing.retry_at,
         };
+
         tokio::time::sleep(retry_at.saturating_sub(core.env.clock.now())).await;
         Some(probe)
     }
 
     pub(super) fn note_failure(&self, core: &Core, error: &UploadError) {
-        let (now, earlier) = (core.env.clock.now(), self.failing());
-        if earlier.is_none() {
-            tracing::warn!(%error, "cannot upload to the bucket; the records stay on the disks meanwhile");
-        }
-        let backoff = earlier
-            .as_ref()
-            .map_or(BACKOFF_MIN, |it| (it.backoff * 2).min(BACKOFF_MAX));
-        let (since, free_bytes) = earlier.map_or_else(
-            || (now, core.disk_use().free_bytes),
-            |it| (it.since, it.free_bytes),
-        );
-        *self.health.lock() = Health::Failing(Failing {
-            since,
-            free_bytes,
-            cause: error.to_string(),
-            backoff,
-            retry_at: now + backoff,
-        });
+        let now = core.env.clock.now();
+        let mut failing = match self.failing() {
+            Some(earlier) => Failing {
+                cause: error.to_string(),
+                ..earlier
+            },
+            None => {
+                tracing::warn!(%error, "cannot upload to the bucket; the records stay on the disks meanwhile");
+                Failing {
+                    since: now,
+                    free_bytes: core.disk_use().free_bytes,
+                    cause: error.to_string(),
+                    backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
+                    retry_at: now,
+                }
+            }
+        };
+
+        failing.retry_at = now + failing.backoff.next_delay();
+        *self.health.lock() = Health::Failing(failing);
     }
 
     pub(super) fn end(&self) {
-        if let Health::Failing(_) = std::mem::replace(&mut *self.health.lock(), Health::Working) {
+        let previous = std::mem::replace(&mut *self.health.lock(), Health::Working);
+        if matches!(previous, Health::Failing(_)) {
             tracing::info!("uploads to the bucket succeed again");
         }
     }

@@ -2,13 +2,14 @@
 
 use floe_journal::SegmentInfo;
 use floe_metadata::{TierLimits, TopicConfig};
-use floe_model::Offset;
+use floe_model::{NodeId, Offset};
 
 use super::millis;
 use super::uploads::object_bytes;
+use crate::config::remote::RemoteConfig;
 use crate::core::{Core, Moment};
 use crate::features::retention::contents::newest_ms;
-use crate::partition::Partition;
+use crate::partition::{Partition, StableView};
 
 /// A disk with less than this fraction of free space keeps only what the bucket lacks.
 const FREE_SPACE_DIVISOR: u64 = 5;
@@ -33,82 +34,158 @@ impl Plan {
         config: &TopicConfig,
         moment: Moment,
     ) -> Self {
-        let (view, segments) = (partition.stable_view(), partition.log().segments());
-        let manifest = view.remote.clone().unwrap_or_default();
-        let (uploaded, end) = (view.uploaded_offset(), view.high_watermark);
-        let is_short = partition
+        let view = partition.stable_view();
+        let segments = partition.log().segments();
+        let is_space_short = partition
             .raft()
             .members()
             .iter()
-            .any(|it| is_space_short(core, it.replica.node_id));
-        let expired = passed_before(&segments, end, config.local_retention(), moment);
-        let allowed = config
-            .copy_lag()
-            .map_or(end, |lag| passed_before(&segments, end, lag, moment));
-        let upload_before =
-            if is_short { end } else { allowed.max(expired) }.min(view.last_stable_offset);
-        let ready_bytes = bytes_between(&segments, uploaded, upload_before);
-        // Counting from the last upload needs no state, so a change of the leader does not postpone it.
-        let interval_ms = millis(core.config.remote.upload_interval).unsigned_abs();
-        let newest = manifest
-            .rows()
-            .next_back()
-            .map(|row| row.newest().uploaded_at_ms);
-        let is_due = newest.is_none_or(|at_ms| at_ms.abs_diff(moment.now_ms) >= interval_ms)
-            || ready_bytes >= object_bytes(&core.config.remote) as u64
-            || expired > uploaded
-            || (is_short && ready_bytes >= URGENT_UPLOAD_BYTES);
+            .any(|member| is_space_short(core, member.replica.node_id));
+        let expired_before = passed_before(
+            &segments,
+            view.high_watermark,
+            config.local_retention(),
+            moment,
+        );
 
-        let closed = segments.iter().rev().skip(1).map(|one| one.next_offset);
-        let mut droppable = closed
-            .chain([expired])
-            .filter(|offset| *offset <= uploaded && (is_short || *offset <= expired))
-            .max();
-        if is_short {
-            let mut rows = manifest.rows().rev();
-            let rested = rows.find(|row| {
-                row.newest()
-                    .uploaded_at_ms
-                    .saturating_add(UPLOADED_GRACE_MS)
-                    <= moment.now_ms
-            });
-            droppable = droppable.max(rested.map(|row| row.next_offset()));
-        }
-        // A recovery may have lost the command by which this replica has deleted records.
-        droppable = droppable.max(Some(partition.log().first_offset().min(uploaded)));
-        let may_drop = !partition.state().lock().has_compacted_records();
+        let planner = Planner {
+            view,
+            segments,
+            is_space_short,
+            expired_before,
+            moment,
+        };
         Self {
-            upload_before: Some(upload_before)
-                .filter(|end| is_due && *end > uploaded && config.uploads()),
-            drop_before: droppable.filter(|offset| may_drop && *offset > view.local_start_offset),
+            upload_before: planner.upload_before(&core.config.remote, config),
+            drop_before: planner.drop_before(partition),
             pending_bytes: pending_bytes(partition),
         }
+    }
+}
+
+/// The state of a partition from which a plan is made.
+struct Planner {
+    view: StableView,
+    segments: Vec<SegmentInfo>,
+    /// Whether the disk of any replica is nearly full.
+    is_space_short: bool,
+    /// Local retention no longer keeps the records below this offset.
+    expired_before: Offset,
+    moment: Moment,
+}
+
+impl Planner {
+    /// The end of the records to upload, if an object is due.
+    fn upload_before(&self, remote: &RemoteConfig, topic: &TopicConfig) -> Option<Offset> {
+        let uploaded = self.view.uploaded_offset();
+        let end = self.uploadable_end(topic).min(self.view.last_stable_offset);
+        if end <= uploaded || !topic.uploads() {
+            return None;
+        }
+
+        let ready_bytes = bytes_between(&self.segments, uploaded, end);
+        let fills_object = ready_bytes >= object_bytes(remote) as u64;
+        let blocks_local_retention = self.expired_before > uploaded;
+        let is_urgent = self.is_space_short && ready_bytes >= URGENT_UPLOAD_BYTES;
+
+        let is_due =
+            self.has_interval_passed(remote) || fills_object || blocks_local_retention || is_urgent;
+        is_due.then_some(end)
+    }
+
+    /// The topic's copy lag holds the newest records back, unless space is short or they have expired locally.
+    fn uploadable_end(&self, topic: &TopicConfig) -> Offset {
+        let high_watermark = self.view.high_watermark;
+        if self.is_space_short {
+            return high_watermark;
+        }
+
+        let allowed = match topic.copy_lag() {
+            Some(lag) => passed_before(&self.segments, high_watermark, lag, self.moment),
+            None => high_watermark,
+        };
+        allowed.max(self.expired_before)
+    }
+
+    /// Counting from the last upload needs no state, so a change of the leader does not postpone the next one.
+    fn has_interval_passed(&self, remote: &RemoteConfig) -> bool {
+        let manifest = self.view.remote.as_ref();
+        let Some(end) = manifest.and_then(|manifest| manifest.end()) else {
+            return true;
+        };
+
+        let age_ms = end.newest.uploaded_at_ms.abs_diff(self.moment.now_ms);
+        age_ms >= millis(remote.upload_interval).unsigned_abs()
+    }
+
+    /// The new local start offset, if it can advance.
+    fn drop_before(&self, partition: &Partition) -> Option<Offset> {
+        let uploaded = self.view.uploaded_offset();
+
+        // A recovery may have lost the command by which this replica has deleted records.
+        let mut droppable = partition.log().first_offset().min(uploaded);
+
+        let closed_segments = self.segments.iter().rev().skip(1);
+        let segment_ends = closed_segments.map(|segment| segment.next_offset);
+        for end in segment_ends.chain([self.expired_before]) {
+            if end <= uploaded && (self.is_space_short || end <= self.expired_before) {
+                droppable = droppable.max(end);
+            }
+        }
+        if self.is_space_short
+            && let Some(end) = self.uploaded_before_grace()
+        {
+            droppable = droppable.max(end);
+        }
+
+        let is_compacted = partition.state().lock().has_compacted_records();
+        if is_compacted || droppable <= self.view.local_start_offset {
+            return None;
+        }
+        Some(droppable)
+    }
+
+    /// The end of the newest row that was uploaded at least [`UPLOADED_GRACE_MS`] ago.
+    fn uploaded_before_grace(&self) -> Option<Offset> {
+        let manifest = self.view.remote.as_ref()?;
+        let row = manifest.rows().rfind(|row| {
+            let uploaded_at_ms = row.newest().uploaded_at_ms;
+            uploaded_at_ms.saturating_add(UPLOADED_GRACE_MS) <= self.moment.now_ms
+        })?;
+
+        Some(row.next_offset())
     }
 }
 
 /// About how many bytes of the partition are not in the bucket yet.
 pub(super) fn pending_bytes(partition: &Partition) -> u64 {
     let view = partition.stable_view();
-    let (uploaded, end) = (view.uploaded_offset(), view.high_watermark);
+    let uploaded = view.uploaded_offset();
+    let segment_bytes = bytes_between(&partition.log().segments(), uploaded, view.high_watermark);
+
     // The newest records may be only in the journal, and then count as at least a byte.
-    bytes_between(&partition.log().segments(), uploaded, end).max(u64::from(uploaded < end))
+    if uploaded < view.high_watermark {
+        segment_bytes.max(1)
+    } else {
+        segment_bytes
+    }
 }
 
-fn is_space_short(core: &Core, node: floe_model::NodeId) -> bool {
-    let (size_bytes, free_bytes) = if node == core.config.node_id {
-        let disk = core.disk_use();
-        (disk.size_bytes, disk.free_bytes)
-    } else {
-        let heard = core
-            .cluster
-            .peer_facts
-            .get(node)
-            .filter(|_| core.is_alive(node));
-        heard.map_or((0, 0), |it| {
-            (it.facts.disk_size_bytes, it.facts.disk_free_bytes)
-        })
+/// Whether the node's disk is nearly full. An unreachable node does not count.
+fn is_space_short(core: &Core, node: NodeId) -> bool {
+    let is_short = |size_bytes: u64, free_bytes: u64| {
+        free_bytes < size_bytes / FREE_SPACE_DIVISOR || (core.has_full_disk(node) && size_bytes > 0)
     };
-    free_bytes < size_bytes / FREE_SPACE_DIVISOR || (core.has_full_disk(node) && size_bytes > 0)
+
+    if node == core.config.node_id {
+        let disk = core.disk_use();
+        return is_short(disk.size_bytes, disk.free_bytes);
+    }
+
+    let Some(peer) = core.cluster.peer_facts.get(node) else {
+        return false;
+    };
+    core.is_alive(node) && is_short(peer.facts.disk_size_bytes, peer.facts.disk_free_bytes)
 }
 
 /// The offset before which whole segments have passed one of the limits. As in retention, the active segment passes only
@@ -119,33 +196,36 @@ fn passed_before(
     limits: TierLimits,
     moment: Moment,
 ) -> Offset {
-    let mut left_bytes: u64 = segments.iter().map(|one| one.size_bytes).sum();
+    let mut left_bytes: u64 = segments.iter().map(|segment| segment.size_bytes).sum();
     let mut passed = Offset::ZERO;
-    for (place, segment) in segments.iter().enumerate() {
+
+    for (index, segment) in segments.iter().enumerate() {
         left_bytes -= segment.size_bytes;
-        let expiry_ms = |age_ms| {
-            moment.expiry_ms(
-                newest_ms(segment, moment.now_ms),
-                i64::try_from(age_ms).unwrap_or(i64::MAX),
-            )
-        };
-        let is_old = limits
-            .age_ms
-            .is_some_and(|age_ms| expiry_ms(age_ms) < moment.now_ms);
-        let has_passed = match place + 1 == segments.len() {
-            true => is_old && segment.next_offset >= end,
-            false => is_old || limits.size_bytes.is_some_and(|limit| left_bytes >= limit),
+        let is_old = limits.age_ms.is_some_and(|age_ms| {
+            let age_ms = i64::try_from(age_ms).unwrap_or(i64::MAX);
+            moment.expiry_ms(newest_ms(segment, moment.now_ms), age_ms) < moment.now_ms
+        });
+
+        let is_active = index + 1 == segments.len();
+        let has_passed = if is_active {
+            is_old && segment.next_offset >= end
+        } else {
+            is_old || limits.size_bytes.is_some_and(|limit| left_bytes >= limit)
         };
         if !has_passed {
             break;
         }
         passed = segment.next_offset;
     }
+
     passed
 }
 
 fn bytes_between(segments: &[SegmentInfo], from: Offset, to: Offset) -> u64 {
-    segments.iter().map(|one| one.bytes_within(from..to)).sum()
+    segments
+        .iter()
+        .map(|segment| segment.bytes_within(from..to))
+        .sum()
 }
 
 #[cfg(test)]

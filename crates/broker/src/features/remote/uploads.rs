@@ -49,9 +49,15 @@ pub(crate) enum UploadError {
     Cluster(#[from] Error),
 }
 
+/// A partition that waits for an upload task.
+struct Job {
+    group: RaftGroupId,
+    moment: Moment,
+}
+
 #[derive(Default)]
 struct Queue {
-    waiting: VecDeque<(RaftGroupId, Moment)>,
+    waiting: VecDeque<Job>,
     /// The partitions that wait or upload.
     requested: BTreeSet<RaftGroupId>,
     /// The offsets up to which a backup needs the records of some of those partitions.
@@ -85,7 +91,7 @@ impl Uploads {
     pub(super) fn request(&self, group: RaftGroupId, moment: Moment) {
         let mut queue = self.queue.lock();
         if queue.requested.insert(group) {
-            queue.waiting.push_back((group, moment));
+            queue.waiting.push_back(Job { group, moment });
             self.queued.notify_one();
         }
     }
@@ -98,9 +104,11 @@ impl Uploads {
             return;
         }
 
-        match is_urgent {
-            true => queue.waiting.push_front((group, moment)),
-            false => queue.waiting.push_back((group, moment)),
+        let job = Job { group, moment };
+        if is_urgent {
+            queue.waiting.push_front(job);
+        } else {
+            queue.waiting.push_back(job);
         }
         self.queued.notify_one();
     }
@@ -115,10 +123,11 @@ impl Uploads {
         self.queue.lock().requested.is_empty()
     }
 
-    async fn next(&self) -> (RaftGroupId, Moment) {
+    async fn next(&self) -> Job {
         loop {
             let mut notified = std::pin::pin!(self.queued.notified());
             notified.as_mut().enable();
+
             if let Some(next) = self.queue.lock().waiting.pop_front() {
                 return next;
             }
@@ -129,9 +138,12 @@ impl Uploads {
 
 /// Uploads the objects that are due, one at a time. Runs until the future is dropped.
 pub(super) async fn run(remote: Arc<Remote>, bucket: Arc<dyn Bucket>) {
-    let (core, uploads) = (&*remote.core, &remote.uploads);
+    let core = &*remote.core;
+    let uploads = &remote.uploads;
+
     loop {
-        let (group, moment) = uploads.next().await;
+        let Job { group, moment } = uploads.next().await;
+
         let probe = uploads.outage.wait_for_turn(core).await;
         let outcome = upload(&remote, &*bucket, group, moment, probe.is_some()).await;
         match &outcome {
@@ -146,16 +158,19 @@ pub(super) async fn run(remote: Arc<Remote>, bucket: Arc<dyn Bucket>) {
             }
         }
         drop(probe);
+
+        // After a stored object or a failure of the bucket, the partition goes to the end of the queue.
         uploads.queue.lock().requested.remove(&group);
-        if !matches!(outcome, Ok(false) | Err(UploadError::Cluster(_))) {
-            uploads.request(group, moment.later_at(core.clock.wall_ms()));
-        } else {
+        let is_finished = matches!(outcome, Ok(false) | Err(UploadError::Cluster(_)));
+        if is_finished {
             uploads.queue.lock().demanded.remove(&group);
+        } else {
+            uploads.request(group, moment.later_at(core.clock.wall_ms()));
         }
     }
 }
 
-/// Returns whether an object was due. `is_probe` means that the bucket is not known to work.
+/// Uploads the partition's next object, and returns whether one was due. `is_probe` means that the bucket is not known to work.
 async fn upload(
     remote: &Remote,
     bucket: &dyn Bucket,
@@ -163,18 +178,23 @@ async fn upload(
     moment: Moment,
     is_probe: bool,
 ) -> Result<bool, UploadError> {
-    let (core, uploads, state) = (&*remote.core, &remote.uploads, remote.core.metadata.state());
-    let partition = core
-        .partitions
-        .by_group(group)
-        .filter(|it| it.serving_epoch().is_ok());
-    let topic = partition
-        .as_ref()
-        .and_then(|it| state.topic(&it.key.topic_id));
-    let (Some(partition), Some(topic), Some(formation)) = (&partition, topic, state.formation())
-    else {
+    let core = &*remote.core;
+    let uploads = &remote.uploads;
+    let state = core.metadata.state();
+
+    let Some(partition) = &core.partitions.by_group(group) else {
         return Ok(false);
     };
+    if partition.serving_epoch().is_err() {
+        return Ok(false);
+    }
+    let Some(topic) = state.topic(&partition.key.topic_id) else {
+        return Ok(false);
+    };
+    let Some(formation) = state.formation() else {
+        return Ok(false);
+    };
+
     if topic.config.is_tiered() && remote.manifest_syncs.is_due(partition) {
         let store = BackupStore {
             bucket,
@@ -184,6 +204,7 @@ async fn upload(
         Box::pin(remote.manifest_syncs.sync(core, store, partition)).await?;
         return Ok(false);
     }
+
     let mut end = Plan::of(core, partition, &topic.config, moment).upload_before;
     if topic.config.uploads() {
         end = end.max(uploads.demanded_end(partition));
@@ -191,45 +212,51 @@ async fn upload(
     let Some(end) = end else {
         return Ok(false);
     };
+
     if is_probe {
         marker::check(core, bucket, formation.cluster_id).await?;
     }
+
     let batch_bytes_max = partition.produce_policy(&state).limits.batch_bytes_max;
-    let _memory = uploads
-        .memory
-        .wait(object_bytes(&core.config.remote).max(batch_bytes_max))
-        .await;
+    let memory_bytes = object_bytes(&core.config.remote).max(batch_bytes_max);
+    let _memory = uploads.memory.wait(memory_bytes).await;
+
     let reading = uploads.disk.lock().await;
     let Some((object, parts)) = assemble(core, partition, formation.cluster_id, end).await? else {
         return Ok(false);
     };
     drop(reading);
+
     let size_bytes = object.footer_range().end;
-    let stored = tokio::time::timeout(
-        request_timeout(size_bytes),
-        bucket.put(&object.name(group), parts),
-    )
-    .await;
+    let name = object.name(group);
+    let stored = tokio::time::timeout(request_timeout(size_bytes), bucket.put(&name, parts)).await;
     stored.unwrap_or(Err(BucketError::TimedOut))?;
     uploads.uploaded_bytes.inc_by(size_bytes);
+
     if !is_still_tiered(core, partition) {
         return Ok(false);
     }
+    commit(core, partition, object).await?;
+    Ok(true)
+}
+
+/// Adds a stored object to the replicated manifest.
+async fn commit(core: &Core, partition: &Partition, object: RemoteObject) -> Result<(), Error> {
     let unfolded = partition
         .manifest()
         .map_or(0, |manifest| manifest.unfolded_count());
     let ends_fold = unfolded + 1 >= core.config.remote.fold_objects;
+
     partition
         .control(Control::Uploaded { object, ends_fold })
-        .await?;
-    Ok(true)
+        .await
 }
 
 /// An upload must not be committed after tiering was turned off, because the sweeper then deletes all unlisted objects.
 fn is_still_tiered(core: &Core, partition: &Partition) -> bool {
     let state = core.metadata.state();
     let topic = state.topic(&partition.key.topic_id);
-    topic.is_some_and(|it| it.config.is_tiered())
+    topic.is_some_and(|topic| topic.config.is_tiered())
 }
 
 /// Builds the next object from the records before `end`. Returns `None` if there are none.
@@ -240,9 +267,13 @@ async fn assemble(
     end: Offset,
 ) -> Result<Option<(RemoteObject, Vec<Bytes>)>, Error> {
     // The view is taken before the records are read, so a concurrent trim cannot remove an aborted transaction from it.
-    let (config, view) = (&core.config.remote, partition.stable_view());
-    let (end, bytes_max) = (end.min(view.last_stable_offset), object_bytes(config));
+    let view = partition.stable_view();
+    let end = end.min(view.last_stable_offset);
+
+    let config = &core.config.remote;
+    let bytes_max = object_bytes(config);
     let mut writer = ObjectWriter::new(view.uploaded_offset(), config.block_bytes.min(bytes_max));
+
     'full: while writer.offsets().end < end {
         let batches = partition.read(writer.offsets().end, READ_BYTES, end).await;
         let batches = batches.map_err(|error| read_failure(partition, &error))?;
@@ -255,9 +286,11 @@ async fn assemble(
             }
             writer.push(batch);
         }
+
         // Records in memory are read without a wait, and copying them must not hold up producers.
         tokio::task::yield_now().await;
     }
+
     let origin = ObjectOrigin {
         cluster,
         group: partition.group(),
@@ -265,9 +298,6 @@ async fn assemble(
         at_ms: core.clock.wall_ms(),
     };
     let aborted = view.aborted.for_object(writer.offsets());
-    Ok(writer.finish(
-        origin,
-        aborted,
-        Arc::unwrap_or_clone(view.remote.unwrap_or_default()),
-    ))
+    let manifest = Arc::unwrap_or_clone(view.remote.unwrap_or_default());
+    Ok(writer.finish(origin, aborted, manifest))
 }

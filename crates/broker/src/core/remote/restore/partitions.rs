@@ -43,32 +43,24 @@ pub(crate) struct Target<'a> {
 
 /// Whether a mirror still copies the partition.
 pub(crate) fn is_mirrored(state: &State, group: RaftGroupId) -> bool {
-    let topic = state.partition_of(group).map(|it| &it.0.topic_id);
-    topic
-        .and_then(|id| state.mirrors().topic(id))
-        .is_some_and(|it| !it.is_promoted())
+    let Some((topic, _)) = state.partition_of(group) else {
+        return false;
+    };
+
+    let mirrored = state.mirrors().topic(&topic.topic_id);
+    mirrored.is_some_and(|mirrored| !mirrored.is_promoted())
 }
 
+/// Writes the log of one replica from its entry in a backup.
 pub(crate) async fn restore(
     store: BackupStore<'_>,
     target: Target<'_>,
     saved: &GroupBackup,
 ) -> Result<(), LoadError> {
-    let (group, mut offsets) = (target.log.id(), saved.restored_offsets());
-    // A mirror continues at the end of the log, and the source still has the records.
-    if target.is_mirrored && !saved.has_content() {
-        offsets = Offset::ZERO..Offset::ZERO;
-    }
-    let mut state = PartitionState {
-        log_start_offset: offsets.start,
-        next_offset: offsets.end,
-        ..PartitionState::default()
-    };
-    if target.level >= Level::CONSISTENT_BACKUPS {
-        state.restored_from = target.known;
-    }
-
+    let group = target.log.id();
     let copy = store.copy_index(&saved.file).await?;
+
+    let mut state = initial_state(&target, saved);
     if let Some(copy) = &copy {
         receive_segments(store, &target.log, copy).await?;
         let status = target.log.compaction_status();
@@ -76,20 +68,18 @@ pub(crate) async fn restore(
             before: status.end,
             tombstones_before: status.clean_before,
         };
-        // Without compacted segments, the log start offset may lie inside the first batch.
-        state.next_offset = match copy.batches.first() {
-            Some(run) => batches_of(&store.chunk(&run.chunk).await?, copy.batches_from)?
-                .first()
-                .map_or(copy.batches_from, StampedBatch::base_offset),
-            None => copy.batches_from,
-        };
+        state.next_offset = first_batch_offset(store, copy).await?;
     } else if let Some(end) = saved.manifest {
-        let mut manifest = store.manifest(group, end, offsets.start).await?;
-        manifest.drop_local_before(offsets.end);
+        // Tiered records stay in the bucket, so the local log begins after them.
+        let mut manifest = store.manifest(group, end, state.log_start_offset).await?;
+        manifest.drop_local_before(state.next_offset);
         state.remote = Some(manifest.into());
     }
-    let (next_offset, state) = (state.next_offset, Arc::new(Mutex::new(state)));
-    let mut machine = PartitionMachine::new(group, Arc::clone(&state), publisher().1);
+
+    let next_offset = state.next_offset;
+    let state = Arc::new(Mutex::new(state));
+    let (_, empty_metadata) = publisher();
+    let mut machine = PartitionMachine::new(group, Arc::clone(&state), empty_metadata);
     let mut log = NewLog::begin(
         target.journal,
         &target.log,
@@ -102,12 +92,12 @@ pub(crate) async fn restore(
     let Some(copy) = copy else {
         return Ok(());
     };
+
     let mut chunks = download(store, copy.batches.iter().map(|run| run.chunk).collect());
     while let Some(chunk) = chunks.next().await {
         let batches = batches_of(&chunk?, next_offset)?;
-        if batches
-            .first()
-            .is_some_and(|first| first.base_offset() != log.next_offset())
+        if let Some(first) = batches.first()
+            && first.base_offset() != log.next_offset()
         {
             return Err(unusable(format!(
                 "the copy of the Raft group {group} has a gap"
@@ -115,8 +105,42 @@ pub(crate) async fn restore(
         }
         log.append(batches, target.now_ms).await?;
     }
+
     let markers = missing_markers(&state.lock(), &copy, target.now_ms);
     Ok(log.append(markers, target.now_ms).await?)
+}
+
+/// The state of the restored partition, without what has to be downloaded.
+fn initial_state(target: &Target<'_>, saved: &GroupBackup) -> PartitionState {
+    // A mirror continues at the end of the log, and the source still has the records.
+    let offsets = if target.is_mirrored && !saved.has_content() {
+        Offset::ZERO..Offset::ZERO
+    } else {
+        saved.restored_offsets()
+    };
+
+    let mut state = PartitionState {
+        log_start_offset: offsets.start,
+        next_offset: offsets.end,
+        ..PartitionState::default()
+    };
+    if target.level >= Level::CONSISTENT_BACKUPS {
+        state.restored_from = target.known;
+    }
+    state
+}
+
+/// Where the copied batches begin. Without compacted segments, the log start offset may lie inside the first batch.
+async fn first_batch_offset(store: BackupStore<'_>, copy: &CopyIndex) -> Result<Offset, LoadError> {
+    let Some(run) = copy.batches.first() else {
+        return Ok(copy.batches_from);
+    };
+
+    let chunk = store.chunk(&run.chunk).await?;
+    let batches = batches_of(&chunk, copy.batches_from)?;
+    Ok(batches
+        .first()
+        .map_or(copy.batches_from, StampedBatch::base_offset))
 }
 
 fn download(
@@ -133,12 +157,14 @@ fn batches_of(chunk: &[u8], from: Offset) -> Result<Vec<StampedBatch>, LoadError
     batches_in(chunk, from, usize::MAX).map_err(unusable)
 }
 
+/// Installs the copy's compacted segments as if a leader had sent them, unless an earlier attempt has done so.
 async fn receive_segments(
     store: BackupStore<'_>,
     log: &RaftGroupLog,
     copy: &CopyIndex,
 ) -> Result<(), LoadError> {
     const TRANSFER: (u64, u64) = (0, 0);
+
     let Some(manifest) = &copy.compacted_manifest else {
         return Ok(());
     };
@@ -149,6 +175,7 @@ async fn receive_segments(
     log.receive_offer(TRANSFER, manifest, copy.batches_from)
         .await
         .map_err(io::Error::other)?;
+
     for (segment, copied) in (0..).zip(&copy.segments) {
         let mut chunks = download(store, copied.file.clone());
         let mut position = 0;
@@ -164,26 +191,30 @@ async fn receive_segments(
                 .map_err(io::Error::other)?;
         }
     }
-    Ok(log
-        .commit_received(TRANSFER)
+
+    log.commit_received(TRANSFER)
         .await
-        .map_err(io::Error::other)?)
+        .map_err(io::Error::other)?;
+    Ok(())
 }
 
 /// The markers of the transactions that were decided after the end of the copy.
 fn missing_markers(state: &PartitionState, copy: &CopyIndex, at_ms: i64) -> Vec<StampedBatch> {
     let marker = |(producer_id, _)| {
+        let outcome = if copy.aborted_later.contains(&producer_id) {
+            TransactionOutcome::Abort
+        } else {
+            TransactionOutcome::Commit
+        };
         let marker = TransactionMarker {
             producer_id,
             producer_epoch: state.open_epoch(producer_id)?,
             number: TransactionNumber(0),
-            outcome: match copy.aborted_later.contains(&producer_id) {
-                true => TransactionOutcome::Abort,
-                false => TransactionOutcome::Commit,
-            },
+            outcome,
             coordinator_epoch: LeaderEpoch(-1),
         };
         Some(marker_batch(&marker, at_ms))
     };
+
     state.transactions.open().filter_map(marker).collect()
 }

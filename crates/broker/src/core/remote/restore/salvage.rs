@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use floe_model::{ClusterId, Offset, RaftGroupId};
-use floe_remote::{GroupBackup, ManifestEnd, ObjectName, Stamp, group_folder};
+use floe_remote::{GroupBackup, ManifestEnd, Stamp};
 
 use super::verification::first_unreadable;
 use crate::core::remote::store::{BackupError, BackupStore};
@@ -29,24 +29,30 @@ pub(crate) async fn salvage(
     chunks: ChunkCheck<'_>,
 ) -> Result<Option<BackupError>, BackupError> {
     let error = match check(store, group, saved, is_partition, chunks).await {
+        Ok(()) => return Ok(None),
         Err(error) if error.is_of_object() => error,
-        checked => return checked.map(|()| None),
+        Err(error) => return Err(error),
     };
-    let lost = saved.manifest.take().filter(|_| saved.file.is_empty());
+
+    // A copy is given up as a whole. A tiered partition keeps the objects before the lost one.
+    let is_copy = !saved.file.is_empty();
+    let lost = saved.manifest.take();
     saved.file.clear();
-    if let Some(lost) = lost {
+
+    if !is_copy && let Some(lost) = lost {
         let store = BackupStore {
             cluster: lost.newest.cluster,
             ..store
         };
         saved.manifest = end_before(store, group, saved, lost).await?;
-        saved.saved_offset = saved
-            .manifest
-            .map_or(saved.saved_offset, |end| end.newest.next_offset);
+        if let Some(end) = saved.manifest {
+            saved.saved_offset = end.newest.next_offset;
+        }
     }
     Ok(Some(error))
 }
 
+/// Fails if a restore of the Raft group would meet an object that it cannot read.
 async fn check(
     store: BackupStore<'_>,
     group: RaftGroupId,
@@ -57,6 +63,7 @@ async fn check(
     if !is_partition {
         return store.file(&saved.file).await.map(drop);
     }
+
     if let Some(index) = store.copy_index(&saved.file).await? {
         for chunk in index.chunks() {
             if !matches!(chunks, ChunkCheck::Listed(listed) if listed.contains(&chunk.stamp)) {
@@ -108,28 +115,28 @@ async fn first_unlisted(
     if saved.manifest.is_none() || !saved.file.is_empty() {
         return Ok(None);
     }
-    let (wanted, mut held) = (saved.restored_offsets(), Vec::new());
+
+    let mut stored = Vec::new();
     for &cluster in clusters {
-        let names = BackupStore { cluster, ..store }
-            .list(&group_folder(group))
-            .await?
-            .objects;
-        held.extend(
-            names
-                .iter()
-                .filter_map(|name| ObjectName::parse(name))
-                .map(|it| (it.base_offset, it.next_offset)),
-        );
+        let folder = BackupStore { cluster, ..store };
+        stored.extend(folder.object_names(group).await?);
     }
-    held.sort_unstable();
-    let mut covered = wanted.start;
-    for (base, next) in held {
-        if base > covered {
-            return Ok(Some(covered..base.min(wanted.end)).filter(|gap| !gap.is_empty()));
+    stored.sort_unstable();
+
+    // Each object moves the start of the gap, until one does not continue those before it.
+    let mut gap = saved.restored_offsets();
+    for object in stored {
+        if object.base_offset > gap.start {
+            gap.end = gap.end.min(object.base_offset);
+            break;
         }
-        covered = covered.max(next);
+        gap.start = gap.start.max(object.next_offset);
     }
-    Ok(Some(covered..wanted.end).filter(|gap| !gap.is_empty()))
+
+    if gap.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(gap))
 }
 
 /// The manifest that ends with the last intact object before `lost`.
@@ -139,17 +146,14 @@ async fn end_before(
     saved: &GroupBackup,
     lost: ManifestEnd,
 ) -> Result<Option<ManifestEnd>, BackupError> {
-    let names = store.list(&group_folder(group)).await?.objects;
-    let mut earlier: Vec<_> = names
-        .iter()
-        .filter_map(|name| ObjectName::parse(name))
-        .collect();
-    earlier.retain(|it| {
-        let is_within =
-            saved.log_start_offset < it.next_offset && it.next_offset <= lost.newest.base_offset;
-        is_within && it.stamp.at_ms <= lost.newest.uploaded_at_ms
+    let mut earlier = store.object_names(group).await?;
+    earlier.retain(|object| {
+        saved.log_start_offset < object.next_offset
+            && object.next_offset <= lost.newest.base_offset
+            && object.stamp.at_ms <= lost.newest.uploaded_at_ms
     });
-    earlier.sort_by_key(|it| Reverse((it.next_offset, it.stamp)));
+    earlier.sort_by_key(|object| Reverse((object.next_offset, object.stamp)));
+
     for object in earlier {
         match store.footer_named(group, &object).await {
             Ok(footer) => {

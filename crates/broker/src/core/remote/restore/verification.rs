@@ -97,7 +97,7 @@ pub(crate) async fn first_unreadable(
         Err(error) if error.is_of_object() => return Ok(Some(offsets)),
         objects => objects?,
     };
-    objects.retain(|it| it.base_offset < offsets.end && it.next_offset > offsets.start);
+    objects.retain(|object| object.base_offset < offsets.end && object.next_offset > offsets.start);
 
     for object in objects {
         match store.verify_object(group, &object).await {
