@@ -57,6 +57,7 @@ impl Restore<'_> {
         starts
     }
 
+    /// The consumer groups that may have to read records which the restore does not bring back.
     async fn groups_behind(
         &self,
         starts: &MovedStarts,
@@ -80,10 +81,10 @@ impl Restore<'_> {
         for stored in self.committed_offsets().await?.values() {
             let offsets = stored.groups.lock();
             for group in offsets.groups() {
-                if offsets
+                let has_lost_input = offsets
                     .committed_by(group)
-                    .any(|(key, committed)| is_gone(key, committed.offset))
-                {
+                    .any(|(key, committed)| is_gone(key, committed.offset));
+                if has_lost_input {
                     groups.insert(group.clone());
                 } else if offsets.committed_by(group).next().is_some() {
                     groups.remove(group);

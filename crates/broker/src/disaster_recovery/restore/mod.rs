@@ -12,6 +12,7 @@ pub(super) mod survivor;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 use floe_env::{Bucket, Env, OpenMode};
@@ -78,18 +79,58 @@ fn unusable(error: impl std::fmt::Display) -> RestoreError {
     RestoreError::Unusable(error.to_string())
 }
 
+/// Durably creates or removes the file [`RESTORE_UNFINISHED`].
 async fn set_unfinished(dir: &Path, is_unfinished: bool, env: &Env) -> io::Result<()> {
-    let (vfs, dir) = (env.vfs.clone(), dir.to_owned());
+    let vfs = env.vfs.clone();
+    let dir = dir.to_owned();
+
     let change = move || {
-        match is_unfinished {
-            true => vfs
-                .open(&dir.join(RESTORE_UNFINISHED), OpenMode::CREATE)?
-                .sync_data()?,
-            false => vfs.remove_file(&dir.join(RESTORE_UNFINISHED))?,
+        let path = dir.join(RESTORE_UNFINISHED);
+        if is_unfinished {
+            vfs.open(&path, OpenMode::CREATE)?.sync_data()?;
+        } else {
+            vfs.remove_file(&path)?;
         }
         vfs.sync_dir(&dir)
     };
     env.spawn.blocking(change).await?
+}
+
+async fn belongs_to_node(dir: &Path, env: &Env) -> Result<bool, RestoreError> {
+    let vfs = env.vfs.clone();
+    let dir = dir.to_owned();
+
+    let read_identity = move || floe_journal::stored_identity(&*vfs, &dir);
+    let identity = env.spawn.blocking(read_identity).await??;
+    Ok(identity.is_some())
+}
+
+/// What the bucket lacks of one Raft group.
+struct GroupDamage {
+    group: RaftGroupId,
+    /// Describes what was given up.
+    loss: Option<String>,
+    /// The offsets that are restored although they cannot be read.
+    gaps: Vec<Range<Offset>>,
+}
+
+/// Tells the operator what is left of a Raft group after `saved` was reduced because of `error`.
+fn describe_loss(
+    state: &State,
+    group: RaftGroupId,
+    saved: &GroupBackup,
+    error: &BackupError,
+) -> String {
+    let Some((topic, partition)) = state.partition_of(group) else {
+        return format!("some groups lose their committed offsets: {error}");
+    };
+
+    let name = format!("{}/{}", topic.name, partition.index);
+    if saved.has_content() {
+        format!("{name} ends at offset {}: {error}", saved.saved_offset)
+    } else {
+        format!("{name} is empty: {error}")
+    }
 }
 
 /// One backup in a bucket.
@@ -113,16 +154,12 @@ impl BackupId {
 /// # Errors
 /// The bucket cannot be listed.
 pub async fn list_backups(bucket: &dyn Bucket) -> Result<Vec<BackupId>, RestoreError> {
+    let folders = list(bucket, "").await?.folders;
+
     let mut all = Vec::new();
-    for cluster in list(bucket, "")
-        .await?
-        .folders
-        .iter()
-        .filter_map(|name| ClusterId::parse(name))
-    {
-        let stamps = BackupStore { bucket, cluster }
-            .stamps(BACKUPS_FOLDER)
-            .await?;
+    for cluster in folders.iter().filter_map(|name| ClusterId::parse(name)) {
+        let store = BackupStore { bucket, cluster };
+        let stamps = store.stamps(BACKUPS_FOLDER).await?;
         all.extend(stamps.into_iter().map(|stamp| BackupId { cluster, stamp }));
     }
     Ok(all)
@@ -149,17 +186,19 @@ impl<'a> Restore<'a> {
             cluster: id.cluster,
         };
         let backup = store.backup(id.stamp).await?;
+
         let state = State::from_snapshot(&backup.metadata).map_err(unusable)?;
-        match state.level() <= Level::NEWEST {
-            true => Ok(Self {
-                store,
-                stamp: id.stamp,
-                backup,
-                state,
-                gaps: BTreeMap::new(),
-            }),
-            false => Err(unusable("a newer release wrote it")),
+        if state.level() > Level::NEWEST {
+            return Err(unusable("a newer release wrote it"));
         }
+
+        Ok(Self {
+            store,
+            stamp: id.stamp,
+            backup,
+            state,
+            gaps: BTreeMap::new(),
+        })
     }
 
     /// The name of the cluster.
@@ -194,27 +233,48 @@ impl<'a> Restore<'a> {
     pub async fn salvage(&mut self, downloads_copies: bool) -> Result<Vec<String>, RestoreError> {
         let mut losses = self.omissions();
 
-        let (store, state) = (self.store, &self.state);
-        let listed = store.stamps(CHUNKS_FOLDER).await?.into_iter().collect();
+        for GroupDamage { group, loss, gaps } in self.salvage_groups(downloads_copies).await? {
+            losses.extend(loss);
+
+            // The gaps that were just found replace those that the backup had recorded.
+            self.state
+                .mark_readable(group, Offset::ZERO..Offset(i64::MAX));
+            for gap in gaps {
+                let offset_count = gap.end.0.abs_diff(gap.start.0);
+                self.gaps.entry(group).or_insert(offset_count);
+                losses.push(describe_gap(&self.partition_name(group), &gap));
+                self.state.mark_unreadable(group, gap);
+            }
+        }
+
+        losses.extend(self.lost_input().await?);
+        Ok(losses)
+    }
+
+    /// Reduces every entry of the backup to what the bucket still has. The result is sorted by Raft group.
+    async fn salvage_groups(
+        &mut self,
+        downloads_copies: bool,
+    ) -> Result<Vec<GroupDamage>, RestoreError> {
+        let store = self.store;
+        let state = &self.state;
         let clusters = [state.ancestors(), &[store.cluster]].concat();
-        let chunks = match downloads_copies {
-            true => ChunkCheck::Downloaded,
-            false => ChunkCheck::Listed(&listed),
+
+        let listed = store.stamps(CHUNKS_FOLDER).await?.into_iter().collect();
+        let chunks = if downloads_copies {
+            ChunkCheck::Downloaded
+        } else {
+            ChunkCheck::Listed(&listed)
         };
+
         let check = async |(&group, saved): (&RaftGroupId, &mut GroupBackup)| {
-            let partition = state.partition_of(group);
-            let lost = Box::pin(salvage(store, group, saved, partition.is_some(), chunks)).await?;
+            let is_partition = state.partition_of(group).is_some();
+            let error = Box::pin(salvage(store, group, saved, is_partition, chunks)).await?;
+            let loss = error.map(|error| describe_loss(state, group, saved, &error));
+
             let marked = state.unreadable(group);
             let gaps = Box::pin(evident_gaps(store, &clusters, group, saved, marked)).await?;
-            let lost = lost.map(|error| match partition {
-                Some((topic, it)) if saved.has_content() => format!(
-                    "{}/{} ends at offset {}: {error}",
-                    topic.name, it.index, saved.saved_offset
-                ),
-                Some((topic, it)) => format!("{}/{} is empty: {error}", topic.name, it.index),
-                None => format!("some groups lose their committed offsets: {error}"),
-            });
-            Ok::<_, RestoreError>((group, lost, gaps))
+            Ok::<_, RestoreError>(GroupDamage { group, loss, gaps })
         };
         let groups = self
             .backup
@@ -228,24 +288,8 @@ impl<'a> Restore<'a> {
             .buffer_unordered(CONCURRENT_PARTITIONS)
             .try_collect()
             .await?;
-        checked.sort_by_key(|(group, ..)| *group);
-
-        for (group, lost, gaps) in checked {
-            losses.extend(lost);
-
-            self.state
-                .mark_readable(group, Offset::ZERO..Offset(i64::MAX));
-            for gap in gaps {
-                self.gaps
-                    .entry(group)
-                    .or_insert(gap.end.0.abs_diff(gap.start.0));
-                losses.push(describe_gap(&self.partition_name(group), &gap));
-                self.state.mark_unreadable(group, gap);
-            }
-        }
-
-        losses.extend(self.lost_input().await?);
-        Ok(losses)
+        checked.sort_by_key(|damage| damage.group);
+        Ok(checked)
     }
 
     /// Downloads the tiered records that [`Self::salvage`] has kept, and describes each object that cannot be read.
@@ -302,15 +346,10 @@ impl<'a> Restore<'a> {
         if !self.nodes().contains(&node) {
             return Err(RestoreError::UnknownNode(node));
         }
-        let (vfs, dir) = (env.vfs.clone(), config.dir.clone());
-        if env
-            .spawn
-            .blocking(move || floe_journal::stored_identity(&*vfs, &dir))
-            .await??
-            .is_some()
-        {
+        if belongs_to_node(&config.dir, env).await? {
             return Err(RestoreError::NotEmpty);
         }
+
         let dir = config.dir.clone();
         let journal = Journal::open(config, node, env).await?;
         let written = Box::pin(async {
@@ -318,6 +357,8 @@ impl<'a> Restore<'a> {
             self.write_to(&journal, env).await
         })
         .await;
+
+        // The journal is closed also after a failure.
         journal.shutdown().await?;
         let reset = written?;
         set_unfinished(&dir, false, env).await?;
@@ -328,16 +369,20 @@ impl<'a> Restore<'a> {
         &self,
     ) -> Result<BTreeMap<RaftGroupId, OffsetsPartitionState>, RestoreError> {
         let mut committed = BTreeMap::new();
+
         for (group, saved) in &self.backup.offsets {
-            let (state, file) = (
-                OffsetsPartitionState::default(),
-                self.store.file(&saved.file).await?,
-            );
-            state
-                .restore(Some(&file[..]).filter(|file| !file.is_empty()))
-                .map_err(unusable)?;
+            let file = self.store.file(&saved.file).await?;
+            let snapshot = if file.is_empty() {
+                None
+            } else {
+                Some(&file[..])
+            };
+
+            let state = OffsetsPartitionState::default();
+            state.restore(snapshot).map_err(unusable)?;
             committed.insert(*group, state);
         }
+
         Ok(committed)
     }
 
@@ -367,6 +412,7 @@ impl<'a> Restore<'a> {
             .and_then(|set| set.kept_on(journal.identity().node_id));
         let replica =
             replica.ok_or_else(|| unusable(format!("it lacks the Raft group {group}")))?;
+
         Ok(create_empty(journal, group, kind, replica.replica_id).await?)
     }
 
@@ -384,14 +430,18 @@ impl<'a> Restore<'a> {
                 now_ms,
                 is_mirrored: partitions::is_mirrored(&self.state, group),
             };
-            let _turn = match saved.file.is_empty() {
-                true => None,
-                false => Some(copying.lock().await),
+
+            let is_copy = !saved.file.is_empty();
+            let _turn = if is_copy {
+                Some(copying.lock().await)
+            } else {
+                None
             };
             Box::pin(partitions::restore(self.store, target, saved))
                 .await
                 .map_err(RestoreError::from)
         };
+
         let restored = stream::iter(&self.backup.partitions).map(restore);
         restored
             .buffer_unordered(CONCURRENT_PARTITIONS)
@@ -399,18 +449,19 @@ impl<'a> Restore<'a> {
             .await
     }
 
+    /// Turns the backup's metadata into that of a new cluster with one node, and writes all its Raft groups.
     async fn write_to(
         &mut self,
         journal: &Journal,
         env: &Env,
     ) -> Result<Vec<ResetOffset>, RestoreError> {
-        let (disk, cluster, now_ms) = (
-            journal.identity(),
-            ClusterId(env.rng.bytes16()),
-            env.clock.wall_ms(),
-        );
+        let disk = journal.identity();
+        let cluster = ClusterId(env.rng.bytes16());
+        let now_ms = env.clock.wall_ms();
         journal.seal(self.state.level()).await?;
         let committed = self.committed_offsets().await?;
+
+        // The original cluster may have issued more ids and generations after the backup.
         self.state.skip_lost_ids();
         self.state.skip_random_schema_ids(env.rng.next_u64());
         self.state.evict_all_members(&generations(&committed));
@@ -423,7 +474,25 @@ impl<'a> Restore<'a> {
                 now_ms,
             )
             .map_err(unusable)?;
+
         self.write_partitions(journal, now_ms).await?;
+        let reset = self.write_offsets(journal, &committed, now_ms).await?;
+
+        journal.set_cluster(cluster, self.cluster_name()).await?;
+        let log = create_empty_metadata(journal, metadata_replica).await?;
+        // After an earlier recovery, the metadata knows a high term of its own group, and refuses reports from lower ones.
+        let term = newest_term(&self.state, RaftGroupId::METADATA);
+        make_only_member_with_state(journal, &log, term, self.state.snapshot().into()).await?;
+        Ok(reset)
+    }
+
+    /// Moves the committed offsets into the restored logs, and writes the offsets partitions. Returns the lowered offsets.
+    async fn write_offsets(
+        &self,
+        journal: &Journal,
+        committed: &BTreeMap<RaftGroupId, OffsetsPartitionState>,
+        now_ms: i64,
+    ) -> Result<Vec<ResetOffset>, RestoreError> {
         let state = &self.state;
         let end_of = |group| {
             self.backup
@@ -431,32 +500,22 @@ impl<'a> Restore<'a> {
                 .get(&group)
                 .map_or(Offset::ZERO, |saved| saved.restored_offsets().end)
         };
+        let start_of = |key: &TopicIdPartition| self.covered_start(key);
+
         let mut reset = Vec::new();
-        for (&group, stored) in &committed {
-            reset.extend(
+        for (&group, stored) in committed {
+            let lowered =
                 offsets::reconcile(&mut stored.groups.lock(), state, end_of, |_| true, now_ms)
-                    .map_err(unusable)?,
-            );
-            offsets::raise_to_starts(
-                &mut stored.groups.lock(),
-                |key| self.covered_start(key),
-                now_ms,
-            )
-            .map_err(unusable)?;
+                    .map_err(unusable)?;
+            reset.extend(lowered);
+            offsets::raise_to_starts(&mut stored.groups.lock(), start_of, now_ms)
+                .map_err(unusable)?;
+
             let log = self.create_log(journal, group, LogKind::State).await?;
-            make_only_member_with_state(
-                journal,
-                &log,
-                newest_term(state, group),
-                stored.snapshot().into(),
-            )
-            .await?;
+            let term = newest_term(state, group);
+            make_only_member_with_state(journal, &log, term, stored.snapshot().into()).await?;
         }
-        journal.set_cluster(cluster, self.cluster_name()).await?;
-        let log = create_empty_metadata(journal, metadata_replica).await?;
-        // After an earlier recovery, the metadata knows a high term of its own group, and refuses reports from lower ones.
-        let term = newest_term(state, RaftGroupId::METADATA);
-        make_only_member_with_state(journal, &log, term, state.snapshot().into()).await?;
+
         Ok(reset)
     }
 }

@@ -49,9 +49,10 @@ impl Restore<'_> {
     pub fn partitions(&self) -> Vec<RestoredPartition> {
         let describe = |(&group, saved): (&RaftGroupId, &GroupBackup)| {
             let (topic, partition) = self.state.partition_of(group)?;
-            let lost_offsets = match self.gaps.contains_key(&group) {
-                true => None,
-                false => self.backup.lost_offsets(self.stamp, group),
+            let lost_offsets = if self.gaps.contains_key(&group) {
+                None
+            } else {
+                self.backup.lost_offsets(self.stamp, group)
             };
 
             Some(RestoredPartition {
@@ -132,12 +133,11 @@ impl Restore<'_> {
         }
 
         // A group that has lost its offsets starts where its consumers choose, which may be the end.
-        if has_deletion
-            || !self.backup.offsets.values().all(GroupBackup::has_content)
-            || restored_after_offsets(&self.backup, &self.state)
-                .next()
-                .is_some()
-        {
+        let has_all_offsets = self.backup.offsets.values().all(GroupBackup::has_content);
+        let has_restored_topic = restored_after_offsets(&self.backup, &self.state)
+            .next()
+            .is_some();
+        if has_deletion || !has_all_offsets || has_restored_topic {
             groups.extend(self.state.groups().map(|(name, _)| name.clone()));
         }
 
@@ -161,12 +161,9 @@ impl Restore<'_> {
                 "the backup lacks records of {names} that are older than its committed offsets"
             ));
         }
-        if self
-            .backup
-            .offsets
-            .keys()
-            .any(|group| unreported.contains(group))
-        {
+
+        let mut offsets_groups = self.backup.offsets.keys();
+        if offsets_groups.any(|group| unreported.contains(group)) {
             omissions.push("the backup lacks the committed offsets of some groups".to_owned());
         }
         for topic in restored_after_offsets(&self.backup, &self.state) {

@@ -35,6 +35,7 @@ pub(in crate::disaster_recovery) struct BackupParts<'a> {
 }
 
 impl<'a> BackupParts<'a> {
+    /// Reads the cluster's newest backup, and selects the Raft groups of which it has more than the disk.
     pub(in crate::disaster_recovery) async fn choose(
         bucket: Option<&'a dyn Bucket>,
         journal: &Journal,
@@ -48,41 +49,31 @@ impl<'a> BackupParts<'a> {
             bucket,
             cluster: formation.cluster_id,
         };
+
         if let Some(marker) = state.bucket_marker() {
             store.check_marker_exists(marker).await?;
         }
         let Some(backup) = newest_backup(store).await? else {
             return Ok(Self::default());
         };
+
         let mut groups = BTreeMap::new();
         for group in state.replica_sets().map(|set| set.raft_group) {
-            let Some(saved) = backup.group(group).filter(|saved| saved.has_content()) else {
-                continue;
-            };
-            if !is_better(journal, metadata, group, saved).await? {
-                continue;
-            }
-            let (mut saved, is_partition) = (saved.clone(), state.partition_of(group).is_some());
-            let lost = Box::pin(salvage(
-                store,
-                group,
-                &mut saved,
-                is_partition,
-                ChunkCheck::Downloaded,
-            ))
-            .await?;
-            if lost.is_none()
-                || (saved.has_content() && is_better(journal, metadata, group, &saved).await?)
+            if let Some(saved) = backup.group(group)
+                && let Some(saved) =
+                    salvage_if_better(store, journal, metadata, group, saved).await?
             {
                 groups.insert(group, saved);
             }
         }
+
         let newer = State::from_snapshot(&backup.metadata)
             .ok()
-            .filter(|it| it.version() > state.version());
+            .filter(|saved| saved.version() > state.version());
         let topics = newer.iter().flat_map(State::topics_by_name);
         let unknown = topics.filter(|topic| state.topic(&topic.topic_id).is_none());
         let unknown_topics = unknown.map(|topic| topic.name.clone()).collect();
+
         Ok(Self {
             store: Some(store),
             groups,
@@ -103,12 +94,12 @@ impl<'a> BackupParts<'a> {
         group: RaftGroupId,
         into: &OffsetsPartitionState,
     ) -> Result<(), RestoreError> {
-        match self.store.zip(self.groups.get(&group)) {
-            Some((store, saved)) => into
-                .restore(Some(&store.file(&saved.file).await?))
-                .map_err(unusable),
-            None => Ok(()),
-        }
+        let Some((store, saved)) = self.store.zip(self.groups.get(&group)) else {
+            return Ok(());
+        };
+
+        let file = store.file(&saved.file).await?;
+        into.restore(Some(&file)).map_err(unusable)
     }
 
     /// Replaces the partition's replica, if it continues from the backup. Returns whether it does.
@@ -119,21 +110,23 @@ impl<'a> BackupParts<'a> {
         group: RaftGroupId,
         now_ms: i64,
     ) -> Result<bool, RestoreError> {
-        let saved = self
-            .groups
-            .get(&group)
-            .filter(|_| state.partition_of(group).is_some());
-        let Some((store, saved)) = self.store.zip(saved) else {
+        let Some((store, saved)) = self.store.zip(self.groups.get(&group)) else {
             return Ok(false);
         };
-        let (identity, mut stored_term) = (journal.identity(), Term(0));
+        if state.partition_of(group).is_none() {
+            return Ok(false);
+        }
+
+        let identity = journal.identity();
         let disk = (identity.node_id, identity.node_uuid);
+        let mut stored_term = Term(0);
         if let Some(log) = readable(journal, group) {
             // This keeps the new replica from getting the id that an interrupted run has used.
             state.assign_to_survivor(group, disk, Some(survivor::replica_of(&log)?));
             stored_term = survivor::term_of(&log);
             journal.delete_group(group).await?;
         }
+
         let replica = state.assign_to_survivor(group, disk, None);
         let target = partitions::Target {
             journal,
@@ -149,29 +142,57 @@ impl<'a> BackupParts<'a> {
     }
 }
 
-/// Committed offsets on the disk are kept even if they are older, because newer ones would skip input whose output is lost.
+/// The readable part of a Raft group's backup, if it should replace the replica on the disk.
+async fn salvage_if_better(
+    store: BackupStore<'_>,
+    journal: &Journal,
+    metadata: &MetadataWatch,
+    group: RaftGroupId,
+    saved: &GroupBackup,
+) -> Result<Option<GroupBackup>, RestoreError> {
+    if !is_better(journal, metadata, group, saved).await? {
+        return Ok(None);
+    }
+
+    let mut saved = saved.clone();
+    let is_partition = metadata.state().partition_of(group).is_some();
+    let chunks = ChunkCheck::Downloaded;
+    let lost = Box::pin(salvage(store, group, &mut saved, is_partition, chunks)).await?;
+
+    if lost.is_some() && !is_better(journal, metadata, group, &saved).await? {
+        return Ok(None);
+    }
+    Ok(Some(saved))
+}
+
+/// Whether `saved` should replace the replica on the disk.
 async fn is_better(
     journal: &Journal,
     metadata: &MetadataWatch,
     group: RaftGroupId,
     saved: &GroupBackup,
 ) -> Result<bool, RestoreError> {
-    Ok(match readable(journal, group) {
-        None => true,
-        Some(log) if log.kind() == LogKind::State => false,
-        Some(log) => {
-            saved.saved_offset > survivor::end_offset(&log)
-                || has_hole(&log, saved, metadata).await?
-        }
-    })
+    if !saved.has_content() {
+        return Ok(false);
+    }
+    let Some(log) = readable(journal, group) else {
+        return Ok(true);
+    };
+
+    // Committed offsets on the disk are kept even if they are older, because newer ones would skip input whose output is lost.
+    if log.kind() == LogKind::State {
+        return Ok(false);
+    }
+
+    Ok(saved.saved_offset > survivor::end_offset(&log) || has_hole(&log, saved, metadata).await?)
 }
 
 /// The surviving metadata may not know the newest backups, so they are listed.
 async fn newest_backup(store: BackupStore<'_>) -> Result<Option<Backup>, RestoreError> {
-    Ok(match store.stamps(BACKUPS_FOLDER).await?.pop() {
-        Some(stamp) => Some(store.backup(stamp).await?),
-        None => None,
-    })
+    let Some(stamp) = store.stamps(BACKUPS_FOLDER).await?.pop() else {
+        return Ok(None);
+    };
+    Ok(Some(store.backup(stamp).await?))
 }
 
 /// A replica that was catching up can lack the commands that list the records before its log.
@@ -183,6 +204,7 @@ async fn has_hole(
     if saved.manifest.is_none() {
         return Ok(false);
     }
+
     let state = gaps::replay(log, metadata).await?.state;
     Ok(state.unlisted_offsets(log.first_offset()).is_some())
 }

@@ -1,4 +1,4 @@
-//! Assembles one backup as a consistent cut (ADR 76).
+//! Assembles one backup as a consistent cut (ADR 118).
 //!
 //! The controller reads the consumers' progress, then the ends of the partitions, and waits until the leaders have stored
 //! the records up to those ends. If they cannot, the backup keeps older progress, and the draft waits for the next backup.
@@ -45,7 +45,7 @@ pub(super) struct Assembled {
     pub(super) lacking: Vec<RaftGroupId>,
 }
 
-/// Waits for the leaders' uploads and copies for about `patience`.
+/// Collects the content of one backup. Waits for the leaders' uploads and copies for about `patience`.
 pub(super) async fn assemble(
     collector: &Collector<'_>,
     store: BackupStore<'_>,
@@ -81,23 +81,16 @@ pub(super) async fn assemble(
         draft: newest,
         begun_at_ms: collector.round.stamp.at_ms,
     };
-    let (mut chosen, pending) = match pending {
-        _ if lacking.is_empty() => (newest.draft, None),
-        Some(older) if older.draft.lacking(&covered).is_empty() => (older.draft, Some(newest)),
-        older => {
-            let older = older.filter(|older| older.draft.can_complete(&covered));
-            let pending = older.unwrap_or(newest);
-            // A first backup has no progress to keep. Its cut shows a restore which records are missing.
-            let is_first = previous.offsets.is_empty();
-            (
-                if is_first {
-                    pending.draft.clone()
-                } else {
-                    previous
-                },
-                Some(pending),
-            )
+    let Choice {
+        mut chosen,
+        pending,
+    } = if lacking.is_empty() {
+        Choice {
+            chosen: newest.draft,
+            pending: None,
         }
+    } else {
+        choose_fallback(newest, pending, previous, &covered)
     };
 
     Box::pin(note_new_readers(
@@ -122,6 +115,43 @@ pub(super) async fn assemble(
     })
 }
 
+/// The draft that a backup stores, and the one that a later backup may complete.
+struct Choice {
+    chosen: Draft,
+    pending: Option<Pending>,
+}
+
+/// Decides what to store if the `newest` draft is incomplete. `previous` has the progress of the previous backup.
+fn choose_fallback(
+    newest: Pending,
+    older: Option<Pending>,
+    previous: Draft,
+    covered: &BTreeSet<RaftGroupId>,
+) -> Choice {
+    let pending = match older {
+        Some(older) if older.draft.lacking(covered).is_empty() => {
+            return Choice {
+                chosen: older.draft,
+                pending: Some(newest),
+            };
+        }
+        Some(older) if older.draft.can_complete(covered) => older,
+        Some(_) | None => newest,
+    };
+
+    // A first backup has no progress to keep. Its cut shows a restore which records are missing.
+    let chosen = if previous.offsets.is_empty() {
+        pending.draft.clone()
+    } else {
+        previous
+    };
+    Choice {
+        chosen,
+        pending: Some(pending),
+    }
+}
+
+/// The start offsets of the queues in the previous backup.
 async fn previous_shares(collector: &Collector<'_>) -> Result<ShareStarts, Error> {
     let core = &collector.backups.core;
     if core.metadata.state().shares().is_unused() {
@@ -149,9 +179,9 @@ async fn read_progress(collector: &Collector<'_>, patience: Duration) -> Consume
 
     let groups = offsets_groups(&backups.core.metadata.state());
     for (group, report) in collector.collect(groups, patience).await {
-        progress
-            .offsets
-            .extend(report.saved.map(|saved| (group, saved)));
+        if let Some(saved) = report.saved {
+            progress.offsets.insert(group, saved);
+        }
     }
 
     let state = backups.core.metadata.state();
@@ -174,6 +204,7 @@ async fn save_partitions(
     mut state: Arc<State>,
     mut patience: Duration,
 ) -> Result<(Reports, Arc<State>), Error> {
+    let core = &collector.backups.core;
     let mut asked = BTreeSet::new();
     let mut reports = Reports::new();
 
@@ -185,12 +216,9 @@ async fn save_partitions(
 
         asked.extend(groups.iter().copied());
         reports.extend(collector.collect(groups, patience).await);
-        state = collector
-            .backups
-            .core
-            .confirmer
-            .confirm(METADATA_TIMEOUT)
-            .await?;
+
+        // Partitions that were created meanwhile get a shorter pass.
+        state = core.confirmer.confirm(METADATA_TIMEOUT).await?;
         patience = collector.grace;
     }
 
@@ -198,25 +226,29 @@ async fn save_partitions(
 }
 
 fn finish(draft: Draft, state: Arc<State>, details: Option<BackupDetails>) -> Assembled {
-    let select = |groups: BTreeSet<RaftGroupId>,
-                  mut entries: BTreeMap<RaftGroupId, GroupBackup>| {
-        let entry = |group| (group, entries.remove(&group).unwrap_or_default());
-        groups.into_iter().map(entry).collect()
-    };
-
     let backup = Backup {
         metadata: bytes::Bytes::new(),
         next_group: state.next_raft_group(),
-        partitions: select(partition_groups(&state), draft.partitions),
-        offsets: select(offsets_groups(&state), draft.offsets),
+        partitions: entries_for(partition_groups(&state), draft.partitions),
+        offsets: entries_for(offsets_groups(&state), draft.offsets),
         details,
     };
+
     Assembled {
         backup,
         state: with_share_starts(state, &draft.shares),
         pending: None,
         lacking: Vec::new(),
     }
+}
+
+/// One entry for each of `groups`, which is empty if no leader has reported the Raft group.
+fn entries_for(
+    groups: BTreeSet<RaftGroupId>,
+    mut reported: BTreeMap<RaftGroupId, GroupBackup>,
+) -> BTreeMap<RaftGroupId, GroupBackup> {
+    let entry = |group| (group, reported.remove(&group).unwrap_or_default());
+    groups.into_iter().map(entry).collect()
 }
 
 pub(super) fn partition_groups(state: &State) -> BTreeSet<RaftGroupId> {

@@ -87,7 +87,7 @@ impl Collector<'_> {
 
     async fn ask(&self, round: Round, groups: &BTreeSet<RaftGroupId>, known: &Reports) -> Reports {
         if !self.supports_cuts {
-            return self.ask_released_nodes(groups).await;
+            return self.ask_without_cut(groups).await;
         }
 
         let wanted = |&group: &RaftGroupId| Wanted {
@@ -100,7 +100,8 @@ impl Collector<'_> {
         ask_replicas(self.backups, groups, &request).await
     }
 
-    async fn ask_released_nodes(&self, groups: &BTreeSet<RaftGroupId>) -> Reports {
+    /// Uses the request that nodes below feature level 17 understand.
+    async fn ask_without_cut(&self, groups: &BTreeSet<RaftGroupId>) -> Reports {
         let file = |&group: &RaftGroupId| (group, self.reusable_file(group));
         let request = |part: &[RaftGroupId]| Request::Backup(part.iter().map(file).collect());
         let entries = ask_replicas::<Option<GroupBackup>>(self.backups, groups, &request).await;
@@ -132,10 +133,8 @@ async fn ask_replicas<T: DeserializeOwned>(
     let ask = |(node, hosted): (NodeId, Vec<RaftGroupId>)| async move {
         let mut responses = Vec::new();
         for part in hosted.chunks(GROUPS_MAX) {
-            match backups
-                .call::<Vec<(RaftGroupId, T)>>(node, request(part))
-                .await
-            {
+            let response: Option<Vec<(RaftGroupId, T)>> = backups.call(node, request(part)).await;
+            match response {
                 Some(response) => responses.extend(response),
                 None => break,
             }

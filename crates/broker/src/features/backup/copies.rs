@@ -21,7 +21,7 @@ use crate::features::remote::uploads::object_bytes;
 use crate::features::remote::{marker, millis};
 
 /// A copy that the controller has asked for.
-struct Order {
+struct CopyJob {
     group: RaftGroupId,
     epoch: LeaderEpoch,
     backup: Stamp,
@@ -42,7 +42,7 @@ enum CopyState {
 #[derive(Default)]
 pub(super) struct Copies {
     states: Mutex<BTreeMap<RaftGroupId, CopyState>>,
-    waiting: Mutex<VecDeque<Order>>,
+    waiting: Mutex<VecDeque<CopyJob>>,
     queued: Notify,
 }
 
@@ -91,13 +91,13 @@ impl Copies {
             Some(CopyState::Ended { .. }) | None => {}
         }
 
-        let order = Order {
+        let job = CopyJob {
             group,
             epoch: current_epoch,
             backup: round.stamp,
             previous_file,
         };
-        self.waiting.lock().push_back(order);
+        self.waiting.lock().push_back(job);
         self.queued.notify_one();
 
         in_progress
@@ -110,22 +110,22 @@ pub(super) async fn run(backups: Arc<Backups>) {
 
     loop {
         let next = copies.waiting.lock().pop_front();
-        let Some(order) = next else {
+        let Some(job) = next else {
             copies.queued.notified().await;
             continue;
         };
 
-        let outcome = Box::pin(copy(&backups, order.group, &order.previous_file)).await;
+        let outcome = Box::pin(copy(&backups, job.group, &job.previous_file)).await;
         if let Err(failure) = &outcome {
-            tracing::info!(group = %order.group, %failure, "could not copy a Raft group for a backup");
+            tracing::info!(group = %job.group, %failure, "could not copy a Raft group for a backup");
         }
 
         let ended = CopyState::Ended {
-            epoch: order.epoch,
-            backup: order.backup,
+            epoch: job.epoch,
+            backup: job.backup,
             saved: outcome.ok(),
         };
-        copies.states.lock().insert(order.group, ended);
+        copies.states.lock().insert(job.group, ended);
     }
 }
 
@@ -134,34 +134,38 @@ async fn copy(
     group: RaftGroupId,
     previous: &[Chunk],
 ) -> Result<GroupBackup, Failure> {
-    let (core, store) = (&*backups.core, backups.store().ok_or(Error::Internal)?);
     let writer = ChunkWriter {
         backups,
-        store,
-        is_checked: tokio::sync::OnceCell::new(),
+        store: backups.store().ok_or(Error::Internal)?,
+        marker_check: tokio::sync::OnceCell::new(),
     };
-    let _memory = backups
-        .remote
-        .uploads
-        .memory
-        .wait(writer.chunk_bytes())
-        .await;
-    if let Some(partition) = core.partitions.by_group(group) {
-        return compacted::copy(&writer, &partition, previous).await;
+    let uploads = &backups.remote.uploads;
+    let _memory = uploads.memory.wait(writer.chunk_bytes()).await;
+
+    match backups.core.partitions.by_group(group) {
+        Some(partition) => compacted::copy(&writer, &partition, previous).await,
+        None => copy_offsets(&writer, group, previous).await,
     }
-    let (replica, state) = backups
-        .offsets
-        .lock()
-        .get(&group)
-        .cloned()
-        .ok_or(Error::NotCoordinator(None))?;
-    replica.serving_epoch()?;
-    let (at_ms, committed) = (core.clock.wall_ms(), state.groups.lock().clone());
+}
+
+/// Stores the committed offsets of an offsets partition that this node leads.
+async fn copy_offsets(
+    writer: &ChunkWriter<'_>,
+    group: RaftGroupId,
+    previous: &[Chunk],
+) -> Result<GroupBackup, Failure> {
+    let core = &*writer.backups.core;
+    let hosted = writer.backups.offsets.lock().get(&group).cloned();
+    let hosted = hosted.ok_or(Error::NotCoordinator(None))?;
+    hosted.replica.serving_epoch()?;
+
     // This snapshot leaves out the offsets that transactions have staged.
+    let at_ms = core.clock.wall_ms();
+    let committed = hosted.state.groups.lock().clone();
     let snapshot = core.env.spawn.blocking(move || committed.snapshot()).await;
-    let file = writer
-        .file(snapshot.map_err(|_| Error::ShuttingDown)?.into(), previous)
-        .await?;
+    let snapshot = snapshot.map_err(|_| Error::ShuttingDown)?;
+
+    let file = writer.file(snapshot.into(), previous).await?;
     Ok(GroupBackup {
         at_ms,
         file,
@@ -173,7 +177,8 @@ async fn copy(
 pub(super) struct ChunkWriter<'a> {
     pub(super) backups: &'a Backups,
     pub(super) store: BackupStore<'a>,
-    is_checked: tokio::sync::OnceCell<()>,
+    /// Set once the bucket is known to be the cluster's.
+    marker_check: tokio::sync::OnceCell<()>,
 }
 
 impl ChunkWriter<'_> {
@@ -183,21 +188,21 @@ impl ChunkWriter<'_> {
     }
 
     pub(super) async fn chunk(&self, bytes: Bytes) -> Result<Chunk, Failure> {
-        let (core, store) = (&*self.backups.core, self.store);
-        self.is_checked
+        let core = &*self.backups.core;
+        let store = self.store;
+        self.marker_check
             .get_or_try_init(|| marker::check(core, store.bucket, store.cluster))
             .await?;
+
         let stamp = Stamp {
             at_ms: core.clock.wall_ms(),
             random: core.env.rng.next_u64(),
         };
         let chunk = Chunk::of(stamp, &bytes);
         store.put(CHUNKS_FOLDER, stamp, bytes).await?;
-        self.backups
-            .remote
-            .uploads
-            .uploaded_bytes
-            .inc_by(chunk.size_bytes.into());
+
+        let uploads = &self.backups.remote.uploads;
+        uploads.uploaded_bytes.inc_by(chunk.size_bytes.into());
         Ok(chunk)
     }
 
@@ -208,19 +213,26 @@ impl ChunkWriter<'_> {
         previous: &[Chunk],
     ) -> Result<Vec<Chunk>, Failure> {
         let mut chunks = Vec::new();
+
         while !bytes.is_empty() {
             let part = bytes.split_to(bytes.len().min(self.chunk_bytes()));
-            chunks.push(match previous.get(chunks.len()) {
-                // Reading the chunk rules out an equal checksum of other content, and replaces a lost chunk.
-                Some(old)
-                    if old.holds(&part)
-                        && self.store.chunk(old).await.is_ok_and(|it| it == part) =>
-                {
-                    *old
-                }
+            let chunk = match previous.get(chunks.len()) {
+                Some(old) if self.is_stored_in(old, &part).await => *old,
                 Some(_) | None => self.chunk(part).await?,
-            });
+            };
+            chunks.push(chunk);
         }
+
         Ok(chunks)
+    }
+
+    /// Reading the chunk rules out an equal checksum of other content, and notices a lost chunk.
+    async fn is_stored_in(&self, chunk: &Chunk, content: &Bytes) -> bool {
+        if !chunk.holds(content) {
+            return false;
+        }
+
+        let stored = self.store.chunk(chunk).await;
+        stored.is_ok_and(|stored| stored == *content)
     }
 }

@@ -71,7 +71,8 @@ pub(crate) fn restored_after_offsets<'a>(
 /// Whether a topic was deleted after the offsets that a lagging backup keeps. Its readers are deleted with it, so it is
 /// unknown whether anyone would have to process it again.
 pub(crate) fn has_deletion_after_offsets(backup: &Backup, state: &State) -> bool {
-    let is_current = backup.details.as_ref().is_some_and(|it| it.is_current);
+    let details = backup.details.as_ref();
+    let is_current = details.is_some_and(|details| details.is_current);
     let Some(cut) = backup.cut() else {
         return false;
     };

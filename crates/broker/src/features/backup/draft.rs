@@ -72,18 +72,23 @@ impl Draft {
     /// Adds what the leaders have stored. They must have been asked after the draft's progress was read.
     pub(super) fn absorb(&mut self, reports: &Reports, covered: &BTreeSet<RaftGroupId>) {
         for (&group, report) in reports {
-            if let Some((cut, end)) = self.cut.as_mut().zip(report.end) {
+            if let Some(cut) = &mut self.cut
+                && let Some(end) = report.end
+            {
                 cut.note_end(group, end);
             }
             self.renew(group, report, covered.contains(&group));
 
             // The loss is counted from the current end, also if the entry is an older one.
-            if let Some((entry, end)) = self.partitions.get_mut(&group).zip(report.end) {
+            if let Some(entry) = self.partitions.get_mut(&group)
+                && let Some(end) = report.end
+            {
                 entry.high_watermark = end.max(entry.saved_offset);
             }
         }
     }
 
+    /// Replaces the partition's entry with the reported one, unless that lacks records which a client has trimmed.
     fn renew(&mut self, group: RaftGroupId, report: &Report, is_covered: bool) {
         let Some(saved) = &report.saved else {
             return;
@@ -111,10 +116,11 @@ impl Draft {
     /// The covered partitions that keep the draft from being complete.
     pub(super) fn lacking(&self, covered: &BTreeSet<RaftGroupId>) -> Vec<RaftGroupId> {
         let is_lacking = |group: &RaftGroupId| {
-            let saved = self
-                .renewed
-                .get(group)
-                .and_then(|group| self.partitions.get(group));
+            let saved = if self.renewed.contains(group) {
+                self.partitions.get(group)
+            } else {
+                None
+            };
             self.cut
                 .as_ref()
                 .is_none_or(|cut| !cut.is_reached_by(*group, saved))

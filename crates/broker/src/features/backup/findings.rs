@@ -9,55 +9,74 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::Backups;
 use super::rounds::Progress;
+use crate::core::Core;
 use crate::report::message::Message;
 use crate::report::wording::{Names, name_of, span};
 
 pub(super) fn check(backups: &Backups, state: &State) -> Vec<FindingReport> {
-    let (core, progress, mut found) = (&backups.core, backups.progress.lock(), Vec::new());
-    if let Some((cause, since)) = &progress.backup_failure
-        && core.env.clock.now() >= *since + core.config.remote.backup_interval
-    {
-        let advice =
-            "check the bucket and the controller's settings under [remote] with floe serve --check";
-        found.push(
-            Message::new(
-                format!("the cluster cannot write its backups: {cause}"),
-                advice,
-            )
-            .warning("backup_failing", None),
-        );
+    let progress = backups.progress.lock();
+
+    let found = [
+        check_backups(&backups.core, &progress),
+        check_outdated(&backups.core, &progress, state),
+        check_objects(&progress, state),
+        check_sweeps(&progress),
+    ];
+    found.into_iter().flatten().collect()
+}
+
+/// Reports backups that have been failing for a whole interval.
+fn check_backups(core: &Core, progress: &Progress) -> Option<FindingReport> {
+    let failure = progress.backup_failure.as_ref()?;
+    if core.env.clock.now() < failure.since + core.config.remote.backup_interval {
+        return None;
     }
+
+    let what = format!("the cluster cannot write its backups: {}", failure.cause);
+    let advice =
+        "check the bucket and the controller's settings under [remote] with floe serve --check";
+    Some(Message::new(what, advice).warning("backup_failing", None))
+}
+
+fn check_outdated(core: &Core, progress: &Progress, state: &State) -> Option<FindingReport> {
     let mut outdated = Names::default();
-    for group in progress
-        .outdated
-        .iter()
-        .filter(|group| state.owner_of(**group).is_some())
-    {
-        outdated.add(|| name_of(state, *group));
-    }
-    if !outdated.is_empty() {
-        let mut what = format!("the recent backups have no current data of {outdated}");
-        if let Some(at_ms) = progress.offsets_at_ms {
-            let age = span(core.clock.wall_ms().abs_diff(at_ms));
-            what += &format!(", and their committed offsets are {age} old");
+    for &group in &progress.outdated {
+        if state.owner_of(group).is_some() {
+            outdated.add(|| name_of(state, group));
         }
-        let advice = "look for long transactions, and for partitions without a leader that can use the bucket; the first upload of a large topic takes time";
-        found.push(Message::new(what, advice).warning("backup_incomplete", None));
     }
-    if let Some(what) = missing_objects(&progress, state) {
-        let advice = "restore the objects from the bucket's versions, or trim the partitions beyond them; make sure that no lifecycle rule expires or archives objects";
-        found.push(Message::new(what, advice).error("remote_objects_missing", None));
+    if outdated.is_empty() {
+        return None;
     }
-    if let Some(cause) = &progress.sweep_failure {
-        let what = format!("unneeded objects are not deleted from the bucket: {cause}");
-        let advice = "check the bucket; if another cluster has used the folder and is gone for good, run floe remote take-over";
-        found.push(Message::new(what, advice).warning("remote_sweep_failing", None));
+
+    let mut what = format!("the recent backups have no current data of {outdated}");
+    if let Some(at_ms) = progress.offsets_at_ms {
+        let age = span(core.clock.wall_ms().abs_diff(at_ms));
+        what += &format!(", and their committed offsets are {age} old");
     }
-    found
+
+    let advice = "look for long transactions, and for partitions without a leader that can use the bucket; the first upload of a large topic takes time";
+    Some(Message::new(what, advice).warning("backup_incomplete", None))
+}
+
+fn check_objects(progress: &Progress, state: &State) -> Option<FindingReport> {
+    let what = missing_objects(progress, state)?;
+
+    let advice = "restore the objects from the bucket's versions, or trim the partitions beyond them; make sure that no lifecycle rule expires or archives objects";
+    Some(Message::new(what, advice).error("remote_objects_missing", None))
+}
+
+fn check_sweeps(progress: &Progress) -> Option<FindingReport> {
+    let cause = progress.sweep_failure.as_ref()?;
+
+    let what = format!("unneeded objects are not deleted from the bucket: {cause}");
+    let advice = "check the bucket; if another cluster has used the folder and is gone for good, run floe remote take-over";
+    Some(Message::new(what, advice).warning("remote_sweep_failing", None))
 }
 
 /// Prefers what the last sweep has found, because that has the name of an object.
 fn missing_objects(progress: &Progress, state: &State) -> Option<String> {
+    // Only the controller has stored a backup, so no other node reports this.
     progress.stored?;
 
     let mut gaps: BTreeMap<_, _> = state.all_unreadable().collect();

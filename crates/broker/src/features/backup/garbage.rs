@@ -42,14 +42,22 @@ impl MissingObjects {
         let object = name.rsplit('/').next().and_then(ObjectName::parse);
         Self {
             first_name: name.to_owned(),
-            offsets: Offset::ZERO..object.map_or(Offset(i64::MAX), |it| it.next_offset),
+            offsets: Offset::ZERO..object.map_or(Offset(i64::MAX), |object| object.next_offset),
         }
     }
 }
 
+/// The folder that holds the objects of a partition which one cluster has uploaded.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct PartitionFolder {
+    cluster: ClusterId,
+    group: RaftGroupId,
+}
+
+/// The candidates for deletion.
 #[derive(Default)]
 pub(super) struct Garbage {
-    objects: BTreeMap<(ClusterId, RaftGroupId), Vec<ObjectName>>,
+    objects: BTreeMap<PartitionFolder, Vec<ObjectName>>,
     chunks: BTreeSet<Stamp>,
     /// For each partition, the last copy index whose chunks have been spared.
     indexes: BTreeMap<RaftGroupId, Vec<Chunk>>,
@@ -63,7 +71,7 @@ impl Garbage {
     pub(super) fn new(state: &State, newest: &Backup, before_ms: i64) -> Self {
         let has_no_objects = |group: &RaftGroupId| {
             let saved = newest.partitions.get(group);
-            saved.is_some_and(|it| it.manifest.is_none() && it.at_ms >= before_ms)
+            saved.is_some_and(|saved| saved.manifest.is_none() && saved.at_ms >= before_ms)
         };
         let untiered = state
             .topics()
@@ -87,9 +95,10 @@ impl Garbage {
         before_ms: i64,
         missing: &mut Missing,
     ) -> Result<(), BackupError> {
+        // The backups are listed only for their interrupted uploads.
         self.list(store, BACKUPS_FOLDER, before_ms).await?;
-        let chunks = self.list(store, CHUNKS_FOLDER, before_ms).await?;
-        let chunks: BTreeSet<_> = chunks.iter().filter_map(|it| Stamp::parse(it)).collect();
+        let names = self.list(store, CHUNKS_FOLDER, before_ms).await?;
+        let chunks: BTreeSet<_> = names.iter().filter_map(|name| Stamp::parse(name)).collect();
 
         let groups: Vec<_> = newest.partitions.keys().copied().collect();
         let lost: Vec<_> = stream::iter(groups)
@@ -101,7 +110,7 @@ impl Garbage {
 
         self.chunks = chunks
             .into_iter()
-            .filter(|it| it.at_ms < before_ms)
+            .filter(|chunk| chunk.at_ms < before_ms)
             .collect();
         self.find_objects(store, newest, before_ms, missing).await
     }
@@ -118,7 +127,8 @@ impl Garbage {
         let chunks = self.list(store, CHUNKS_FOLDER, before_ms).await?;
         let chunks = chunks.iter().filter_map(|name| Stamp::parse(name));
         self.others
-            .extend(chunks.map(|it| it.name(store.cluster, CHUNKS_FOLDER)));
+            .extend(chunks.map(|chunk| chunk.name(store.cluster, CHUNKS_FOLDER)));
+
         self.find_objects(store, newest, before_ms, missing).await
     }
 
@@ -141,16 +151,20 @@ impl Garbage {
         names: &[String],
         before_ms: i64,
     ) {
-        let is_abandoned = |name: &&String| {
-            let stem = name.strip_suffix(UNFINISHED_SUFFIX).unwrap_or_default();
-            let stamp = Stamp::parse(stem).or_else(|| Some(ObjectName::parse(stem)?.stamp));
-            stamp.is_some_and(|stamp| stamp.at_ms < before_ms)
-        };
-        let abandoned = names.iter().filter(is_abandoned);
-        self.others
-            .extend(abandoned.map(|name| format!("{cluster}/{folder}/{name}")));
+        for name in names {
+            let Some(stem) = name.strip_suffix(UNFINISHED_SUFFIX) else {
+                continue;
+            };
+
+            let stamp =
+                Stamp::parse(stem).or_else(|| ObjectName::parse(stem).map(|object| object.stamp));
+            if stamp.is_some_and(|stamp| stamp.at_ms < before_ms) {
+                self.others.push(format!("{cluster}/{folder}/{name}"));
+            }
+        }
     }
 
+    /// Nominates the old objects of partitions that `newest` does not need, and notes the needed ones that are missing.
     async fn find_objects(
         &mut self,
         store: BackupStore<'_>,
@@ -159,17 +173,17 @@ impl Garbage {
         missing: &mut Missing,
     ) -> Result<(), BackupError> {
         let folders = store.list("").await?.folders;
-        let groups = folders
+        let ids = folders
             .iter()
-            .filter_map(|it| u64::from_str_radix(it, 16).ok());
-        let tiered = newest
-            .partitions
-            .iter()
-            .filter(|(_, it)| it.manifest.is_some());
-        let groups = groups
-            .map(RaftGroupId)
-            .chain(tiered.map(|(group, _)| *group));
-        let groups: BTreeSet<_> = groups.collect();
+            .filter_map(|folder| u64::from_str_radix(folder, 16).ok());
+        let mut groups: BTreeSet<_> = ids.map(RaftGroupId).collect();
+
+        // A partition that has lost all its objects has no folder.
+        for (&group, saved) in &newest.partitions {
+            if saved.manifest.is_some() {
+                groups.insert(group);
+            }
+        }
 
         let mut surveys = stream::iter(groups)
             .map(|group| Survey::of(store, newest, group))
@@ -182,9 +196,11 @@ impl Garbage {
                 absent,
             } = survey;
             self.nominate_unfinished(store.cluster, &group_folder(group), &names, before_ms);
+            if let Some(absent) = absent {
+                missing.objects.insert(group, absent);
+            }
 
             let mut stored = sorted_objects(&names);
-            missing.objects.extend(absent.map(|it| (group, it)));
             stored.retain(|object| object.stamp.at_ms < before_ms);
             keep_dead(
                 &mut stored,
@@ -194,7 +210,11 @@ impl Garbage {
                 &self.untiered,
             );
             if !stored.is_empty() {
-                self.objects.insert((store.cluster, group), stored);
+                let folder = PartitionFolder {
+                    cluster: store.cluster,
+                    group,
+                };
+                self.objects.insert(folder, stored);
             }
         }
         Ok(())
@@ -213,13 +233,11 @@ impl Garbage {
         self.spare_copies(store, backup).await?;
 
         let untiered = &self.untiered;
-        let needless = |((cluster, group), mut objects): (
-            (ClusterId, RaftGroupId),
-            Vec<ObjectName>,
-        )| async move {
+        let needless = |(folder, mut objects): (PartitionFolder, Vec<ObjectName>)| async move {
+            let group = folder.group;
             let listed = listed_among(store, backup, group, &objects).await?;
             keep_dead(&mut objects, backup, group, listed.as_deref(), untiered);
-            Ok::<_, BackupError>(((cluster, group), objects))
+            Ok::<_, BackupError>((folder, objects))
         };
         self.objects = stream::iter(std::mem::take(&mut self.objects))
             .map(needless)
@@ -261,13 +279,13 @@ impl Garbage {
     pub(super) async fn delete(mut self, store: BackupStore<'_>) -> Result<usize, BackupError> {
         let chunks = self.chunks.iter();
         self.others
-            .extend(chunks.map(|it| it.name(store.cluster, CHUNKS_FOLDER)));
+            .extend(chunks.map(|chunk| chunk.name(store.cluster, CHUNKS_FOLDER)));
 
         // Partitions share requests, but only a few names are built at a time.
         let mut names = self.others;
         let mut count = names.len();
-        for ((cluster, group), objects) in self.objects {
-            names.extend(objects.iter().map(|it| it.name(cluster, group)));
+        for (PartitionFolder { cluster, group }, objects) in self.objects {
+            names.extend(objects.iter().map(|object| object.name(cluster, group)));
             count += objects.len();
 
             if names.len() >= DELETE_BATCH_OBJECTS {
@@ -316,7 +334,7 @@ impl Survey {
 fn sorted_objects(names: &[String]) -> Vec<ObjectName> {
     let mut objects: Vec<_> = names
         .iter()
-        .filter_map(|it| ObjectName::parse(it))
+        .filter_map(|name| ObjectName::parse(name))
         .collect();
     objects.sort();
     objects
@@ -334,8 +352,11 @@ async fn lost_copy(
         needed => needed?,
     };
 
-    for chunk in needed.iter().filter(|it| !stored.contains(&it.stamp)) {
-        if store.chunk(chunk).await.is_err_and(|it| it.is_of_object()) {
+    for chunk in &needed {
+        if !stored.contains(&chunk.stamp)
+            && let Err(error) = store.chunk(chunk).await
+            && error.is_of_object()
+        {
             return Ok(Some(group));
         }
     }
@@ -358,6 +379,7 @@ async fn listed_by(
     let Some(saved) = backup.partitions.get(&group) else {
         return Ok(Ok(Vec::new()));
     };
+
     match store.objects(group, saved, offsets).await {
         Err(error) if error.is_of_object() => Ok(Err(error.name().to_owned())),
         listed => listed.map(Ok),
@@ -373,8 +395,8 @@ async fn listed_among(
 ) -> Result<Option<Vec<RemoteObject>>, BackupError> {
     let bases: BTreeSet<_> = objects
         .iter()
-        .filter(|it| backup.judge(group, it) == Verdict::DeadUnlessListed)
-        .map(|it| it.base_offset)
+        .filter(|object| backup.judge(group, object) == Verdict::DeadUnlessListed)
+        .map(|object| object.base_offset)
         .collect();
     let Some((&first, &last)) = bases.first().zip(bases.last()) else {
         return Ok(None);
@@ -394,11 +416,13 @@ fn keep_dead(
     objects.retain(|object| match backup.judge(group, object) {
         Verdict::Dead => true,
         Verdict::Alive => untiered.contains(&group),
-        Verdict::DeadUnlessListed => listed.is_some_and(|listed| {
-            let place = listed.binary_search_by_key(&object.base_offset, |it| it.base_offset);
-            !place.is_ok_and(|place| ObjectName::of(&listed[place]) == *object)
-        }),
+        Verdict::DeadUnlessListed => listed.is_some_and(|listed| !is_listed(object, listed)),
     });
+}
+
+fn is_listed(name: &ObjectName, listed: &[RemoteObject]) -> bool {
+    let index = listed.binary_search_by_key(&name.base_offset, |object| object.base_offset);
+    index.is_ok_and(|index| ObjectName::of(&listed[index]) == *name)
 }
 
 /// The `listed` objects that do not exist, given the `names` in the folder of `store`. A listing may be stale, so it asks
@@ -411,7 +435,7 @@ async fn absent(
 ) -> Result<Option<MissingObjects>, BackupError> {
     // A restored cluster has inherited objects in the folders of its ancestors.
     let mut stored = BTreeMap::from([(store.cluster, sorted_objects(names))]);
-    let mut others: BTreeSet<_> = listed.iter().map(|it| it.cluster).collect();
+    let mut others: BTreeSet<_> = listed.iter().map(|object| object.cluster).collect();
     others.remove(&store.cluster);
     for cluster in others {
         let other = BackupStore { cluster, ..store };
@@ -419,10 +443,9 @@ async fn absent(
         stored.insert(cluster, sorted_objects(&listing.objects));
     }
 
-    let is_absent = |it: &&RemoteObject| {
-        stored[&it.cluster]
-            .binary_search(&ObjectName::of(it))
-            .is_err()
+    let is_absent = |object: &&RemoteObject| {
+        let name = ObjectName::of(object);
+        stored[&object.cluster].binary_search(&name).is_err()
     };
     let absent: Vec<_> = listed.iter().filter(is_absent).collect();
     let Some(last) = absent.last() else {

@@ -1,4 +1,4 @@
-//! Backs the cluster up to its bucket, and deletes the objects that nothing needs any longer (ADR 76).
+//! Backs the cluster up to its bucket (ADR 76), and deletes the objects that nothing needs any longer (ADR 117).
 //!
 //! The controller (`rounds`, `assembly`) has every leader (`reports`, `copies`) store what the bucket lacks of its Raft
 //! groups, and stores their reports with a snapshot of the metadata.
@@ -35,7 +35,7 @@ use std::time::Duration;
 use floe_env::Bucket;
 use floe_journal::ReadError;
 use floe_metadata::State;
-use floe_model::{ClusterId, RaftGroupId};
+use floe_model::{ClusterId, Level, RaftGroupId};
 use parking_lot::Mutex;
 
 use self::copies::Copies;
@@ -79,13 +79,20 @@ enum Failure {
     StillRunning(ClusterId, u64),
 }
 
+/// This node's replica of an offsets partition.
+#[derive(Clone)]
+struct HostedOffsets {
+    replica: Arc<OffsetsReplica>,
+    state: OffsetsPartitionState,
+}
+
 /// The backups of a node, as a leader and as the controller.
 pub(crate) struct Backups {
     core: Arc<Core>,
     remote: Arc<Remote>,
     queues: Arc<Queues>,
     retention: Arc<Retention>,
-    offsets: Mutex<BTreeMap<RaftGroupId, (Arc<OffsetsReplica>, OffsetsPartitionState)>>,
+    offsets: Mutex<BTreeMap<RaftGroupId, HostedOffsets>>,
     copies: Copies,
     requests: Requests,
     describing: tokio::sync::Mutex<()>,
@@ -123,19 +130,29 @@ impl Backups {
         let cluster = self.core.metadata.state().formation()?.cluster_id;
         Some(BackupStore { bucket, cluster })
     }
+
+    /// Like [`Self::store`], if this node is responsible for writing backups.
+    fn store_if_controller(&self) -> Option<BackupStore<'_>> {
+        let core = &self.core;
+        if !core.controller.is_here() || core.metadata.state().level() < Level::TIERED {
+            return None;
+        }
+        self.store()
+    }
 }
 
 impl Feature for Backups {
     fn on_joined(self: Arc<Self>) {
-        if self.core.config.remote.bucket.is_some() {
-            self.core.spawn_until_stop(rounds::run(Arc::clone(&self)));
-            self.core.spawn_until_stop(sweeper::run(Arc::clone(&self)));
-            self.core.spawn_until_stop(copies::run(Arc::clone(&self)));
-            self.core
-                .spawn_until_stop(unreadable::mark_failed_reads(Arc::clone(&self)));
-            self.core
-                .spawn_until_stop(unreadable::recheck_after_backups(Arc::clone(&self)));
+        let core = &self.core;
+        if core.config.remote.bucket.is_none() {
+            return;
         }
+
+        core.spawn_until_stop(rounds::run(Arc::clone(&self)));
+        core.spawn_until_stop(sweeper::run(Arc::clone(&self)));
+        core.spawn_until_stop(copies::run(Arc::clone(&self)));
+        core.spawn_until_stop(unreadable::mark_failed_reads(Arc::clone(&self)));
+        core.spawn_until_stop(unreadable::recheck_after_backups(Arc::clone(&self)));
     }
 
     fn on_offsets_replica(
@@ -143,9 +160,11 @@ impl Feature for Backups {
         replica: &Arc<OffsetsReplica>,
         state: &OffsetsPartitionState,
     ) {
-        self.offsets
-            .lock()
-            .insert(replica.raft.id(), (Arc::clone(replica), state.clone()));
+        let hosted = HostedOffsets {
+            replica: Arc::clone(replica),
+            state: state.clone(),
+        };
+        self.offsets.lock().insert(replica.raft.id(), hosted);
     }
 
     fn metrics(&self, scrape: &mut Scrape<'_>) {

@@ -17,7 +17,7 @@ use crate::offsets_partition::OffsetsPartitionState;
 
 const READERS_MAX: usize = 100;
 
-/// Adds them to the cut of `kept`. `newest` has the offsets that were read for this backup.
+/// Adds the new readers to the cut of `kept`. `newest` has the offsets that were read for this backup.
 pub(super) async fn note_new_readers(
     store: BackupStore<'_>,
     state: &State,
@@ -27,6 +27,7 @@ pub(super) async fn note_new_readers(
     let Some(cut) = kept.cut.as_mut().filter(|cut| !cut.expired.is_empty()) else {
         return Ok(());
     };
+
     let has_expired = |key: &TopicIdPartition| {
         let found = state.topic(&key.topic_id).zip(state.partition(key));
         found.is_some_and(|(topic, partition)| {
@@ -35,9 +36,13 @@ pub(super) async fn note_new_readers(
     };
 
     for (raft_group, older) in &kept.offsets {
-        let Some(newer) = newest.get(raft_group).filter(|it| it.file != older.file) else {
+        let Some(newer) = newest.get(raft_group) else {
             continue;
         };
+        if newer.file == older.file {
+            continue;
+        }
+
         let older = match read_offsets(store, older).await {
             // A restore reports that these offsets are lost.
             Err(error) if error.is_of_object() => continue,

@@ -28,13 +28,16 @@ const SILENT_INTERVALS_MIN: u32 = 3;
 /// The newest of `stamps` that this cluster has neither written nor accepted.
 fn newest_foreign(stamps: &[Stamp], state: &State) -> Option<Stamp> {
     let known: BTreeSet<_> = recorded(state).collect();
-    let is_forgotten = |it: &Stamp| known.len() >= BACKUPS_RECORDED_MAX && known.first() > Some(it);
-    let mut unaccepted = stamps
+
+    // The metadata remembers a limited number of backups, so an older one may be this cluster's own.
+    let is_forgotten =
+        |stamp: &Stamp| known.len() >= BACKUPS_RECORDED_MAX && known.first() > Some(stamp);
+    let is_accepted = |stamp: &Stamp| Some(stamp.at_ms) <= state.takeover_ms();
+
+    stamps
         .iter()
-        .filter(|it| Some(it.at_ms) > state.takeover_ms());
-    unaccepted
-        .rfind(|it| !known.contains(it) && !is_forgotten(it))
         .copied()
+        .rfind(|stamp| !is_accepted(stamp) && !known.contains(stamp) && !is_forgotten(stamp))
 }
 
 /// Fails if another cluster may use the folder. `backups` must have been listed before `state` was read.
@@ -44,16 +47,17 @@ pub(super) async fn check_owner(
     state: &State,
 ) -> Result<(), Failure> {
     if let Some(backup) = newest_foreign(backups, state) {
-        return Err(Failure::ForeignBackup(
-            backup.name(store.cluster, BACKUPS_FOLDER),
-        ));
+        let name = backup.name(store.cluster, BACKUPS_FOLDER);
+        return Err(Failure::ForeignBackup(name));
     }
-    match newest_foreign(&store.stamps(CLAIMS_FOLDER).await?, state) {
-        Some(claim) => Err(Failure::ForeignClaim(
-            claim.name(store.cluster, CLAIMS_FOLDER),
-        )),
-        None => Ok(()),
+
+    let claims = store.stamps(CLAIMS_FOLDER).await?;
+    if let Some(claim) = newest_foreign(&claims, state) {
+        let name = claim.name(store.cluster, CLAIMS_FOLDER);
+        return Err(Failure::ForeignClaim(name));
     }
+
+    Ok(())
 }
 
 impl Backups {
@@ -67,31 +71,35 @@ impl Backups {
     }
 }
 
+/// Stores a claim in the cluster's folder and in those of its ancestors, and records the takeover.
 async fn claim(backups: &Backups) -> Result<(), Failure> {
     let core = &*backups.core;
     let state = core.confirmer.confirm(METADATA_TIMEOUT).await?;
-    let own = backups.store().filter(|_| state.level() >= Level::TIERED);
-    let own =
-        own.ok_or_else(|| Error::invalid_request("this requires a bucket and feature level 13"))?;
+    let own = match backups.store() {
+        Some(store) if state.level() >= Level::TIERED => store,
+        Some(_) | None => {
+            return Err(
+                Error::invalid_request("this requires a bucket and feature level 13").into(),
+            );
+        }
+    };
+
     let ancestors = state
         .ancestors()
         .iter()
         .map(|&cluster| BackupStore { cluster, ..own });
     let folders: Vec<_> = ancestors.chain([own]).collect();
-    let silence = core.config.remote.backup_interval * SILENT_INTERVALS_MIN;
+
+    // The claim must be newer than all others, whatever their clusters' clocks showed.
     let mut at_ms = core.clock.wall_ms().max(state.takeover_ms().unwrap_or(0));
     for store in &folders {
-        let stored = store.stamps(BACKUPS_FOLDER).await?;
-        let state = core.confirmer.confirm(METADATA_TIMEOUT).await?;
-        if let Some(backup) = newest_foreign(&stored, &state)
-            && let Ok(left_ms @ 1..) =
-                u64::try_from(backup.at_ms + millis(silence) - core.clock.wall_ms())
-        {
-            return Err(Failure::StillRunning(store.cluster, left_ms.div_ceil(1000)));
+        check_no_recent_writer(backups, *store).await?;
+
+        for claim in store.stamps(CLAIMS_FOLDER).await? {
+            at_ms = at_ms.max(claim.at_ms + 1);
         }
-        let claims = store.stamps(CLAIMS_FOLDER).await?;
-        at_ms = claims.iter().map(|it| it.at_ms + 1).fold(at_ms, i64::max);
     }
+
     let stamp = Stamp {
         at_ms,
         random: core.env.rng.next_u64(),
@@ -99,7 +107,28 @@ async fn claim(backups: &Backups) -> Result<(), Failure> {
     for store in folders {
         store.put(CLAIMS_FOLDER, stamp, Bytes::new()).await?;
     }
+
     let command = Command::RecordTakeover { at_ms };
-    let recorded = core.propose_once(&command, METADATA_TIMEOUT).await;
-    Ok(recorded.map(drop).map_err(Error::from)?)
+    core.propose_once(&command, METADATA_TIMEOUT)
+        .await
+        .map_err(Error::from)?;
+    Ok(())
+}
+
+/// Fails if another cluster has written a backup to the folder so recently that it may still be running.
+async fn check_no_recent_writer(backups: &Backups, store: BackupStore<'_>) -> Result<(), Failure> {
+    let core = &*backups.core;
+    let stored = store.stamps(BACKUPS_FOLDER).await?;
+    let state = core.confirmer.confirm(METADATA_TIMEOUT).await?;
+    let Some(foreign) = newest_foreign(&stored, &state) else {
+        return Ok(());
+    };
+
+    let silence = core.config.remote.backup_interval * SILENT_INTERVALS_MIN;
+    let left_ms = foreign.at_ms + millis(silence) - core.clock.wall_ms();
+    if left_ms > 0 {
+        let left_seconds = left_ms.unsigned_abs().div_ceil(1000);
+        return Err(Failure::StillRunning(store.cluster, left_seconds));
+    }
+    Ok(())
 }

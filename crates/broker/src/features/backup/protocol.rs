@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use floe_model::{NodeId, Offset, RaftGroupId, RequestId, versioned};
+use floe_model::{NodeId, Offset, RaftGroupId, RequestId, timeouts, versioned};
 use floe_remote::{Chunk, GroupBackup, Stamp};
 use floe_rpc::{ClusterReply, ClusterRequest, Payload};
 use serde::de::DeserializeOwned;
@@ -16,6 +16,7 @@ use crate::error::Error;
 /// The limit on the Raft groups in one request, so that the response fits in a control message.
 pub(super) const GROUPS_MAX: usize = 1024;
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const _: () = assert!(RESPONSE_TIMEOUT.as_millis() < timeouts::CLIENT_LONG_ATTEMPT.as_millis());
 
 /// For each Raft group, its file in the previous backup.
 pub(super) type Files = Vec<(RaftGroupId, Vec<Chunk>)>;
@@ -106,12 +107,8 @@ impl Backups {
         } else {
             let request =
                 ClusterRequest::ReportForBackup(Payload(versioned::encode(&request).into()));
-            match self
-                .core
-                .raft
-                .cluster_call(node, request, RESPONSE_TIMEOUT)
-                .await
-            {
+            let raft = &self.core.raft;
+            match raft.cluster_call(node, request, RESPONSE_TIMEOUT).await {
                 Ok(ClusterReply::BackupReport(response)) => response,
                 Ok(_) | Err(_) => return None,
             }

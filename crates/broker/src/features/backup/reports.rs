@@ -25,7 +25,7 @@ const CONCURRENT_CONFIRMATIONS: usize = 64;
 const TRIM_DELAY_MAX: Duration = Duration::from_secs(10);
 
 impl Backups {
-    fn led_partition(&self, group: RaftGroupId) -> Option<Arc<Partition>> {
+    fn leader_partition(&self, group: RaftGroupId) -> Option<Arc<Partition>> {
         let partition = self.core.partitions.by_group(group)?;
         partition.role().serving_epoch()?;
 
@@ -38,7 +38,7 @@ impl Backups {
 
         files
             .iter()
-            .filter_map(|(group, _)| self.led_partition(*group))
+            .filter_map(|(group, _)| self.leader_partition(*group))
             .map(|partition| (partition.group(), Some(position_of(&partition, now_ms))))
             .collect()
     }
@@ -62,13 +62,18 @@ impl Backups {
     pub(super) fn entries(&self, files: Files) -> Entries {
         self.copies.forget_closed(&self.core);
 
-        let entry = |(group, previous_file)| {
-            let report = self.report(Round::default(), group, previous_file)?;
-            (report.saved.is_some() || report.is_in_progress).then_some((group, report.saved))
-        };
-        files.into_iter().filter_map(entry).collect()
+        let mut entries = Entries::new();
+        for (group, previous_file) in files {
+            if let Some(report) = self.report(Round::default(), group, previous_file)
+                && (report.saved.is_some() || report.is_in_progress)
+            {
+                entries.push((group, report.saved));
+            }
+        }
+        entries
     }
 
+    /// Starts what is needed to save the `wanted` Raft groups that this node leads, and reports on each.
     pub(super) async fn save(
         &self,
         round: Round,
@@ -79,7 +84,7 @@ impl Backups {
 
         let save = |wanted: Wanted| async move {
             let group = wanted.group;
-            let report = match self.led_partition(group) {
+            let report = match self.leader_partition(group) {
                 Some(partition) => {
                     self.save_partition(round, &partition, wanted, deadline)
                         .await?
@@ -96,6 +101,7 @@ impl Backups {
         reports.filter_map(std::future::ready).collect().await
     }
 
+    /// Fixes the end that this backup needs of the partition, and starts the copy or the uploads that reach it.
     async fn save_partition(
         &self,
         round: Round,
@@ -153,12 +159,12 @@ impl Backups {
     /// A deposed leader would miss records, and so would the high watermark if producers use `acks=1`.
     async fn confirmed_end(&self, partition: &Partition, deadline: Duration) -> Option<Offset> {
         let time_left = deadline.checked_sub(self.core.env.clock.now())?;
-        tokio::time::timeout(time_left, partition.raft().read_index())
-            .await
-            .ok()?
-            .ok()?;
+        let confirmation = tokio::time::timeout(time_left, partition.raft().read_index()).await;
 
-        Some(partition.log().next_offset())
+        match confirmation {
+            Ok(Ok(_)) => Some(partition.log().next_offset()),
+            Ok(Err(_)) | Err(_) => None,
+        }
     }
 
     /// What the bucket has of a Raft group, if this node leads it. Starts a copy if the group needs one.

@@ -33,25 +33,34 @@ enum Stage {
     Ended(Outcome),
 }
 
+struct BackupRequest {
+    id: RequestId,
+    stage: Stage,
+}
+
 /// The requests that this node has received as the controller, oldest first.
 #[derive(Default)]
-pub(super) struct Requests(Mutex<VecDeque<(RequestId, Stage)>>);
+pub(super) struct Requests(Mutex<VecDeque<BackupRequest>>);
 
 impl Requests {
+    /// Returns the outcome of a request if it has one. An unknown request is registered if there is room.
     fn poll(&self, id: RequestId) -> Option<Outcome> {
         let mut requests = self.0.lock();
-        if let Some((_, stage)) = requests.iter().find(|(known, _)| *known == id) {
-            return match stage {
+        if let Some(request) = requests.iter().find(|request| request.id == id) {
+            return match &request.stage {
                 Stage::Ended(outcome) => Some(outcome.clone()),
                 Stage::Waiting | Stage::Running => None,
             };
         }
 
-        if requests.len() == REQUESTS_MAX && matches!(requests[0].1, Stage::Ended(_)) {
+        if requests.len() == REQUESTS_MAX && matches!(requests[0].stage, Stage::Ended(_)) {
             requests.pop_front();
         }
         if requests.len() < REQUESTS_MAX {
-            requests.push_back((id, Stage::Waiting));
+            requests.push_back(BackupRequest {
+                id,
+                stage: Stage::Waiting,
+            });
         }
         None
     }
@@ -60,9 +69,9 @@ impl Requests {
     pub(super) fn begin(&self) -> bool {
         let mut is_requested = false;
 
-        for (_, stage) in self.0.lock().iter_mut() {
-            if matches!(stage, Stage::Waiting) {
-                *stage = Stage::Running;
+        for request in self.0.lock().iter_mut() {
+            if matches!(request.stage, Stage::Waiting) {
+                request.stage = Stage::Running;
                 is_requested = true;
             }
         }
@@ -71,9 +80,9 @@ impl Requests {
     }
 
     pub(super) fn end(&self, outcome: &Outcome) {
-        for (_, stage) in self.0.lock().iter_mut() {
-            if matches!(stage, Stage::Running) {
-                *stage = Stage::Ended(outcome.clone());
+        for request in self.0.lock().iter_mut() {
+            if matches!(request.stage, Stage::Running) {
+                request.stage = Stage::Ended(outcome.clone());
             }
         }
     }

@@ -44,13 +44,19 @@ pub(super) struct Progress {
     pub(super) offsets_at_ms: Option<i64>,
     /// The Raft groups because of which parts of that backup are much older than the backup.
     pub(super) outdated: Vec<RaftGroupId>,
-    /// Why the latest backup has failed, and since when they fail.
-    pub(super) backup_failure: Option<(String, Duration)>,
+    pub(super) backup_failure: Option<BackupFailure>,
     pub(super) sweep_failure: Option<String>,
     /// What the last sweep did not find.
     pub(super) missing_objects: BTreeMap<RaftGroupId, MissingObjects>,
     /// The Raft groups whose next copy must not reuse chunks, because one of those is lost.
     pub(super) lost_copies: BTreeSet<RaftGroupId>,
+}
+
+/// Backups that have been failing without a success in between.
+pub(super) struct BackupFailure {
+    /// The latest error.
+    pub(super) cause: String,
+    pub(super) since: Duration,
 }
 
 /// The backups that the metadata knows of, oldest first. The last ones may never have been stored.
@@ -63,15 +69,12 @@ pub(super) fn recorded(state: &State) -> impl DoubleEndedIterator<Item = Stamp> 
 
 /// Writes a backup at every interval and on request while this node is the controller. Runs until the future is dropped.
 pub(super) async fn run(backups: Arc<Backups>) {
-    let core = &*backups.core;
     let mut writer = Writer::new(&backups);
 
     loop {
         tokio::time::sleep(POLL_MAX.min(writer.interval / 4)).await;
 
-        let is_responsible =
-            core.controller.is_here() && core.metadata.state().level() >= Level::TIERED;
-        let (true, Some(store)) = (is_responsible, backups.store()) else {
+        let Some(store) = backups.store_if_controller() else {
             *backups.progress.lock() = Progress::default();
             backups.requests.clear();
             writer = Writer::new(&backups);
@@ -148,6 +151,7 @@ impl<'a> Writer<'a> {
             .any(|(group, _)| state.owner_of(group).is_some() && !self.unreadable.contains(&group))
     }
 
+    /// Assembles and stores one backup.
     async fn back_up(
         &mut self,
         store: BackupStore<'_>,
@@ -165,16 +169,14 @@ impl<'a> Writer<'a> {
         let (previous_stamp, previous) = previous_backup(store, &state).await?.unzip();
         let previous = previous.unwrap_or_default();
 
-        let delete_delay = core.config.remote.delete_delay;
-        let pending = self.pending.take().filter(|pending| {
-            let age_ms = stamp.at_ms - pending.begun_at_ms;
-            self.pending_after == previous_stamp && (0..millis(delete_delay / 3)).contains(&age_ms)
-        });
+        let pending = self.take_pending(stamp, previous_stamp);
 
         let mut patience = self.interval / 2;
         if is_requested {
+            let delete_delay = core.config.remote.delete_delay;
             patience = patience.max(REQUESTED_PATIENCE.min(delete_delay / 8));
         }
+
         let lost_copies = backups.progress.lock().lost_copies.clone();
         let collector = Collector {
             backups,
@@ -188,6 +190,7 @@ impl<'a> Writer<'a> {
             supports_cuts: state.level() >= Level::CONSISTENT_BACKUPS,
             grace: GRACE_MAX.min(patience / 2),
         };
+
         let mut assembled = Box::pin(assemble(&collector, store, pending, patience)).await?;
         self.pending = assembled.pending.take();
         self.pending_after = previous_stamp;
@@ -201,6 +204,16 @@ impl<'a> Writer<'a> {
         Ok(stamp)
     }
 
+    /// The pending draft, if it continues the `previous` backup and the sweeper cannot have deleted its chunks.
+    fn take_pending(&mut self, stamp: Stamp, previous: Option<Stamp>) -> Option<Pending> {
+        let pending = self.pending.take()?;
+
+        let age_ms = stamp.at_ms - pending.begun_at_ms;
+        let age_max_ms = millis(self.backups.core.config.remote.delete_delay / 3);
+        let is_usable = self.pending_after == previous && (0..age_max_ms).contains(&age_ms);
+        is_usable.then_some(pending)
+    }
+
     /// Whether the first backup of a restored cluster should wait until it can replace the one that was restored.
     fn should_postpone(&self, assembled: &Assembled) -> bool {
         let now = self.backups.core.env.clock.now();
@@ -208,7 +221,7 @@ impl<'a> Writer<'a> {
         let failing_since = progress
             .backup_failure
             .as_ref()
-            .map_or(now, |(_, since)| *since);
+            .map_or(now, |failure| failure.since);
 
         !assembled.state.ancestors().is_empty()
             && now < failing_since + self.interval * POSTPONED_INTERVALS_MAX
@@ -266,6 +279,7 @@ impl<'a> Writer<'a> {
         progress.outdated = outdated(assembled, previous, stamp.at_ms - 2 * millis(self.interval));
         progress.backup_failure = None;
 
+        // A copy stays lost until a backup that knew of the loss has replaced it.
         progress.lost_copies.retain(|group| {
             let entries = backup.group(*group).zip(previous.group(*group));
             let is_unchanged =
@@ -279,11 +293,17 @@ impl<'a> Writer<'a> {
         self.retry_at = Some(now + RETRY_MAX.min(self.interval));
 
         let mut progress = self.backups.progress.lock();
-        let since = progress.backup_failure.take().map(|(_, since)| since);
-        if since.is_none() {
-            tracing::warn!(%failure, "cannot write a backup to the bucket");
-        }
-        progress.backup_failure = Some((failure.to_string(), since.unwrap_or(now)));
+        let since = match &progress.backup_failure {
+            Some(earlier) => earlier.since,
+            None => {
+                tracing::warn!(%failure, "cannot write a backup to the bucket");
+                now
+            }
+        };
+        progress.backup_failure = Some(BackupFailure {
+            cause: failure.to_string(),
+            since,
+        });
     }
 }
 
@@ -310,7 +330,7 @@ async fn previous_backup(
 ) -> Result<Option<(Stamp, Backup)>, Failure> {
     for stamp in recorded(state).rev() {
         let mut found = store.backup(stamp).await;
-        // The first wrong answer may have been caused on its way.
+        // The first bad response may have been damaged in transit.
         if matches!(found, Err(BackupError::Format { .. })) {
             found = store.backup(stamp).await;
         }

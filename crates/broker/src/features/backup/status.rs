@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use floe_metadata::{State, Topic};
-use floe_model::{Level, Offset, RaftGroupId};
+use floe_model::{Level, Offset, RaftGroupId, timeouts};
 use floe_remote::{GroupBackup, Stamp};
 use floe_rpc::{RemoteStatus, TopicBackup};
 use futures::future::{join, join_all};
@@ -15,20 +15,28 @@ use futures::future::{join, join_all};
 use super::Backups;
 use super::assembly::partition_groups;
 use super::collection::positions;
-use super::coverage::method_of;
+use super::coverage::{groups_of, method_of};
 use super::protocol::{GROUPS_MAX, Request};
 use super::rounds::recorded;
 use crate::core::remote::store::{BackupError, BackupStore};
 
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(4);
+const _: () = assert!(BUCKET_TIMEOUT.as_millis() < timeouts::CLIENT_LONG_ATTEMPT.as_millis());
 /// How many of the newest backups may have been begun without being stored.
 const UNSTORED_MAX: usize = 64;
 
-/// What a backup has of each partition, and when its leader reported that.
+/// What the newest backup has of each partition.
 #[derive(Default)]
 pub(super) struct Summary {
     stamp: Option<Stamp>,
-    partitions: BTreeMap<RaftGroupId, (Range<Offset>, i64)>,
+    partitions: BTreeMap<RaftGroupId, SavedPartition>,
+}
+
+#[derive(Clone, Default)]
+struct SavedPartition {
+    offsets: Range<Offset>,
+    /// When its leader reported these offsets, or 0 if none has.
+    at_ms: i64,
 }
 
 impl Summary {
@@ -38,52 +46,73 @@ impl Summary {
             if self.stamp == Some(stamp) {
                 return store.check_backup_exists(stamp).await;
             }
+
             let backup = match store.backup(stamp).await {
                 Err(error) if error.is_not_found() => continue,
                 backup => backup?,
             };
-            let summarize =
-                |(group, saved): (_, GroupBackup)| (group, (saved.restored_offsets(), saved.at_ms));
-            self.partitions = backup.partitions.into_iter().map(summarize).collect();
+
+            self.partitions.clear();
+            for (group, saved) in backup.partitions {
+                let partition = SavedPartition {
+                    offsets: saved.restored_offsets(),
+                    at_ms: saved.at_ms,
+                };
+                self.partitions.insert(group, partition);
+            }
             self.stamp = Some(stamp);
             break;
         }
         Ok(())
     }
 
+    /// Counts the topic's current offsets that a restore would bring back, and those that it would lose.
     fn compare(
         &self,
         topic: &Topic,
         live: &BTreeMap<RaftGroupId, GroupBackup>,
         unreadable: &BTreeMap<RaftGroupId, Range<Offset>>,
     ) -> TopicBackup {
-        let (mut restorable, mut lost, mut saved_at_ms) = (0, Some(0), Some(i64::MAX));
-        for partition in &topic.partitions {
-            let group = partition.replica_set.raft_group;
-            let (saved, at_ms) = self.partitions.get(&group).cloned().unwrap_or_default();
-            let now = live
+        let mut restorable = 0;
+        let mut lost = Some(0);
+        let mut oldest_ms = i64::MAX;
+
+        for group in groups_of(topic) {
+            let saved = self.partitions.get(&group).cloned().unwrap_or_default();
+            let current = live
                 .get(&group)
-                .map(|it| it.log_start_offset..it.high_watermark);
-            let both = now.clone().map_or(saved.clone(), |now| {
-                now.start.max(saved.start)..now.end.min(saved.end)
-            });
-            let broken = unreadable.get(&group).map_or(0, |it| {
-                length(&(it.start.max(both.start)..it.end.min(both.end)))
-            });
-            restorable += length(&both) - broken;
-            lost = lost
-                .zip(now)
-                .map(|(lost, now)| lost + length(&now) - length(&both) + broken);
-            saved_at_ms = saved_at_ms.min(Some(at_ms).filter(|at_ms| *at_ms > 0));
+                .map(|position| position.log_start_offset..position.high_watermark);
+            oldest_ms = oldest_ms.min(saved.at_ms);
+
+            let kept = match &current {
+                Some(current) => overlap(current, &saved.offsets),
+                None => saved.offsets,
+            };
+            let mut readable_count = length(&kept);
+            if let Some(gap) = unreadable.get(&group) {
+                readable_count -= length(&overlap(gap, &kept));
+            }
+            restorable += readable_count;
+
+            // If one leader does not respond, the loss of the whole topic is unknown.
+            lost = match current {
+                Some(current) => lost.map(|count| count + length(&current) - readable_count),
+                None => None,
+            };
         }
+
         TopicBackup {
             name: topic.name.clone(),
             method: method_of(&topic.config),
-            saved_at_ms,
+            saved_at_ms: (oldest_ms > 0).then_some(oldest_ms),
             restorable_offsets: restorable,
             lost_offsets: lost,
         }
     }
+}
+
+fn overlap(left: &Range<Offset>, right: &Range<Offset>) -> Range<Offset> {
+    left.start.max(right.start)..left.end.min(right.end)
 }
 
 fn length(offsets: &Range<Offset>) -> u64 {
@@ -93,16 +122,18 @@ fn length(offsets: &Range<Offset>) -> u64 {
 impl Backups {
     /// The offsets whose objects this node's sweeper or consumers have found to be missing or damaged.
     pub(super) fn unreadable(&self) -> Vec<(RaftGroupId, Range<Offset>)> {
-        let read = self.unmarked_failure();
-        let read = read.map(|it| (it.group, it.object.base_offset..it.object.next_offset));
-        let progress = self.progress.lock();
-        let swept = progress.missing_objects.iter();
-        let swept = swept.map(|(group, it)| (*group, it.offsets.clone()));
+        let mut gaps = Vec::new();
+        if let Some(failed) = self.unmarked_failure() {
+            let offsets = failed.object.base_offset..failed.object.next_offset;
+            gaps.push((failed.group, offsets));
+        }
+        for (group, missing) in &self.progress.lock().missing_objects {
+            gaps.push((*group, missing.offsets.clone()));
+        }
+
         // The limit keeps the response within a control message.
-        read.into_iter()
-            .chain(swept)
-            .take(16 * GROUPS_MAX)
-            .collect()
+        gaps.truncate(16 * GROUPS_MAX);
+        gaps
     }
 
     /// For each partition, the smallest range that covers what any node cannot read.
@@ -124,25 +155,25 @@ impl Backups {
     /// Says what a restore would bring back now.
     pub(crate) async fn status(&self) -> RemoteStatus {
         let state = self.core.metadata.state();
+        let bucket = self.core.config.remote.bucket.as_ref();
         let mut status = RemoteStatus {
-            bucket: self
-                .core
-                .config
-                .remote
-                .bucket
-                .as_ref()
-                .map(ToString::to_string),
+            bucket: bucket.map(ToString::to_string),
             is_supported: state.level() >= Level::TIERED,
             ancestors: state.ancestors().to_vec(),
             has_taken_over: state.takeover_ms().is_some(),
             ..RemoteStatus::default()
         };
-        let Some(store) = self.store().filter(|_| status.is_supported) else {
+        if !status.is_supported {
+            return status;
+        }
+        let Some(store) = self.store() else {
             return status;
         };
+
         let groups = partition_groups(&state);
         let live = positions(self, &groups, Request::Status);
         let (live, unreadable) = Box::pin(join(live, self.unreadable_anywhere())).await;
+
         let refreshed = tokio::time::timeout(BUCKET_TIMEOUT, async {
             self.summary.lock().await.refresh(store, &state).await
         });
@@ -150,13 +181,14 @@ impl Backups {
             Ok(refreshed) => refreshed.err().map(|error| error.to_string()),
             Err(_) => Some(store.cause_of_delay().await.to_string()),
         };
+
         if status.bucket_error.is_none()
             && let Ok(summary) = tokio::time::timeout(BUCKET_TIMEOUT, self.summary.lock()).await
         {
             status.backup_at_ms = summary.stamp.map(|stamp| stamp.at_ms);
             status.topics = state
                 .topics_by_name()
-                .map(|it| summary.compare(it, &live, &unreadable))
+                .map(|topic| summary.compare(topic, &live, &unreadable))
                 .collect();
         }
         status

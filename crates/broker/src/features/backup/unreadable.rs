@@ -77,7 +77,8 @@ pub(super) async fn recheck_after_backups(backups: Arc<Backups>) {
 
         let stored = backups.progress.lock().stored;
         if stored != checked
-            && let Some((store, stamp)) = backups.store().zip(stored)
+            && let Some(store) = backups.store()
+            && let Some(stamp) = stored
             && let Err(failure) = Box::pin(recheck(&backups.core, store, stamp)).await
         {
             tracing::debug!(%failure, "cannot check the unreadable objects again");
@@ -86,6 +87,7 @@ pub(super) async fn recheck_after_backups(backups: Arc<Backups>) {
     }
 }
 
+/// Removes the marks of the offsets that are readable again, or whose partition no longer exists.
 async fn recheck(core: &Core, store: BackupStore<'_>, newest: Stamp) -> Result<(), Failure> {
     let state = core.metadata.state();
     let marked: Vec<_> = state.all_unreadable().collect();

@@ -14,6 +14,7 @@ use floe_rpc::WaitTarget;
 
 use super::Backups;
 use super::collection::positions;
+use super::coverage::groups_of;
 use super::protocol::Request;
 use crate::error::{Error, timed_out};
 use crate::metadata::METADATA_TIMEOUT;
@@ -45,16 +46,12 @@ impl Backups {
         let defaults = TopicConfig::default();
         let former = if replace { &defaults } else { &topic.config };
         let edited = former.edited(edits, topic.replicas_min(), state.level());
-        let ends_discarding = edited.is_ok_and(|it| !it.discards_remote_records());
+        let ends_discarding = edited.is_ok_and(|config| !config.discards_remote_records());
         if !ends_discarding {
             return Ok(());
         }
 
-        let groups = topic
-            .partitions
-            .iter()
-            .map(|it| it.replica_set.raft_group)
-            .collect();
+        let groups = groups_of(topic).collect();
         tokio::time::timeout(METADATA_TIMEOUT, self.await_empty_manifests(groups))
             .await
             .map_err(|_| timed_out(WaitTarget::Leaders, METADATA_TIMEOUT))
@@ -63,7 +60,11 @@ impl Backups {
     async fn await_empty_manifests(&self, mut groups: BTreeSet<RaftGroupId>) {
         loop {
             let reports = Box::pin(positions(self, &groups, Request::Status)).await;
-            groups.retain(|group| reports.get(group).is_none_or(|it| it.manifest.is_some()));
+            groups.retain(|group| {
+                reports
+                    .get(group)
+                    .is_none_or(|report| report.manifest.is_some())
+            });
             if groups.is_empty() {
                 return;
             }

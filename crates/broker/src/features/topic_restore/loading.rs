@@ -53,7 +53,7 @@ fn assigned_here<'a>(core: &Core, restore: &'a RunningRestore) -> Vec<Assigned<'
         let replica = set
             .replicas
             .iter()
-            .find(|it| it.node_uuid == disk)?
+            .find(|replica| replica.node_uuid == disk)?
             .replica_id;
         Some(Assigned { set, replica })
     });
@@ -76,15 +76,15 @@ async fn load(
 
     // A node that replays old metadata must not write to replicas that have run since.
     core.confirmed_metadata().await?;
-    let has_former_replica = assigned.iter().any(|it| {
-        let stored = core.raft.stored_spec(it.set.raft_group);
-        stored.is_some_and(|stored| stored.replica_id != it.replica)
+    let has_former_replica = assigned.iter().any(|new| {
+        let stored = core.raft.stored_spec(new.set.raft_group);
+        stored.is_some_and(|stored| stored.replica_id != new.replica)
     });
     if has_former_replica {
         return Err(Error::Busy);
     }
 
-    let groups = assigned.iter().map(|it| it.set.raft_group).collect();
+    let groups = assigned.iter().map(|new| new.set.raft_group).collect();
     let _withheld = restores.replicas.withhold(groups).await;
     if !is_running() {
         return Err(Error::Busy);
@@ -93,8 +93,10 @@ async fn load(
     let plan = Plan::read(store, &restore.plan)
         .await
         .map_err(final_error)?;
-    let has_copies = plan.partitions.values().any(|it| !it.file.is_empty());
-    for part in assigned.chunks(if has_copies { 1 } else { CONCURRENT_PARTITIONS }) {
+    let has_copies = plan.partitions.values().any(|saved| !saved.file.is_empty());
+    let concurrency = if has_copies { 1 } else { CONCURRENT_PARTITIONS };
+
+    for part in assigned.chunks(concurrency) {
         // Once the restore has ended, the remaining replicas catch up from their leaders or are not needed.
         if !is_running() {
             return Err(Error::Busy);
@@ -102,7 +104,7 @@ async fn load(
 
         let loads = part
             .iter()
-            .map(|it| Box::pin(load_replica(core, store, restore, &plan, it)));
+            .map(|replica| Box::pin(load_replica(core, store, restore, &plan, replica)));
         for outcome in join_all(loads).await {
             outcome.map_err(final_error)?;
         }
@@ -127,13 +129,13 @@ async fn load_replica(
         .set
         .replicas
         .iter()
-        .filter(|it| it.replica_id != assigned.replica);
-    let peers = peers.map(|it| Voter {
-        replica_id: it.replica_id,
-        node_id: it.node_id,
-        node_uuid: it.node_uuid,
-    });
-    let peers = peers.collect();
+        .filter(|replica| replica.replica_id != assigned.replica)
+        .map(|peer| Voter {
+            replica_id: peer.replica_id,
+            node_id: peer.node_id,
+            node_uuid: peer.node_uuid,
+        })
+        .collect();
 
     let target = partitions::Target {
         journal: &core.journal,

@@ -103,12 +103,8 @@ impl TopicRestores {
             step,
             at_ms: self.core.clock.wall_ms(),
         };
-        if let Err(error) = self
-            .core
-            .controller
-            .propose(&command, METADATA_TIMEOUT)
-            .await
-        {
+        let controller = &self.core.controller;
+        if let Err(error) = controller.propose(&command, METADATA_TIMEOUT).await {
             tracing::info!(%topic, %error, "could not report on the restore of a topic; retrying");
         }
     }

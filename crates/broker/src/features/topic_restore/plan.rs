@@ -48,7 +48,9 @@ impl Plan {
     }
 
     pub(super) async fn read(store: BackupStore<'_>, location: &[u8]) -> Result<Self, BackupError> {
-        decode(&store.chunk(&decode(location)?).await?)
+        let chunk: Chunk = decode(location)?;
+        let bytes = store.chunk(&chunk).await?;
+        decode(&bytes)
     }
 }
 
@@ -81,6 +83,7 @@ pub(crate) async fn expire_backups(
     {
         return Err(Error::NotController(None));
     }
+
     Ok(state
         .restores()
         .plans()

@@ -65,49 +65,12 @@ pub(super) async fn draft(
 
     let mut draft = Draft::new(&source, request);
     for checked in check_partitions(store, &source, request).await? {
-        draft.newest_term = draft
-            .newest_term
-            .max(newest_term(&source.state, checked.group));
-        draft.plan.partitions.insert(checked.group, checked.saved);
-        draft.plan.report.partitions.push(checked.report);
-        draft.plan.report.losses.extend(checked.losses);
-
-        for gap in checked.gaps {
-            let known = draft.unreadable.entry(checked.group).or_insert(gap.clone());
-            *known = known.start.min(gap.start)..known.end.max(gap.end);
-        }
+        draft.add_partition(&source.state, checked);
     }
 
     let live = core.metadata.state();
-    let was_restored = source.state.restores().is_restored(&source.topic.topic_id);
     for saved in source.backup.offsets.values() {
-        let losses = &mut draft.plan.report.losses;
-        if saved.at_ms == 0 {
-            losses.push(
-                "the committed offsets of some groups were not reported to the backup".to_owned(),
-            );
-            continue;
-        }
-
-        if was_restored && saved.at_ms < source.topic.created_at_ms {
-            losses.push(
-                "some committed offsets were saved before the topic's previous restore".to_owned(),
-            );
-        }
-
-        match store.file(&saved.file).await {
-            Err(error) if error.is_of_object() => {
-                losses.push(format!("some groups lose their committed offsets: {error}"))
-            }
-            file => {
-                let file = file?;
-                let stored = OffsetsPartitionState::default();
-                stored
-                    .restore((!file.is_empty()).then_some(&file[..]))
-                    .map_err(unusable)?;
-                draft.add_groups(&stored.groups.lock(), &live);
-            }
-        }
+        draft.add_offsets(store, &source, saved, &live).await?;
     }
     draft.add_queues(&source.state, &live);
 
@@ -117,6 +80,7 @@ pub(super) async fn draft(
     Ok(Some(draft))
 }
 
+/// The newest readable backup that has the topic, has not expired, and is not later than the requested time.
 async fn find(
     core: &Core,
     store: BackupStore<'_>,
@@ -159,7 +123,10 @@ async fn find(
     }
 
     // An unreadable backup may be the only one with the topic.
-    unreadable.pop().map_or(Ok(None), |error| Err(error.into()))
+    match unreadable.pop() {
+        Some(error) => Err(error.into()),
+        None => Ok(None),
+    }
 }
 
 async fn check_partitions(
@@ -168,9 +135,10 @@ async fn check_partitions(
     request: &RestoreTopic,
 ) -> Result<Vec<Checked>, BackupError> {
     let listed = store.stamps(CHUNKS_FOLDER).await?.into_iter().collect();
-    let chunks = match request.is_dry_run || request.accepts_loss {
-        true => ChunkCheck::Downloaded,
-        false => ChunkCheck::Listed(&listed),
+    let chunks = if request.is_dry_run || request.accepts_loss {
+        ChunkCheck::Downloaded
+    } else {
+        ChunkCheck::Listed(&listed)
     };
 
     // One request that hangs must not hold up the checks behind it.
@@ -186,7 +154,7 @@ async fn check_partitions(
         .try_collect()
         .await?;
 
-    checked.sort_by_key(|one| one.report.partition);
+    checked.sort_by_key(|checked| checked.report.partition);
     Ok(checked)
 }
 
@@ -291,6 +259,59 @@ impl Draft {
         }
     }
 
+    fn add_partition(&mut self, saved_state: &State, checked: Checked) {
+        let term = newest_term(saved_state, checked.group);
+        self.newest_term = self.newest_term.max(term);
+
+        self.plan.partitions.insert(checked.group, checked.saved);
+        self.plan.report.partitions.push(checked.report);
+        self.plan.report.losses.extend(checked.losses);
+
+        for gap in checked.gaps {
+            let known = self.unreadable.entry(checked.group).or_insert(gap.clone());
+            *known = known.start.min(gap.start)..known.end.max(gap.end);
+        }
+    }
+
+    /// Adds the topic's committed offsets from the backup of one offsets partition, or reports their loss.
+    async fn add_offsets(
+        &mut self,
+        store: BackupStore<'_>,
+        source: &Source,
+        saved: &GroupBackup,
+        live: &State,
+    ) -> Result<(), LoadError> {
+        let losses = &mut self.plan.report.losses;
+        let Some(saved_at_ms) = saved.reported_at_ms() else {
+            losses.push(
+                "the committed offsets of some groups were not reported to the backup".to_owned(),
+            );
+            return Ok(());
+        };
+
+        let was_restored = source.state.restores().is_restored(&source.topic.topic_id);
+        if was_restored && saved_at_ms < source.topic.created_at_ms {
+            losses.push(
+                "some committed offsets were saved before the topic's previous restore".to_owned(),
+            );
+        }
+
+        let file = match store.file(&saved.file).await {
+            Err(error) if error.is_of_object() => {
+                losses.push(format!("some groups lose their committed offsets: {error}"));
+                return Ok(());
+            }
+            file => file?,
+        };
+
+        let stored = OffsetsPartitionState::default();
+        stored
+            .restore((!file.is_empty()).then_some(&file[..]))
+            .map_err(unusable)?;
+        self.add_groups(&stored.groups.lock(), live);
+        Ok(())
+    }
+
     /// An offset outside the log could skip records, and a former leader epoch would look like a truncation.
     fn commit_of(
         &self,
@@ -326,7 +347,7 @@ impl Draft {
         for group in stored.groups() {
             let commits = stored
                 .committed_by(group)
-                .filter_map(|(key, it)| self.commit_of(key, it));
+                .filter_map(|(key, committed)| self.commit_of(key, committed));
             let commits: Vec<_> = commits.collect();
             if commits.is_empty() {
                 continue;
@@ -347,10 +368,13 @@ impl Draft {
                 continue;
             }
 
-            let start_in = |it: &PartitionRestore| match subscription.start_of(it.partition).1 {
-                PartitionStart::Offset(offset) => offset.min(it.end_offset),
-                // The backup has no position, and any later start could skip work.
-                PartitionStart::Time(_) | PartitionStart::End => it.start_offset,
+            let start_in = |restored: &PartitionRestore| {
+                let (_, start) = subscription.start_of(restored.partition);
+                match start {
+                    PartitionStart::Offset(offset) => offset.min(restored.end_offset),
+                    // The backup has no position, and any later start could skip work.
+                    PartitionStart::Time(_) | PartitionStart::End => restored.start_offset,
+                }
             };
             let starts = self.plan.report.partitions.iter().map(start_in);
             self.queues.insert(group.clone(), starts.collect());

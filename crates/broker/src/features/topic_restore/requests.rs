@@ -9,7 +9,7 @@ use floe_metadata::{
     Command, MetadataRefusal, NewRestore, NewTopic, RestoreStep, State, apply,
     offsets_partition_of, place_on_live_nodes,
 };
-use floe_model::{LeaderEpoch, Level, NodeId, Term, TopicId};
+use floe_model::{LeaderEpoch, Level, NodeId, Term, TopicId, timeouts};
 use floe_raft::survivor::TERMS_AHEAD;
 use floe_rpc::{RestoreTopic, TopicRestore, WaitTarget};
 
@@ -21,6 +21,7 @@ use crate::metadata::METADATA_TIMEOUT;
 
 /// How long one request waits for the end of a restore, and then for the leaders.
 const WAIT_MAX: Duration = Duration::from_secs(2);
+const _: () = assert!(2 * WAIT_MAX.as_millis() < timeouts::CLIENT_RESTORE_ATTEMPT.as_millis());
 
 impl TopicRestores {
     /// Begins a restore unless it is a dry run, and returns what it brings back.
@@ -35,10 +36,8 @@ impl TopicRestores {
             return Ok(report);
         }
 
-        let Some(mut draft) = Box::pin(draft(&self.core, store, request))
-            .await
-            .map_err(final_error)?
-        else {
+        let drafted = Box::pin(draft(&self.core, store, request)).await;
+        let Some(mut draft) = drafted.map_err(final_error)? else {
             let when = if request.at_ms.is_some() {
                 " at or before that time"
             } else {
@@ -86,7 +85,7 @@ impl TopicRestores {
         }
 
         let running = state.restores().running_named(&request.name);
-        let topic_id = running.map_or(request.topic_id, |it| it.topic.topic_id);
+        let topic_id = running.map_or(request.topic_id, |restore| restore.topic.topic_id);
         let begun = state.restores().plans().find(|(id, _)| *id == topic_id);
         let Some((_, location)) = begun else {
             return match state.topic_named(&request.name) {
@@ -142,8 +141,8 @@ impl TopicRestores {
         let partitions = u32::try_from(draft.topic.partitions.len()).unwrap_or(u32::MAX);
 
         for replication in (1..=draft.topic.replication).rev() {
-            let placed = place_on_live_nodes(state, partitions, Some(replication), |it| {
-                self.core.can_host_new_partitions(it)
+            let placed = place_on_live_nodes(state, partitions, Some(replication), |node| {
+                self.core.can_host_new_partitions(node)
             })
             .or_else(|| place_on_live_nodes(state, partitions, Some(replication), |_| true));
             if let Some(nodes) = placed {
@@ -180,6 +179,7 @@ impl TopicRestores {
                 nodes: new.nodes.clone(),
             },
         )?;
+
         self.core
             .controller
             .admission
@@ -215,16 +215,16 @@ impl TopicRestores {
             )));
         }
 
-        let led = metadata.wait_for(|view| {
+        let elected = metadata.wait_for(|view| {
             let topic = view.state.topic(&topic_id);
             topic.is_some_and(|topic| {
                 topic
                     .partitions
                     .iter()
-                    .all(|it| it.replica_set.leader.is_some())
+                    .all(|partition| partition.replica_set.leader.is_some())
             })
         });
-        match tokio::time::timeout(WAIT_MAX, led).await {
+        match tokio::time::timeout(WAIT_MAX, elected).await {
             Ok(_) => Ok(true),
             Err(_) => Err(timed_out(WaitTarget::Leaders, WAIT_MAX)),
         }

@@ -16,14 +16,16 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 pub(super) async fn run(restores: Arc<TopicRestores>) {
     let core = &*restores.core;
     let mut stalled_since = BTreeMap::new();
+
     loop {
         let mut stalled = restores.next_check().await;
-        stalled.retain(|it| core.controller.is_here() && !can_complete(core, it));
-        stalled_since.retain(|id, _| stalled.iter().any(|it| it.topic.topic_id == *id));
+        stalled.retain(|restore| core.controller.is_here() && !can_complete(core, restore));
+        stalled_since.retain(|id, _| stalled.iter().any(|restore| restore.topic.topic_id == *id));
 
         for restore in stalled {
             let now = core.env.clock.now();
-            if now >= *stalled_since.entry(restore.topic.topic_id).or_insert(now) + STALL_MAX {
+            let since = *stalled_since.entry(restore.topic.topic_id).or_insert(now);
+            if now >= since + STALL_MAX {
                 let reason = "too many nodes are unreachable".to_owned();
                 tracing::warn!(topic = %restore.topic.name, reason, "could not restore a topic");
                 restores
@@ -38,10 +40,11 @@ fn can_complete(core: &Core, restore: &RunningRestore) -> bool {
     let state = core.metadata.state();
     let has_coordinator = |&index: &u32| {
         let partition = state.offsets_partition(index);
-        partition.is_some_and(|it| core.live_leader(&it.replica_set).is_some())
+        partition.is_some_and(|partition| core.live_leader(&partition.replica_set).is_some())
     };
 
     restore.pending_offsets.iter().all(has_coordinator)
-        && restore
-            .has_majorities(|it| core.is_alive(it.node_id) && !state.is_retired(&it.node_uuid))
+        && restore.has_majorities(|replica| {
+            core.is_alive(replica.node_id) && !state.is_retired(&replica.node_uuid)
+        })
 }
