@@ -93,7 +93,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "env",
         ],
     ),
-    ("demo", &["apps", "client", "web", "record", "env", "model"]),
+    ("demo", &["apps", "client", "web", "env"]),
     ("jepsen", &["client", "kafka-codec", "env", "model"]),
     ("jepsen-real", &["jepsen", "client", "env", "model"]),
     (
@@ -115,29 +115,32 @@ const ARROWS: &[(&str, &[&str])] = &[
             "model",
         ],
     ),
+    ("process", &["env"]),
     (
-        "cli",
+        "server",
         &[
-            "apps",
             "broker",
             "kafka",
             "console",
-            "client",
-            "demo",
-            "jepsen",
+            "registry",
+            "schema-formats",
             "raft",
-            "metadata",
             "journal",
-            "record",
             "access",
-            "env",
-            "model",
             "tls",
             "token",
             "s3",
-            "remote",
+            "process",
+            "env",
+            "model",
+        ],
+    ),
+    (
+        "cli",
+        &[
+            "server", "process", "apps", "broker", "console", "client", "demo", "jepsen",
+            "metadata", "journal", "record", "access", "env", "model", "tls", "token", "remote",
             "registry",
-            "schema-formats",
         ],
     ),
     (
@@ -187,6 +190,28 @@ fn every_arrow_between_crates_is_drawn() {
         }
     }
     assert_eq!(seen.len(), ARROWS.len(), "a drawn crate is missing");
+}
+
+#[test]
+fn every_crate_is_described() {
+    let metadata = MetadataCommand::new()
+        .manifest_path(root().join("Cargo.toml"))
+        .no_deps()
+        .exec()
+        .unwrap();
+    let architecture = std::fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
+    let (_, crate_table) = architecture.split_once("\n## Crates\n").unwrap();
+
+    for package in &metadata.packages {
+        let name = package.name.trim_start_matches("floe-");
+        let description = package.description.as_deref().unwrap_or_default();
+        assert!(!description.is_empty(), "{name} has no description");
+
+        if package.manifest_path.starts_with(root().join("crates")) {
+            let is_listed = crate_table.contains(&format!("| `{name}`"));
+            assert!(is_listed, "ARCHITECTURE.md does not list {name}");
+        }
+    }
 }
 
 #[test]
@@ -245,7 +270,7 @@ fn replaceable_libraries_have_one_home() {
         ("rustls-webpki", &["tls"]),
         ("tokio-rustls", &["tls"]),
         ("rcgen", &["tls"]),
-        ("clap", &["cli", "sim"]),
+        ("clap", &["cli", "server", "sim"]),
         ("rand", &["env", "raft", "demo", "jepsen"]),
     ];
     let metadata = MetadataCommand::new()

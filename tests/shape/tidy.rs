@@ -14,6 +14,7 @@ const ROOT_ENTRIES: &[&str] = &[
     ".gitignore",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
+    "CONTRIBUTING.md",
     "Cargo.lock",
     "Cargo.toml",
     "Dockerfile",
@@ -231,6 +232,8 @@ fn only_the_seams_touch_the_machine() {
     for (file, text) in rust_sources() {
         let machine = file.starts_with("crates/env")
             || file.starts_with("crates/cli")
+            || file.starts_with("crates/process")
+            || file.starts_with("crates/server")
             || !file.starts_with("crates")
             || is_test_code(&file)
             || file.file_name().is_some_and(|name| name == "build.rs");
@@ -267,6 +270,25 @@ fn nothing_is_unfinished_silenced_or_unbounded() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn no_test_suite_imports_a_benchmark() {
+    for file in files() {
+        let is_python = file.extension().is_some_and(|end| end == "py");
+        if !is_python || file.starts_with("tests/bench") {
+            continue;
+        }
+
+        let text = fs::read_to_string(root().join(&file)).unwrap();
+        for line in text.lines().map(str::trim_start) {
+            assert!(
+                !line.starts_with("from bench") && !line.starts_with("import bench"),
+                "{}: move what it needs to tests/launcher",
+                file.display()
+            );
+        }
+    }
 }
 
 #[test]

@@ -34,9 +34,7 @@ pub use self::config::limits::StateLimits;
 pub use self::config::memory::MemoryBound;
 pub use self::config::mirror::MirrorConfig;
 pub use self::config::remote::RemoteConfig;
-pub use self::config::{
-    Bootstrap, ControllerTimings, DroppedLogLines, NodeConfig, RaftTimings, Seed,
-};
+pub use self::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Seed};
 pub use self::core::remote::store::BackupError;
 pub use self::core::{GatewayMetrics, WarningLimit};
 pub use self::disaster_recovery::{

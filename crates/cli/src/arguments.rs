@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use floe_console::LogPosition;
+use floe_model::units::parse_duration;
+use floe_process::failure::CommandError;
+use floe_process::program::quoted;
+use floe_process::stderr::say;
 use serde::Serialize;
 
 use crate::connect::profiles;
-use crate::server::config::value::parse_duration;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::program::quoted;
-use crate::ui::stderr::say;
 
 /// The address of `floe dev`, which is also the default of `--server`.
 pub(crate) const DEFAULT_SERVER: &str = "localhost:9192";

@@ -8,6 +8,7 @@ pub(crate) mod apps;
 pub(crate) mod bench;
 pub(crate) mod chaos;
 pub(crate) mod completions;
+pub(crate) mod config;
 pub(crate) mod consume;
 pub(crate) mod demo;
 pub(crate) mod dev;
@@ -20,20 +21,19 @@ pub(crate) mod profile;
 pub(crate) mod queue;
 pub(crate) mod schema;
 pub(crate) mod security;
-pub(crate) mod serve;
 pub(crate) mod topic;
 pub(crate) mod transaction;
 pub(crate) mod version;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
+use floe_server::serve;
 
 use self::operations::{cluster, doctor, log, node};
 use self::security::{access, acl, cert, quota, user};
 use crate::arguments::vocabulary::with_synonyms;
 use crate::reference;
-use crate::server::config;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// Floe: a Kafka-compatible, Raft-replicated event-streaming broker.
 #[derive(Debug, Parser)]

@@ -13,10 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 
 use floe_env::{DirEntry, DirLock, Env, OpenMode, Vfs, VfsFile};
-
-use crate::process::real_env;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
+use floe_process::failure::CommandError;
+use floe_process::real_env;
+use floe_process::stderr::say;
 
 /// The environment for a command that writes to the data directory of a stopped or new node.
 pub(crate) fn offline_env(data_dir: &Path) -> Result<Env, CommandError> {

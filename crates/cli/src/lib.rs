@@ -1,4 +1,4 @@
-//! The `floe` command. It is the only binary, and the only crate that prints.
+//! The `floe` command. It is the only binary, and the only crate that prints results.
 //!
 //! Invariants:
 //! - Stdout carries only data. With `-o json` that is one document, or one per line for `produce`,
@@ -9,32 +9,27 @@
 mod arguments;
 mod commands;
 mod connect;
-mod container;
 mod file_owner;
 mod help;
-mod process;
 mod reference;
 mod schemas;
-mod server;
-mod toml_text;
 mod ui;
-mod whole_file;
 
 use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
+use floe_server::serve;
 use futures::FutureExt as _;
 
 use crate::arguments::OutputForm;
 use crate::commands::operations::{cluster, doctor, log, node};
 use crate::commands::security::{access, acl, cert, quota, user};
 use crate::commands::{
-    Cli, Command, bench, chaos, completions, consume, demo, dev, group, latest, produce, serve,
+    Cli, Command, bench, chaos, completions, config, consume, demo, dev, group, latest, produce,
     topic, transaction, version,
 };
-use crate::server::config;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// With the system allocator, fragmentation would keep the memory of deleted Raft groups resident (ADR 20).
 #[global_allocator]
@@ -59,13 +54,13 @@ pub fn main() -> ExitCode {
         }
     };
 
-    ui::stderr::flush();
+    floe_process::stderr::flush();
     exit_code
 }
 
 fn run(cli: Cli) -> Result<(), CommandError> {
-    let _signal_runtime = process::exit_on_signals_if_first()?;
-    process::check_platform_variable()?;
+    let _signal_runtime = floe_process::exit_on_signals_if_first()?;
+    floe_process::check_platform_variable()?;
 
     if cli.version {
         return version::print(OutputForm::Table);
@@ -79,7 +74,7 @@ fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Config(command) => return config::run(command),
         Command::Profile(command) => return commands::profile::run(command),
         Command::Reference(command) => return reference::run(&command, help::command_tree()),
-        Command::SchemaParser => return schemas::parser::serve(),
+        Command::SchemaParser => return floe_server::schemas::parser::serve(),
         Command::Version(args) => return version::print(args.output.output),
         _ => {}
     }

@@ -3,9 +3,9 @@
 mod command_sections;
 
 use clap::{Command, Subcommand};
+use floe_process::failure::CommandError;
+use floe_server::config;
 
-use crate::server::config;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 
 /// Subcommands of the hidden `floe reference`.

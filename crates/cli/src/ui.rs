@@ -1,11 +1,7 @@
-//! Terminal input and output: tables, JSON, progress, error messages and exit codes.
+//! Terminal output: tables, JSON, records and progress. Errors and stderr are in `floe_process`.
 
 pub(crate) mod escape;
-pub(crate) mod failure;
-pub(crate) mod nearest;
 pub(crate) mod output;
-pub(crate) mod program;
 pub(crate) mod progress;
 pub(crate) mod record_format;
 pub(crate) mod record_renderer;
-pub(crate) mod stderr;

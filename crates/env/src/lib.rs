@@ -18,6 +18,7 @@ mod clock;
 mod descriptors;
 mod dir_lock;
 mod io_machine;
+mod log_lines;
 mod net;
 mod platform;
 #[cfg(unix)]
@@ -37,6 +38,7 @@ pub use chaos::{DiskFault, FaultHits, Faults, Supervisor, SupervisorRequest};
 pub use clock::{Clock, RealClock, SimClock, timer_deadline};
 pub use descriptors::{ClientDescriptors, ClientPriority, DescriptorPermit, DescriptorShares};
 pub use io_machine::{IoMachine, IoWake, Step};
+pub use log_lines::DroppedLogLines;
 pub use net::{Connection, Listener, Net, RealNet, ReservedPort, Stream};
 pub use platform::{PLATFORM_VARIABLE, SocketBudget, is_portable_platform};
 #[cfg(unix)]

@@ -13,13 +13,13 @@ pub(crate) mod schemas;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use floe_access::{AccessEdit, TokenVerifier};
-use floe_env::{ClientDescriptors, Faults, SocketBudget};
+use floe_env::{ClientDescriptors, DroppedLogLines, Faults, SocketBudget};
 use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
+use floe_raft::{RaftConfig, disk};
 use floe_rpc::{NodeSetting, PeerGuard};
 
 use self::limits::StateLimits;
@@ -159,15 +159,6 @@ pub struct NodeConfig {
     pub settings: Vec<NodeSetting>,
 }
 
-/// What a logger has dropped because its output was blocked.
-#[derive(Debug, Default)]
-pub struct DroppedLogLines {
-    /// All lines.
-    pub lines: AtomicU64,
-    /// The audit records among them.
-    pub audit_records: AtomicU64,
-}
-
 /// When seed nodes with empty disks create a cluster. In every mode, they join an existing cluster if they find one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bootstrap {
@@ -232,10 +223,10 @@ pub struct RaftTimings {
 impl Default for RaftTimings {
     fn default() -> Self {
         Self {
-            beat_interval: Duration::from_millis(150),
-            suspect_after: Duration::from_millis(500),
-            fence_after: Duration::from_millis(600),
-            disk_hangs_after: Duration::from_secs(7),
+            beat_interval: RaftConfig::BEAT_INTERVAL,
+            suspect_after: RaftConfig::SUSPECT_AFTER,
+            fence_after: RaftConfig::FENCE_AFTER,
+            disk_hangs_after: disk::HANGING_WRITE,
             recovery_window_bytes: 16 << 20,
         }
     }

@@ -16,13 +16,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use floe_model::units::{parse_bytes, parse_duration};
+use floe_process::Signals;
+use floe_process::failure::CommandError;
 use tokio_util::sync::CancellationToken;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
-use crate::process::Signals;
-use crate::server::config::value::{parse_bytes, parse_duration};
-use crate::ui::failure::CommandError;
 
 /// Subcommands of `floe bench`.
 #[derive(Debug, Subcommand)]

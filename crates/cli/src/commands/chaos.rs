@@ -15,9 +15,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use floe_process::failure::{CommandError, ExitStatus};
 
 use crate::arguments::{ConnectArgs, OutputArgs, parse_count_of};
-use crate::ui::failure::{CommandError, ExitStatus};
 use fault::FaultKind;
 
 /// Arguments of `floe chaos`.

@@ -2,8 +2,8 @@
 
 use clap::{Args, Command};
 use clap_complete::Shell;
+use floe_process::failure::CommandError;
 
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 
 /// Arguments of `floe completions`.

@@ -12,17 +12,17 @@ mod source;
 
 use clap::Args;
 use floe_console::LogPosition;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
+use floe_process::{Signals, real_env};
 use regex::bytes::Regex;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm, parse_position};
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::{Connection, topic_name};
-use crate::process::{Signals, real_env};
 use crate::schemas::decoding::{DecodeArgs, Decoding};
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::reader_gone;
 use crate::ui::record_format::Format;
-use crate::ui::stderr::say;
 
 use filter::Filter;
 use overtaken::CompactionCheck;

@@ -8,17 +8,17 @@ use clap::Args;
 use floe_demo::{
     DemoError, DemoOptions, NodesError, Position, Positions, Report, Snapshot, Verdict,
 };
+use floe_model::units::parse_duration;
+use floe_process::container;
+use floe_process::failure::CommandError;
+use floe_process::program;
+use floe_process::stderr::{draw, say};
+use floe_process::{Signals, real_env};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
 use crate::arguments::{OutputArgs, OutputForm};
-use crate::container;
-use crate::process::{Signals, real_env};
-use crate::server::config::value::parse_duration;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::program;
-use crate::ui::stderr::{draw, say};
 
 /// The maximum length of a run, in seconds.
 const SECONDS_MAX: f64 = 86_400.0;

@@ -9,14 +9,14 @@ use clap::{Args, Subcommand};
 use floe_client::{ErrorKind, GroupList, GroupListing, Offset, PartitionIndex};
 use floe_console::LogPosition;
 use floe_console::documents::{GroupRow, phase_name};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Subcommands of `floe group`.
 #[derive(Debug, Subcommand)]

@@ -10,14 +10,14 @@
 use std::path::Path;
 
 use clap::Parser as _;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
+use floe_server::config::{keys, load};
 
 use super::apps::{self, AppsCommand};
 use super::operations::node;
 use super::{Cli, Command};
 use crate::arguments::without_repeated_name;
-use crate::server::config::{keys, load};
-use crate::ui::failure::{CommandError, ExitStatus};
-use crate::ui::stderr::say;
 
 /// Runs `floe health-check`.
 pub(crate) async fn run() -> Result<(), CommandError> {

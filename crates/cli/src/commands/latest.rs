@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_client::{Change, Error, ErrorKind, Message, Table};
+use floe_process::Signals;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use futures::FutureExt as _;
 use serde_json::json;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::{Connection, topic_name};
-use crate::process::Signals;
 use crate::schemas::decoding::{DecodeArgs, Decoding};
 use crate::ui::escape::unescape;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::{Stdout, reader_gone};
 use crate::ui::record_format::{Format, View};
 use crate::ui::record_renderer::RecordRenderer;
-use crate::ui::stderr::say;
 
 /// How long a request to one partition is retried, unless `--timeout` is given.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);

@@ -5,15 +5,15 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
+use floe_server::config::value::Kind;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::arguments::OutputArgs;
 use crate::connect::profiles::{self, Profile, Profiles};
-use crate::server::config::value::Kind;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Subcommands of `floe profile`.
 #[derive(Debug, Subcommand)]

@@ -16,14 +16,14 @@ use floe_client::{
 };
 use floe_console::documents::{PartitionRow, TopicChangeEffect, TopicDocument, TopicRow};
 use floe_model::ordering::OrderBy as _;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use futures::StreamExt as _;
 use serde_json::json;
 
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, topic_name};
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 pub(crate) use row::{PARTITION_HEADER, partition_cells};
 

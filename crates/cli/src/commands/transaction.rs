@@ -9,13 +9,13 @@ use floe_client::{
     UpgradeCluster,
 };
 use floe_console::documents::{TransactionPartition, TransactionRow, TransactionRows};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::Connection;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// How long a command runs before it checks the feature level. A cluster that has just been formed does not refuse a
 /// request at once, because its level may still rise.

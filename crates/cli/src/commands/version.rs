@@ -3,15 +3,11 @@
 use clap::Args;
 use floe_client::PROTOCOL_VERSION;
 use floe_journal::DIRECTORY_VERSION;
+use floe_process::failure::CommandError;
+use floe_server::version::{COMMIT, VERSION};
 
 use crate::arguments::{OutputArgs, OutputForm};
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-
-/// The release.
-pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The commit that was built; `unknown` outside a git checkout.
-pub(crate) const COMMIT: &str = env!("FLOE_COMMIT");
 
 /// Arguments of `floe version`.
 #[derive(Args, Debug)]

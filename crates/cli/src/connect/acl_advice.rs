@@ -4,10 +4,10 @@
 //! all the permissions that they need, so they suggest one `floe acl add` command that grants them all.
 
 use floe_client::{AccessFault, CertificateFault, Error, TlsError};
+use floe_process::program::quoted;
 
 use crate::arguments::{here, typed};
 use crate::commands::security::acl;
-use crate::ui::program::quoted;
 
 const REVOKED_ADVICE: &str = "issue a new client certificate:  floe cert client --help";
 const TOKEN_ADVICE: &str = "connect over TLS with a current token:  --ca FILE --token-file FILE,  or check the \

@@ -7,10 +7,11 @@
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
+use floe_process::failure::CommandError;
+use floe_process::stderr::{draw, say};
+
 use crate::arguments::ConfirmArgs;
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::{draw, say};
 
 /// After this time, only the address identifies the cluster. The change may be what a struggling cluster needs.
 const NAME_TIMEOUT: Duration = Duration::from_secs(2);

@@ -6,6 +6,10 @@ use std::time::Duration;
 use floe_client::{Admin, Client, ClientBuilder, Error, ErrorKind, TopicName};
 use floe_console::documents::{Diagnosis, FindingRow};
 use floe_env::Env;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::nearest::nearest;
+use floe_process::real_env;
+use floe_process::stderr::say;
 
 use crate::arguments::{ConnectArgs, OutputForm, here};
 use crate::connect::acl_advice::NeededAcls;
@@ -14,10 +18,6 @@ use crate::connect::errors::{
 };
 use crate::connect::identity::Identity;
 use crate::connect::target::{self, Login, Target, Trust, UsedProfile};
-use crate::process::real_env;
-use crate::ui::failure::{CommandError, ExitStatus};
-use crate::ui::nearest::nearest;
-use crate::ui::stderr::say;
 
 /// The default timeout for connecting and for read-only requests.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use floe_client::{Error, ErrorCode, ErrorKind, TopicName};
+use floe_client::{Error, ErrorCode, ErrorKind, FailureDetail, TopicName};
 use floe_console::documents::FindingRow;
 use floe_env::Env;
+use floe_process::failure::{CommandError, ExitStatus};
 use futures::future::select_ok;
 
 use crate::arguments::{DEFAULT_SERVER, here};
 use crate::connect::acl_advice::{access_advice, tls_advice};
-use crate::ui::failure::{CommandError, ExitStatus, advice};
 
 /// The timeout for checking whether a host name resolves. The timeout is short because the results of earlier lookups
 /// are cached.
@@ -157,5 +157,60 @@ fn nobody_at(server: &str, what: String) -> CommandError {
         _ => error.next(
             "check that the node is running, or try another one:  floe cluster status --server HOST:PORT",
         ),
+    }
+}
+
+/// The suggested next step for a refused request. `here` holds the connection flags to append to a command.
+fn advice(detail: &FailureDetail, topic: Option<&str>, here: &str) -> Option<String> {
+    let topic = topic.unwrap_or("TOPIC");
+    match detail {
+        FailureDetail::BatchSize { limit_bytes, .. } if *limit_bytes == 8 << 20 => Some(
+            "send smaller records; more than 8 MiB needs a higher max.message.bytes, and nodes with a limits.memory \
+             of at least 512 MiB".to_owned(),
+        ),
+        FailureDetail::BatchSize { size_bytes, .. } => Some(format!(
+            "send smaller records, or raise the limit:  floe topic alter {topic} --set \
+             max.message.bytes={size_bytes}{here}"
+        )),
+        FailureDetail::Replication { .. } => {
+            Some(format!("see the nodes:  floe cluster nodes{here}"))
+        }
+        FailureDetail::OffsetRange { .. } => Some(format!(
+            "see the valid offsets:  floe topic describe {topic}{here}"
+        )),
+        FailureDetail::ProduceInProgress { .. } => {
+            Some("try again, or send more slowly".to_owned())
+        }
+        // The message itself explains these failures.
+        FailureDetail::Batch { .. }
+        | FailureDetail::Records { .. }
+        | FailureDetail::UnknownSetting { .. }
+        | FailureDetail::SettingNotANumber { .. }
+        | FailureDetail::SettingOutOfRange { .. }
+        | FailureDetail::SettingNotAChoice { .. }
+        | FailureDetail::Partitions { .. }
+        | FailureDetail::Token { .. }
+        | FailureDetail::Generation { .. }
+        | FailureDetail::Member { .. }
+        | FailureDetail::Members { .. }
+        | FailureDetail::Waited { .. }
+        | FailureDetail::Reason(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_too_large_batch_is_answered_with_the_command_that_allows_it() {
+        let detail = FailureDetail::BatchSize {
+            size_bytes: 2_000_000,
+            limit_bytes: 1_048_576,
+        };
+        let expected = "send smaller records, or raise the limit:  floe topic alter orders --set \
+         max.message.bytes=2000000 --server db1:9192";
+        let advised = advice(&detail, Some("orders"), " --server db1:9192");
+        assert_eq!(advised.as_deref(), Some(expected));
     }
 }

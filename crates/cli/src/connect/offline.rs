@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_client::{NodeId, NodeInfo, TopicInfo};
+use floe_process::failure::CommandError;
 
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
 
 /// The timeout for the requests that only improve an error message.
 const HINT_TIMEOUT: Duration = Duration::from_secs(2);

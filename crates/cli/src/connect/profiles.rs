@@ -10,13 +10,12 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use floe_process::failure::CommandError;
+use floe_process::nearest::nearest;
+use floe_process::program::quoted;
+use floe_process::{toml_text, whole_file};
 use serde::{Deserialize, Serialize};
 use toml::de::DeTable;
-
-use crate::ui::failure::CommandError;
-use crate::ui::nearest::nearest;
-use crate::ui::program::quoted;
-use crate::{toml_text, whole_file};
 
 const SELECTION_FILE: &str = "selected-profile";
 

@@ -10,18 +10,17 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use floe_access::{Secret, credential_in};
+use floe_process::failure::CommandError;
+use floe_process::secret_file::warn_if_open;
+use floe_process::stderr::say;
+use floe_server::local_key::LocalKey;
 
 use crate::arguments::{ConnectArgs, DEFAULT_SERVER, is_server_named, typed};
 use crate::connect::profiles::{self, Profile, Profiles};
 use crate::connect::token::Token;
-use crate::server::local_key::LocalKey;
-use crate::ui::failure::CommandError;
-use crate::ui::program::quoted;
-use crate::ui::stderr::say;
 
 const PASSWORD: &str = "FLOE_PASSWORD";
 
@@ -304,20 +303,6 @@ fn read_password(path: &Path) -> Result<Password, CommandError> {
     }
     let verbatim = (!verbatim.is_same(&clean)).then_some(verbatim);
     Ok(Password { clean, verbatim })
-}
-
-/// Warns if other users can read a password file. Such a file is still accepted, because orchestrators often mount
-/// secrets with those permissions.
-pub(crate) fn warn_if_open(path: &Path) {
-    let metadata = fs::metadata(path);
-    let is_open =
-        metadata.is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o077 != 0);
-    if is_open {
-        let path = quoted(&path.to_string_lossy());
-        say(format_args!(
-            "warning: other users of this machine can read the password in {path}:  chmod 600 {path}"
-        ));
-    }
 }
 
 #[cfg(test)]

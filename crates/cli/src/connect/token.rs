@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use floe_access::{Secret, credential_in};
 use floe_client::ClientBuilder;
+use floe_process::failure::CommandError;
 
 use crate::arguments::ConnectArgs;
-use crate::ui::failure::CommandError;
 
 const VARIABLE: &str = "FLOE_TOKEN";
 

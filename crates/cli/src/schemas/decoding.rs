@@ -6,14 +6,14 @@ use clap::Args;
 use floe_broker::MemoryBound;
 use floe_client::Message;
 use floe_client::schema::SchemaId;
+use floe_process::failure::CommandError;
+use floe_process::real_env;
+use floe_process::stderr::say;
 use floe_registry::{Decoded, DecodedRecord, Decoder, Effort};
+use floe_server::schemas::supervision::ParserProcess;
 
 use super::registry::{RegistryArgs, explain};
-use super::supervision::ParserProcess;
 use crate::connect::connection::Connection;
-use crate::process::real_env;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// The number of schema ids that get each kind of warning.
 const WARNINGS_MAX: usize = 10;
@@ -31,11 +31,14 @@ pub(crate) struct DecodeArgs {
 
 /// The schemas that have had a warning.
 #[derive(Default)]
-struct Warned(BTreeSet<Option<SchemaId>>);
+struct Warned {
+    ids: BTreeSet<Option<SchemaId>>,
+}
 
 impl Warned {
+    /// Records a schema, and returns whether it should get a warning.
     fn is_first(&mut self, id: Option<SchemaId>) -> bool {
-        self.0.len() < WARNINGS_MAX && self.0.insert(id)
+        self.ids.len() < WARNINGS_MAX && self.ids.insert(id)
     }
 }
 
@@ -53,8 +56,10 @@ impl Decoding {
             undecoded: Warned::default(),
             ambiguous: Warned::default(),
         };
+
         if args.decode || args.registry.is_external() {
-            let (env, registry) = (real_env()?, args.registry.open(connection)?);
+            let env = real_env()?;
+            let registry = args.registry.open(connection)?;
             let parsers = ParserProcess::start(&env, MemoryBound::default());
             decoding.decoder = Some(Decoder::new(registry, parsers, env.clock, Effort::Thorough));
         }
@@ -73,10 +78,12 @@ impl Decoding {
         let Some(decoder) = &mut self.decoder else {
             return Ok(vec![DecodedRecord::default(); messages.len()]);
         };
+
         let decoded = Box::pin(decoder.decode(messages)).await;
         let decoded = decoded.map_err(|fault| {
             explain(&fault, None).next("to print the bytes, omit --decode and --schema-registry")
         })?;
+
         for (message, record) in messages.iter().zip(&decoded) {
             self.warn(message, record);
         }
@@ -112,10 +119,7 @@ impl Decoding {
     }
 
     pub(crate) async fn one(&mut self, message: &Message) -> Result<DecodedRecord, CommandError> {
-        Ok(self
-            .all(std::slice::from_ref(message))
-            .await?
-            .pop()
-            .unwrap_or_default())
+        let mut decoded = self.all(std::slice::from_ref(message)).await?;
+        Ok(decoded.pop().unwrap_or_default())
     }
 }

@@ -1,17 +1,16 @@
-//! Chooses the registry of a command or of the console, and explains its failures.
+//! Chooses the registry of a command, and explains its failures.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
 use floe_client::schema::RegistryErrorKind as Kind;
-use floe_env::Env;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::real_env;
 use floe_registry::{ExternalRegistry, Registry, RegistryFault};
+use floe_server::schemas::external;
 
 use crate::connect::connection::Connection;
-use crate::process::real_env;
-use crate::server::config::{Settings, keys};
-use crate::ui::failure::{CommandError, ExitStatus};
 
 /// The credentials for an external registry.
 #[derive(Args, Debug)]
@@ -26,8 +25,9 @@ pub(crate) struct RegistryAccessArgs {
 
 impl RegistryAccessArgs {
     pub(crate) fn open(&self, url: &str) -> Result<ExternalRegistry, CommandError> {
-        let (login, ca) = (&self.schema_registry_login_file, &self.schema_registry_ca);
-        external(url, login.as_deref(), ca.as_deref(), &real_env()?)
+        let login_file = self.schema_registry_login_file.as_deref();
+        let ca = self.schema_registry_ca.as_deref();
+        external::open(url, login_file, ca, &real_env()?)
     }
 }
 
@@ -54,53 +54,6 @@ impl RegistryArgs {
     }
 }
 
-fn external(
-    url: &str,
-    login_file: Option<&Path>,
-    ca: Option<&Path>,
-    env: &Env,
-) -> Result<ExternalRegistry, CommandError> {
-    let read = |path: &Path| {
-        let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
-        let login =
-            text.and_then(
-                |text| match text.trim_start_matches('\u{feff}').lines().next() {
-                    Some(line) if line.contains(':') => Ok(line.to_owned()),
-                    Some(_) | None => Err("its first line must be USER:PASSWORD".to_owned()),
-                },
-            );
-        login.map_err(|why| CommandError::usage(format!("cannot use {}: {why}", path.display())))
-    };
-    // The message omits the URL, which may contain a password.
-    ExternalRegistry::new(url, login_file.map(read).transpose()?.as_deref(), ca, env).map_err(
-        |error| CommandError::usage(format!("cannot use the external schema registry: {error}")),
-    )
-}
-
-/// The external registry of the console, if one is configured.
-pub(crate) fn of_console(
-    settings: &Settings,
-    env: &Env,
-) -> Result<Option<Arc<ExternalRegistry>>, CommandError> {
-    let Some(url) = settings.optional(&keys::HTTP_REGISTRY_URL) else {
-        return Ok(None);
-    };
-    if url.contains('@') {
-        return Err(CommandError::usage(
-            "http.schema_registry_url must not contain a password, because settings are shown",
-        )
-        .next("put USER:PASSWORD into the file http.schema_registry_login_file"));
-    }
-    let [login, ca] = [&keys::HTTP_REGISTRY_LOGIN_FILE, &keys::HTTP_REGISTRY_CA]
-        .map(|key| settings.optional(key).map(PathBuf::from));
-    Ok(Some(Arc::new(external(
-        &url,
-        login.as_deref(),
-        ca.as_deref(),
-        env,
-    )?)))
-}
-
 /// The error of a command whose request to a registry has failed.
 pub(crate) fn explain(fault: &RegistryFault, connection: Option<&Connection>) -> CommandError {
     let status = match (fault, connection) {
@@ -115,6 +68,7 @@ pub(crate) fn explain(fault: &RegistryFault, connection: Option<&Connection>) ->
             _ => ExitStatus::Failed,
         },
     };
+
     let failure = CommandError::new(status, fault.to_string());
     match fault {
         RegistryFault::Refused(error) => match error.kind {

@@ -4,12 +4,12 @@ use std::io::{self, BufWriter, Write as _};
 use std::os::fd::AsFd as _;
 
 use comfy_table::{ContentArrangement, Table, TableStyle};
+use floe_process::failure::CommandError;
 use serde::Serialize;
 use tokio::io::{Interest, Ready};
 use tokio::net::unix::pipe;
 
 use crate::arguments::OutputForm;
-use crate::ui::failure::CommandError;
 
 /// Completes when stdout is a pipe whose reader has exited. It never completes for a file or a terminal.
 pub(crate) async fn reader_gone() -> io::Error {

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use floe_access::{Access, Resource};
 use floe_client::{Acl, AclEdit, AclHost, NamePattern, ResourceKind};
 use floe_console::documents::{AclRow, acl_warnings};
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 
 use super::entry::{Entry, Origin, SEE_FORMAT};
 use super::export::Section;
 use super::plan::{Action, Change, Plan, Step, outcome};
 use crate::commands::security::acl::{RuleArgs, all_rules, effective, in_words};
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// Each ACL with the first entry that has it.
 pub(super) type Acls = BTreeMap<Acl, Origin>;

@@ -9,12 +9,11 @@ use std::fmt::Display;
 use std::path::Path;
 use std::str::FromStr;
 
+use floe_process::failure::CommandError;
+use floe_process::nearest::nearest;
+use floe_process::toml_text;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
-
-use crate::toml_text;
-use crate::ui::failure::CommandError;
-use crate::ui::nearest::nearest;
 
 const KINDS: [&str; 5] = ["topic", "queue", "schema", "acl", "quota"];
 pub(super) const SEE_FORMAT: &str = "see the format in docs/apply.md";
@@ -33,11 +32,8 @@ pub(super) struct Origin {
 impl Origin {
     /// The file and line of a key, or of the entry if it lacks the key.
     pub(super) fn place(&self, key: &str) -> String {
-        format!(
-            "{}:{}",
-            self.file,
-            self.key_lines.get(key).unwrap_or(&self.line)
-        )
+        let line = self.key_lines.get(key).unwrap_or(&self.line);
+        format!("{}:{line}", self.file)
     }
 
     pub(super) fn fault(&self, key: &str, what: impl Display) -> CommandError {
@@ -97,17 +93,20 @@ impl Entry {
         &mut self,
         key: &'static str,
     ) -> Result<Option<T>, CommandError> {
-        match self.take(key) {
-            None => Ok(None),
-            Some(Value::Text(text)) => text.parse().map(Some).map_err(|why: T::Err| {
-                self.origin.fault(
-                    key,
-                    format!("invalid value '{}' for {key}: {why}", text.escape_debug()),
-                )
-            }),
-            Some(_) => Err(self
-                .origin
-                .fault(key, format!("{key} takes one value, not a list"))),
+        let Some(value) = self.take(key) else {
+            return Ok(None);
+        };
+        let Value::Text(text) = value else {
+            let problem = format!("{key} takes one value, not a list");
+            return Err(self.origin.fault(key, problem));
+        };
+
+        match text.parse::<T>() {
+            Ok(parsed) => Ok(Some(parsed)),
+            Err(why) => {
+                let problem = format!("invalid value '{}' for {key}: {why}", text.escape_debug());
+                Err(self.origin.fault(key, problem))
+            }
         }
     }
 
@@ -177,6 +176,7 @@ impl Entry {
 
             match canonical(&key, &text) {
                 Ok(value) => settings.insert(key, value),
+                // This looks like a misspelled key of the entry rather than a setting.
                 Err(_)
                     if !key.contains('.')
                         && nearest(&key, self.known.iter().copied()).is_some() =>
@@ -275,6 +275,7 @@ impl Source {
         Ok(entries)
     }
 
+    /// Adds the values of a table to an entry. Those of nested tables get dotted keys.
     fn add_values(
         &self,
         entry: &mut Entry,
@@ -298,15 +299,13 @@ impl Source {
                     self.add_values(entry, &format!("{key}."), inner)?;
                     continue;
                 }
-                DeValue::Array(items) if items.iter().any(|it| it.get_ref().is_table()) => {
+                DeValue::Array(items) if items.iter().any(|item| item.get_ref().is_table()) => {
                     Value::Entries(self.entries(items)?)
                 }
-                DeValue::Array(items) => Value::List(
-                    items
-                        .iter()
-                        .map(|it| text(it.get_ref()))
-                        .collect::<Result<_, _>>()?,
-                ),
+                DeValue::Array(items) => {
+                    let texts = items.iter().map(|item| text(item.get_ref()));
+                    Value::List(texts.collect::<Result<_, _>>()?)
+                }
                 other => Value::Text(text(other)?),
             };
 

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
 use floe_model::units::{show_bytes, show_ms};
+use floe_process::failure::CommandError;
 use toml::Value;
 
 use super::{acls, connect_to_current_node, queues, quotas, schemas, topics};
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 
 /// Arguments of `floe export`.

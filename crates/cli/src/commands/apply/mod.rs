@@ -22,6 +22,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use floe_client::ErrorKind;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use serde_json::json;
 
 use self::plan::Plan;
@@ -29,9 +31,7 @@ use super::schema::source::read_text;
 use super::topic::counted;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Several times the export of a full registry.
 const FILE_BYTES_MAX: usize = 128 << 20;

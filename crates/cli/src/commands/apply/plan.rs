@@ -5,6 +5,8 @@
 use std::fmt;
 
 use floe_client::Error;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use serde::Serialize;
@@ -13,8 +15,6 @@ use super::entry::Origin;
 use super::export::with_unit;
 use crate::commands::topic::counted;
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// How many resources are read or validated concurrently.
 pub(super) const REQUESTS_AT_ONCE: usize = 16;
@@ -62,8 +62,10 @@ impl Change {
     }
 
     pub(super) fn add_loss(&mut self, records: &str) {
-        let others = self.loses.take().map(|it| it + "; ");
-        self.loses = Some(others.unwrap_or_default() + records);
+        self.loses = match &self.loses {
+            Some(others) => Some(format!("{others}; {records}")),
+            None => Some(records.to_owned()),
+        };
     }
 
     /// Adds a field if the values differ, and returns whether they do.
@@ -77,8 +79,8 @@ impl Change {
         if differs {
             self.fields.push(Field {
                 name: name.to_owned(),
-                from: from.map(|it| it.to_string()),
-                to: to.map(|it| it.to_string()),
+                from: from.map(|value| value.to_string()),
+                to: to.map(|value| value.to_string()),
             });
         }
         differs
@@ -92,12 +94,8 @@ impl fmt::Display for Change {
             Action::Alter => '~',
             Action::Remove => '-',
         };
-        write!(
-            f,
-            "{sign} {} {}",
-            self.kind,
-            self.name.replace(char::is_control, " ")
-        )?;
+        let resource = self.name.replace(char::is_control, " ");
+        write!(f, "{sign} {} {resource}", self.kind)?;
 
         for Field { name, from, to } in &self.fields {
             let shown = |value: &Option<String>| match value.as_deref() {
@@ -160,12 +158,12 @@ impl<'a> Plan<'a> {
 
     pub(super) fn changes_topic(&self, name: &str) -> bool {
         self.changes()
-            .any(|it| it.kind == "topic" && it.name == name)
+            .any(|change| change.kind == "topic" && change.name == name)
     }
 
     pub(super) fn is_destructive(&self) -> bool {
         self.changes()
-            .any(|it| it.action == Action::Remove || it.loses.is_some())
+            .any(|change| change.action == Action::Remove || change.loses.is_some())
     }
 
     /// A sentence for each change that can lose records.
@@ -173,7 +171,9 @@ impl<'a> Plan<'a> {
         let mut losses = Vec::new();
         for step in &self.steps {
             for change in &step.changes {
-                if let (Some(origin), Some(records)) = (step.origin, &change.loses) {
+                if let Some(origin) = step.origin
+                    && let Some(records) = &change.loses
+                {
                     losses.push(format!(
                         "{}: {} '{}' can lose {records}",
                         origin.place(""),

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use floe_client::{AlterQueueRequest, GroupName};
 use floe_metadata::{DEAD_LETTER_TOPIC, ShareSetting, ShareSettingKind};
 use floe_model::units::setting_value;
+use floe_process::failure::CommandError;
 
 use super::entry::{Entry, Origin, Settings};
 use super::export::Section;
@@ -18,7 +19,6 @@ use crate::commands::queue::dead_letter_topic::{self, Needs};
 use crate::commands::queue::explain;
 use crate::commands::queue::settings::{check_key, initial};
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
 
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use floe_access::Access;
 use floe_client::{AccessEdit, QuotaEntity, QuotaKey, QuotaName, QuotaRate};
+use floe_process::failure::CommandError;
 
 use super::entry::Entry;
 use super::export::Section;
@@ -14,7 +15,6 @@ use super::plan::{Action, Change, Plan, Step};
 use crate::commands::security::quota::parse_rate;
 use crate::commands::security::user;
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
 
 const DEFAULT: &str = "default";
 

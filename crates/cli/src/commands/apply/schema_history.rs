@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use floe_broker::api::SchemaParsers;
 use floe_client::schema::{Compatibility, Schema, Subject};
 use floe_model::schema::{JobError, JobOutput, ResolvedSchema, SchemaJob};
+use floe_process::failure::CommandError;
 
 use crate::commands::schema::listing::all_versions;
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
 
 /// The numbers of stored versions fit into 31 bits.
 const FIRST_PROVISIONAL: u32 = 1 << 31;

@@ -15,6 +15,9 @@ use floe_client::schema::{
     Subject, SubjectSettings,
 };
 use floe_model::schema::{REFERENCES_MAX, SCHEMA_BYTES_MAX, SUBJECT_BYTES_MAX};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::real_env;
+use floe_server::schemas::supervision::ParserProcess;
 
 use super::entry::{Entry, Origin};
 use super::export::Section;
@@ -23,9 +26,6 @@ use super::schema_history::{History, VersionKey, is_provisional};
 use crate::commands::schema::ask;
 use crate::commands::schema::source::{read_text, type_of};
 use crate::connect::connection::Connection;
-use crate::process::real_env;
-use crate::schemas::supervision::ParserProcess;
-use crate::ui::failure::{CommandError, ExitStatus};
 
 /// The version of a reference that names none.
 const LATEST: u32 = 0;

@@ -8,6 +8,7 @@ use floe_client::{AlterTopicRequest, ErrorKind, TopicInfo, TopicName};
 use floe_console::documents::{TopicChangeEffect, TopicRow};
 use floe_metadata::TopicConfig;
 use floe_model::Level;
+use floe_process::failure::CommandError;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::entry::{Entry, Origin, Settings};
@@ -15,7 +16,6 @@ use super::export::Section;
 use super::plan::{Action, Change, Plan, REQUESTS_AT_ONCE, Step, outcome};
 use crate::commands::topic::settings::canonical;
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
 
 #[derive(Debug)]
 pub(super) struct Topic {
@@ -39,7 +39,7 @@ impl Topic {
 
     /// Lowers what a cluster of this size cannot provide.
     pub(super) fn fit_to(&mut self, nodes: u32) {
-        self.replication = self.replication.map(|it| it.min(nodes));
+        self.replication = self.replication.map(|factor| factor.min(nodes));
 
         if let Some(value) = self.settings.get_mut("min.insync.replicas")
             && let Ok(count) = value.parse::<u32>()
@@ -138,6 +138,7 @@ async fn creation<'a>(
     Ok(Step::new(Some(&topic.origin), vec![change], work))
 }
 
+/// Plans the step that makes an existing topic match the file. Returns `None` if it already does.
 async fn alteration<'a>(
     connection: &'a Connection,
     topic: &'a Topic,
@@ -152,18 +153,17 @@ async fn alteration<'a>(
     let changes_settings = !change.fields.is_empty();
 
     if let Some(partitions) = topic.partitions
-        && change.compare(
-            "partitions",
-            Some(layout.partitions),
-            Some(partitions as usize),
-        )
+        && partitions as usize != layout.partitions
     {
-        if (partitions as usize) < layout.partitions {
+        let wanted = partitions as usize;
+        if wanted < layout.partitions {
             return Err(CommandError::usage(format!(
                 "topic '{name}' has {} partitions; the number can only increase",
                 layout.partitions
             )));
         }
+
+        change.compare("partitions", Some(layout.partitions), Some(wanted));
         request = request.partitions(partitions);
     }
 
@@ -178,7 +178,7 @@ async fn alteration<'a>(
 
     let replication = topic
         .replication
-        .filter(|&it| it as usize != layout.replication);
+        .filter(|&wanted| wanted as usize != layout.replication);
     if let Some(wanted) = replication {
         change.compare(
             "replication",
@@ -238,7 +238,7 @@ fn change_settings(
 fn takes_dead_letters(settings: &Settings) -> bool {
     settings
         .get("errors.deadletterqueue.group.enable")
-        .is_some_and(|it| it == "true")
+        .is_some_and(|value| value == "true")
 }
 
 /// Whether `remote.new_topics` or the creation of a queue may have set this key. A file that omits it does not reset it.
@@ -255,9 +255,14 @@ async fn loss(
 ) -> Result<Option<String>, CommandError> {
     match Box::pin(request.preview()).await {
         Ok(preview) => Ok(TopicChangeEffect::new(topic, &preview).removes),
-        Err(error) if error.kind() == ErrorKind::Incompatible => Ok(changes_settings.then(|| {
-            "records, because nodes of this older release cannot check a change".to_owned()
-        })),
+        Err(error) if error.kind() == ErrorKind::Incompatible => {
+            if !changes_settings {
+                return Ok(None);
+            }
+
+            let loss = "records, because nodes of this older release cannot check a change";
+            Ok(Some(loss.to_owned()))
+        }
         Err(error) => Err(connection.explain(&error)),
     }
 }
@@ -294,8 +299,8 @@ async fn own_settings(
         )));
     };
 
-    let own = settings.into_iter().filter(|it| !it.is_default);
-    Ok(own.map(|it| (it.name, it.value)).collect())
+    let own = settings.into_iter().filter(|setting| !setting.is_default);
+    Ok(own.map(|setting| (setting.name, setting.value)).collect())
 }
 
 pub(super) async fn export(connection: &Connection) -> Result<Vec<Section>, CommandError> {

@@ -2,35 +2,28 @@
 //!
 //! Invariant: no existing file is replaced, because that could invalidate every token.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use clap::Args;
+use clap::{Arg, Args};
 use floe_apps::{ANY, Config, SigningError, SigningKey};
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
+use floe_process::whole_file;
 use serde_json::json;
 use toml::Value;
 
-use super::settings;
+use super::settings::{self, AppConfigArg};
 use crate::arguments::OutputArgs;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
-use crate::whole_file;
 
 pub(super) const SIGNING_KEY_FILE: &str = "signing.pem";
 const KEY_SET_FILE: &str = "keys.json";
 
 /// Arguments of `floe apps init`.
 #[derive(Args, Debug)]
+#[command(mut_args(reword_config_help))]
 pub(crate) struct InitArgs {
-    /// The file to write. The keys are written beside it
-    #[arg(
-        short,
-        long,
-        env = "FLOE_APPS_CONFIG",
-        hide_env_values = true,
-        default_value = "apps.toml",
-        value_name = "FILE"
-    )]
-    config: PathBuf,
+    #[command(flatten)]
+    file: AppConfigArg,
     #[command(flatten)]
     exposure: Exposure,
     #[command(flatten)]
@@ -50,12 +43,22 @@ struct Exposure {
     assume_default_partitioner: bool,
 }
 
-pub(super) fn run(args: &InitArgs) -> Result<(), CommandError> {
-    write_files(&args.config, &args.exposure)?;
+/// The other commands read the file that `--config` names, but this one writes it.
+fn reword_config_help(arg: Arg) -> Arg {
+    if arg.get_id() != "config" {
+        return arg;
+    }
 
-    let config = args.config.display().to_string();
-    let [key_set, key] = [KEY_SET_FILE, SIGNING_KEY_FILE]
-        .map(|name| args.config.with_file_name(name).display().to_string());
+    arg.help("The file to write. The keys are written beside it")
+}
+
+pub(super) fn run(args: &InitArgs) -> Result<(), CommandError> {
+    let path = &args.file.config;
+    write_files(path, &args.exposure)?;
+
+    let config = path.display().to_string();
+    let key_set = path.with_file_name(KEY_SET_FILE).display().to_string();
+    let key = path.with_file_name(SIGNING_KEY_FILE).display().to_string();
     say(format_args!(
         "wrote {config}, {key_set} and {key}; give {SIGNING_KEY_FILE} only to your backend"
     ));

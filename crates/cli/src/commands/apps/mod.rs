@@ -7,13 +7,13 @@ pub(super) mod settings;
 mod token;
 
 use clap::{Args, Subcommand};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::real_env;
+use floe_process::stderr::say;
 use serde_json::json;
 
 use self::settings::AppSettingArgs;
 use crate::arguments::OutputArgs;
-use crate::process::real_env;
-use crate::ui::failure::{CommandError, ExitStatus};
-use crate::ui::stderr::say;
 
 /// The subcommands of `floe apps`.
 #[derive(Debug, Subcommand)]

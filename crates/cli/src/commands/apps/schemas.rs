@@ -11,10 +11,9 @@ use floe_client::{Client, Message};
 use floe_env::Env;
 use floe_model::schema::JobError;
 use floe_registry::{Decoder, Effort, Encoder, Registry, RegistryFault};
+use floe_server::schemas::supervision::ParserProcess;
 use futures::future::BoxFuture;
 use tokio::sync::Mutex;
-
-use crate::schemas::supervision::ParserProcess;
 
 /// How long the lookup of a schema is retried. This outlasts an election.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(8);

@@ -8,6 +8,11 @@ use clap::Args;
 use floe_apps::{ANY, AppServer, Config, ServerParts, check_topic};
 use floe_client::Client;
 use floe_env::{Env, Listener, Port, lift_open_files_limit};
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
+use floe_process::{Signals, real_env};
+use floe_server::config::value::parse_log_filter;
+use floe_server::logging;
 use floe_tls::{ClientPorts, Mode, NodeTls, NodeTlsSettings, PrincipalRules, TlsFiles};
 use floe_token::Verifier;
 use serde_json::json;
@@ -18,12 +23,7 @@ use super::settings::{AppSettingArgs, invalid};
 use super::{init, local_address};
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
-use crate::process::{Signals, real_env};
-use crate::server::config::value::parse_log_filter;
-use crate::server::logging;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Arguments of `floe apps serve`.
 #[derive(Args, Debug)]
@@ -52,7 +52,7 @@ pub(super) async fn run(args: &ServeArgs) -> Result<(), CommandError> {
         ));
     }
     if args.init {
-        init::write_if_missing(&args.settings.config)?;
+        init::write_if_missing(&args.settings.file.config)?;
     }
 
     let env = real_env()?;

@@ -4,13 +4,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use floe_apps::Config;
+use floe_process::failure::CommandError;
 use toml::{Table, Value};
 
-use crate::ui::failure::CommandError;
-
-/// The options that select an app server's settings.
+/// The option that names an app server's settings file.
 #[derive(Args, Debug)]
-pub(crate) struct AppSettingArgs {
+pub(crate) struct AppConfigArg {
     /// The settings of the app server
     #[arg(
         short,
@@ -21,6 +20,13 @@ pub(crate) struct AppSettingArgs {
         value_name = "FILE"
     )]
     pub(crate) config: PathBuf,
+}
+
+/// The options that select an app server's settings.
+#[derive(Args, Debug)]
+pub(crate) struct AppSettingArgs {
+    #[command(flatten)]
+    pub(crate) file: AppConfigArg,
     /// Override one setting, such as limits.memory=1GiB; can be repeated
     #[arg(long, value_name = "SECTION.KEY=VALUE")]
     pub(crate) set: Vec<String>,
@@ -28,15 +34,16 @@ pub(crate) struct AppSettingArgs {
 
 impl AppSettingArgs {
     pub(crate) fn load(&self) -> Result<Config, CommandError> {
-        let file = self.config.display();
-        let text = std::fs::read_to_string(&self.config).map_err(|error| {
+        let path = &self.file.config;
+        let file = path.display();
+        let text = std::fs::read_to_string(path).map_err(|error| {
             CommandError::usage(format!("cannot read {file}: {error}"))
                 .next("name another file with --config, or create it:  floe apps init")
         })?;
 
         let mut config =
             parse(&text, &self.set).map_err(|error| error.at(format!("in {file} or --set")))?;
-        config.resolve_paths(self.config.parent().unwrap_or(Path::new("")));
+        config.resolve_paths(path.parent().unwrap_or(Path::new("")));
         Ok(config)
     }
 }
@@ -61,12 +68,11 @@ pub(super) fn parse(text: &str, overrides: &[String]) -> Result<Config, CommandE
 
 /// Topic names often have dots, at which TOML would nest a section.
 fn check_topic_sections(table: &Table) -> Result<(), CommandError> {
-    for (name, section) in table
-        .get("topics")
-        .and_then(Value::as_table)
-        .into_iter()
-        .flatten()
-    {
+    let Some(topics) = table.get("topics").and_then(Value::as_table) else {
+        return Ok(());
+    };
+
+    for (name, section) in topics {
         if section
             .as_table()
             .is_some_and(|settings| settings.values().any(Value::is_table))

@@ -7,13 +7,13 @@ use clap::Args;
 use floe_apps::{Grant, Permission, SigningKey, sign_token};
 use floe_client::{TopicName, UserName};
 use floe_model::units::parse_duration;
+use floe_process::failure::CommandError;
+use floe_process::real_env;
 use serde_json::json;
 
 use super::init::SIGNING_KEY_FILE;
 use super::settings::AppSettingArgs;
 use crate::arguments::{OutputArgs, OutputForm};
-use crate::process::real_env;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 
 /// Arguments of `floe apps token`.
@@ -121,7 +121,7 @@ pub(super) fn run(args: &TokenArgs) -> Result<(), CommandError> {
     let path = args
         .key
         .clone()
-        .unwrap_or_else(|| args.settings.config.with_file_name(SIGNING_KEY_FILE));
+        .unwrap_or_else(|| args.settings.file.config.with_file_name(SIGNING_KEY_FILE));
     let unusable = |error: &dyn std::error::Error| {
         CommandError::usage(format!("cannot sign with {}: {error}", path.display()))
             .next("name the private key:  --key FILE")

@@ -3,6 +3,8 @@
 use floe_client::{Offset, Start};
 use floe_console::LogPosition;
 use floe_env::Env;
+use floe_process::failure::CommandError;
+use floe_process::real_env;
 use tokio_util::sync::CancellationToken;
 
 use super::produce::{as_usize, fill};
@@ -12,8 +14,6 @@ use super::topic::BenchTopic;
 use super::{ConsumeArgs, connect};
 use crate::commands::group::find_offsets;
 use crate::connect::connection::Connection;
-use crate::process::real_env;
-use crate::ui::failure::CommandError;
 use crate::ui::progress;
 
 /// Runs `floe bench consume`.

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use floe_client::{Producer, TopicInfo};
 use floe_env::{Clock, Env};
+use floe_process::failure::CommandError;
+use floe_process::real_env;
 use futures::StreamExt as _;
 use tokio_util::sync::CancellationToken;
 
@@ -22,8 +24,6 @@ use self::workload::Workload;
 use super::topic::BenchTopic;
 use super::{FailoverArgs, connect, shell};
 use crate::connect::connection::Connection;
-use crate::process::real_env;
-use crate::ui::failure::CommandError;
 use crate::ui::progress;
 
 /// How often the benchmark checks which partitions are due for their next record.

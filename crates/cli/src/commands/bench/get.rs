@@ -7,6 +7,9 @@ use std::time::Duration;
 use clap::Args;
 use floe_client::{Error, Record, Table};
 use floe_env::Env;
+use floe_model::units::{parse_bytes, parse_duration};
+use floe_process::failure::CommandError;
+use floe_process::real_env;
 use tokio_util::sync::CancellationToken;
 
 use super::produce::as_usize;
@@ -16,9 +19,6 @@ use super::topic::{BenchTopic, Values};
 use super::{TopicArgs, connect};
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
-use crate::process::real_env;
-use crate::server::config::value::{parse_bytes, parse_duration};
-use crate::ui::failure::CommandError;
 use crate::ui::progress;
 
 /// How long the index may take to catch up with the records that were written.

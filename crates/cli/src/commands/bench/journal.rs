@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 use floe_env::Env;
 use floe_journal::JournalConfig;
 use floe_journal::bench::{BenchConfig, BenchReport, run_bench};
+use floe_process::failure::CommandError;
+use floe_process::real_env;
+use floe_process::stderr::say;
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
 use super::produce::as_usize;
 use super::{JournalArgs, interrupted};
-use crate::process::real_env;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 use crate::ui::progress;
-use crate::ui::stderr::say;
 
 /// The result of the journal benchmark, converted to the units that the other benchmarks use.
 #[derive(Serialize)]

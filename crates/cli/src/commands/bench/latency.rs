@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use floe_client::{Error, Producer, Record};
 use floe_env::{Clock, Env};
+use floe_process::failure::CommandError;
+use floe_process::real_env;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -19,8 +21,6 @@ use super::report::Measurement;
 use super::tally::Tally;
 use super::topic::{BenchTopic, Values};
 use super::{LatencyArgs, connect, shell};
-use crate::process::real_env;
-use crate::ui::failure::CommandError;
 use crate::ui::progress;
 
 /// How often records that are due are sent.

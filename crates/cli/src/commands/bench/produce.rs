@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use floe_client::{Ack, Error, Producer, Record};
 use floe_env::{Clock, Env};
+use floe_process::failure::CommandError;
+use floe_process::real_env;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -17,8 +19,6 @@ use super::tally::Tally;
 use super::topic::{BenchTopic, Values};
 use super::{ProduceArgs, connect};
 use crate::connect::connection::Connection;
-use crate::process::real_env;
-use crate::ui::failure::CommandError;
 use crate::ui::progress;
 
 /// Runs `floe bench produce`.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use floe_client::{ErrorKind, NodeStats};
 use floe_env::Env;
+use floe_process::failure::{CommandError, ExitStatus};
 use serde::Serialize;
 
 use super::tally::Tally;
 use crate::arguments::OutputForm;
 use crate::connect::connection::Connection;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 
 /// The timeout for reading one node's counters. The node may have failed during the benchmark.

@@ -3,9 +3,8 @@
 use std::os::fd::AsFd as _;
 use std::process::Stdio;
 
+use floe_process::failure::CommandError;
 use tokio::process::Command;
-
-use crate::ui::failure::CommandError;
 
 /// Runs `command` until it exits. Its output goes to stderr, because stdout is reserved for the result.
 pub(super) async fn run(command: &str) -> Result<(), CommandError> {

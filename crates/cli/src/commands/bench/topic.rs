@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use floe_env::{Env, Rng};
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use tokio_util::sync::CancellationToken;
 
 use super::{TopicArgs, interrupted};
 use crate::connect::connection::{Connection, topic_name};
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// A topic that is ready to be written.
 pub(super) struct BenchTopic {

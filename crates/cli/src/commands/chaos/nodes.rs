@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use floe_client::{Admin, ChaosFault, ChaosRequest, ChaosState, Error, NodeId};
+use floe_process::failure::{CommandError, ExitStatus};
 use tokio::time::timeout;
 
 use crate::connect::connection::Connection;
-use crate::ui::failure::{CommandError, ExitStatus};
 
 /// The request timeout for a healthy node.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);

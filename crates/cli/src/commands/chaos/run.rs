@@ -7,6 +7,9 @@ use floe_jepsen::live::{
     Book, FOLLOWERS, Pulse, Workload, all_acknowledge, come_back, coverage_min,
 };
 use floe_jepsen::{Header, Plan, SCHEMA};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::{Signals, real_env};
+use floe_server::version;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -16,10 +19,7 @@ use super::nodes::TestedNodes;
 use super::screen::Screen;
 use super::target::TestTopic;
 use super::verdict::{self, Document, Evidence};
-use crate::commands::version;
 use crate::connect::connection::Connection;
-use crate::process::{Signals, real_env};
-use crate::ui::failure::{CommandError, ExitStatus};
 
 /// How long every partition may take to acknowledge a record, both before and after the faults.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(30);

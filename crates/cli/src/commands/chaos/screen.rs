@@ -4,8 +4,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use floe_jepsen::live::Glance;
-
-use crate::ui::stderr::{draw, say};
+use floe_process::stderr::{draw, say};
 
 /// How often an unchanged status is printed when stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);

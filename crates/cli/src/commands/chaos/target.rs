@@ -4,11 +4,11 @@ use floe_client::{
     Admin, Error, ErrorKind, Offset, PartitionIndex, Start, TopicInfo, TopicName, TopicPartition,
 };
 use floe_jepsen::live::Target;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 
 use super::ChaosArgs;
 use crate::connect::connection::{Connection, topic_name};
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 const PARTITIONS: u32 = 4;
 /// The topic must retain records for the length of the fault injection plus this margin, which leaves time for the

@@ -11,13 +11,13 @@ use floe_jepsen::live::Workload;
 use floe_jepsen::report::{Page, SkippedFault};
 use floe_jepsen::{AnomalyKind, Doubt, Report, Verdict, judge, read_history};
 use floe_model::ordering::CollectMap as _;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use serde::Serialize;
 
 use super::ChaosArgs;
 use super::fault::FaultKind;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 const HISTORY: &str = "history.jsonl";
 const PAGE: &str = "report.html";

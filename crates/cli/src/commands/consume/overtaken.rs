@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_client::{Admin, ErrorKind, Offset, TopicPartition};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 
 use super::plan::{Offsets, Plan};
 use super::source::Source;
 use crate::connect::errors::status_of;
-use crate::ui::failure::{CommandError, ExitStatus};
-use crate::ui::stderr::say;
 
 /// How often the end offsets move before the command gives up.
 const EXTENSIONS_MAX: u32 = 20;

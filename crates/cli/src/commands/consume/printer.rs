@@ -1,11 +1,11 @@
 //! Prints the records of `floe consume` to stdout, or holds them back for `--last`.
 
 use floe_client::Message;
+use floe_process::failure::CommandError;
 use floe_registry::DecodedRecord;
 
 use super::ConsumeArgs;
 use super::last::LastRecords;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 use crate::ui::record_renderer::RecordRenderer;
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use floe_client::{Error, ErrorKind, Message};
 use floe_env::Clock;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use floe_registry::DecodedRecord;
 use futures::FutureExt as _;
 
@@ -20,8 +22,6 @@ use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::Connection;
 use crate::connect::errors::status_of;
 use crate::schemas::decoding::Decoding;
-use crate::ui::failure::{CommandError, ExitStatus};
-use crate::ui::stderr::say;
 
 /// How often an idle consumer checks whether it has finished.
 const TICK: Duration = Duration::from_millis(200);

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use floe_client::{Admin, Consumer, Error, ErrorKind, Offset, Start, TopicName, TopicPartition};
 use floe_console::LogPosition;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 
 use super::ConsumeArgs;
 use super::plan::{Offsets, Plan};
 use super::range::ReadRange;
 use crate::connect::connection::Connection;
 use crate::connect::offline::name_offline;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// An open consumer, and the offsets of its topics at the time it was opened.
 pub(super) struct Source {

@@ -7,11 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use floe_env::Env;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
+use floe_server::config::value::split_address;
 
 use super::POLL_INTERVAL;
-use crate::server::config::value::split_address;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 

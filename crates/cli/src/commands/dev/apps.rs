@@ -5,12 +5,12 @@ use std::path::Path;
 use floe_apps::AppServer;
 use floe_client::Client;
 use floe_env::Env;
+use floe_process::failure::CommandError;
 
 use super::DevArgs;
 use super::ports::PortPlan;
-use crate::commands::apps::settings::AppSettingArgs;
+use crate::commands::apps::settings::{AppConfigArg, AppSettingArgs};
 use crate::commands::apps::{init, serve};
-use crate::ui::failure::CommandError;
 
 const USUAL_PORT: u16 = 9792;
 
@@ -33,10 +33,12 @@ pub(super) async fn start(
     }
 
     let settings = AppSettingArgs {
-        config: dir.join("apps/apps.toml"),
+        file: AppConfigArg {
+            config: dir.join("apps/apps.toml"),
+        },
         set: Vec::new(),
     };
-    init::write_if_missing(&settings.config)?;
+    init::write_if_missing(&settings.file.config)?;
     let config = settings.load()?;
 
     let host = if args.all_interfaces {
@@ -69,7 +71,7 @@ pub(super) async fn start(
 
     Ok(Some(DevApps {
         url,
-        config: settings.config.display().to_string(),
+        config: settings.file.config.display().to_string(),
         _server: AppServer::start(config, parts, env).map_err(|error| failed(&error))?,
     }))
 }

@@ -2,12 +2,13 @@
 //!
 //! Invariant: the peer ports always stay on the loopback interface.
 
+use floe_process::container;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
+use floe_server::config::{SettingArgs, keys, load, reachability};
+
 use super::DevArgs;
 use super::ports::{PortPlan, Ports};
-use crate::container;
-use crate::server::config::{SettingArgs, keys, load, reachability};
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// The settings for `--all-interfaces`. Advertised addresses from the environment stay in effect.
 pub(super) fn open_listeners(ports: Ports) -> Result<Vec<String>, CommandError> {

@@ -17,21 +17,21 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_env::Env;
+use floe_process::failure::CommandError;
+use floe_process::program;
+use floe_process::stderr::say;
+use floe_process::{Signals, real_env};
+use floe_server::config::value::parse_log_filter;
+use floe_server::config::{SettingArgs, Settings, load, nesting, node::node_config};
+use floe_server::local_key::LocalKey;
+use floe_server::logging;
+use floe_server::node::{FrontendConfig, RunningNode};
+use floe_server::start_error::StartContext;
 
 use self::ports::PortPlan;
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::commands::apply::Resources;
 use crate::connect::connection::Connection;
-use crate::process::{Signals, real_env};
-use crate::server::config::value::parse_log_filter;
-use crate::server::config::{SettingArgs, Settings, load, nesting, node::node_config};
-use crate::server::local_key::LocalKey;
-use crate::server::logging;
-use crate::server::node::{FrontendConfig, RunningNode};
-use crate::server::start_error::StartContext;
-use crate::ui::failure::CommandError;
-use crate::ui::program;
-use crate::ui::stderr::say;
 
 /// The base ports that `floe dev` suggests when a port is in use range from `FREE_PORT` to `FREE_PORT_MAX`. This
 /// range is below the operating system's ephemeral ports.

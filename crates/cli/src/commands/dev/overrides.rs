@@ -2,7 +2,7 @@
 //!
 //! Invariant: the printed addresses and `--dir` stay true, because no option replaces what differs between the nodes.
 
-use crate::ui::failure::CommandError;
+use floe_process::failure::CommandError;
 
 pub(super) fn check(pairs: &[String]) -> Result<(), CommandError> {
     for (key, _) in pairs.iter().filter_map(|pair| pair.split_once('=')) {

@@ -3,8 +3,7 @@
 //! Invariant: a free port stays reserved while the plan exists, so clusters that start together never collide.
 
 use floe_env::ReservedPort;
-
-use crate::ui::failure::CommandError;
+use floe_process::failure::CommandError;
 
 /// The distance between the fixed ports of consecutive nodes.
 const PORT_STEP: u16 = 10;

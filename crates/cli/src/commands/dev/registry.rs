@@ -3,10 +3,10 @@
 //! Invariant: a taken port never keeps the cluster from starting, unless the user has asked for that port.
 
 use floe_env::{Env, Listener};
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 
 use super::DevArgs;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// The port that serializers and tools expect.
 const USUAL_PORT: u16 = 8081;

@@ -9,8 +9,9 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use floe_process::failure::CommandError;
+
 use super::node_dir;
-use crate::ui::failure::CommandError;
 
 const FILE: &str = "node-count";
 const NODES_DEFAULT: u16 = 3;

@@ -1,5 +1,7 @@
 //! Prints the addresses of a ready `floe dev`, as text or as one line of JSON.
 
+use floe_process::failure::CommandError;
+use floe_process::program;
 use serde::Serialize;
 
 use super::DevArgs;
@@ -7,9 +9,7 @@ use super::apps::DevApps;
 use super::ports::{PortPlan, Ports};
 use crate::arguments::OutputForm;
 use crate::connect::profiles;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::program;
 
 #[derive(Serialize)]
 struct Addresses<'a> {

@@ -9,16 +9,16 @@ use clap::Args;
 use floe_client::{GroupDescription, GroupListing, NodeInfo, PartitionKey, Start, TopicInfo};
 use floe_console::complete_start_offsets;
 use floe_console::documents::{GroupDocument, oldest_unread};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::program::quoted;
+use floe_process::stderr::say;
+use floe_process::{Signals, real_env};
 use futures::StreamExt as _;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
 use crate::connect::offline::{describe_offline, offline_partitions};
-use crate::process::{Signals, real_env};
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::{Stdout, reader_gone};
-use crate::ui::program::quoted;
-use crate::ui::stderr::say;
 
 /// Limits each step of finding the lags for a list, which is still useful without them.
 const LIST_STEP_LIMIT: Duration = Duration::from_secs(2);

@@ -12,14 +12,14 @@ use floe_client::{
 use floe_console::documents::SeekRow;
 use floe_console::{LogPosition, find_group_offsets, find_offsets};
 use floe_model::ordering::CollectMap as _;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::real_env;
+use floe_process::stderr::say;
 use serde::Serialize;
 
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, absolute_position};
 use crate::connect::connection::{Connection, topic_name};
-use crate::process::real_env;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 type Offsets = BTreeMap<PartitionIndex, Offset>;
 

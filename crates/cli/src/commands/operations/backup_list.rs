@@ -2,13 +2,13 @@
 
 use floe_client::{BackupState, BackupSummary};
 use floe_console::documents::TopicBackupRow;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 
 use crate::arguments::OutputForm;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// A table names this many topics of each backup. The JSON document has all.
 const TOPICS_SHOWN_MAX: usize = 3;

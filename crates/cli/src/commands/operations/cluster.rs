@@ -8,13 +8,13 @@ mod upgrade;
 use clap::{Args, Subcommand};
 use floe_client::{AccessQuestion, StoreHealth, TopicInfo};
 use floe_console::documents::{Diagnosis, NodeRow, PartitionRow, StatusDocument, access_word};
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::commands::topic::{PARTITION_HEADER, add_offsets, partition_cells};
 use crate::connect::connection::{Connection, topic_name};
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Subcommands of `floe cluster`.
 #[derive(Debug, Subcommand)]

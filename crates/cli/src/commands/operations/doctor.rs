@@ -7,15 +7,15 @@ use std::time::Duration;
 use clap::Args;
 use floe_console::documents::{ClientAdvice, Diagnosis};
 use floe_model::units::parse_duration;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::program::typeable;
+use floe_process::real_env;
+use floe_process::stderr::say;
 use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, Unconnected};
-use crate::process::real_env;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::program::typeable;
-use crate::ui::stderr::say;
 
 /// How long `floe doctor` tries to connect to a cluster before it asks the nodes why they serve no metadata.
 const METADATA_PATIENCE: Duration = Duration::from_secs(1);

@@ -13,15 +13,15 @@ use clap::{Args, Subcommand};
 use floe_journal::offline::{EntryLocation, OfflineRaftGroup, OfflineStore};
 use floe_journal::{LogKind, NodeIdentity, OpenError};
 use floe_model::RaftGroupId;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::real_env;
+use floe_process::stderr::say;
 use floe_record::{ENTRY_HEADER_BYTES, Entry, EntryKind};
+use floe_server::start_error::begin_empty;
 use serde::Serialize;
 
 use crate::arguments::{OutputArgs, OutputForm};
-use crate::process::real_env;
-use crate::server::start_error::begin_empty;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Subcommands of `floe log`.
 #[derive(Debug, Subcommand)]

@@ -8,16 +8,16 @@ use std::time::Duration;
 use floe_client::{
     CopyOf, MoveOrder, MovePlan, NodeId, NodeOrder, NodeState, PartitionInfo, PlannedMove,
 };
+use floe_process::Signals;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use indicatif::{HumanBytes, HumanDuration};
 use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
-use crate::process::Signals;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::progress;
-use crate::ui::stderr::say;
 
 /// How often the progress of a reassignment is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

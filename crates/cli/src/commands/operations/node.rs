@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use floe_client::{MoveOrder, NodeId, NodeInfo, NodeOrder, NodeState};
+use floe_process::failure::{CommandError, ExitStatus};
 use futures::future::join_all;
 use indicatif::{HumanBytes, HumanDuration};
 use serde::Serialize;
@@ -14,7 +15,6 @@ use serde::Serialize;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::commands::operations::moves::{self, Reassignment};
 use crate::connect::connection::Connection;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 
 /// The timeout for asking a node about the state of its disk.

@@ -2,15 +2,15 @@
 
 use clap::{Args, Subcommand};
 use floe_console::documents::{RemoteDocument, TopicBackupRow};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use jiff::Timestamp;
 use serde_json::json;
 
 use super::backup_list::{BackupRow, caveat, or_unknown, say_objects_are_unchecked, show_backups};
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Subcommands of `floe remote`.
 #[derive(Debug, Subcommand)]

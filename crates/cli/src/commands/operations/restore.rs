@@ -8,17 +8,17 @@ use std::time::Duration;
 use clap::Args;
 use floe_broker::{BackupId, NodeConfig, Restore, RestoreError, list_backups};
 use floe_model::{ClusterId, GroupName};
+use floe_process::failure::CommandError;
+use floe_process::real_env;
+use floe_process::stderr::say;
+use floe_server::config::node::node_config;
+use floe_server::config::{SettingArgs, load, remote};
 use jiff::Timestamp;
 use tokio::time::Instant;
 
 use super::backup_list::{age, caveat, exact_time};
 use super::log::survive::report_resets;
 use crate::arguments::OutputArgs;
-use crate::process::real_env;
-use crate::server::config::node::node_config;
-use crate::server::config::{SettingArgs, load, remote};
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// How often a verification reports its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);

@@ -10,12 +10,12 @@ use floe_client::Record;
 use floe_client::schema::Subject;
 use floe_env::Env;
 use floe_model::schema::JobError;
+use floe_process::failure::CommandError;
 use floe_registry::Encoder as PartEncoder;
+use floe_server::schemas::supervision::ParserProcess;
 
 use crate::connect::connection::Connection;
 use crate::schemas::registry::{RegistryArgs, explain};
-use crate::schemas::supervision::ParserProcess;
-use crate::ui::failure::CommandError;
 
 /// The options of `floe produce` for encoding.
 #[derive(Args, Debug)]

@@ -4,11 +4,11 @@ use std::io::{self, BufRead as _, BufReader, Read};
 
 use bytes::Bytes;
 use floe_env::Env;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use tokio::sync::mpsc;
 
 use crate::ui::escape::unescape;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// The capacity of the queue, in chunks. A chunk holds the lines from one read of stdin.
 const CHUNKS_MAX: usize = 16;

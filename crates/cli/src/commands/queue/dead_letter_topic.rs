@@ -2,10 +2,10 @@
 
 use floe_client::{Error, TopicInfo};
 use floe_model::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 const REMOTE_STORAGE: &str = "remote.storage.enable";
 const MAX_MESSAGE_BYTES: &str = "max.message.bytes";

@@ -8,16 +8,16 @@ use std::time::Duration;
 use clap::Args;
 use floe_client::{DeadLetter, DeadLetterError, Redrive, RedriveCounts, RedriveStep};
 use floe_console::documents::RecordRow;
+use floe_process::Signals;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use serde_json::json;
 
 use super::dead_letter_topic::is_compacted;
 use super::{QueueArgs, explain, or_dash};
 use crate::arguments::OutputForm;
 use crate::connect::connection::Connection;
-use crate::process::Signals;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// The pause before a full queue is asked again.
 const FULL_PAUSE: Duration = Duration::from_millis(250);

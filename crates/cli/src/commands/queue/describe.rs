@@ -3,12 +3,12 @@
 use clap::Args;
 use floe_client::ErrorKind;
 use floe_console::documents::{QueueCounts, QueueDocument, QueuePartitionRow};
+use floe_process::failure::{CommandError, ExitStatus};
 use futures::StreamExt as _;
 
 use super::{QueueArgs, explain, or_dash};
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 
 /// Arguments of `floe queue list`.

@@ -9,13 +9,13 @@ mod work;
 
 use clap::{Args, Subcommand};
 use floe_client::{Error, ErrorKind};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::nearest::nearest;
+use floe_process::stderr::say;
 use serde_json::json;
 
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
-use crate::ui::failure::{CommandError, ExitStatus};
-use crate::ui::nearest::nearest;
-use crate::ui::stderr::say;
 
 /// Subcommands of `floe queue`.
 #[derive(Debug, Subcommand)]

@@ -7,16 +7,16 @@ use std::io::{self, IsTerminal as _};
 use clap::Args;
 use floe_client::{Error, Offset, QueueDescription, QueueProgress, QueueTopic, TopicPartition};
 use floe_console::{LogPosition, find_offsets};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::real_env;
+use floe_process::stderr::say;
 use futures::StreamExt as _;
 use serde::Serialize;
 
 use super::{QueueArgs, explain, or_dash};
 use crate::arguments::{ConfirmArgs, absolute_position};
 use crate::connect::connection::Connection;
-use crate::process::real_env;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 const CONCURRENT_PURGES: usize = 16;
 

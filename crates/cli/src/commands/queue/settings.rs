@@ -6,6 +6,10 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use floe_client::{AlterQueueRequest, TopicName};
 use floe_metadata::{DEAD_LETTER_TOPIC, SHARE_SETTINGS};
+use floe_model::units::parse_duration;
+use floe_process::failure::CommandError;
+use floe_process::nearest::nearest;
+use floe_process::stderr::say;
 use serde_json::json;
 
 use super::dead_letter_topic::{self, Needs};
@@ -13,10 +17,6 @@ use super::explain;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::commands::topic::settings::checked_pairs;
 use crate::connect::connection::Connection;
-use crate::server::config::value::parse_duration;
-use crate::ui::failure::CommandError;
-use crate::ui::nearest::nearest;
-use crate::ui::stderr::say;
 
 /// Where a new queue differs from the defaults, which are Kafka's.
 pub(super) const INITIAL: [(&str, &str); 4] = [

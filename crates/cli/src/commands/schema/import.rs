@@ -15,6 +15,8 @@ use floe_client::schema::{
     Compatibility, RegistryError, RegistryErrorKind, SchemaChange, SchemaId, SchemaImport,
     SchemaQuery, SchemaReference, SchemaReply, SchemaVersion, Subject,
 };
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use floe_registry::{
     ExternalRegistry, ImportableVersion, Registry, RegistryFault, SkippedVersion, read_listing,
 };
@@ -25,10 +27,8 @@ use super::source::read_text;
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
 use crate::schemas::registry::{RegistryAccessArgs, explain};
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::progress;
-use crate::ui::stderr::say;
 
 const FILE_BYTES_MAX: usize = 256 << 20;
 /// The ids above the source's highest one that stay unused. The source may have deleted them permanently, or may use them next.

@@ -6,6 +6,8 @@ use floe_client::schema::{
     Subject,
 };
 use floe_console::documents::SubjectRow;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use floe_registry::{Registry, RegistryFault, VersionDocument};
 
 use super::ask;
@@ -13,9 +15,7 @@ use super::pages::Pages;
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
 use crate::schemas::registry::explain;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// The versions that an export requests at once, unless they are too large for one reply.
 const PAGE_VERSIONS: u32 = 4096;

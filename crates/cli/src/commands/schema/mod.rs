@@ -10,6 +10,8 @@ use floe_client::schema::{
     CheckedVersions, Compatibility, Liveness, RegistryErrorKind as Kind, RegistryMode,
     SchemaChange, SchemaQuery, SchemaReply, SchemaRequest, Subject,
 };
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use floe_registry::{Registry, RegistryFault, VersionDocument};
 use serde_json::json;
 
@@ -17,9 +19,7 @@ use self::source::SourceArgs;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
 use crate::schemas::registry::explain;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Subcommands of `floe schema`.
 #[derive(Debug, Subcommand)]

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use floe_client::schema::{Schema, SchemaReference, SchemaType, Subject};
 use floe_model::schema::SCHEMA_BYTES_MAX;
+use floe_process::failure::CommandError;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
-use crate::ui::failure::CommandError;
 
 /// Arguments of `floe schema add` and `floe schema check`.
 #[derive(Args, Debug)]

@@ -6,6 +6,9 @@ use clap::{Args, Subcommand, ValueEnum};
 use floe_broker::WITHOUT_TLS;
 use floe_client::{AccessEdit, AccessQuestion, AccessReport};
 use floe_console::documents::access_word;
+use floe_process::failure::CommandError;
+use floe_process::program::typeable;
+use floe_process::stderr::say;
 use futures::future::join_all;
 use serde::Serialize;
 use serde_json::json;
@@ -13,10 +16,7 @@ use serde_json::json;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::commands::security::user::change;
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::program::typeable;
-use crate::ui::stderr::say;
 
 /// The operation name that marks a row of `would_refuse` as a connection without TLS rather than a request.
 const CONNECT: &str = "Connect";

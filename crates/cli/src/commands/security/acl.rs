@@ -6,15 +6,15 @@ use clap::{ArgGroup, Args, Subcommand};
 use floe_access::IneffectiveAcl;
 use floe_client::{Acl, AclEdit, AclHost, NamePattern, Operation, Permission, ResourceKind};
 use floe_console::documents::{AclRow, acl_warnings};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::program::quoted;
+use floe_process::stderr::say;
 
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::commands::security::user::user_name;
 use crate::commands::topic::counted;
 use crate::connect::connection::Connection;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::program::quoted;
-use crate::ui::stderr::say;
 
 /// Subcommands of `floe acl`.
 #[derive(Debug, Subcommand)]

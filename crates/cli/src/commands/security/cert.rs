@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use floe_model::NodeId;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::program::quoted;
+use floe_process::real_env;
+use floe_process::stderr::say;
+use floe_process::whole_file::replace;
+use floe_server::config::value::split_address;
+use floe_server::config::{SettingArgs, Settings, keys, listeners, load};
 use floe_tls::{Authority, IssueError, IssuedCertificate, Validity};
 use serde_json::json;
 
 use crate::arguments::{OutputArgs, OutputForm, parse_count_of};
-use crate::process::real_env;
-use crate::server::config::value::split_address;
-use crate::server::config::{SettingArgs, Settings, keys, listeners, load};
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::program::quoted;
-use crate::ui::stderr::say;
-use crate::whole_file::replace;
 
 /// The host names under which a node is reachable from its own machine.
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];

@@ -5,15 +5,15 @@ use std::net::IpAddr;
 use clap::{Args, Subcommand};
 use floe_client::{AccessEdit, QuotaEntity, QuotaInfo, QuotaKey, QuotaName, QuotaRate};
 use floe_console::documents::QuotaRow;
+use floe_model::units::parse_bytes;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use serde_json::json;
 
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::commands::security::user::change;
 use crate::connect::connection::Connection;
-use crate::server::config::value::parse_bytes;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Subcommands of `floe quota`.
 #[derive(Debug, Subcommand)]

@@ -7,6 +7,11 @@ use floe_client::{
 };
 use floe_console::documents::UserRow;
 use floe_model::to_hex;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::nearest::nearest;
+use floe_process::program::quoted;
+use floe_process::real_env;
+use floe_process::stderr::say;
 use serde::Serialize;
 use serde_json::json;
 use std::path::PathBuf;
@@ -14,12 +19,7 @@ use std::path::PathBuf;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
 use crate::connect::target::read_new_password;
-use crate::process::real_env;
-use crate::ui::failure::{CommandError, ExitStatus};
-use crate::ui::nearest::nearest;
 use crate::ui::output::Stdout;
-use crate::ui::program::quoted;
-use crate::ui::stderr::say;
 
 /// Subcommands of `floe user`.
 #[derive(Debug, Subcommand)]

@@ -6,13 +6,13 @@ use clap::Args;
 use floe_client::{TopicDefault, TopicDefaultEdits};
 use floe_console::documents::DefaultsChange;
 use floe_metadata::TopicDefaults;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 
 use super::settings;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Arguments of `floe topic defaults`.
 #[derive(Args, Debug)]

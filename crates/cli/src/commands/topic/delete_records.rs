@@ -7,16 +7,16 @@
 use clap::Args;
 use floe_client::{Error, ErrorKind, Offset, PartitionIndex, TopicInfo};
 use floe_console::{LogPosition, find_group_offsets, find_offsets};
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::real_env;
+use floe_process::stderr::say;
 use futures::StreamExt as _;
 use serde::Serialize;
 
 use super::counted;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, absolute_position, parse_position};
 use crate::connect::connection::{Connection, topic_name};
-use crate::process::real_env;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// How many partitions are changed concurrently.
 const PARTITIONS_AT_ONCE: usize = 16;

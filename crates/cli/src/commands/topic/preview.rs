@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use floe_client::{AlterTopicRequest, ErrorKind};
 use floe_console::documents::TopicChangeEffect;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 
 use crate::arguments::OutputForm;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// The limit of each step of a preview that delays a change. That change may be needed to free a full disk.
 pub(super) const WARNING_TIMEOUT: Duration = Duration::from_secs(3);

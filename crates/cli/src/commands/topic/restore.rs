@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_client::{Error, ErrorKind, GroupName, PartitionRestore, TopicRestore};
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, topic_name};
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// The node may read hundreds of backups, and download the whole topic to check it.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);

@@ -1,10 +1,10 @@
 //! Topics and partitions as tables.
 
 use floe_console::documents::{PartitionRow, TopicDocument, TopicRow};
+use floe_process::failure::CommandError;
 use indicatif::HumanBytes;
 
 use super::settings;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 
 /// The column headings of the topic list.

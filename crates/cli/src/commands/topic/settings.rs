@@ -3,10 +3,9 @@
 use floe_console::documents::SettingRow;
 use floe_metadata::Effect;
 use floe_model::units::{setting_value, show_bytes, show_ms};
+use floe_process::failure::CommandError;
+use floe_process::nearest::nearest;
 use indicatif::HumanBytes;
-
-use crate::ui::failure::CommandError;
-use crate::ui::nearest::nearest;
 
 type KeyCheck = fn(&str) -> Result<(), CommandError>;
 

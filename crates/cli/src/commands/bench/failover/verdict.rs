@@ -6,6 +6,7 @@ use std::time::Duration;
 use floe_client::{Offset, PartitionInfo, Start, TopicInfo};
 use floe_console::LogPosition;
 use floe_model::ordering::OrderBy as _;
+use floe_process::failure::CommandError;
 use serde::Serialize;
 
 use super::workload::{PartitionStats, Workload};
@@ -13,7 +14,6 @@ use crate::arguments::OutputForm;
 use crate::commands::bench::topic::BenchTopic;
 use crate::commands::group::find_offsets;
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 
 /// The result.

@@ -6,11 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_client::{Ack, Error, Producer, Record};
 use floe_env::Clock;
+use floe_process::failure::CommandError;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-
-use crate::ui::failure::CommandError;
 
 /// The size of each record's value. The first eight bytes of the value hold the record's number.
 const VALUE_BYTES: usize = 128;

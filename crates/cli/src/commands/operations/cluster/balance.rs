@@ -2,11 +2,11 @@
 
 use clap::Args;
 use floe_client::MoveOrder;
+use floe_process::failure::CommandError;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::commands::operations::moves::{self, Reassignment};
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
 
 /// Arguments of `floe cluster balance`.
 #[derive(Args, Debug)]

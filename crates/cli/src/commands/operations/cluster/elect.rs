@@ -5,13 +5,13 @@ use std::time::Duration;
 use clap::Args;
 use floe_client::{ElectLeaders, NodeId, NodeOrder, PartitionIndex, StoreHealth};
 use floe_console::documents::PartitionRow;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 
 use super::partition_rows;
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, topic_name};
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// The timeout for asking whether the target node will keep its leaderships.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(2);

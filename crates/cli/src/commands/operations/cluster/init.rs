@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_client::{AccessFault, Error, InitOutcome};
+use floe_model::units::parse_duration;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
 use crate::connect::errors::not_connected;
-use crate::server::config::value::parse_duration;
-use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// The interval between attempts.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ fn print(output: OutputArgs, cluster_id: Option<String>) -> Result<(), CommandEr
 /// Runs `floe cluster init`.
 pub(super) async fn init(args: InitArgs) -> Result<(), CommandError> {
     let connection = Connection::lazy(&args.connect, Connection::prepare(&args.connect)?)?;
-    let clock = crate::process::real_env()?.clock;
+    let clock = floe_process::real_env()?.clock;
     let deadline = clock.now().saturating_add(args.wait);
     let mut reported = String::new();
     loop {

@@ -2,11 +2,11 @@
 
 use clap::Args;
 use floe_client::{ClusterLevel, NodeId, UpgradeCluster};
+use floe_process::failure::CommandError;
 use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 
 /// Arguments of `floe cluster upgrade`.

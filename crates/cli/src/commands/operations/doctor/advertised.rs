@@ -9,8 +9,7 @@ use std::time::Duration;
 use floe_client::NodeInfo;
 use floe_console::documents::{Diagnosis, Reason};
 use floe_env::Env;
-
-use crate::server::config::keys::{self, Key};
+use floe_server::config::keys::{self, Key};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use floe_journal::repair::open_stopped;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use serde_json::json;
 
 use super::{announce, explain};
 use crate::arguments::OutputArgs;
 use crate::file_owner::offline_env;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// Arguments of `floe log accept-restore`.
 #[derive(Args, Debug)]

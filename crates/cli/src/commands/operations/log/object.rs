@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use floe_env::{Env, OpenMode};
+use floe_process::failure::CommandError;
 use floe_record::StampedBatch;
 use floe_remote::{Footer, FormatError, batches_in};
 use serde::Serialize;
 
 use crate::arguments::OutputForm;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 
 /// An object has at most 32 MiB of records and a footer, so a much larger file is something else.

@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use floe_broker::{Repair, RepairError, RepairedGroup, SurvivalError};
 use floe_journal::OpenError;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
+use floe_server::start_error::begin_empty;
 use serde::Serialize;
 
 use super::survive::{report_hidden, report_resets};
 use super::{explain, open};
 use crate::arguments::OutputArgs;
 use crate::file_owner::offline_env;
-use crate::server::start_error::begin_empty;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Arguments of `floe log repair`.
 #[derive(Args, Debug)]

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use floe_broker::{HiddenTransaction, ResetOffset, Survival, SurvivalError, survive_with};
 use floe_env::Bucket;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
+use floe_server::config::{SettingArgs, load, remote};
 use serde::Serialize;
 
 use super::explain;
 use crate::arguments::OutputArgs;
 use crate::file_owner::offline_env;
-use crate::server::config::{SettingArgs, load, remote};
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Arguments of `floe log survive`.
 #[derive(Args, Debug)]

@@ -3,14 +3,14 @@
 use clap::Args;
 use floe_client::AccessComparison;
 use floe_console::documents::AclRow;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use serde::Serialize;
 
 use super::{Mirror, Target, counted, warn};
 use crate::arguments::{ConfirmArgs, OutputArgs, OutputForm};
 use crate::commands::security::acl::{ACL_COLUMNS, acl_cells};
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Arguments of `floe mirror acls`.
 #[derive(Args, Debug)]

@@ -3,12 +3,12 @@
 use clap::Args;
 use floe_client::{MirrorAction, MirrorOutcome, TopicName};
 use floe_model::units::parse_bytes;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use serde_json::json;
 
 use super::{Mirror, Target, counted, patterns_or_all, say_connected, warn};
 use crate::arguments::{ConfirmArgs, OutputArgs};
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// `floe mirror check` lists the others.
 const WARNINGS_MAX: usize = 10;

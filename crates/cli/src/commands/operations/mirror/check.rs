@@ -6,15 +6,15 @@ use clap::Args;
 use floe_client::{
     AccessComparison, MissingQuota, QuotaEntity, QuotaName, SourceProblem, SourceReport, UserName,
 };
+use floe_process::failure::CommandError;
+use floe_process::program::quoted;
+use floe_process::stderr::say;
 use indicatif::{HumanBytes, HumanDuration};
 use serde_json::json;
 
 use super::{Mirror, Target, counted, patterns_or_all, say_connected};
 use crate::arguments::{OutputArgs, OutputForm};
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::program::quoted;
-use crate::ui::stderr::say;
 
 /// The node reads groups and records for up to half of this time.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_client::{GroupName, MirrorAction, MirrorOutcome, MirrorPhase, MirrorTopic, TopicName};
+use floe_console::documents::MirrorDocument;
+use floe_model::units::parse_duration;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use serde_json::json;
 
 use super::{Mirror, POLL, Selection, Target, counted, warn};
 use crate::arguments::OutputArgs;
-use crate::server::config::value::parse_duration;
-use crate::ui::failure::{CommandError, ExitStatus};
-use crate::ui::stderr::say;
 
 /// How long the leaders may take to end their mirrors.
 pub(super) const END_LIMIT: Duration = Duration::from_secs(30);
@@ -113,7 +114,10 @@ pub(super) async fn settled(
 }
 
 /// Fails with `outcome` if the mirror's patterns select a topic that it cannot copy. Returns the lesser problems.
-async fn require_all_topics(mirror: &Mirror, outcome: &str) -> Result<Vec<String>, CommandError> {
+pub(super) async fn require_all_topics(
+    mirror: &Mirror,
+    outcome: &str,
+) -> Result<Vec<String>, CommandError> {
     let mut problems = mirror.refresh().await?;
     let blockers = problems.extract_if(.., |it| it.is_blocking);
     let blockers = Vec::from_iter(blockers.map(|it| it.text));
@@ -144,7 +148,9 @@ fn warn_of_open_transactions(topics: &[MirrorTopic]) {
 
 pub(super) async fn promote(args: PromoteArgs) -> Result<(), CommandError> {
     let mirror = Mirror::open(&args.target).await?;
-    let mut warnings = mirror.status().await?.problems;
+    let status = mirror.status().await?;
+    let document = MirrorDocument::complete(&mirror.connection.working_admin(), status).await;
+    let mut warnings = [document.problems, document.not_copied].concat();
     if args.selection.all {
         let outcome = "no promotion has begun, because not all selected topics are mirrored";
         warnings.extend(require_all_topics(&mirror, outcome).await?);
@@ -185,6 +191,18 @@ pub(super) async fn promote(args: PromoteArgs) -> Result<(), CommandError> {
         "promoted {}; floe doctor reports later writes to the source until the mirror is deleted",
         counted(status.len(), "topic")
     ));
+
+    // The last copy of the schemas can find conflicts that the source did not have before.
+    let problems = match mirror.status().await {
+        Ok(status) => status.problems,
+        Err(_) => vec!["the status could not be read after the promotion".to_owned()],
+    };
+    for problem in problems {
+        if !warnings.contains(&problem) {
+            warn(&problem);
+            warnings.push(problem);
+        }
+    }
 
     if args.selection.all {
         require_all_topics(&mirror, "the source has created topics meanwhile").await?;

@@ -2,11 +2,11 @@
 //!
 //! Invariant: a loss is only ever given as a lower bound, because the source may have more than it last reported.
 
-use std::time::Duration;
-
 use clap::Args;
 use floe_client::{MirrorAction, MirrorTopic, TopicName};
 use floe_console::documents::{MirrorDocument, MirrorPartitionRow, MirrorTopicRow};
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use serde::Serialize;
 use serde_json::json;
 
@@ -14,12 +14,7 @@ use super::cutover::{END_LIMIT, settled};
 use super::status::seconds;
 use super::{Mirror, Selection, Target, counted, warn};
 use crate::arguments::{ConfirmArgs, OutputArgs, OutputForm};
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
-
-/// How long a dry run waits for a source that is probably lost.
-const REFRESH_LIMIT: Duration = Duration::from_secs(2);
 
 /// Arguments of `floe mirror failover`.
 #[derive(Args, Debug)]
@@ -74,9 +69,6 @@ impl<'a> Loss<'a> {
 
 pub(super) async fn run(args: FailoverArgs) -> Result<(), CommandError> {
     let mirror = Mirror::open(&args.target).await?;
-    if !args.accept_loss {
-        drop(tokio::time::timeout(REFRESH_LIMIT, mirror.refresh()).await);
-    }
 
     // A partition that has been failed over no longer says why it had stopped.
     let topics = mirror.select_following(&args.selection).await?;
@@ -106,8 +98,10 @@ fn risk(topic: &MirrorTopic) -> Option<String> {
     let mut partitions = topic.partitions.iter().flatten();
     let cause = if partitions.clone().any(|it| it.is_stopped) {
         "has stopped following the source"
-    } else if partitions.any(|it| it.skipped.is_some()) {
+    } else if partitions.clone().any(|it| it.skipped.is_some()) {
         "lacks records that the source deleted before they were copied"
+    } else if partitions.any(|it| it.needs_verification) {
+        "may differ from the source"
     } else {
         return None;
     };
@@ -139,6 +133,10 @@ async fn report_loss(
     }
 
     problems.extend(document.problems);
+    if document.missing_acls.is_none() {
+        let text = "the ACLs could not be compared, so any that the source has revoked may still be in force:  floe acl list";
+        problems.push(text.to_owned());
+    }
     if let Some(count @ 1..) = document.missing_acls {
         problems.push(format!(
             "this cluster lacks {} of the source",

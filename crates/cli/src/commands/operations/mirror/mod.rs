@@ -17,11 +17,11 @@ use floe_client::{
 };
 use floe_console::documents::MirrorTopicRow;
 use floe_model::excluded_by;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
-use crate::ui::failure::{CommandError, ExitStatus};
-use crate::ui::stderr::say;
 
 /// The pause between two looks at a mirror's status.
 const POLL: Duration = Duration::from_millis(100);

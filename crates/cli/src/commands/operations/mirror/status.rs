@@ -3,13 +3,13 @@
 use clap::Args;
 use floe_client::MirrorName;
 use floe_console::documents::MirrorDocument;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 
 use super::{counted, unknown};
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 /// Arguments of `floe mirror status`.
 #[derive(Args, Debug)]

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use floe_client::{MirrorAction, MirrorTopic, MirrorVerification, TopicName};
+use floe_process::failure::CommandError;
 use serde::Serialize;
 
+use super::cutover::require_all_topics;
 use super::{Mirror, POLL, Selection, Target, counted, warn};
 use crate::arguments::OutputArgs;
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 
 /// How often in a row a partition's leader may fail to respond.
@@ -45,7 +46,7 @@ async fn verify(
     mirror: &Mirror,
     topics: Vec<TopicName>,
 ) -> Result<(Results, Vec<MirrorTopic>, i64), CommandError> {
-    let id = crate::process::real_env()?.rng.next_u64();
+    let id = floe_process::real_env()?.rng.next_u64();
     let (mut results, mut silent_polls) = (BTreeMap::new(), 0);
     loop {
         mirror
@@ -86,11 +87,13 @@ async fn verify(
 
 pub(super) async fn run(args: VerifyArgs) -> Result<(), CommandError> {
     let mirror = Mirror::open(&args.target).await?;
+    // The mirrored topics are verified even if others are missing.
+    let mut completeness = Ok(Vec::new());
     if args.selection.all {
-        // The verification reports an unreachable source.
-        for problem in mirror.refresh().await.unwrap_or_default() {
-            warn(&problem.text);
-        }
+        completeness = require_all_topics(&mirror, "not all selected topics are mirrored").await;
+    }
+    for warning in completeness.iter().flatten() {
+        warn(warning);
     }
 
     let (results, status, at_ms) = verify(&mirror, mirror.select(&args.selection).await?).await?;
@@ -130,7 +133,7 @@ pub(super) async fn run(args: VerifyArgs) -> Result<(), CommandError> {
         Row::cells,
     )?;
     match rows.iter().filter(|it| it.result != "equal").count() {
-        0 => Ok(()),
+        0 => completeness.map(drop),
         count => Err(CommandError::failed(format!(
             "the verification has failed for {}",
             counted(count, "topic")

@@ -8,15 +8,15 @@ use std::time::Duration;
 use clap::Args;
 use floe_client::{Admin, Error, ErrorKind, NodeId, StopVerdict};
 use floe_env::{Env, Net as _, ResolvingNet};
+use floe_model::units::parse_duration;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use serde_json::json;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::Connection;
 use crate::connect::errors::not_connected;
-use crate::server::config::value::parse_duration;
-use crate::ui::failure::{CommandError, ExitStatus};
-use crate::ui::stderr::say;
 
 /// The interval between two requests for the turn to stop.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ pub(crate) struct ReadyArgs {
 /// Runs `floe node prestop`.
 pub(super) async fn prestop(args: PrestopArgs) -> Result<(), CommandError> {
     let connection = connect_to_one(&args.connect)?;
-    let env = crate::process::real_env()?;
+    let env = floe_process::real_env()?;
     let turn = wait_for_turn(&env, &connection, args.wait);
 
     match args.while_resolves.filter(|name| !name.is_empty()) {

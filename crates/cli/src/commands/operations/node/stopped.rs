@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_env::Env;
+use floe_model::units::parse_duration;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
 use serde_json::json;
 
 use crate::arguments::OutputArgs;
-use crate::server::config::value::parse_duration;
-use crate::ui::failure::{CommandError, ExitStatus};
-use crate::ui::stderr::say;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Nothing answers at the address of a deleted pod. This time allows for one lost packet.
@@ -34,7 +34,7 @@ pub(crate) struct StoppedArgs {
 
 /// Runs `floe node stopped`.
 pub(super) async fn run(args: StoppedArgs) -> Result<(), CommandError> {
-    let env = crate::process::real_env()?;
+    let env = floe_process::real_env()?;
     let deadline = env.clock.now().saturating_add(args.wait);
 
     let nodes = args

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use floe_broker::{BackupId, Restore, RestoredPartition};
 use floe_client::{BackupState, BackupSummary};
 use floe_env::Bucket;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use serde::Serialize;
 
 use crate::arguments::OutputForm;
 use crate::commands::operations::backup_list::{age, exact_time, or_unknown, show_backups};
-use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
-use crate::ui::stderr::say;
 
 #[derive(Serialize)]
 struct ClusterRow {

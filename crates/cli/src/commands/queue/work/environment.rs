@@ -36,6 +36,7 @@ pub(super) fn variables(message: &Message, delivery: u16) -> BTreeMap<String, St
     variables
 }
 
+/// Adds a variable for each header that is text, and one with all headers as JSON, as far as they fit.
 fn add_headers(record: &RecordRow<'_>, variables: &mut BTreeMap<String, String>) {
     let mut listed = Vec::new();
     let mut room_bytes = HEADERS_BYTES_MAX;
@@ -44,7 +45,7 @@ fn add_headers(record: &RecordRow<'_>, variables: &mut BTreeMap<String, String>)
         // The last header of a name counts, even if it cannot become a variable.
         let name = header
             .key
-            .replace(|it: char| !it.is_ascii_alphanumeric(), "_");
+            .replace(|character: char| !character.is_ascii_alphanumeric(), "_");
         let name = format!("HEADER_{}", name.to_ascii_uppercase());
         variables.remove(&name);
 
@@ -55,7 +56,9 @@ fn add_headers(record: &RecordRow<'_>, variables: &mut BTreeMap<String, String>)
         room_bytes = left_bytes;
         listed.push(json);
 
-        if let Some(text) = header.value.filter(|it| !it.contains('\0')) {
+        if let Some(text) = header.value
+            && !text.contains('\0')
+        {
             variables.insert(name, text.to_owned());
         }
     }

@@ -11,12 +11,11 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
 use floe_env::{process_tree, running_program};
+use floe_process::Signals;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-
-use crate::process::Signals;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// Runs `floe queue guard`.
 pub(crate) async fn run() -> Result<(), CommandError> {
@@ -34,7 +33,10 @@ pub(crate) async fn run() -> Result<(), CommandError> {
         };
     }
 
-    commands.into_iter().for_each(kill_command);
+    // The input has ended, so the worker is gone.
+    for id in commands {
+        kill_command(id);
+    }
     Ok(())
 }
 
@@ -111,7 +113,12 @@ impl SharedGuard {
 
     pub(super) fn watch(&mut self, id: u32) {
         self.commands.insert(id);
-        if self.guard.as_mut().is_none_or(|it| it.watch(id).is_err()) {
+
+        let is_watched = self
+            .guard
+            .as_mut()
+            .is_some_and(|guard| guard.watch(id).is_ok());
+        if !is_watched {
             self.replace();
         }
     }
@@ -124,9 +131,12 @@ impl SharedGuard {
         }
     }
 
+    /// Starts a new guard for all running commands. If that fails, it warns once and continues without one.
     fn replace(&mut self) {
         let started = Guard::start(Stdio::null()).and_then(|mut guard| {
-            self.commands.iter().try_for_each(|&id| guard.watch(id))?;
+            for &id in &self.commands {
+                guard.watch(id)?;
+            }
             Ok(guard)
         });
 

@@ -8,16 +8,18 @@ use std::collections::BTreeMap;
 
 use floe_client::{AccessFault, Admin, Error, ErrorKind, QueueDescription};
 use floe_metadata::DEAD_LETTER_TOPIC;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 
 use crate::commands::queue::dead_letter_topic::{self, Needs};
 use crate::commands::queue::settings::{INITIAL, announce_creation, with};
 use crate::commands::queue::{explain, similar_queue};
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
+/// Whether the queue has only been created, and has no settings, topics or members yet.
 fn is_blank(queue: &QueueDescription) -> bool {
-    let has_defaults = !queue.settings.is_empty() && queue.settings.iter().all(|it| it.is_default);
+    let has_defaults =
+        !queue.settings.is_empty() && queue.settings.iter().all(|setting| setting.is_default);
     has_defaults && queue.topics.is_empty() && queue.members == 0
 }
 
@@ -62,10 +64,13 @@ pub(super) async fn create(
 
 async fn stored_settings(admin: &Admin, queue: &str) -> Result<BTreeMap<String, String>, Error> {
     let settings = admin.describe_queue(queue).await?.settings.into_iter();
-    let stored = settings.filter(|it| !it.is_default);
-    Ok(stored.map(|it| (it.name, it.value)).collect())
+    let stored = settings.filter(|setting| !setting.is_default);
+    Ok(stored
+        .map(|setting| (setting.name, setting.value))
+        .collect())
 }
 
+/// Gives a new queue its topics, the initial settings that it lacks, and a dead-letter topic if possible.
 async fn configure(
     connection: &Connection,
     queue: &str,

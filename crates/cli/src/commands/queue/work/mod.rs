@@ -15,6 +15,10 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_client::{ErrorCode, Job, QueueConsumer};
+use floe_model::units::parse_duration;
+use floe_process::Signals;
+use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
@@ -24,10 +28,6 @@ use super::{explain, similar_queue};
 use crate::arguments::ConnectArgs;
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::Connection;
-use crate::process::Signals;
-use crate::server::config::value::parse_duration;
-use crate::ui::failure::CommandError;
-use crate::ui::stderr::say;
 
 /// `EX_DATAERR` of sysexits.h.
 const REJECT_CODE: i32 = 65;
@@ -62,12 +62,13 @@ pub(super) async fn run(args: WorkArgs) -> Result<(), CommandError> {
     }
 
     let connection = Connection::open(&args.connect).await?;
-    let named = if args.topics.is_empty() {
-        &["TOPIC".to_owned()][..]
+    let placeholder = ["TOPIC".to_owned()];
+    let topics = if args.topics.is_empty() {
+        &placeholder[..]
     } else {
         &args.topics
     };
-    let connection = connection.needing(NeededAcls::to_consume(named, Some(&args.queue)));
+    let connection = connection.needing(NeededAcls::to_consume(topics, Some(&args.queue)));
 
     let mut jobs = Box::pin(join(&connection, &args)).await?;
     let outcome = work(&mut jobs, &connection, &args).await;
@@ -103,6 +104,8 @@ async fn join(connection: &Connection, args: &WorkArgs) -> Result<QueueConsumer,
     Err(shown)
 }
 
+/// Starts a command for each job. After `--count` jobs, an error or a signal, it waits for the running commands.
+/// A second signal kills them.
 async fn work(
     jobs: &mut QueueConsumer,
     connection: &Connection,
@@ -127,12 +130,14 @@ async fn work(
         is_asking |= wants_job;
         let next = tokio::select! {
             biased;
-            () = signals.next() => if std::mem::replace(&mut is_signalled, true) {
-                let what = "the running commands were killed, and their records will be retried";
-                return Err(CommandError::failed(what));
-            } else {
+            () = signals.next() => {
+                if is_signalled {
+                    let what = "the running commands were killed, and their records will be retried";
+                    return Err(CommandError::failed(what));
+                }
+                is_signalled = true;
                 continue;
-            },
+            }
             Some(()) = running.next() => continue,
             next = jobs.try_next(), if is_asking => next,
         };
@@ -158,6 +163,7 @@ async fn work(
     }
 }
 
+/// Waits for a job's command, and acknowledges the record according to its exit status.
 async fn supervise(job: Job, mut command: Running<'_>, time_limit: Duration) {
     let record = job.message();
     let name = format!(
@@ -174,13 +180,15 @@ async fn supervise(job: Job, mut command: Running<'_>, time_limit: Duration) {
         () = tokio::time::sleep(time_limit) => Some(Err("the time limit was exceeded".to_owned())),
         () = job.lost() => None,
     };
+    // This kills the command and its children, unless it has succeeded.
     drop(command);
 
     let Some(status) = status else {
         say(format_args!(
             "{name}: killed, because its lock was lost and another consumer may have the record"
         ));
-        return drop(job.give_back().await);
+        drop(job.give_back().await);
+        return;
     };
 
     let finished = match status {
@@ -191,11 +199,15 @@ async fn supervise(job: Job, mut command: Running<'_>, time_limit: Duration) {
                 .await
         }
         failed => {
-            let why = failed.map_or_else(|why| why, |status| status.to_string());
+            let why = match failed {
+                Ok(status) => status.to_string(),
+                Err(why) => why,
+            };
             say(format_args!("{name}: failed ({why})"));
             job.retry().await
         }
     };
+
     if let Err(error) = finished {
         say(format_args!(
             "{name}: the outcome may not have been stored: {error}"

@@ -86,8 +86,9 @@ impl<'a> Running<'a> {
         let child = command.stdin(receiver.into_blocking_fd()?).spawn()?;
         let id = child.id().ok_or(io::ErrorKind::NotFound)?;
 
-        let own_guard = input.as_mut().and_then(|it| it.guard.as_mut());
-        if own_guard.is_none_or(|it| it.watch(id).is_err()) {
+        let own_guard = input.as_mut().and_then(|input| input.guard.as_mut());
+        let is_watched = own_guard.is_some_and(|guard| guard.watch(id).is_ok());
+        if !is_watched {
             shared_guard.borrow_mut().watch(id);
         }
 
@@ -121,7 +122,8 @@ impl<'a> Running<'a> {
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        if self.child.id().is_some() {
+        let is_running = self.child.id().is_some();
+        if is_running {
             kill_command(self.id);
         } else if !self.has_succeeded {
             kill_group(self.id);
