@@ -58,7 +58,7 @@ pub struct NodeCondition {
     pub unreachable_for: Duration,
     /// The size of the node's disk, or 0 if it is unknown.
     pub disk_size_bytes: u64,
-    /// What is free there.
+    /// The free space on that disk.
     pub disk_free_bytes: u64,
 }
 
@@ -69,11 +69,11 @@ pub struct Move {
     pub raft_group: RaftGroupId,
     /// The current nodes, with the preferred leader first.
     pub from: Vec<NodeId>,
-    /// Where they are to be.
+    /// The target nodes, with the preferred leader first.
     pub to: Vec<NodeId>,
     /// The number of bytes that the new replicas must receive.
     pub bytes: u64,
-    /// Why.
+    /// The reason for the reassignment.
     pub cause: Cause,
 }
 
@@ -90,7 +90,7 @@ pub enum Cause {
     NodeLeaves,
     /// A disk is nearly full.
     DiskFull,
-    /// Other racks have none.
+    /// The group's replicas could span more racks.
     Racks,
     /// Other disks are emptier.
     Disks,
@@ -158,11 +158,12 @@ pub enum Obstacle {
 }
 
 fn list(nodes: &[NodeId]) -> String {
-    let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    match nodes.is_empty() {
-        true => "none".to_owned(),
-        false => format!("node {}", nodes.join(", ")),
+    if nodes.is_empty() {
+        return "none".to_owned();
     }
+
+    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    format!("node {}", ids.join(", "))
 }
 
 /// The reassignments to start now. Fewer are returned if the nodes are already busy with reassignments in progress.
@@ -175,22 +176,25 @@ pub fn next(state: &State, facts: &Facts, sizes: &Sizes) -> Vec<Move> {
 /// change.
 #[must_use]
 pub fn forecast(state: &State, facts: &Facts, sizes: &Sizes) -> Forecast {
-    let mut paced = ClusterView::of(state, facts, sizes);
-    let mut at_once = paced.clone();
-    at_once.is_paced = false;
-    let forecast = carry_out(&mut at_once);
+    let mut limited = ClusterView::of(state, facts, sizes);
+    let mut unlimited = limited.clone();
+    unlimited.is_paced = false;
+    let forecast = simulate(&mut unlimited);
+
     // The forecast above ignores the limit on concurrent reassignments. Simulating thousands of reassignments with that
     // limit takes seconds, so do it only if disks may fill up, in which case their order matters.
-    let mut nodes = at_once.nodes.values();
-    match at_once.is_balancing || nodes.all(|node| node.filled() <= cluster_view::OPTIONAL_MOVE_MAX)
-    {
-        true => forecast,
-        false => carry_out(&mut paced),
+    let may_fill_up = unlimited
+        .nodes
+        .values()
+        .any(|node| node.filled() > cluster_view::OPTIONAL_MOVE_MAX);
+    if may_fill_up && !unlimited.is_balancing {
+        return simulate(&mut limited);
     }
+    forecast
 }
 
 /// Simulates planning and completing reassignments until none are left.
-fn carry_out(view: &mut ClusterView) -> Forecast {
+fn simulate(view: &mut ClusterView) -> Forecast {
     let mut moves = view.under_way();
     loop {
         view.settle();
@@ -207,23 +211,30 @@ fn carry_out(view: &mut ClusterView) -> Forecast {
 #[must_use]
 pub fn has_cause(state: &State, facts: &Facts) -> bool {
     let operations = state.operations();
-    let is_cause = |node: &NodeCondition| {
+    let is_draining = operations
+        .desired_states
+        .values()
+        .any(|&desired| desired != DesiredNodeState::Stay);
+
+    let is_failed_or_full = |node: &NodeCondition| {
         let used = node.disk_size_bytes.saturating_sub(node.disk_free_bytes);
         node.unreachable_for >= facts.succeeded_after.min(facts.gone_after)
             || cluster_view::parts(used, node.disk_size_bytes) > cluster_view::NEARLY_FULL
     };
-    let may_grow = state.nodes().count() >= constraints::COORDINATOR_REPLICAS;
-    let mut coordinators = state
-        .offsets_partitions()
-        .map(|one| &one.replica_set.replicas);
+
     operations.is_balancing
-        || operations
-            .desired_states
-            .values()
-            .any(|&desired| desired != DesiredNodeState::Stay)
-        || facts.nodes.values().any(is_cause)
-        || may_grow
-            && coordinators.any(|replicas| replicas.len() < constraints::COORDINATOR_REPLICAS)
+        || is_draining
+        || facts.nodes.values().any(is_failed_or_full)
+        || can_grow_offsets_partition(state)
+}
+
+/// Whether an offsets partition has too few replicas, although the cluster has enough nodes.
+fn can_grow_offsets_partition(state: &State) -> bool {
+    let wanted = constraints::COORDINATOR_REPLICAS;
+    state.nodes().count() >= wanted
+        && state
+            .offsets_partitions()
+            .any(|partition| partition.replica_set.replicas.len() < wanted)
 }
 
 /// Whether any reassignment is in progress whose nodes are all reachable.
@@ -231,5 +242,9 @@ pub fn has_cause(state: &State, facts: &Facts) -> bool {
 pub fn is_moving(state: &State, facts: &Facts) -> bool {
     let is_reachable = |node: &NodeId| facts.nodes.get(node).is_some_and(|node| node.is_reachable);
     let mut moving = state.replica_sets().filter(|set| set.moving.is_some());
-    moving.any(|set| set.replicas.iter().all(|one| is_reachable(&one.node_id)))
+    moving.any(|set| {
+        set.replicas
+            .iter()
+            .all(|replica| is_reachable(&replica.node_id))
+    })
 }

@@ -16,7 +16,7 @@ use floe_rpc::{Levels, PeerIdentity};
 use futures::future::BoxFuture;
 
 use self::peer_requests::PeerRequestHandler;
-use self::ports::{address_of, bind_named_listeners, reachable};
+use self::ports::{Ports, address_of};
 use crate::broker::Broker;
 use crate::config::listeners::ListenerId;
 use crate::config::{NodeConfig, Seed};
@@ -26,7 +26,7 @@ use crate::features::Features;
 use crate::features::lifecycle::{bootstrap, cluster_check};
 use crate::metadata;
 use crate::metadata::MetadataPublisher;
-use crate::native::accept::{BoundPort, bind_client_port};
+use crate::native::accept::BoundPort;
 use crate::native::listener;
 
 /// The minimum time that Raft groups get to close, however short the shutdown deadline is.
@@ -60,53 +60,41 @@ pub fn start_node(
     env: Env,
 ) -> BoxFuture<'static, Result<Node, StartError>> {
     Box::pin(async move {
-        check(&config)?;
+        check_node_ids(&config)?;
         log_platform();
-        let (client, peer) = (&config.client_advertised, &config.peer_advertised);
-        let budget = config.socket_budget.as_ref();
-        let client_listener = bind_client_port(&env, &config.client_listen, budget).await;
-        let client_listener = reachable(client_listener, &config.client_listen, client.as_ref())?;
-        let peer_listener = env.net.listen(&config.peer_listen).await;
-        let peer_listener = reachable(peer_listener, &config.peer_listen, peer.as_ref())?;
-        let (client_addr, peer_addr) = (client_listener.local_addr(), peer_listener.local_addr());
-        let mut client_ports = vec![(ListenerId::Default, client_listener)];
-        client_ports.extend(bind_named_listeners(&mut config, &env).await?);
-        let client_addrs: Vec<_> = client_ports
-            .iter()
-            .map(|port| port.1.local_addr())
-            .collect();
+
+        let ports = Ports::bind(&mut config, &env).await?;
+        let client_addrs = ports.client_addrs();
+        let peer_addr = ports.peer.local_addr();
         cluster_check::check(&config, &env).await?;
-        let dir = config.data_dir.clone();
-        let settings = JournalConfig {
-            dir: dir.clone(),
-            heals: true,
-            ..config.journal.clone()
-        };
+
         // After a crash, this can take long on a slow disk, and no listener answers meanwhile.
-        tracing::info!(dir = %dir.display(), "opening the data directory");
-        let begun = env.clock.now();
-        let journal = Journal::open(settings, config.node_id, &env)
-            .await
-            .map_err(|source| StartError::Store { dir, source })?;
-        let recovered_in = env.clock.now().saturating_sub(begun);
+        tracing::info!(dir = %config.data_dir.display(), "opening the data directory");
+        let recovery_start = env.clock.now();
+        let journal = open_journal(&config, &env).await?;
+        let recovered_in = env.clock.now().saturating_sub(recovery_start);
+
         let stored = journal.identity();
-        let registration = registration(&config, &stored, client_addr, peer_addr);
+        let registration = registration(&config, &stored, client_addrs[0], peer_addr);
         let peer_advertised = registration.peer_addr.clone();
         let identity = identity(&config, &stored, journal.level(), peer_advertised);
+
+        // Raft needs the handler before the features exist, so the handler is connected to them below.
         let handler = PeerRequestHandler::default();
         let clock = Arc::new(ClusterClock::new(env.clock.clone()));
-        let stamping = Env {
+        let env_with_cluster_clock = Env {
             clock: clock.clone(),
             ..env.clone()
         };
         let raft = RaftNode::start(
             raft_config(&config, &journal),
-            stamping,
+            env_with_cluster_clock,
             journal.clone(),
             identity.clone(),
-            peer_listener,
+            ports.peer,
             Arc::new(handler.clone()),
         )?;
+
         let (publisher, view) = metadata::publisher();
         let core = Core::new(
             config,
@@ -121,9 +109,11 @@ pub fn start_node(
         );
         let core = Arc::new(core);
         core.raft.set_peers(core.seed_peers());
+
         let features = Arc::new(Features::new(Arc::clone(&core)));
         handler.open(&features);
-        start_tasks(&features, client_ports, publisher);
+        start_tasks(&features, ports.clients, publisher);
+
         Ok(Node {
             features,
             client_addrs,
@@ -132,14 +122,32 @@ pub fn start_node(
     })
 }
 
+async fn open_journal(config: &NodeConfig, env: &Env) -> Result<Journal, StartError> {
+    let dir = config.data_dir.clone();
+    let settings = JournalConfig {
+        dir: dir.clone(),
+        heals: true,
+        ..config.journal.clone()
+    };
+
+    Journal::open(settings, config.node_id, env)
+        .await
+        .map_err(|source| StartError::Store { dir, source })
+}
+
 fn start_tasks(features: &Arc<Features>, ports: Vec<BoundPort>, publisher: MetadataPublisher) {
     let core = &features.core;
     core.spawn(listener::run(Arc::clone(features), ports));
     core.spawn_until_stop(watch_store(Arc::clone(core)));
-    let one = Arc::clone(core);
-    core.spawn_until_stop(async move { one.confirmer.run(&one.controller).await });
-    let one = Arc::clone(core);
-    core.spawn_until_stop(async move { one.clock.follow(&one.cluster.peer_facts).await });
+    core.spawn_until_stop({
+        let core = Arc::clone(core);
+        async move { core.confirmer.run(&core.controller).await }
+    });
+    core.spawn_until_stop({
+        let core = Arc::clone(core);
+        async move { core.clock.follow(&core.cluster.peer_facts).await }
+    });
+
     features.start();
     core.spawn_until_stop(bootstrap::run(Arc::clone(&features.lifecycle), publisher));
 }
@@ -176,6 +184,7 @@ impl Node {
             .wait_for(Option::is_some)
             .await
             .map(|failure| failure.clone());
+
         match failed {
             Ok(Some(failure)) => failure,
             // The channel cannot close, because `self` keeps alive the `Core` that owns the sender.
@@ -191,61 +200,82 @@ impl Node {
     pub fn shutdown(self, deadline: Duration) -> BoxFuture<'static, Result<(), ShutdownError>> {
         Box::pin(async move {
             let core = &self.features.core;
-            // A new cluster of one node would stay at a low feature level for a day if it stopped while raising it.
-            let is_alone = core.metadata.state().nodes().count() == 1;
-            if is_alone && core.has_just_founded() && !core.config.is_upgrade_manual {
-                let newest = core.config.level_newest;
-                let raised = core.metadata.wait_for(|view| view.state.level() >= newest);
-                drop(tokio::time::timeout((deadline / 3).min(LEVEL_WAIT_MAX), raised).await);
-            }
+            wait_for_initial_level(core, deadline / 3).await;
+
             // 1. Refuse new requests, and report the node as not ready.
             core.draining.cancel();
+
             // 2. Transfer leadership, so that clients can continue on other nodes. Pending proposals complete
             // meanwhile.
-            let groups: Vec<_> = core.partitions.all().iter().map(|it| it.group()).collect();
+            let groups: Vec<_> = core
+                .partitions
+                .all()
+                .iter()
+                .map(|partition| partition.group())
+                .collect();
             drop(tokio::time::timeout(deadline / 6, core.hooks.before_transfer(&groups)).await);
             core.raft.transfer_all(deadline / 3).await;
+
             // 3. Stop connections and background tasks. All of them watch the `stop` token.
             core.stop.cancel();
             core.tasks.close();
-            let drained = tokio::time::timeout(deadline / 3, core.tasks.wait()).await;
+            let mut tasks_ended = tokio::time::timeout(deadline / 3, core.tasks.wait()).await;
+
             // 4. Close the Raft groups and then the storage. A group that is waiting for space on a full disk ends
             // only when the storage closes.
             core.partitions.clear();
             self.features.close();
             core.offsets_partitions.clear();
-            let patience = (deadline / 3).max(CLOSE_LIMIT_MIN);
+
+            let close_timeout = (deadline / 3).max(CLOSE_LIMIT_MIN);
             let raft = core.raft.clone();
             let mut closing = raft.shutdown();
-            let closed = tokio::time::timeout(patience, &mut closing).await;
+            let raft_closed = tokio::time::timeout(close_timeout, &mut closing).await;
             close_storage(core, deadline / 3).await?;
-            if closed.is_err() {
-                drop(tokio::time::timeout(patience, closing).await);
+            if raft_closed.is_err() {
+                drop(tokio::time::timeout(close_timeout, closing).await);
             }
+
             // Tasks that were waiting for a proposal can finish now that its Raft group is closed.
-            let drained = match drained {
-                Ok(()) => Ok(()),
-                Err(_) => tokio::time::timeout(CLOSE_LIMIT_MIN, core.tasks.wait()).await,
-            };
-            let deadline_ms = u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
-            let stopped = drained.and(closed);
-            stopped.map_err(|_| ShutdownError::Deadline { deadline_ms })
+            if tasks_ended.is_err() {
+                tasks_ended = tokio::time::timeout(CLOSE_LIMIT_MIN, core.tasks.wait()).await;
+            }
+
+            if tasks_ended.is_err() || raft_closed.is_err() {
+                let deadline_ms = u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
+                return Err(ShutdownError::Deadline { deadline_ms });
+            }
+            Ok(())
         })
     }
 }
 
-/// Closes the storage. After `patience`, this continues only while the disk completes its operations.
-async fn close_storage(core: &Core, patience: Duration) -> Result<(), ShutdownError> {
+/// Lets a new cluster of one node reach the newest feature level. If the node stopped while raising the level, the
+/// cluster would stay at a low one for a day.
+async fn wait_for_initial_level(core: &Core, timeout: Duration) {
+    let is_alone = core.metadata.state().nodes().count() == 1;
+    if !is_alone || !core.has_just_founded() || core.config.is_upgrade_manual {
+        return;
+    }
+
+    let newest = core.config.level_newest;
+    let raised = core.metadata.wait_for(|view| view.state.level() >= newest);
+    drop(tokio::time::timeout(timeout.min(LEVEL_WAIT_MAX), raised).await);
+}
+
+/// Closes the storage. After `timeout`, this continues only while the disk completes its operations.
+async fn close_storage(core: &Core, timeout: Duration) -> Result<(), ShutdownError> {
     let mut closing = std::pin::pin!(core.journal.clone().shutdown());
-    let mut wait = patience.max(CLOSE_LIMIT_MIN);
+    let mut wait = timeout.max(CLOSE_LIMIT_MIN);
+
     loop {
         if let Ok(closed) = tokio::time::timeout(wait, &mut closing).await {
             return Ok(closed?);
         }
+
         let work = core.journal.disk_work();
-        if work.journal.running_for.max(work.background.running_for)
-            >= core.config.raft.disk_hangs_after
-        {
+        let longest_operation = work.journal.running_for.max(work.background.running_for);
+        if floe_raft::disk::is_hanging(longest_operation, core.config.raft.disk_hangs_after) {
             return Err(ShutdownError::DiskHangs);
         }
         wait = CLOSE_LIMIT_MIN;
@@ -262,19 +292,22 @@ async fn watch_store(core: Arc<Core>) {
         Ok(StoreStatus::Poisoned { cause }) => cause.clone(),
         Ok(StoreStatus::Healthy | StoreStatus::Full { .. }) | Err(_) => return,
     };
+
     drop(poisoned);
     core.fail(NodeFailure::StorePoisoned { cause });
 }
 
-fn check(config: &NodeConfig) -> Result<(), StartError> {
+/// Checks that the node id fits Kafka's broker ids, and that no two seeds share an id or an address.
+fn check_node_ids(config: &NodeConfig) -> Result<(), StartError> {
     let node_id = config.node_id;
     if !(1..=i32::MAX.unsigned_abs()).contains(&node_id.0) {
         return Err(StartError::InvalidNodeId { node_id });
     }
-    for (place, seed) in config.seeds.iter().enumerate() {
-        let same =
+
+    for (index, seed) in config.seeds.iter().enumerate() {
+        let is_duplicate =
             |other: &Seed| other.node_id == seed.node_id || other.peer_addr == seed.peer_addr;
-        if config.seeds[..place].iter().any(same) {
+        if config.seeds[..index].iter().any(is_duplicate) {
             return Err(StartError::DuplicateSeed {
                 node_id: seed.node_id,
             });
@@ -310,6 +343,7 @@ fn registration(
     }
 }
 
+/// Builds the identity that this node presents in handshakes with its peers.
 fn identity(
     config: &NodeConfig,
     stored: &NodeIdentity,

@@ -1,4 +1,4 @@
-//! Decides whether a partition is available, and who leads it (ADR 65).
+//! Decides whether a partition is available, and who leads it (ADR 121).
 //!
 //! Kafka and native metadata, readiness, metrics and findings all call [`Core::availability`]. The command line and the
 //! console only display its result. It needs neither a local replica nor a metadata quorum, because every node receives
@@ -39,20 +39,26 @@ impl Core {
         if starts.outdated_below().is_none() {
             return Vec::new();
         }
-        let (node_id, disk) = (self.config.node_id, self.process.identity.node_uuid);
-        let outdated = |set: &'a ReplicaSet| {
-            let mine = set.kept_on(node_id).filter(|one| one.node_uuid == disk)?;
-            let is_outdated =
-                set.raft_group != RaftGroupId::METADATA && starts.is_outdated(mine.replica_id);
-            is_outdated.then_some((set, mine.replica_id))
-        };
-        state.hosted_by(node_id).filter_map(outdated).collect()
+
+        let node_id = self.config.node_id;
+        let disk = self.process.identity.node_uuid;
+        let mut outdated = Vec::new();
+        for set in state.hosted_by(node_id) {
+            if let Some(replica) = set.kept_on(node_id)
+                && replica.node_uuid == disk
+                && set.raft_group != RaftGroupId::METADATA
+                && starts.is_outdated(replica.replica_id)
+            {
+                outdated.push((set, replica.replica_id));
+            }
+        }
+        outdated
     }
 
     /// How many replicas must still be replaced because of a restore, including the metadata replica.
     pub(crate) fn outdated_count(&self, state: &State) -> usize {
-        let metadata = self.journal.starts().is_all_outdated();
-        self.outdated_replicas(state).len() + usize::from(metadata)
+        let is_metadata_outdated = self.journal.starts().is_all_outdated();
+        self.outdated_replicas(state).len() + usize::from(is_metadata_outdated)
     }
 
     /// A group is available if its leader is running and has not resigned, and a majority of the voters is intact,
@@ -74,6 +80,8 @@ impl Core {
         if !self.is_cut_off() {
             return None;
         }
+
+        // Only a refused connection proves that a node is down.
         let may_run = |node| {
             let link = self.raft.link_state(node);
             self.is_running(node) || !matches!(link, Some(LinkState::Down { refused: true, .. }))
@@ -82,45 +90,66 @@ impl Core {
         leader.filter(|&leader| !self.is_alive(leader))
     }
 
+    /// The availability of a group, assuming that exactly the nodes for which `is_running` holds are running.
     fn availability_if(
         &self,
         state: &State,
         set: &ReplicaSet,
         is_running: impl Fn(NodeId) -> bool,
     ) -> Availability {
-        let group = set.raft_group;
         let (elected, epoch) = self.newest_leader(set);
-        let serves = |&leader: &NodeId| {
-            let is_claimed = self.claimant(group) == Some((leader, epoch));
-            // A leader withdraws its claim when it cannot reach a majority of the voters' nodes. It does not know
-            // whether the replicas on those nodes are intact.
-            if is_claimed && self.intact_voters(state, set).count() == voter_count(set) {
-                return true;
-            }
+        let leader =
+            elected.filter(|&leader| self.can_serve(state, set, leader, epoch, is_running));
 
-            let is_intact = |replica| self.is_intact(state, set, replica);
-            let may_serve = leader != self.config.node_id
-                && is_running(leader)
-                && set.kept_on(leader).is_some_and(is_intact)
-                && !self.health.has_resigned(leader, group, epoch);
-            let is_reached = |node| is_running(node) && !self.is_link_down(leader, node);
-            let intact = self.intact_voters(state, set);
-            let reached = intact.filter(|&node| is_reached(node)).count();
-            (is_claimed || may_serve) && 2 * reached > voter_count(set)
-        };
         Availability {
-            leader: elected.filter(serves),
+            leader,
             elected,
             epoch,
         }
     }
 
+    /// Whether the leader that was elected in `epoch` still leads, and reaches a majority of intact voters.
+    fn can_serve(
+        &self,
+        state: &State,
+        set: &ReplicaSet,
+        leader: NodeId,
+        epoch: LeaderEpoch,
+        is_running: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let group = set.raft_group;
+
+        // A leader withdraws its claim when it cannot reach a majority of the voters' nodes. It does not know
+        // whether the replicas on those nodes are intact.
+        let is_claimed = self.claimant(group) == Some((leader, epoch));
+        if is_claimed && self.intact_voters(state, set).count() == voter_count(set) {
+            return true;
+        }
+
+        // The claim of another node may still be on its way.
+        let is_intact = |replica| self.is_intact(state, set, replica);
+        let may_lead = leader != self.config.node_id
+            && is_running(leader)
+            && set.kept_on(leader).is_some_and(is_intact)
+            && !self.health.has_resigned(leader, group, epoch);
+
+        let reachable_voters = self
+            .intact_voters(state, set)
+            .filter(|&node| is_running(node) && !self.is_link_down(leader, node))
+            .count();
+        (is_claimed || may_lead) && 2 * reachable_voters > voter_count(set)
+    }
+
     /// The node that currently claims to lead a Raft group, which may be this node, and the epoch of its claim.
     pub(crate) fn claimant(&self, group: RaftGroupId) -> Option<(NodeId, LeaderEpoch)> {
-        let me = self.config.node_id;
+        let this_node = self.config.node_id;
+        let (node, epoch) = self.raft.claimant(group)?;
+
         // A peer that cannot connect to this node cannot withdraw its claims.
-        let claim = self.raft.claimant(group);
-        claim.filter(|&(node, _)| node == me || !self.health.cannot_reach(node, me))
+        if node != this_node && self.health.cannot_reach(node, this_node) {
+            return None;
+        }
+        Some((node, epoch))
     }
 
     /// The nodes whose replicas are voters, and are able to vote while their node runs.
@@ -141,6 +170,7 @@ impl Core {
             && self.is_intact(&self.metadata.state(), set, replica)
     }
 
+    /// Whether a replica is still on its disk, and neither the metadata nor its node reports it as unusable.
     fn is_intact(&self, state: &State, set: &ReplicaSet, replica: &Replica) -> bool {
         // Without a quorum, the metadata cannot record that a node has returned with another disk.
         let disk = self.raft.disk_of(replica.node_id);
@@ -149,9 +179,10 @@ impl Core {
             && !self.health.withholds(replica.node_id, set.raft_group)
     }
 
+    /// Whether either node is alive and reports that it cannot reach the other.
     fn is_link_down(&self, one: NodeId, other: NodeId) -> bool {
-        let reports = |from, to| self.health.cannot_reach(from, to) && self.is_alive(from);
-        reports(one, other) || reports(other, one)
+        let reports_down = |from, to| self.health.cannot_reach(from, to) && self.is_alive(from);
+        reports_down(one, other) || reports_down(other, one)
     }
 
     /// The Raft groups whose replica on this node can neither vote nor lead. The metadata records damage too, but only
@@ -161,16 +192,26 @@ impl Core {
             let raft = self.raft.group(*group);
             raft.is_none_or(|raft| raft.role().state == RoleState::Stopped)
         };
-        let damaged = self.journal.damaged_groups().into_iter();
-        let unhealed = self.journal.unreadable_files().into_iter();
-        let damaged = damaged
-            .map(|(group, _)| group)
-            .chain(unhealed.map(|(group, _)| group));
-        let damaged = damaged.filter(is_stopped);
+        let damaged = self
+            .journal
+            .damaged_groups()
+            .into_iter()
+            .map(|(group, _)| group);
+        let unhealed = self
+            .journal
+            .unreadable_files()
+            .into_iter()
+            .map(|(group, _)| group);
+        let stopped = damaged.chain(unhealed).filter(is_stopped);
+
         let state = self.metadata.state();
-        let outdated = self.outdated_replicas(&state).into_iter();
-        damaged
-            .chain(outdated.map(|(set, _)| set.raft_group))
+        let outdated = self
+            .outdated_replicas(&state)
+            .into_iter()
+            .map(|(set, _)| set.raft_group);
+
+        stopped
+            .chain(outdated)
             .chain(self.raft.held_groups())
             .collect()
     }
@@ -179,13 +220,16 @@ impl Core {
     pub(crate) fn resigned_leaderships(&self) -> BTreeSet<(RaftGroupId, LeaderEpoch)> {
         let state = self.metadata.state();
         let mut resigned = BTreeSet::new();
+
         for group in self.unreported_leaders(&state) {
             let Some(role) = self.raft.group(group).map(|raft| raft.role()) else {
                 continue;
             };
+
             if role.state == RoleState::Fenced {
                 resigned.insert((group, role.epoch));
             }
+
             if let Some(reported) = state.replica_set(group).and_then(|set| set.leader)
                 && reported.node_id == self.config.node_id
                 && !matches!(role.state, RoleState::Leader { .. })
@@ -193,6 +237,7 @@ impl Core {
                 resigned.insert((group, reported.epoch));
             }
         }
+
         resigned
     }
 }

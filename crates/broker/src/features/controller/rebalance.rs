@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use floe_metadata::plan::{self, Move};
-use floe_metadata::{Command, DesiredNodeState, MetadataRefusal, NodeRecord, State};
+use floe_metadata::{Command, DesiredNodeState, MetadataRefusal, State};
 use floe_model::Level;
 
 use super::{Controller, STEP_MAX};
@@ -22,28 +22,32 @@ pub(crate) async fn step(controller: &Controller) {
     if state.level() < Level::REASSIGNMENT {
         return;
     }
+
     if plan::has_cause(&state, &inventory::facts(core, &state)) {
         move_replicas(controller, &state).await;
     }
     remove_nodes(core).await;
 }
 
+/// Starts the next reassignments of the plan, and ends a rebalance that has none left.
 async fn move_replicas(controller: &Controller, state: &Arc<State>) {
     let core = &controller.core;
     let Ok(moves) = inventory::plan(&controller.cluster, state, plan::next).await else {
         return;
     };
-    let is_over = moves.is_empty() && !plan::is_moving(state, &inventory::facts(core, state));
+    let is_finished = moves.is_empty() && !plan::is_moving(state, &inventory::facts(core, state));
+
     // Spread the reassignments over the controller's step interval (`STEP_MAX`), so that only a few reassignments delay
     // producers at the same time.
     let pause = STEP_MAX / u32::try_from(moves.len().max(1)).unwrap_or(u32::MAX);
-    for one in moves {
-        if !begin(core, one).await {
+    for planned in moves {
+        if !start_reassignment(core, planned).await {
             break;
         }
         tokio::time::sleep(pause).await;
     }
-    if is_over && state.operations().is_balancing {
+
+    if is_finished && state.operations().is_balancing {
         tracing::info!("the cluster is balanced");
         let command = Command::SetBalancing { is_on: false };
         if let Err(error) = core.controller.propose(&command, METADATA_TIMEOUT).await {
@@ -53,15 +57,16 @@ async fn move_replicas(controller: &Controller, state: &Arc<State>) {
 }
 
 /// Starts one reassignment. Returns false if the outcome is unknown, in which case the rest of the plan is skipped.
-async fn begin(core: &Core, one: Move) -> bool {
+async fn start_reassignment(core: &Core, planned: Move) -> bool {
     let Move {
         raft_group,
         from,
         to,
         bytes,
         cause,
-    } = one;
+    } = planned;
     tracing::info!(%raft_group, ?from, ?to, bytes, ?cause, "reassigning replicas");
+
     let command = Command::MoveGroup {
         raft_group,
         from,
@@ -81,12 +86,13 @@ async fn begin(core: &Core, one: Move) -> bool {
 /// quorum.
 async fn remove_nodes(core: &Core) {
     let state = core.metadata.state();
-    let is_empty = |node: &&NodeRecord| {
+
+    for node in state.nodes() {
         let node_id = node.registration.node_id;
-        state.desired_state(node_id) == DesiredNodeState::Remove && !state.is_in_use(node_id)
-    };
-    for node in state.nodes().filter(is_empty) {
-        let node_id = node.registration.node_id;
+        if state.desired_state(node_id) != DesiredNodeState::Remove || state.is_in_use(node_id) {
+            continue;
+        }
+
         let command = Command::RemoveNode {
             node_id,
             node_uuid: node.registration.node_uuid,

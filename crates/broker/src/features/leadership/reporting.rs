@@ -26,17 +26,18 @@ const REPORT_GROUPS_MAX: usize = 4096;
 /// The delay before a failed report is retried.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// Runs until it is dropped.
+/// Handles role changes and reports new leaderships, until the future is dropped.
 pub(crate) async fn run(leadership: Arc<Leadership>) {
     let core = &leadership.core;
     let mut unreported: BTreeSet<RaftGroupId> = BTreeSet::new();
     // At most one leadership report to the controller is in flight at a time. This loop keeps handling Raft role
     // changes during a report, so that no client request has to wait for the report.
     let mut reporting = FuturesUnordered::new();
+
     loop {
         let is_waiting = !unreported.is_empty() && reporting.is_empty();
         let changed = tokio::select! {
-            Some(again) = reporting.next() => again,
+            Some(failed_groups) = reporting.next() => failed_groups,
             changed = core.raft.changed() => {
                 for &group in &changed {
                     role_changed(&leadership, group);
@@ -46,10 +47,12 @@ pub(crate) async fn run(leadership: Arc<Leadership>) {
             () = tokio::time::sleep(RETRY), if is_waiting => Vec::new(),
         };
         unreported.extend(changed);
+
         let state = core.metadata.state();
         if !reporting.is_empty() || state.formation().is_none() {
             continue;
         }
+
         let leaders: Vec<_> = unreported
             .iter()
             .filter_map(|&group| Some((group, report(core, &state, group)?)))
@@ -59,6 +62,7 @@ pub(crate) async fn run(leadership: Arc<Leadership>) {
             unreported.clear();
             continue;
         }
+
         for (group, _) in &leaders {
             unreported.remove(group);
         }
@@ -71,6 +75,7 @@ pub(crate) async fn run(leadership: Arc<Leadership>) {
 async fn report_all(core: &Core, leaders: Vec<(RaftGroupId, LeaderReport)>) -> Vec<RaftGroupId> {
     let groups = leaders.iter().map(|(group, _)| *group).collect();
     let command = Command::ReportLeaders { leaders };
+
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
         Ok(_) => Vec::new(),
         Err(error) => {
@@ -85,26 +90,13 @@ async fn report_all(core: &Core, leaders: Vec<(RaftGroupId, LeaderReport)>) -> V
 ///
 /// If this node has lost the leadership of a partition, the partition's pending appends fail, because their outcome may
 /// never be known.
-///
-/// If the replica has stopped because of an error, it is reopened, or replaced if it is damaged. The exception is the
-/// metadata replica: if that replica stops, the whole node fails.
 fn role_changed(leadership: &Arc<Leadership>, group: RaftGroupId) {
     let core = &leadership.core;
     let role = core.raft.group(group).map(|raft| raft.role());
     if role.is_some_and(|role| role.state == RoleState::Stopped) && !core.stop.is_cancelled() {
-        let raft = core.raft.group(group);
-        let is_damaged = raft.is_some_and(|raft| raft.log().is_damaged().is_some());
-        if group == RaftGroupId::METADATA {
-            core.fail(match is_damaged {
-                true => NodeFailure::MetadataLost,
-                false => NodeFailure::MetadataStopped,
-            });
-        } else if is_damaged {
-            leadership.replicas.changed.notify_one();
-        } else {
-            core.spawn_until_stop(reconciler::reopen(Arc::clone(&leadership.replicas), group));
-        }
+        handle_stopped_replica(leadership, group);
     }
+
     let is_leader = role.is_some_and(|role| role.serving_epoch().is_some());
     match role {
         Some(_) => core.cluster.role_changes.note(group, is_leader),
@@ -113,12 +105,33 @@ fn role_changed(leadership: &Arc<Leadership>, group: RaftGroupId) {
     if is_leader {
         leadership.metrics.leader_changes.inc();
     }
+
     if let Some(partition) = core.partitions.by_group(group) {
-        match is_leader {
-            true => partition.note_elected(),
-            false => partition.fail_pending(),
+        if is_leader {
+            partition.note_elected();
+        } else {
+            partition.fail_pending();
         }
         core.hooks.publish(group, PartitionEvent::LeadershipChanged);
+    }
+}
+
+/// Reopens a replica that has stopped because of an error, or has the reconciler replace it if it is damaged. If it is
+/// the metadata replica, the whole node fails.
+fn handle_stopped_replica(leadership: &Leadership, group: RaftGroupId) {
+    let core = &leadership.core;
+    let raft = core.raft.group(group);
+    let is_damaged = raft.is_some_and(|raft| raft.log().is_damaged().is_some());
+    let is_metadata = group == RaftGroupId::METADATA;
+
+    if is_metadata && is_damaged {
+        core.fail(NodeFailure::MetadataLost);
+    } else if is_metadata {
+        core.fail(NodeFailure::MetadataStopped);
+    } else if is_damaged {
+        leadership.replicas.changed.notify_one();
+    } else {
+        core.spawn_until_stop(reconciler::reopen(Arc::clone(&leadership.replicas), group));
     }
 }
 
@@ -128,10 +141,15 @@ fn report(core: &Core, state: &State, group: RaftGroupId) -> Option<LeaderReport
     if group == RaftGroupId::METADATA {
         return None;
     }
+
     let epoch = core.raft.group(group)?.role().serving_epoch()?;
     let report = LeaderReport {
         node_id: core.config.node_id,
         epoch,
     };
-    (state.replica_set(group)?.leader != Some(report)).then_some(report)
+
+    if state.replica_set(group)?.leader == Some(report) {
+        return None;
+    }
+    Some(report)
 }

@@ -36,50 +36,60 @@ const FOUNDING_AGE_MAX_MS: u64 = 60_000;
 pub(crate) async fn run(lifecycle: Arc<Lifecycle>, publisher: MetadataPublisher) {
     let core = &lifecycle.core;
     core.spawn_until_stop(restore::run(Arc::clone(&lifecycle), publisher.clone()));
-    let (joined, foreign) = tokio::join!(join(&lifecycle, publisher), foreign_disk(&lifecycle));
-    if let Some(failure) = joined.err().or(foreign) {
+
+    let (joined, wrong_cluster) =
+        tokio::join!(join(&lifecycle, publisher), foreign_disk(&lifecycle));
+    if let Some(failure) = joined.err().or(wrong_cluster) {
         core.fail(failure);
         return;
     }
+
     reconciler::follow_peers(&lifecycle.replicas);
     witness::note_loaded(&lifecycle).await;
+
     core.spawn_until_stop(complete_founding(Arc::clone(&lifecycle)));
     for feature in core.hooks.features() {
         feature.on_joined();
     }
     core.spawn_until_stop(removal::watch(Arc::clone(&lifecycle)));
     core.spawn_until_stop(foreign_callers::watch(Arc::clone(&lifecycle)));
-    match register(&lifecycle).await {
-        Ok(()) => {
-            core.spawn_until_stop(other_cluster::watch(Arc::clone(&lifecycle)));
-            listeners::register(core).await;
-            restore::trim_starts(core).await;
-        }
-        Err(failure) => core.fail(failure),
+
+    if let Err(failure) = register(&lifecycle).await {
+        core.fail(failure);
+        return;
     }
+
+    core.spawn_until_stop(other_cluster::watch(Arc::clone(&lifecycle)));
+    listeners::register(core).await;
+    restore::trim_starts(core).await;
 }
 
 /// Checks whether the seed nodes belong to a different cluster than this node's data directory does. The check must run
 /// before the metadata in the directory is used, because that metadata would make the node connect to the peers of the
 /// directory's cluster instead of to the seeds.
 async fn foreign_disk(lifecycle: &Lifecycle) -> Option<NodeFailure> {
+    // A directory without a cluster id may join any cluster.
     lifecycle.core.process.identity.cluster_id?;
     seeds::check(lifecycle).await
 }
 
+/// Opens the local metadata replica. A node that has none first forms or joins a cluster.
 async fn join(lifecycle: &Lifecycle, publisher: MetadataPublisher) -> Result<(), NodeFailure> {
     let core = &lifecycle.core;
     let spec = match core.raft.stored_spec(RaftGroupId::METADATA) {
         Some(spec) => Some(spec),
         None => form_or_join(lifecycle).await?,
     };
-    // An outdated replica is loaded for the addresses of the peers, but only until its successor is known.
-    let starts = core.journal.starts();
-    let spec = spec.filter(|spec| starts.is_all_outdated() || !starts.is_outdated(spec.replica_id));
     let Some(spec) = spec else {
         return Ok(());
     };
+
+    // An outdated replica is loaded for the addresses of the peers, but only until its successor is known.
+    let starts = core.journal.starts();
     if !starts.is_all_outdated() {
+        if starts.is_outdated(spec.replica_id) {
+            return Ok(());
+        }
         healing::wait_for_metadata(core).await;
     }
 
@@ -110,25 +120,18 @@ async fn complete_founding(lifecycle: Arc<Lifecycle>) {
             unfinished::finish(core).await;
             return;
         }
+
         if core.controller.is_here()
             && let Some(command) = founding_command(&lifecycle).await
         {
-            match core.controller.propose(&command, METADATA_TIMEOUT).await {
-                Ok(_) => {
-                    core.process.founded_at.get_or_init(|| core.env.clock.now());
-                    core.spawn_until_stop(watch_for_seekers(Arc::clone(core)));
-                }
-                Err(ProposalError::Refused(MetadataRefusal::AlreadyFormed)) => {}
-                Err(error) => {
-                    tracing::warn!(%error, "could not record the creation of the new cluster")
-                }
-            }
+            propose_founding(core, &command).await;
             continue;
         }
         if core.controller.is_here() {
             tokio::time::sleep(RETRY).await;
             continue;
         }
+
         // Wait until another node has written the creation of the cluster to the metadata log, or until this node
         // becomes the controller. That may have happened since the check above, so the wait has a timeout.
         let formed = core
@@ -141,58 +144,82 @@ async fn complete_founding(lifecycle: Arc<Lifecycle>) {
     }
 }
 
+async fn propose_founding(core: &Arc<Core>, command: &Command) {
+    match core.controller.propose(command, METADATA_TIMEOUT).await {
+        Ok(_) => {
+            core.process.founded_at.get_or_init(|| core.env.clock.now());
+            core.spawn_until_stop(watch_for_seekers(Arc::clone(core)));
+        }
+        Err(ProposalError::Refused(MetadataRefusal::AlreadyFormed)) => {}
+        Err(error) => tracing::warn!(%error, "could not record the creation of the new cluster"),
+    }
+}
+
 /// Lets every founder treat the cluster as new, because the first controller may be replaced before it has raised the
 /// feature level. The exception is a cluster with a node that is meant to keep the level down.
 async fn note_shared_founding(lifecycle: &Lifecycle) {
     let core = &lifecycle.core;
     let identity = &core.process.identity;
     let founding = lifecycle.founding.lock().clone();
-    let founders = founding.map(|one| one.founders).unwrap_or_default();
+    let founders = founding
+        .map(|founding| founding.founders)
+        .unwrap_or_default();
     let is_founder = founders
         .iter()
-        .any(|one| one.node_uuid == identity.node_uuid);
+        .any(|founder| founder.node_uuid == identity.node_uuid);
+
     let formed_at_ms = core
         .metadata
         .state()
         .formation()
-        .map_or(0, |one| one.formed_at_ms);
+        .map_or(0, |formation| formation.formed_at_ms);
     let is_recent = core.env.clock.wall_ms().abs_diff(formed_at_ms) < FOUNDING_AGE_MAX_MS;
     if !is_founder || !is_recent || identity.cluster_id.is_some() || core.has_just_founded() {
         return;
     }
+
     node_facts::broadcast(core).await;
-    let keeps_level = |peer: NodeId| {
-        let (process, heard) = (
-            core.raft.process_at(peer),
-            core.cluster.peer_facts.get(peer),
-        );
-        process.is_some_and(|process| process.levels.newest < core.config.level_newest)
-            || heard.is_some_and(|heard| heard.facts.is_upgrade_manual)
-    };
-    if !core.peers().into_iter().any(keeps_level) {
+    if !core
+        .peers()
+        .into_iter()
+        .any(|peer| holds_level_back(core, peer))
+    {
         core.process.founded_at.get_or_init(|| core.env.clock.now());
     }
 }
 
+/// Whether a peer runs an older release, or is configured to wait for `floe cluster upgrade`.
+fn holds_level_back(core: &Core, peer: NodeId) -> bool {
+    let process = core.raft.process_at(peer);
+    let report = core.cluster.peer_facts.get(peer);
+
+    process.is_some_and(|process| process.levels.newest < core.config.level_newest)
+        || report.is_some_and(|report| report.facts.is_upgrade_manual)
+}
+
+/// Builds the command that creates the cluster from the registrations of all seeds. Returns `None` if one is missing.
 async fn founding_command(lifecycle: &Lifecycle) -> Option<Command> {
     let core = &lifecycle.core;
     let mut seeds = vec![core.process.registration.clone()];
-    let configured = core.process.seeds.iter().map(|(seed, _)| *seed);
-    let others: Vec<_> = configured
-        .filter(|&seed| seed != core.config.node_id)
-        .collect();
-    for peer in others {
-        seeds.push(ask_registration(lifecycle, peer).await?);
+    for (seed, _) in &core.process.seeds {
+        if *seed != core.config.node_id {
+            seeds.push(ask_registration(lifecycle, *seed).await?);
+        }
     }
+
     // The entry that records the creation of the cluster must name the disks that hold the initial metadata replicas.
     // If a seed node has had its disk replaced in the meantime, the metadata is updated when that node registers.
     let voters = core.controller.group()?.voters();
     for seed in &mut seeds {
         let voter = voters.iter().find(|voter| voter.node_id == seed.node_id);
-        if let Some(voter) = voter.filter(|voter| voter.node_uuid != seed.node_uuid) {
-            (seed.node_uuid, seed.incarnation) = (voter.node_uuid, Incarnation(0));
+        if let Some(voter) = voter
+            && voter.node_uuid != seed.node_uuid
+        {
+            seed.node_uuid = voter.node_uuid;
+            seed.incarnation = Incarnation(0);
         }
     }
+
     Some(Command::Form {
         cluster_id: core.journal.identity().cluster_id?,
         name: core.config.cluster_name.clone(),
@@ -219,7 +246,8 @@ async fn register(lifecycle: &Lifecycle) -> Result<(), NodeFailure> {
     core.metadata
         .wait_for(|view| view.state.formation().is_some())
         .await;
-    let mut limit = REGISTER_FIRST;
+
+    let mut timeout = REGISTER_FIRST;
     loop {
         restore::until_released(core).await;
         let state = core.metadata.state();
@@ -228,20 +256,9 @@ async fn register(lifecycle: &Lifecycle) -> Result<(), NodeFailure> {
             lifecycle.objections.forget();
             return Ok(());
         }
-        let command = Command::RegisterNode {
-            node: core.process.registration.clone(),
-            at_ms: core.env.clock.wall_ms(),
-        };
-        // The registration overwrites the start that the controller knows, so the controller must check that first.
-        let controller = core.controller.leader();
-        let must_wait = controller.is_some_and(|node| core.raft.must_check_start(node))
-            || Box::pin(restore::is_evident_from_metadata(core)).await;
-        let proposed = match must_wait {
-            true => Err(Error::NotController(None).into()),
-            false => core.controller.propose(&command, limit).await,
-        };
-        match proposed {
-            Ok(_) => {
+
+        match propose_registration(core, timeout).await {
+            Ok(()) => {
                 lifecycle.objections.forget();
                 return Ok(());
             }
@@ -251,18 +268,41 @@ async fn register(lifecycle: &Lifecycle) -> Result<(), NodeFailure> {
                 tracing::warn!(%failure, "could not register with the controller; retrying");
             }
         }
+
         if let Some(failure) = seeds::check(lifecycle).await {
             return Err(failure);
         }
+
         // Also try to register through the seed nodes. If the cluster has replaced this node's disk with another, the
         // local metadata is no longer updated and may name no controller.
         ask_for_replica(lifecycle).await?;
-        limit = match reaches_nobody(core) || lifecycle.objections.count() > 0 {
-            true => REGISTER_FIRST,
-            false => METADATA_TIMEOUT,
+
+        timeout = if reaches_nobody(core) || lifecycle.objections.count() > 0 {
+            REGISTER_FIRST
+        } else {
+            METADATA_TIMEOUT
         };
         tokio::time::sleep(REGISTER_RETRY).await;
     }
+}
+
+/// Makes one attempt to register. While the disk may have been restored from a snapshot, this fails without proposing.
+async fn propose_registration(core: &Arc<Core>, timeout: Duration) -> Result<(), ProposalError> {
+    let command = Command::RegisterNode {
+        node: core.process.registration.clone(),
+        at_ms: core.env.clock.wall_ms(),
+    };
+
+    // The registration overwrites the start that the controller knows, so the controller must check that first.
+    let controller = core.controller.leader();
+    let must_wait = controller.is_some_and(|node| core.raft.must_check_start(node))
+        || Box::pin(restore::is_evident_from_metadata(core)).await;
+    if must_wait {
+        return Err(Error::NotController(None).into());
+    }
+
+    core.controller.propose(&command, timeout).await?;
+    Ok(())
 }
 
 fn reaches_nobody(core: &Core) -> bool {

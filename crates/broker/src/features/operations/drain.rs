@@ -5,12 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use floe_metadata::plan::{self, Cause, Forecast, Move};
+use floe_metadata::plan::{self, Cause, Forecast, Move, StuckReplica};
 use floe_metadata::{Command, DesiredNodeState, MetadataRefusal, RaftGroupOwner, State, apply};
-use floe_model::{Level, NodeId, RaftGroupId, RequestId};
+use floe_model::{Level, NodeId, RaftGroupId};
 use floe_rpc::{
-    CopyOf, Excerpt, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
+    CopyOf, Excerpt, MoveOrder, MovePlan, NodeInfo, NodeOrder, NodeState, OrderMoves, PlannedMove,
+    StuckCopy,
 };
 
 use super::Operations;
@@ -31,43 +33,52 @@ impl Operations {
     /// # Errors
     /// The controller did not respond. Stale metadata could wrongly show a node as empty, so it is not used.
     pub(crate) async fn node_states(&self, listener: ListenerId) -> Result<Vec<NodeState>, Error> {
-        let core = &self.core;
         let state = self.core.confirmed_metadata().await?;
-        let now = core.env.clock.now();
-        let state_of = |info: floe_rpc::NodeInfo| {
-            let node = info.node;
-            let own = (node == core.config.node_id).then(|| (node_facts::own(core), 0));
-            let reported = own.or_else(|| {
-                let heard = core.cluster.peer_facts.get(node)?;
-                Some((heard.facts, heard.clock_offset_ms))
-            });
-            let facts = reported.as_ref().map(|(facts, _)| facts);
-            let disk = facts.filter(|facts| facts.disk_size_bytes > 0);
-            let silence = core.cluster.peer_facts.silence(node, now);
-            NodeState {
-                node,
-                rack: info.rack,
-                alive: info.alive,
-                silent_ms: match info.alive {
-                    true => 0,
-                    false => u64::try_from(silence.as_millis()).unwrap_or(u64::MAX),
-                },
-                order: order_of(state.desired_state(node)),
-                build: facts.map(|facts| facts.build.clone()),
-                disk_size_bytes: disk.map(|facts| facts.disk_size_bytes),
-                disk_free_bytes: disk.map(|facts| facts.disk_free_bytes),
-                clock_offset_ms: reported.as_ref().map(|&(_, offset_ms)| offset_ms),
-                leaders: info.leaders,
-                copies: u32::try_from(state.hosted_by(node).count()).unwrap_or(u32::MAX),
-                votes: state.votes_on_metadata(node),
-            }
-        };
-        Ok(self
-            .cluster
-            .node_infos(listener, &state)
-            .into_iter()
-            .map(state_of)
+        let now = self.core.env.clock.now();
+
+        let nodes = self.cluster.node_infos(listener, &state).into_iter();
+        Ok(nodes
+            .map(|info| self.node_state(&state, info, now))
             .collect())
+    }
+
+    /// Combines what the metadata records about a node with what the node last reported.
+    fn node_state(&self, state: &State, info: NodeInfo, now: Duration) -> NodeState {
+        let core = &self.core;
+        let node = info.node;
+
+        let mut facts = None;
+        let mut clock_offset_ms = None;
+        if node == core.config.node_id {
+            facts = Some(node_facts::own(core));
+            clock_offset_ms = Some(0);
+        } else if let Some(report) = core.cluster.peer_facts.get(node) {
+            facts = Some(report.facts);
+            clock_offset_ms = Some(report.clock_offset_ms);
+        }
+        let disk = facts.as_ref().filter(|facts| facts.disk_size_bytes > 0);
+
+        let silence = core.cluster.peer_facts.silence(node, now);
+        let silent_ms = if info.alive {
+            0
+        } else {
+            u64::try_from(silence.as_millis()).unwrap_or(u64::MAX)
+        };
+
+        NodeState {
+            node,
+            rack: info.rack,
+            alive: info.alive,
+            silent_ms,
+            order: order_of(state.desired_state(node)),
+            build: facts.as_ref().map(|facts| facts.build.clone()),
+            disk_size_bytes: disk.map(|facts| facts.disk_size_bytes),
+            disk_free_bytes: disk.map(|facts| facts.disk_free_bytes),
+            clock_offset_ms,
+            leaders: info.leaders,
+            copies: u32::try_from(state.hosted_by(node).count()).unwrap_or(u32::MAX),
+            votes: state.votes_on_metadata(node),
+        }
     }
 
     /// Starts a node drain, a node removal or a cluster rebalance, and returns the planned reassignments. The operation
@@ -86,34 +97,32 @@ impl Operations {
             },
             MoveOrder::Balance { is_on } => Command::SetBalancing { is_on },
         };
-        let mut wanted = State::clone(&state);
-        apply(&mut wanted, command.clone())?;
-        let wanted = Arc::new(wanted);
-        let mut forecast = inventory::plan(&self.cluster, &wanted, plan::forecast).await?;
+
+        let mut desired = State::clone(&state);
+        apply(&mut desired, command.clone())?;
+        let desired = Arc::new(desired);
+        let mut forecast = inventory::plan(&self.cluster, &desired, plan::forecast).await?;
+
         // A controller that runs an older version of Floe does not balance replica and leader counts. The controller
         // executes the plan, so in that case omit the balancing moves from the returned plan.
         let controller = core
             .live_controller()
-            .and_then(|it| core.raft.process_at(it));
+            .and_then(|node| core.raft.process_at(node));
         if controller.is_some_and(|process| process.levels.newest < Level::PASSWORD_CHANGES) {
-            let moves = &mut forecast.moves;
-            moves.retain(|one| !matches!(one.cause, Cause::Replicas | Cause::Leaders));
+            forecast
+                .moves
+                .retain(|planned| !matches!(planned.cause, Cause::Replicas | Cause::Leaders));
         }
-        let mut plan = described(&wanted, request.what, forecast);
+        retain_caused_by(request.what, &mut forecast);
+
+        let mut plan = describe_forecast(&desired, forecast);
         if !request.is_question && plan.stuck.is_empty() {
-            self.propose_order(request.request_id, &command).await?;
+            core.controller
+                .propose_request(request.request_id, &command, METADATA_TIMEOUT)
+                .await?;
             plan.is_ordered = true;
         }
         Ok(plan)
-    }
-
-    async fn propose_order(&self, id: RequestId, command: &Command) -> Result<(), Error> {
-        let proposed = self
-            .core
-            .controller
-            .propose_request(id, command, METADATA_TIMEOUT);
-        proposed.await?;
-        Ok(())
     }
 
     /// Removes an unreachable node that hosts no replicas and is not a voter in the metadata quorum (Kafka's
@@ -126,16 +135,18 @@ impl Operations {
         let state = self.core.confirmed_metadata().await?;
         let node = state.node(node_id);
         let node = node.ok_or(MetadataRefusal::UnknownNode { node_id })?;
-        let instead = |why: &str| {
+
+        let refusal = |why: &str| {
             let text = format!("node {node_id} {why}; use floe node remove {node_id}");
             Error::invalid_request(text)
         };
         if core.is_running(node_id) {
-            return Err(instead("is running"));
+            return Err(refusal("is running"));
         }
         if state.is_in_use(node_id) {
-            return Err(instead("still has replicas or a metadata vote"));
+            return Err(refusal("still has replicas or a metadata vote"));
         }
+
         let command = Command::RemoveNode {
             node_id,
             node_uuid: node.registration.node_uuid,
@@ -162,14 +173,11 @@ fn order_of(desired: DesiredNodeState) -> NodeOrder {
     }
 }
 
-/// Converts the simulated reassignments in `forecast` to the plan that is returned to the client. The plan contains
-/// only the reassignments that the client's request causes.
-fn described(state: &State, what: MoveOrder, forecast: Forecast) -> MovePlan {
-    let Forecast {
-        mut moves,
-        mut stuck,
-    } = forecast;
-    match what {
+/// Removes from `forecast` the reassignments and unmovable replicas that are unrelated to the client's request.
+fn retain_caused_by(request: MoveOrder, forecast: &mut Forecast) {
+    let Forecast { moves, stuck } = forecast;
+
+    match request {
         MoveOrder::Node {
             order: NodeOrder::Stay,
             ..
@@ -179,13 +187,13 @@ fn described(state: &State, what: MoveOrder, forecast: Forecast) -> MovePlan {
             stuck.clear();
         }
         MoveOrder::Node { node, .. } => {
-            moves.retain(|one| one.from.contains(&node) && !one.to.contains(&node));
-            stuck.retain(|one| one.node_id == node);
+            moves.retain(|planned| planned.from.contains(&node) && !planned.to.contains(&node));
+            stuck.retain(|replica| replica.node_id == node);
         }
         MoveOrder::Balance { is_on: true } => {
-            moves.retain(|one| {
+            moves.retain(|planned| {
                 matches!(
-                    one.cause,
+                    planned.cause,
                     Cause::Racks
                         | Cause::Disks
                         | Cause::Replicas
@@ -196,53 +204,69 @@ fn described(state: &State, what: MoveOrder, forecast: Forecast) -> MovePlan {
             stuck.clear();
         }
     }
+}
+
+/// Converts a forecast to the plan that is returned to the client. The totals include what the lists have no room for.
+fn describe_forecast(state: &State, forecast: Forecast) -> MovePlan {
+    let Forecast { moves, stuck } = forecast;
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+
     MovePlan {
         is_ordered: false,
         moves_total: count(moves.len()),
-        bytes: moves.iter().map(|one| one.bytes).sum(),
+        bytes: moves.iter().map(|planned| planned.bytes).sum(),
         bytes_of_busiest: bytes_of_busiest(&moves),
         stuck_total: count(stuck.len()),
         stuck: stuck
-            .into_iter()
+            .iter()
             .take(STUCK_NAMED)
-            .filter_map(|one| {
-                Some(StuckCopy {
-                    copy: copy_of(state, one.raft_group)?,
-                    node: one.node_id,
-                    why: Excerpt::new(one.obstacle.to_string()),
-                })
-            })
+            .filter_map(|replica| describe_stuck(state, replica))
             .collect(),
         moves: moves
             .into_iter()
             .take(MOVES_NAMED)
-            .filter_map(|one| {
-                Some(PlannedMove {
-                    copy: copy_of(state, one.raft_group)?,
-                    from: one.from,
-                    to: one.to,
-                    bytes: one.bytes,
-                })
-            })
+            .filter_map(|planned| describe_move(state, planned))
             .collect(),
     }
+}
+
+fn describe_stuck(state: &State, replica: &StuckReplica) -> Option<StuckCopy> {
+    Some(StuckCopy {
+        copy: partition_of(state, replica.raft_group)?,
+        node: replica.node_id,
+        why: Excerpt::new(replica.obstacle.to_string()),
+    })
+}
+
+fn describe_move(state: &State, planned: Move) -> Option<PlannedMove> {
+    Some(PlannedMove {
+        copy: partition_of(state, planned.raft_group)?,
+        from: planned.from,
+        to: planned.to,
+        bytes: planned.bytes,
+    })
 }
 
 /// The largest number of bytes that a single node sends and receives. The first replica of each partition is
 /// assumed to be the sender.
 fn bytes_of_busiest(moves: &[Move]) -> u64 {
     let mut by_node: BTreeMap<NodeId, u64> = BTreeMap::new();
-    for one in moves {
-        let added = one.to.iter().filter(|node| !one.from.contains(node));
-        for &node in added.chain(one.from.first()) {
-            *by_node.entry(node).or_default() += one.bytes;
+    for planned in moves {
+        let sender = planned.from.first();
+        let receivers = planned
+            .to
+            .iter()
+            .filter(|node| !planned.from.contains(node));
+        for &node in receivers.chain(sender) {
+            *by_node.entry(node).or_default() += planned.bytes;
         }
     }
+
     by_node.into_values().max().unwrap_or(0)
 }
 
-fn copy_of(state: &State, raft_group: RaftGroupId) -> Option<CopyOf> {
+/// Names the partition or offsets partition that a Raft group stores.
+fn partition_of(state: &State, raft_group: RaftGroupId) -> Option<CopyOf> {
     match state.owner_of(raft_group)? {
         RaftGroupOwner::Metadata => None,
         RaftGroupOwner::Offsets(index) => Some(CopyOf::Coordinator(index)),

@@ -17,7 +17,7 @@ use floe_raft::{OpenRaftGroupError, PeerAddr};
 use futures::stream::{self, StreamExt as _};
 
 pub(crate) use self::opening::reopen;
-use self::opening::{AssignedReplica, open, roll_of};
+use self::opening::{AssignedReplica, open};
 use super::Replicas;
 use crate::features::replicas::throttle;
 use crate::metadata::METADATA_TIMEOUT;
@@ -28,7 +28,7 @@ const CONCURRENT: usize = 128;
 /// The interval between attempts after an error.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Runs until it is dropped.
+/// Runs a pass whenever the metadata or a local replica changes, until the future is dropped.
 pub(crate) async fn run(replicas: Arc<Replicas>) {
     let core = &replicas.core;
     let mut reconciler = Reconciler {
@@ -41,6 +41,7 @@ pub(crate) async fn run(replicas: Arc<Replicas>) {
     let mut cursor = LayoutCursor::default();
     core.raft
         .set_catching_up(!core.journal.starts().is_first_start());
+
     loop {
         let state = core.metadata.state();
         follow_peers(&replicas);
@@ -48,11 +49,13 @@ pub(crate) async fn run(replicas: Arc<Replicas>) {
             let _turn = replicas.pass_turn.lock().await;
             let changes = cursor.advance(&state);
             if !reconciler.follow_layout(&state, changes).await {
+                // A new cursor makes the next pass examine every group.
                 cursor = LayoutCursor::default();
             }
         }
         let examined_version = state.layout_version();
         let is_done = cursor.is_at(&state);
+
         // Metadata with the registration of this start has every group that is older.
         let registered = state
             .node(core.config.node_id)
@@ -60,17 +63,16 @@ pub(crate) async fn run(replicas: Arc<Replicas>) {
         if is_done && registered == Some(core.process.identity.incarnation) {
             core.raft.set_catching_up(false);
         }
+
         let changed = async {
-            match is_done {
-                true => drop(metadata.changed().await),
+            if is_done {
+                metadata.changed().await;
+            } else {
                 // Some replicas could not be opened or deleted. Retry after a delay, or as soon as the assignment of
                 // replicas changes.
-                false => {
-                    let other =
-                        metadata.wait_for(|view| view.state.layout_version() != examined_version);
-                    // A timeout is expected here.
-                    drop(tokio::time::timeout(RETRY, other).await);
-                }
+                let new_layout =
+                    metadata.wait_for(|view| view.state.layout_version() != examined_version);
+                drop(tokio::time::timeout(RETRY, new_layout).await);
             }
         };
         tokio::select! {
@@ -81,24 +83,25 @@ pub(crate) async fn run(replicas: Arc<Replicas>) {
     }
 }
 
-/// The size in bytes and the age in milliseconds at which a segment is rolled. `None` means the node's default.
-type Roll = (Option<u64>, Option<i64>);
-
 /// The addresses of the other nodes. Each node has the address registered in the metadata. A node also has an
 /// alternative address if it has announced a new one, or if the configuration lists a different one.
 fn peers_of(replicas: &Replicas, state: &State) -> BTreeMap<NodeId, PeerAddr> {
     let core = &replicas.core;
     let mut peers = core.seed_peers();
-    let registrations = state.nodes().map(|node| &node.registration);
-    for registration in registrations.filter(|one| one.node_id != core.config.node_id) {
+
+    for node in state.nodes() {
+        let registration = &node.registration;
+        if registration.node_id == core.config.node_id {
+            continue;
+        }
+
         let addr = registration.peer_addr.clone();
         let configured = peers.remove(&registration.node_id).map(|peer| peer.addr);
         let announced = replicas.relocations.of(registration);
+        let alternative = announced.or(configured).filter(|other| *other != addr);
+
         let peer = PeerAddr {
-            other_addr: announced
-                .or(configured)
-                .filter(|other| *other != addr)
-                .map(|other| (other, registration.node_uuid)),
+            other_addr: alternative.map(|other| (other, registration.node_uuid)),
             addr,
             // Accept connections from this peer whatever the UUID of its disk is, because a node with a replacement
             // disk could otherwise never register. The disk UUID is still checked for each Raft message.
@@ -106,6 +109,7 @@ fn peers_of(replicas: &Replicas, state: &State) -> BTreeMap<NodeId, PeerAddr> {
         };
         peers.insert(registration.node_id, peer);
     }
+
     // A restored disk does not know the members that joined after its snapshot, and they may be the only witnesses.
     for inbound in core.raft.inbound_peers() {
         let is_member = inbound.cluster_id.is_some() && !state.is_retired(&inbound.node_uuid);
@@ -117,6 +121,7 @@ fn peers_of(replicas: &Replicas, state: &State) -> BTreeMap<NodeId, PeerAddr> {
             });
         }
     }
+
     peers
 }
 
@@ -133,6 +138,7 @@ struct Reconciler {
 pub(crate) fn follow_peers(replicas: &Replicas) {
     let core = &replicas.core;
     let _turn = replicas.peers_turn.lock();
+
     let state = core.metadata.state();
     if state.formation().is_some() {
         core.raft.set_peers(peers_of(replicas, &state));
@@ -147,28 +153,53 @@ impl Reconciler {
         if state.formation().is_none() {
             return true;
         }
-        let (topics, mut groups): (Vec<&Topic>, _) = match changes {
-            LayoutChanges::Unknown => (state.topics().collect(), self.all_groups(state)),
-            LayoutChanges::Only { topics, groups } => {
-                let topics = topics.keys().filter_map(|id| state.topic(id));
-                (topics.collect(), groups)
+
+        let topics: Vec<&Topic> = match &changes {
+            LayoutChanges::Unknown => state.topics().collect(),
+            LayoutChanges::Only { topics, .. } => {
+                topics.keys().filter_map(|id| state.topic(id)).collect()
             }
+        };
+        let mut groups = match changes {
+            LayoutChanges::Unknown => self.all_groups(state),
+            LayoutChanges::Only { groups, .. } => groups,
         };
         self.replicas
             .core
             .count_examined(topics.len() + groups.len());
         groups.retain(|group| !self.replicas.withheld.lock().contains(group));
-        self.follow_rolls(&topics);
+
+        self.apply_topic_settings(&topics);
+
         // Delete removed replicas first, because a new replica of the same group may be opened below.
-        let all_left = self.delete_left(state, &groups).await;
-        let wanted = self.wanted(state, &groups);
-        let mut remaining = wanted.len();
+        let are_removed_deleted = self.delete_left(state, &groups).await;
+
+        let missing = self.missing_replicas(state, &groups);
+        let Some(unopened) = self.open_all(state, missing).await else {
+            return false;
+        };
+
+        let are_topics_deleted = self.delete_dead(state, &groups).await;
+        are_topics_deleted && are_removed_deleted && unopened == 0
+    }
+
+    /// Opens replicas concurrently, and reports the damaged ones. Returns how many need another attempt, or `None` if
+    /// the node is shutting down.
+    async fn open_all(
+        &mut self,
+        state: &Arc<State>,
+        missing: Vec<AssignedReplica>,
+    ) -> Option<usize> {
+        let mut remaining = missing.len();
         self.replicas.unopened.send_replace(Some(remaining));
+
         let replicas = &self.replicas;
-        let mut openings = stream::iter(wanted)
+        let mut openings = stream::iter(missing)
             .map(|assigned| async move { (assigned, open(replicas, state, assigned).await) })
             .buffer_unordered(CONCURRENT);
-        let (mut damaged, mut is_stopping) = (Vec::new(), false);
+
+        let mut damaged = Vec::new();
+        let mut is_stopping = false;
         while let Some((assigned, opened)) = openings.next().await {
             match opened {
                 Ok(()) => {
@@ -176,6 +207,7 @@ impl Reconciler {
                     self.reported_damaged.remove(&assigned.group);
                     remaining -= 1;
                     self.replicas.unopened.send_replace(Some(remaining));
+
                     // Update the list of peers now. Opening many replicas takes a while, and nodes that have joined in
                     // the meantime need to connect.
                     follow_peers(&self.replicas);
@@ -196,13 +228,15 @@ impl Reconciler {
                 }
             }
         }
+
         drop(openings);
         if is_stopping {
-            return false;
+            return None;
         }
+
         remaining -= self.report_damaged(damaged).await;
         self.replicas.unopened.send_replace(Some(remaining));
-        self.delete_dead(state, &groups).await && all_left && remaining == 0
+        Some(remaining)
     }
 
     /// Every Raft group that this node stores, should store or must delete.
@@ -213,50 +247,70 @@ impl Reconciler {
         groups.chain(self.replicas.core.journal.groups()).collect()
     }
 
-    /// The replicas that are assigned to this node's disk but not open yet. A damaged replica that was already reported
-    /// to the controller is omitted until the controller has assigned a new replica to replace it.
-    fn wanted(&mut self, state: &State, groups: &BTreeSet<RaftGroupId>) -> Vec<AssignedReplica> {
-        let core = &self.replicas.core;
-        let (node_id, disk) = (core.config.node_id, core.process.identity.node_uuid);
-        let starts = core.journal.starts();
-        if std::mem::replace(&mut self.outdated_below, starts.outdated_below())
-            != self.outdated_below
-        {
+    /// Removes from `opened` the replicas that a restore, damage or a deletion has closed.
+    fn forget_closed(&mut self, groups: &BTreeSet<RaftGroupId>, outdated_below: Option<ReplicaId>) {
+        if self.outdated_below != outdated_below {
+            self.outdated_below = outdated_below;
             self.opened.clear();
             self.reported_damaged.clear();
         }
+
         for &group in groups {
-            let log = core.journal.group(group);
+            let log = self.replicas.core.journal.group(group);
             if log.is_none_or(|log| log.is_damaged().is_some()) {
                 self.opened.remove(&group);
             }
         }
-        let partitions = groups.iter().filter(|&&id| id != RaftGroupId::METADATA);
-        let sets = partitions.filter_map(|&group| state.replica_set(group));
-        let placed = sets.filter_map(|set| {
-            let replica = set.kept_on(node_id)?;
-            let may_run = replica.node_uuid == disk && !starts.is_outdated(replica.replica_id);
-            may_run.then_some((set.raft_group, replica.replica_id))
-        });
-        let missing = placed.filter(|(group, replica)| {
-            let known = [self.opened.get(group), self.reported_damaged.get(group)];
-            !known.contains(&Some(replica))
-        });
+    }
+
+    /// The replicas that are assigned to this node's disk but not open yet. A damaged replica that was already reported
+    /// to the controller is omitted until the controller has assigned a new replica to replace it.
+    fn missing_replicas(
+        &mut self,
+        state: &State,
+        groups: &BTreeSet<RaftGroupId>,
+    ) -> Vec<AssignedReplica> {
+        let starts = self.replicas.core.journal.starts();
+        self.forget_closed(groups, starts.outdated_below());
+
+        let node_id = self.replicas.core.config.node_id;
+        let disk = self.replicas.core.process.identity.node_uuid;
+        let mut missing = Vec::new();
+        for &group in groups.iter().filter(|&&id| id != RaftGroupId::METADATA) {
+            let Some(assigned) = state
+                .replica_set(group)
+                .and_then(|set| set.kept_on(node_id))
+            else {
+                continue;
+            };
+
+            let replica = assigned.replica_id;
+            let may_run = assigned.node_uuid == disk && !starts.is_outdated(replica);
+            let is_open = self.opened.get(&group) == Some(&replica);
+            let is_damaged = self.reported_damaged.get(&group) == Some(&replica);
+            if !may_run || is_open || is_damaged {
+                continue;
+            }
+
+            let previous = self.previous_replica(group);
+            missing.push(AssignedReplica {
+                group,
+                replica,
+                succeeds: previous.is_some_and(|previous| previous < replica),
+            });
+        }
         missing
-            .map(|(group, replica)| {
-                // Determine the id of the group's previous replica on this node. Prefer the id that this process
-                // reported as damaged, because a replica whose data is lost has no id stored on disk.
-                let reported_damaged = self.reported_damaged.get(&group).copied();
-                let stored = || core.raft.stored_spec(group).map(|spec| spec.replica_id);
-                AssignedReplica {
-                    group,
-                    replica,
-                    succeeds: reported_damaged
-                        .or_else(stored)
-                        .is_some_and(|former| former < replica),
-                }
-            })
-            .collect()
+    }
+
+    /// The id of the last replica of `group` on this node.
+    fn previous_replica(&self, group: RaftGroupId) -> Option<ReplicaId> {
+        // A replica whose data is lost has no id stored on disk.
+        if let Some(&damaged) = self.reported_damaged.get(&group) {
+            return Some(damaged);
+        }
+
+        let stored = self.replicas.core.raft.stored_spec(group)?;
+        Some(stored.replica_id)
     }
 
     /// Reports damaged replicas to the controller, and returns how many were reported successfully.
@@ -264,6 +318,7 @@ impl Reconciler {
         if damaged.is_empty() {
             return 0;
         }
+
         let core = &self.replicas.core;
         let command = Command::ReportDamaged {
             node_id: core.config.node_id,
@@ -271,6 +326,7 @@ impl Reconciler {
             incarnation: core.process.identity.incarnation,
             replicas: damaged.clone(),
         };
+
         match core.controller.propose(&command, METADATA_TIMEOUT).await {
             Ok(_) => {
                 let count = damaged.len();
@@ -286,17 +342,17 @@ impl Reconciler {
     }
 
     /// Applies the segment and compaction settings of these topics to their local replicas.
-    fn follow_rolls(&self, topics: &[&Topic]) {
+    fn apply_topic_settings(&self, topics: &[&Topic]) {
+        let core = &self.replicas.core;
         for topic in topics {
-            let roll = roll_of(topic);
+            let segment_bytes = topic.config.segment_bytes();
+            let segment_ms = topic.config.segment_ms();
+
             for partition in &topic.partitions {
                 let group = partition.replica_set.raft_group;
-                if let Some(here) = self.replicas.core.partitions.by_group(group) {
-                    here.log().set_roll(roll.0, roll.1);
-                    self.replicas
-                        .core
-                        .hooks
-                        .publish(group, PartitionEvent::TopicChanged);
+                if let Some(local) = core.partitions.by_group(group) {
+                    local.log().set_roll(segment_bytes, segment_ms);
+                    core.hooks.publish(group, PartitionEvent::TopicChanged);
                 }
             }
         }

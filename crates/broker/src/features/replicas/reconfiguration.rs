@@ -16,7 +16,7 @@ use std::time::Duration;
 use floe_metadata::{
     Command, LayoutChanges, LayoutCursor, MembershipReport, Replica, ReplicaSet, State,
 };
-use floe_model::{LeaderEpoch, LogIndex, NodeId, RaftGroupId, ReplicaId};
+use floe_model::{Backoff, LeaderEpoch, LogIndex, NodeId, RaftGroupId, ReplicaId};
 use floe_raft::survivor::history_of;
 use floe_raft::{ChangeError, Member, RaftGroup, Voter};
 use futures::stream::{self, StreamExt as _};
@@ -38,13 +38,20 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many entries a learner may still lack when it is promoted to a voter.
 const CAUGHT_UP_ENTRIES: u64 = 100;
 
-/// Runs until it is dropped.
+/// A Raft group whose membership this node must change as its leader in `epoch`.
+struct PendingGroup {
+    group: RaftGroupId,
+    epoch: LeaderEpoch,
+}
+
+/// Reconfigures groups whenever the metadata changes or this node becomes a leader, until the future is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut metadata = core.metadata.clone();
     let mut cursor = LayoutCursor::default();
     // The Raft groups whose membership may differ from the membership that the metadata requires.
     let mut suspects = BTreeSet::new();
-    let mut pause = PROGRESS;
+    let mut backoff = Backoff::new(PROGRESS, PROGRESS_MAX);
+
     loop {
         // Collect the Raft groups that this node has begun to lead before reading the metadata, so that the metadata is
         // recent enough to contain all of those groups.
@@ -58,9 +65,11 @@ pub(crate) async fn run(core: Arc<Core>) {
             LayoutChanges::Only { groups, .. } => suspects.extend(groups),
         }
         core.count_examined(suspects.len());
-        let open = pending_groups(&core, &state, &suspects);
-        suspects = open.iter().map(|&(group, _)| group).collect();
-        let done = reconfigure_all(&core, open).await;
+
+        let pending = pending_groups(&core, &state, &suspects);
+        suspects = pending.iter().map(|pending| pending.group).collect();
+        let is_done = reconfigure_all(&core, pending).await;
+
         let layout_version = state.layout_version();
         let changed = async {
             let layout = metadata.wait_for(|view| view.state.layout_version() != layout_version);
@@ -69,21 +78,21 @@ pub(crate) async fn run(core: Arc<Core>) {
                 () = core.cluster.role_changes.led() => tokio::time::sleep(ELECTION_BATCH_DELAY).await,
             }
         };
-        if done {
+        if is_done {
             changed.await;
-            pause = PROGRESS;
+            backoff.reset();
             continue;
         }
+
         // A timeout is expected here.
-        let waited = tokio::time::timeout(pause, changed).await;
-        pause = match waited {
-            Ok(()) => PROGRESS,
-            Err(_) => (pause * 2).min(PROGRESS_MAX),
-        };
+        match tokio::time::timeout(backoff.delay(), changed).await {
+            Ok(()) => backoff.reset(),
+            Err(_) => backoff.grow(),
+        }
     }
 }
 
-/// Returns the Raft groups that this node leads and whose membership needs work, each with its leader epoch.
+/// Returns the Raft groups that this node leads and whose membership needs work.
 ///
 /// A group needs work if a membership change is unfinished. A group also needs work if the membership that the metadata
 /// requires differs from the actual membership, or from the membership last reported to the controller.
@@ -91,40 +100,52 @@ fn pending_groups(
     core: &Core,
     state: &State,
     suspects: &BTreeSet<RaftGroupId>,
-) -> Vec<(RaftGroupId, LeaderEpoch)> {
+) -> Vec<PendingGroup> {
+    let partitions = suspects
+        .iter()
+        .filter(|&&group| group != RaftGroupId::METADATA)
+        .filter_map(|&group| state.replica_set(group))
+        .filter(|set| set.kept_on(core.config.node_id).is_some());
+
     // Until the cluster is formed, the metadata group has no target membership.
-    let metadata = state
-        .formation()
-        .and_then(|_| state.replica_set(RaftGroupId::METADATA));
-    let partitions = suspects.iter().filter(|&&id| id != RaftGroupId::METADATA);
-    let sets = partitions.filter_map(|&group| state.replica_set(group));
-    let hosted = sets.filter(|set| set.kept_on(core.config.node_id).is_some());
-    let sets = hosted.chain(metadata);
-    let open = |set: &ReplicaSet| {
-        let group = core.raft.group(set.raft_group)?;
-        let epoch = group.role().serving_epoch()?;
-        let wanted = TargetMembership::of(state, set);
-        let votes = group.voters().into_iter().map(|one| one.replica_id);
-        let is_done = set.moving.is_none()
-            && is_reported(&wanted, set)
-            && !group.is_joint()
-            && votes.collect::<BTreeSet<_>>() == wanted.voters;
-        (!is_done).then_some((set.raft_group, epoch))
+    let metadata = if state.formation().is_some() {
+        state.replica_set(RaftGroupId::METADATA)
+    } else {
+        None
     };
-    sets.filter_map(open).collect()
+
+    let mut pending = Vec::new();
+    for set in partitions.chain(metadata) {
+        let group = set.raft_group;
+        let Some(raft) = core.raft.group(group) else {
+            continue;
+        };
+        let Some(epoch) = raft.role().serving_epoch() else {
+            continue;
+        };
+
+        let wanted = TargetMembership::of(state, set);
+        let is_done =
+            has_voters(&raft, &wanted) && set.moving.is_none() && is_reported(&wanted, set);
+        if !is_done {
+            pending.push(PendingGroup { group, epoch });
+        }
+    }
+    pending
 }
 
 /// Advances the reconfiguration of each group, and returns whether all of them are complete.
-async fn reconfigure_all(core: &Core, open: Vec<(RaftGroupId, LeaderEpoch)>) -> bool {
-    if open.is_empty() {
+async fn reconfigure_all(core: &Core, pending: Vec<PendingGroup>) -> bool {
+    if pending.is_empty() {
         return true;
     }
     let Ok(state) = core.confirmer.confirm(METADATA_TIMEOUT / 4).await else {
         return false;
     };
+
     let state = &state;
-    stream::iter(open)
-        .map(|(group, epoch)| async move {
+    stream::iter(pending)
+        .map(|PendingGroup { group, epoch }| async move {
             let step = step(core, state, group, epoch);
             // A step that hangs must not delay the other groups.
             tokio::time::timeout(STEP_TIMEOUT + 4 * core.controller.disk_patience(), step)
@@ -140,6 +161,7 @@ async fn reconfigure_all(core: &Core, open: Vec<(RaftGroupId, LeaderEpoch)>) -> 
 /// The membership that the metadata requires for one Raft group.
 struct TargetMembership {
     voters: BTreeSet<ReplicaId>,
+    /// The voters and the learners.
     all: Vec<Voter>,
 }
 
@@ -147,17 +169,22 @@ impl TargetMembership {
     /// Computes the required membership of a Raft group. Damaged replicas are excluded if the other voters form a
     /// majority. The controller assigns a replacement after a damaged replica has been removed.
     fn of(state: &State, set: &ReplicaSet) -> Self {
-        let voting = if set.raft_group == RaftGroupId::METADATA {
+        let voter_count = if set.raft_group == RaftGroupId::METADATA {
             state.metadata_votes()
         } else {
             set.replicas.len()
         };
-        let whole = |replica: &&Replica| !state.is_damaged(replica.replica_id);
-        let placed = set.replicas.iter().take(voting);
-        let goes_on = 2 * placed.clone().filter(whole).count() > placed.len();
-        let counts = |replica: &&Replica| !goes_on || whole(replica);
-        let voters = placed.filter(counts).map(|replica| replica.replica_id);
-        let all = set.replicas.iter().filter(counts).map(|replica| Voter {
+        let assigned_voters = set.replicas.iter().take(voter_count);
+
+        let is_intact = |replica: &&Replica| !state.is_damaged(replica.replica_id);
+        let intact_count = assigned_voters.clone().filter(is_intact).count();
+        let has_intact_majority = 2 * intact_count > assigned_voters.len();
+        let is_member = |replica: &&Replica| !has_intact_majority || is_intact(replica);
+
+        let voters = assigned_voters
+            .filter(is_member)
+            .map(|replica| replica.replica_id);
+        let all = set.replicas.iter().filter(is_member).map(|replica| Voter {
             replica_id: replica.replica_id,
             node_id: replica.node_id,
             node_uuid: replica.node_uuid,
@@ -169,54 +196,80 @@ impl TargetMembership {
     }
 
     fn learners(&self) -> BTreeSet<ReplicaId> {
-        let ids = self.all.iter().map(|one| one.replica_id);
+        let ids = self.all.iter().map(|replica| replica.replica_id);
         ids.filter(|id| !self.voters.contains(id)).collect()
+    }
+
+    fn contains(&self, id: ReplicaId) -> bool {
+        self.all.iter().any(|replica| replica.replica_id == id)
     }
 }
 
+/// Whether the metadata already records the target membership. Before the first report, the founders are the voters.
 fn is_reported(wanted: &TargetMembership, set: &ReplicaSet) -> bool {
-    let (voters, learners): (BTreeSet<_>, BTreeSet<_>) = match &set.membership {
-        Some(reported) => (
-            reported.voters.iter().copied().collect(),
-            reported.learners.iter().copied().collect(),
-        ),
-        None => (
-            set.founding.iter().map(|one| one.replica_id).collect(),
-            BTreeSet::new(),
-        ),
+    let Some(reported) = &set.membership else {
+        let founders: BTreeSet<_> = set
+            .founding
+            .iter()
+            .map(|founder| founder.replica_id)
+            .collect();
+        return founders == wanted.voters && wanted.learners().is_empty();
     };
+
+    let voters: BTreeSet<_> = reported.voters.iter().copied().collect();
+    let learners: BTreeSet<_> = reported.learners.iter().copied().collect();
     voters == wanted.voters && learners == wanted.learners()
 }
 
-/// Whether the metadata Raft group has the voters and learners that the metadata requires. Only the leader of that
-/// group can determine this.
+/// Whether the group has exactly the target's voters, and is not in joint consensus.
+fn has_voters(raft: &RaftGroup, wanted: &TargetMembership) -> bool {
+    voter_ids(raft) == wanted.voters && !raft.is_joint()
+}
+
+fn voter_ids(raft: &RaftGroup) -> BTreeSet<ReplicaId> {
+    raft.voters().iter().map(|voter| voter.replica_id).collect()
+}
+
+fn last_index(raft: &RaftGroup) -> LogIndex {
+    raft.log()
+        .last_log_id()
+        .map_or(LogIndex(0), |last| last.index)
+}
+
+/// Whether the metadata Raft group has the voters that the metadata requires. Only the leader of that group can
+/// determine this.
 pub(crate) fn is_metadata_settled(core: &Core, state: &State) -> bool {
-    let group = core.controller.group();
-    let Some((raft, set)) = group.zip(state.replica_set(RaftGroupId::METADATA)) else {
+    let Some(raft) = core.controller.group() else {
         return false;
     };
-    let votes = raft.voters().into_iter().map(|one| one.replica_id);
-    !raft.is_joint() && votes.collect::<BTreeSet<_>>() == TargetMembership::of(state, set).voters
+    let Some(set) = state.replica_set(RaftGroupId::METADATA) else {
+        return false;
+    };
+
+    has_voters(&raft, &TargetMembership::of(state, set))
 }
 
 /// The number of Raft groups in which the replica on `node` should be a voter but has not been reported as one.
 pub(crate) fn not_voting_yet(state: &State, node: NodeId) -> usize {
-    let sets = state
+    state
         .hosted_by(node)
-        .chain(state.replica_set(RaftGroupId::METADATA));
-    let is_short = |set: &&ReplicaSet| {
-        let Some(mine) = set.replica_on(node).map(|replica| replica.replica_id) else {
-            return false;
-        };
-        let votes = match &set.membership {
-            Some(reported) => reported.voters.contains(&mine),
-            None => set.founding.iter().any(|one| one.replica_id == mine),
-        };
-        // Do not count a replica that a reassignment is still moving to this node, so that the node stays ready during
-        // the reassignment.
-        !votes && !set.is_adding(node) && TargetMembership::of(state, set).voters.contains(&mine)
+        .chain(state.replica_set(RaftGroupId::METADATA))
+        .filter(|set| awaits_promotion(state, set, node))
+        .count()
+}
+
+fn awaits_promotion(state: &State, set: &ReplicaSet, node: NodeId) -> bool {
+    let Some(id) = set.replica_on(node).map(|replica| replica.replica_id) else {
+        return false;
     };
-    sets.filter(is_short).count()
+    let is_voter = match &set.membership {
+        Some(reported) => reported.voters.contains(&id),
+        None => set.founding.iter().any(|founder| founder.replica_id == id),
+    };
+
+    // Do not count a replica that a reassignment is still moving to this node, so that the node stays ready during
+    // the reassignment.
+    !is_voter && !set.is_adding(node) && TargetMembership::of(state, set).voters.contains(&id)
 }
 
 /// The result of one reconfiguration step.
@@ -224,33 +277,38 @@ enum Progress {
     /// The membership matches the target.
     Reached,
     /// Leadership was transferred, and the new leader continues the change.
-    HandedOver,
+    LeadershipTransferred,
     /// A replica is not ready yet.
     Waiting,
 }
 
 /// Advances the reconfiguration of one group, and returns whether this node has nothing left to do for it.
 async fn step(core: &Core, state: &State, group: RaftGroupId, epoch: LeaderEpoch) -> bool {
-    let Some((set, raft)) = state.replica_set(group).zip(core.raft.group(group)) else {
+    let Some(set) = state.replica_set(group) else {
+        return true;
+    };
+    let Some(raft) = core.raft.group(group) else {
         return true;
     };
     // This node is no longer the leader, so the next leader continues the change.
     if raft.role().serving_epoch() != Some(epoch) {
         return true;
     }
+
     let wanted = TargetMembership::of(state, set);
     tracing::debug!(%group, %epoch, "changing the membership");
     let outcome = match change(core, &raft, epoch, &wanted).await {
         Ok(Progress::Reached) => {
-            let number = set.moving.as_ref().map(|moving| moving.number);
-            report(core, &raft, epoch, number).await
+            let reassignment = set.moving.as_ref().map(|moving| moving.number);
+            report(core, &raft, epoch, reassignment).await
         }
-        Ok(Progress::HandedOver) => Ok(true),
+        Ok(Progress::LeadershipTransferred) => Ok(true),
         Ok(Progress::Waiting) => promote_early(core, &raft, epoch, set, &wanted)
             .await
             .map(|()| false),
         Err(error) => Err(error),
     };
+
     match outcome {
         Ok(is_done) => is_done,
         Err(ChangeError::ShuttingDown) => true,
@@ -276,14 +334,16 @@ async fn promote_early(
     wanted: &TargetMembership,
 ) -> Result<(), ChangeError> {
     let is_recovered = history_of(epoch.term()) > history_of(raft.base_term());
-    if !is_recovered || wanted.all.iter().all(|it| core.is_alive(it.node_id)) {
+    if !is_recovered
+        || wanted
+            .all
+            .iter()
+            .all(|replica| core.is_alive(replica.node_id))
+    {
         return Ok(());
     }
 
-    let end = raft
-        .log()
-        .last_log_id()
-        .map_or(LogIndex(0), |last| last.index);
+    let end = last_index(raft);
     let is_ready = |member: &Member| {
         let Voter {
             replica_id,
@@ -296,25 +356,22 @@ async fn promote_early(
             && is_caught_up(member, end)
     };
 
-    let mut voters: BTreeSet<_> = raft.voters().iter().map(|it| it.replica_id).collect();
-    let count = voters.len();
-    if count < wanted.voters.len() {
-        voters.extend(
-            raft.members()
-                .into_iter()
-                .filter(is_ready)
-                .map(|it| it.replica.replica_id),
-        );
+    let mut voters = voter_ids(raft);
+    let count_before = voters.len();
+    if count_before < wanted.voters.len() {
+        let ready = raft.members().into_iter().filter(is_ready);
+        voters.extend(ready.map(|member| member.replica.replica_id));
     }
-    if voters.len() > count || (raft.is_joint() && count <= wanted.voters.len()) {
+
+    // Joint consensus remains if an earlier promotion was interrupted.
+    if voters.len() > count_before || (raft.is_joint() && count_before <= wanted.voters.len()) {
         raft.change_membership(epoch, voters.clone()).await?;
     }
 
-    if set
-        .membership
-        .as_ref()
-        .is_none_or(|it| voters.iter().any(|id| !it.voters.contains(id)))
-    {
+    let reported = set.membership.as_ref();
+    let are_voters_reported =
+        reported.is_some_and(|reported| voters.iter().all(|id| reported.voters.contains(id)));
+    if !are_voters_reported {
         report(core, raft, epoch, None).await?;
     }
     Ok(())
@@ -327,81 +384,127 @@ async fn change(
     epoch: LeaderEpoch,
     wanted: &TargetMembership,
 ) -> Result<Progress, ChangeError> {
-    let members = raft.members();
-    let is_member = |id: ReplicaId| members.iter().any(|one| one.replica.replica_id == id);
-    for replica in wanted.all.iter().filter(|one| !is_member(one.replica_id)) {
-        raft.add_learner(*replica).await?;
-    }
+    add_missing_learners(raft, wanted).await?;
+
     let members = raft.members();
     let voters: BTreeSet<_> = members
         .iter()
-        .filter(|one| one.votes)
-        .map(|one| one.replica.replica_id)
+        .filter(|member| member.votes)
+        .map(|member| member.replica.replica_id)
         .collect();
-    let mut next = wanted.voters.clone();
+
     // A leader that is being removed stays a voter until it has transferred leadership to a remaining replica.
-    let leaves = next.insert(raft.replica_id());
+    let mut next_voters = wanted.voters.clone();
+    let is_leader_leaving = next_voters.insert(raft.replica_id());
+
     // During joint consensus, `voters` is the union of the old and the new voters.
-    if voters != next || raft.is_joint() {
-        let end = raft
-            .log()
-            .last_log_id()
-            .map_or(LogIndex(0), |last| last.index);
-        let ready = |id: &ReplicaId| {
-            let member = members.iter().find(|one| one.replica.replica_id == *id);
-            voters.contains(id) || member.is_some_and(|one| is_caught_up(one, end))
-        };
-        if !next.iter().all(ready) {
-            tracing::debug!(group = %raft.id(), ?members, %end, "a learner is not caught up yet");
+    if voters != next_voters || raft.is_joint() {
+        if !can_change_voters(core, raft, &members, &next_voters) {
             return Ok(Progress::Waiting);
         }
-        // Such a change could not commit, and would stop a group that may still have its old majority.
-        let running = members.iter().map(|one| one.replica).filter(|one| {
-            next.contains(&one.replica_id)
-                && (one.node_id == core.config.node_id || core.is_alive(one.node_id))
-        });
-        if !raft.is_joint() && 2 * running.count() <= next.len() {
-            return Ok(Progress::Waiting);
-        }
-        raft.change_membership(epoch, next).await?;
+        raft.change_membership(epoch, next_voters).await?;
     }
-    if leaves {
-        return hand_over(core, raft, wanted).await;
+
+    if is_leader_leaving {
+        return transfer_leadership(core, raft, wanted).await;
     }
-    let is_wanted = |id: ReplicaId| wanted.all.iter().any(|one| one.replica_id == id);
-    let members = raft.members();
-    let gone: BTreeSet<_> = members
-        .iter()
-        .map(|one| one.replica.replica_id)
-        .filter(|&id| !is_wanted(id))
-        .collect();
-    if !gone.is_empty() {
-        raft.remove_learners(gone).await?;
-    }
+
+    remove_unwanted_learners(raft, wanted).await?;
     Ok(Progress::Reached)
+}
+
+async fn add_missing_learners(
+    raft: &RaftGroup,
+    wanted: &TargetMembership,
+) -> Result<(), ChangeError> {
+    let members = raft.members();
+    for replica in &wanted.all {
+        if find_member(&members, replica.replica_id).is_none() {
+            raft.add_learner(*replica).await?;
+        }
+    }
+    Ok(())
+}
+
+fn find_member(members: &[Member], id: ReplicaId) -> Option<&Member> {
+    members
+        .iter()
+        .find(|member| member.replica.replica_id == id)
+}
+
+/// Whether the new voters have caught up, and the change to `next_voters` can commit.
+fn can_change_voters(
+    core: &Core,
+    raft: &RaftGroup,
+    members: &[Member],
+    next_voters: &BTreeSet<ReplicaId>,
+) -> bool {
+    let end = last_index(raft);
+    let is_ready = |&id: &ReplicaId| {
+        find_member(members, id).is_some_and(|member| member.votes || is_caught_up(member, end))
+    };
+    if !next_voters.iter().all(is_ready) {
+        tracing::debug!(group = %raft.id(), ?members, %end, "a learner is not caught up yet");
+        return false;
+    }
+
+    // A change that has begun must be completed.
+    if raft.is_joint() {
+        return true;
+    }
+
+    // Without a running majority of the new voters, the change would stop a group that may still have its old majority.
+    let running = members
+        .iter()
+        .map(|member| member.replica)
+        .filter(|replica| next_voters.contains(&replica.replica_id))
+        .filter(|replica| replica.node_id == core.config.node_id || core.is_alive(replica.node_id))
+        .count();
+    2 * running > next_voters.len()
+}
+
+async fn remove_unwanted_learners(
+    raft: &RaftGroup,
+    wanted: &TargetMembership,
+) -> Result<(), ChangeError> {
+    let unwanted: BTreeSet<_> = raft
+        .members()
+        .iter()
+        .map(|member| member.replica.replica_id)
+        .filter(|&id| !wanted.contains(id))
+        .collect();
+
+    if !unwanted.is_empty() {
+        raft.remove_learners(unwanted).await?;
+    }
+    Ok(())
 }
 
 /// Transfers leadership to the first reachable replica among those that remain voters after the membership change.
 /// A replica on a slow disk is the last choice. One that does not replicate is skipped, because a failed transfer ends
 /// in an election.
-async fn hand_over(
+async fn transfer_leadership(
     core: &Core,
     raft: &RaftGroup,
     wanted: &TargetMembership,
 ) -> Result<Progress, ChangeError> {
-    let is_successor =
-        |one: &&Voter| wanted.voters.contains(&one.replica_id) && core.is_connected(one.node_id);
+    let is_successor = |replica: &&Voter| {
+        wanted.voters.contains(&replica.replica_id) && core.is_connected(replica.node_id)
+    };
     let mut successors: Vec<_> = wanted.all.iter().filter(is_successor).collect();
-    successors.sort_by_cached_key(|one| core.has_slow_disk(one.node_id));
+    successors.sort_by_cached_key(|replica| core.has_slow_disk(replica.node_id));
+
     for successor in successors {
         match raft.prepare_transfer(successor.node_id).await {
             Err(ChangeError::Timeout(_)) => continue,
             prepared => prepared?,
         }
+
         core.hooks.before_transfer(&[raft.id()]).await;
         raft.transfer_to(successor.node_id).await?;
-        return Ok(Progress::HandedOver);
+        return Ok(Progress::LeadershipTransferred);
     }
+
     Ok(Progress::Waiting)
 }
 
@@ -409,37 +512,35 @@ async fn hand_over(
 pub(crate) fn is_caught_up(member: &Member, end: LogIndex) -> bool {
     member
         .matching
-        .is_some_and(|at| at.index.0 + CAUGHT_UP_ENTRIES >= end.0)
+        .is_some_and(|matching| matching.index.0 + CAUGHT_UP_ENTRIES >= end.0)
 }
 
-/// Reports the Raft group's current membership to the controller. If `moved` identifies a reassignment, also reports
-/// that reassignment as complete.
+/// Reports the Raft group's current membership to the controller, and that `reassignment`, if any, is complete. Returns
+/// whether the controller has recorded the report.
 async fn report(
     core: &Core,
     raft: &RaftGroup,
     epoch: LeaderEpoch,
-    moved: Option<u64>,
+    reassignment: Option<u64>,
 ) -> Result<bool, ChangeError> {
+    // A majority must confirm that this node is still the leader.
     let group = raft.id();
     if let Err(error) = raft.read_index().await {
         tracing::info!(%group, %error, "could not report the membership; retrying");
         return Ok(false);
     }
+
     let members = raft.settled_members().await?;
-    let ids = |votes: bool| {
-        let some = members.iter().filter(move |one| one.votes == votes);
-        some.map(|one| one.replica.replica_id).collect()
-    };
+    let voters = members.iter().filter(|member| member.votes);
+    let learners = members.iter().filter(|member| !member.votes);
     let membership = MembershipReport {
         epoch,
-        log_index: raft
-            .log()
-            .last_log_id()
-            .map_or(LogIndex(0), |last| last.index),
-        voters: ids(true),
-        learners: ids(false),
+        log_index: last_index(raft),
+        voters: voters.map(|member| member.replica.replica_id).collect(),
+        learners: learners.map(|member| member.replica.replica_id).collect(),
     };
-    let command = match moved {
+
+    let command = match reassignment {
         Some(number) => Command::ReportMoved {
             raft_group: group,
             number,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use floe_journal::{LogKind, StoreError};
 use floe_metadata::{Command, MetadataEffect, MetadataRefusal, RaftGroupOwner, State};
-use floe_model::{Level, RaftGroupId, ReplicaId, Term};
+use floe_model::{Backoff, Level, RaftGroupId, ReplicaId, Term};
 use floe_raft::{OpenRaftGroupError, RaftGroupSpec, survivor};
 use floe_rpc::{ClusterReply, ClusterRequest, Payload};
 use futures::stream::{self, StreamExt as _};
@@ -43,13 +43,15 @@ pub(super) async fn retire_metadata_replica(lifecycle: &Lifecycle) -> Result<(),
         core.close_partition(group.id());
         core.raft.close_group(group.id()).await;
     }
-    let (mut outdated, mut pause) = (None, RETRY / 4);
+    let mut outdated = None;
+    let mut backoff = Backoff::new(RETRY / 4, REPORT_INTERVAL_MAX);
     let mut reminder_at = core.env.clock.now() + REPORT_INTERVAL_MAX;
     let successor = loop {
         match (report_restored(lifecycle, outdated).await?, outdated) {
             (Some(current), Some(outdated)) if current != outdated => break current,
             (Some(current), None) => {
-                (outdated, pause) = (Some(current), RETRY / 4);
+                outdated = Some(current);
+                backoff.reset();
                 continue;
             }
             (Some(_), Some(_)) => {}
@@ -61,8 +63,7 @@ pub(super) async fn retire_metadata_replica(lifecycle: &Lifecycle) -> Result<(),
                 "the restored node is waiting until the other nodes have replaced its metadata replica, which needs a majority of them and feature level 10; see floe doctor"
             );
         }
-        tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(REPORT_INTERVAL_MAX);
+        tokio::time::sleep(backoff.next_delay()).await;
     };
     tracing::info!(replica = %successor, "the metadata quorum has replaced the outdated replica of this node");
     record(core, move |starts| starts.outdate_below(successor)).await;

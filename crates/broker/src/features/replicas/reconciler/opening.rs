@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_journal::LogKind;
-use floe_metadata::{RaftGroupOwner, ReplicaSet, State, Topic};
+use floe_metadata::{RaftGroupOwner, ReplicaSet, State};
 use floe_model::{RaftGroupId, ReplicaId, Term};
 use floe_raft::{OpenRaftGroupError, RaftGroup, RaftGroupSpec, StateMachine, Voter};
 use parking_lot::Mutex;
 
-use super::Roll;
 use crate::core::Core;
 use crate::features::replicas::Replicas;
 use crate::metadata::METADATA_TIMEOUT;
@@ -26,10 +25,6 @@ pub(super) struct AssignedReplica {
     pub(super) replica: ReplicaId,
     /// Whether the replica replaces an earlier replica of the same group on this disk.
     pub(super) succeeds: bool,
-}
-
-pub(super) fn roll_of(topic: &Topic) -> Roll {
-    (topic.config.segment_bytes(), topic.config.segment_ms())
 }
 
 /// Opens one replica, unless the metadata no longer assigns it to this disk.
@@ -59,8 +54,8 @@ pub(super) async fn open(
                 .charged_to(Arc::clone(&account))
                 .observed_by(core.hooks.clone());
             let raft = run_unless_outdated(replicas, assigned, spec, Box::new(machine)).await?;
-            let (segment_bytes, segment_ms) = roll_of(topic);
-            raft.log().set_roll(segment_bytes, segment_ms);
+            raft.log()
+                .set_roll(topic.config.segment_bytes(), topic.config.segment_ms());
             let name = topic.name.clone();
             let (env, tasks) = (core.env.clone(), core.tasks.clone());
             let append_seconds = core.metrics.append_seconds.clone();
