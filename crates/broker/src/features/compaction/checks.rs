@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use floe_journal::CleanerRequest;
 use floe_metadata::{State, Topic};
-use floe_model::RaftGroupId;
+use floe_model::{Offset, RaftGroupId};
 use futures::future::join_all;
 
 use super::back_pressure::BackPressure;
@@ -39,6 +39,7 @@ const COMPACTED_SEGMENT_BYTES: RangeInclusive<u64> = 1 << 20..=64 << 20;
 pub(crate) async fn run(compaction: Arc<Compaction>) {
     let queue = CleanerQueue::default();
     let back_pressure = BackPressure::default();
+
     tokio::join!(
         schedule(&compaction, &queue, &back_pressure),
         cleaner::run(&compaction, &queue),
@@ -64,6 +65,7 @@ async fn schedule(compaction: &Compaction, queue: &CleanerQueue, back_pressure: 
     let core = &compaction.core;
     let mut timer = core.expiry_timer_every(CHECK_PAUSE);
     let mut now_ms = i64::MIN;
+
     loop {
         compaction
             .schedule
@@ -71,6 +73,7 @@ async fn schedule(compaction: &Compaction, queue: &CleanerQueue, back_pressure: 
             .await;
         let moment = timer.tick().await;
         now_ms = moment.now_ms;
+
         for groups in compaction.schedule.take_due(now_ms).chunks(CHECKS_AT_ONCE) {
             let checks = groups
                 .iter()
@@ -98,40 +101,36 @@ async fn check(
     if !topic.config.requires_keys() && marks == CompactionMarks::default() {
         return None;
     }
+
     // If the cleaner or a transfer has found damage, stop the replica so that it is replaced.
     if partition.raft().withdraw_damaged() {
         return None;
     }
-    let (log, rules) = (partition.log(), rules_of(core, topic, &partition));
+
+    let log = partition.log();
+    let rules = rules_of(core, topic, &partition);
     limit_segment_age(&state, topic, &partition, &rules);
+
     let mut backlog = Backlog::of(&partition);
-    // This is read first, because a gap turns open transactions into aborted ones.
-    let stable = partition.last_stable_offset();
-    let repaired = compaction.repairs.limit(core, &partition);
-    let is_held_back = backlog.hold_back_unstable(repaired.map_or(stable, |at| at.min(stable)));
-    let (merged_bytes, merge_span_ms) = merge_limits(compaction, topic, &partition);
-    let request = CleanerRequest {
-        before: marks.before,
-        tombstones_before: marks
-            .tombstones_before
-            .min(backlog.expired_before(&rules, moment)),
-        log_start_offset: partition.log_start_offset(),
-        segment_bytes: merged_bytes,
-        merge_span_ms,
-        key_map_bytes: core.config.compaction_memory_bytes,
-    };
-    let mut delay = purge::run(core, &partition, segment_bytes(core, topic)).await;
+    let is_held_back = backlog.hold_back_unstable(compactable_end(compaction, &partition));
+    let expired_before = backlog.expired_before(&rules, moment);
+    let request = cleaner_request(compaction, topic, &partition, marks, expired_before);
+
+    let purge_delay = purge::run(core, &partition, segment_bytes(core, topic)).await;
     partition.forget_compacted_aborts();
-    let mut recheck_after =
-        |after: Duration| delay = Some(delay.map_or(after, |delay| delay.min(after)));
-    let mut next_ms = backlog.next_tombstone_expiry_ms(&rules, moment);
+    let mut next_check = NextCheck {
+        at_ms: backlog.next_tombstone_expiry_ms(&rules, moment),
+        delay: purge_delay,
+    };
+
     if log.needs_cleaning(&request) {
-        // The cleaner asks for the next check after each commit. The delay covers a pass that fails.
         let allowance_bytes =
             segment_bytes(core, topic).max(ALLOWANCE_BYTES_MIN) + backlog.clean_bytes() / 2;
         queue.push(compaction, log, request, allowance_bytes);
         back_pressure.watch(core, &partition);
-        recheck_after(retry_pause(core));
+        // The cleaner asks for the next check after each commit. The delay covers a pass that fails.
+        next_check.within(retry_pause(core));
+
         // A pass that waits for its turn is extended, or it would leave behind all that was written during the wait.
         if state.compacts(topic)
             && backlog.has_closed_segments()
@@ -144,26 +143,60 @@ async fn check(
         match backlog.plan(&rules, moment) {
             _ if awaits_leader(&partition, marks) => {}
             Plan::WaitUntil(at_ms) => {
-                next_ms = next_ms.min(at_ms);
+                next_check.no_later_than(at_ms);
                 // No event reports that the disk of another node has become full, or that a transaction has ended.
                 if backlog.has_closed_segments() || is_held_back {
-                    recheck_after(core.config.retention_check);
+                    next_check.within(core.config.retention_check);
                 }
             }
             Plan::Propose(marks) => {
                 propose(&partition, marks).await;
-                recheck_after(retry_pause(core));
+                next_check.within(retry_pause(core));
             }
         }
     } else if topic.config.requires_keys() {
         // A change of the feature level can start compaction without a change of the topic.
-        recheck_after(core.config.retention_check);
+        next_check.within(core.config.retention_check);
     }
+
     if log.is_closing_segment() {
-        recheck_after(DISK_POLL);
+        next_check.within(DISK_POLL);
     }
-    let delay_ms = delay.and_then(|delay| i64::try_from(delay.as_millis()).ok());
-    Some(next_ms.min(moment.now_ms.saturating_add(delay_ms.unwrap_or(i64::MAX))))
+    Some(next_check.due_ms(moment.now_ms))
+}
+
+/// When a partition is checked again: at a time or after a delay, whichever comes first.
+struct NextCheck {
+    at_ms: i64,
+    delay: Option<Duration>,
+}
+
+impl NextCheck {
+    fn no_later_than(&mut self, at_ms: i64) {
+        self.at_ms = self.at_ms.min(at_ms);
+    }
+
+    fn within(&mut self, delay: Duration) {
+        let shortest = self.delay.unwrap_or(Duration::MAX);
+        self.delay = Some(shortest.min(delay));
+    }
+
+    fn due_ms(&self, now_ms: i64) -> i64 {
+        let delay = self.delay.unwrap_or(Duration::MAX);
+        let delay_ms = i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
+        self.at_ms.min(now_ms.saturating_add(delay_ms))
+    }
+}
+
+/// The offset at which compaction must stop: the last stable offset, or the limit that a repair has set.
+fn compactable_end(compaction: &Compaction, partition: &Partition) -> Offset {
+    // This is read first, because a gap turns open transactions into aborted ones.
+    let last_stable_offset = partition.last_stable_offset();
+
+    match compaction.repairs.limit(&compaction.core, partition) {
+        Some(limit) => limit.min(last_stable_offset),
+        None => last_stable_offset,
+    }
 }
 
 /// Whether this replica follows and has compacted up to `marks`. An event reports the next marks, or its own election.
@@ -192,15 +225,18 @@ fn limit_segment_age(state: &State, topic: &Topic, partition: &Partition, rules:
 
 fn rules_of(core: &Core, topic: &Topic, partition: &Partition) -> Rules {
     let settings = topic.config.compaction();
+
     // A full disk stops the producers, so the partition would never reach its dirty ratio.
     let voters = partition.raft().voters();
     let lacks_space = voters.iter().any(|voter| core.has_full_disk(voter.node_id));
+    let dirty_ratio = if lacks_space {
+        0.0
+    } else {
+        settings.dirty_ratio
+    };
+
     Rules {
-        dirty_ratio: if lacks_space {
-            0.0
-        } else {
-            settings.dirty_ratio
-        },
+        dirty_ratio,
         lag_min_ms: settings.lag_min_ms,
         lag_max_ms: settings.lag_max_ms,
         tombstone_ms: settings.delete_retention_ms,
@@ -218,18 +254,35 @@ fn segment_bytes(core: &Core, topic: &Topic) -> u64 {
         .unwrap_or(core.config.journal.partition_segment_bytes)
 }
 
-/// The largest size and time span of a compacted segment.
-fn merge_limits(compaction: &Compaction, topic: &Topic, partition: &Partition) -> (u64, i64) {
+/// Describes a pass up to the committed `marks`, which removes no tombstone at or after `expired_before`.
+fn cleaner_request(
+    compaction: &Compaction,
+    topic: &Topic,
+    partition: &Partition,
+    marks: CompactionMarks,
+    expired_before: Offset,
+) -> CleanerRequest {
     let core = &compaction.core;
-    let (mut size_bytes, mut span_ms) = (segment_bytes(core, topic), segment_ms(core, topic));
+
+    // These limit the size and the time span of a compacted segment.
+    let mut size_bytes = segment_bytes(core, topic);
+    let mut span_ms = segment_ms(core, topic);
     if exceeds_share(&compaction.retention, partition) {
         size_bytes = size_bytes.max(core.config.journal.partition_segment_bytes);
         span_ms = span_ms.max(core.config.journal.partition_segment_ms);
     }
-    (
-        size_bytes.min(compacted_segment_bytes_max(core)),
-        topic.config.retention_ms().map_or(i64::MAX, |_| span_ms),
-    )
+    if topic.config.retention_ms().is_none() {
+        span_ms = i64::MAX;
+    }
+
+    CleanerRequest {
+        before: marks.before,
+        tombstones_before: marks.tombstones_before.min(expired_before),
+        log_start_offset: partition.log_start_offset(),
+        segment_bytes: size_bytes.min(compacted_segment_bytes_max(core)),
+        merge_span_ms: span_ms,
+        key_map_bytes: core.config.compaction_memory_bytes,
+    }
 }
 
 /// A pass needs free space for one compacted segment, which must fit into the disk reserve whatever `segment.bytes` is.

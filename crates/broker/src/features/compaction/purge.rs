@@ -30,31 +30,38 @@ pub(super) async fn run(
     let log = partition.log();
     let status = log.compaction_status();
     let purgeable_bytes = log.purgeable_bytes(log.compacted_end()?)?;
+
     let may_keep_for = |node| {
-        let limit_bytes = match core.is_alive(node) {
-            true => KEPT_FOR_REACHABLE * (status.size_bytes + segment_bytes),
-            false => KEPT_FOR_UNREACHABLE * status.size_bytes,
+        let limit_bytes = if core.is_alive(node) {
+            KEPT_FOR_REACHABLE * (status.size_bytes + segment_bytes)
+        } else {
+            KEPT_FOR_UNREACHABLE * status.size_bytes
         };
         // A member with a full disk gets a snapshot if that fits into its reserve or is smaller than the entries.
         let prefers_snapshot = core.has_full_disk(node)
             && status.size_bytes <= purgeable_bytes.max(core.config.journal.disk_reserve_bytes / 8);
+
         // A member cannot be sent entries that are unreadable, so it needs a snapshot anyway.
         purgeable_bytes <= limit_bytes
             && !prefers_snapshot
             && !log.has_holes()
             && !core.has_full_disk(core.config.node_id)
     };
+
     let needed_from = needed_by_members(partition, may_keep_for);
     let before = needed_from.map_or(status.end, |needed| needed.min(status.end));
     let Some(freed_bytes) = log.purgeable_bytes(before) else {
         return Some(retry_pause(core));
     };
+
     if let Err(error) = partition.raft().trim(before).await {
         tracing::debug!(group = %partition.group(), %error, "failed to purge compacted entries");
     }
+
     if freed_bytes < URGENT_BYTES && !core.has_full_disk(core.config.node_id) {
         return Some(CHECKPOINT_POLL.min(retry_pause(core)));
     }
+
     if log.purgeable() <= log.log_start() {
         log.request_checkpoint();
     }
@@ -68,10 +75,15 @@ fn needed_by_members(
     is_selected: impl Fn(NodeId) -> bool,
 ) -> Option<Offset> {
     partition.check_elected().ok()?;
+
     let raft = partition.raft();
-    let members = raft.members().into_iter();
-    let others = members.filter(|member| member.replica.replica_id != raft.replica_id());
-    let selected = others.filter(|member| is_selected(member.replica.node_id));
-    let needed = selected.map(|member| member.matching.map_or(LogIndex(0), |id| id.index.next()));
-    Some(partition.log().purge_limit_for(needed.min()?))
+    let first_needed = raft
+        .members()
+        .into_iter()
+        .filter(|member| member.replica.replica_id != raft.replica_id())
+        .filter(|member| is_selected(member.replica.node_id))
+        .map(|member| member.matching.map_or(LogIndex(0), |id| id.index.next()))
+        .min()?;
+
+    Some(partition.log().purge_limit_for(first_needed))
 }

@@ -41,6 +41,9 @@ use crate::features::groups::request::{CoordinatorRequest, MemberReply};
 use crate::metadata::{Budget, METADATA_TIMEOUT, ProposalError};
 use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica, Reply, refuse_until};
 
+/// The pause after a failed attempt to commit the coordinator's epoch.
+const EPOCH_RETRY_PAUSE: Duration = Duration::from_millis(50);
+
 /// Starts the group coordinator task for this node's replica of an offsets partition. The task runs until the node
 /// stops or the replica is reopened.
 pub(crate) fn start(
@@ -51,6 +54,7 @@ pub(crate) fn start(
     let core = &groups.core;
     let replaced = replica.replaced.clone();
     let budget = core.budget(StateKind::Offsets);
+
     let (coordinator, requests) = groups.coordinators.insert(|mailbox| Coordinator {
         replica,
         state: Arc::clone(&state.groups),
@@ -59,6 +63,7 @@ pub(crate) fn start(
         offsets_budget: budget,
         mailbox,
     });
+
     let running = run(Arc::clone(groups), coordinator, requests);
     core.spawn_until_stop(async move {
         let _replaced = replaced.run_until_cancelled(running).await;
@@ -74,11 +79,13 @@ async fn run(
 ) {
     let replica = &coordinator.replica;
     let refuse = CoordinatorRequest::refuse;
+
     while let Some(epoch) = refuse_until(replica.leadership_begins(), &mut requests, refuse).await {
         let end = tokio::select! {
             () = replica.leadership_ends(epoch) => continue,
             end = serve(&groups, &coordinator, epoch, &mut requests) => end,
         };
+
         match end {
             // A newer coordinator exists, but the local replica has not learned yet that it has lost the leadership.
             End::Fenced => {
@@ -112,12 +119,14 @@ async fn serve(
     if !commit_epoch(core, coordinator.replica.index, epoch, requests).await {
         return End::Fenced;
     }
+
     let mut active = ActiveCoordinator::begin(groups, coordinator, epoch).await;
     let mut metadata = core.metadata.clone();
     loop {
         active.publish_usage();
         let deadline = active.groups.next_deadline_ms();
         let silence_due_ms = active.silence.due_ms();
+
         tokio::select! {
             biased;
             Some((group, event)) = active.proposals.next() => active.dispatch(&group, event),
@@ -130,7 +139,8 @@ async fn serve(
             state = metadata.changed() => active.metadata_changed(&state),
             () = sleep_until(core, deadline) => active.tick(),
         }
-        if active.is_over {
+
+        if active.must_step_down {
             return End::Again;
         }
     }
@@ -147,6 +157,7 @@ async fn commit_epoch(
         offsets_partition,
         epoch,
     };
+
     loop {
         let proposed = core.controller.propose(&command, METADATA_TIMEOUT);
         tokio::pin!(proposed);
@@ -156,12 +167,13 @@ async fn commit_epoch(
                 Some(request) = requests.recv() => request.refuse(Error::CoordinatorLoading),
             }
         };
+
         match outcome {
             Ok(_) => return true,
             Err(ProposalError::Refused(MetadataRefusal::CoordinatorFenced { .. })) => return false,
             Err(error) => {
                 tracing::warn!(offsets_partition, %error, "failed to commit the coordinator's epoch; retrying");
-                tokio::time::sleep(Duration::from_millis(50)).await;
+                tokio::time::sleep(EPOCH_RETRY_PAUSE).await;
             }
         }
     }
@@ -199,7 +211,8 @@ struct ActiveCoordinator {
     waiting: BTreeMap<Ticket, MemberReply>,
     next_ticket: u64,
     silence: Silence,
-    is_over: bool,
+    /// Whether another coordinator may have taken over.
+    must_step_down: bool,
 }
 
 impl ActiveCoordinator {
@@ -225,21 +238,24 @@ impl ActiveCoordinator {
             waiting: BTreeMap::new(),
             next_ticket: 0,
             silence: Silence::default(),
-            is_over: false,
+            must_step_down: false,
         };
         active.follow_topics(&state);
-        let mine = |name: &GroupName| offsets_partition_of(name) == coordinator.replica.index;
+
         let mut occupied = Vec::new();
         for (name, record) in state.groups() {
-            if mine(name) && !record.members.is_empty() {
+            let is_coordinated_here = offsets_partition_of(name) == coordinator.replica.index;
+            if is_coordinated_here && !record.members.is_empty() {
                 occupied.push((name.clone(), record.kind));
             }
         }
+
         for (name, kind) in occupied {
             active.load(&name, kind, &state);
             // Loading many groups at once would delay the node's heartbeats.
             tokio::task::yield_now().await;
         }
+
         active.begin_silence(&state);
         active.forget_topics(coordinator.topics_gone_from(&state));
         active
@@ -251,8 +267,11 @@ impl ActiveCoordinator {
         if topic_ids.is_empty() {
             return;
         }
+
         self.feature.note_deletions();
-        let (coordinator, epoch) = (Arc::clone(&self.coordinator), self.epoch);
+
+        let coordinator = Arc::clone(&self.coordinator);
+        let epoch = self.epoch;
         self.core.spawn_until_stop(async move {
             let command = offsets::Command::ForgetTopics { topic_ids };
             if let Err(failure) = coordinator.command(epoch, &command).await {
@@ -272,18 +291,24 @@ impl ActiveCoordinator {
     /// Passes an event to a group and executes the resulting actions. Does nothing if the group has been
     /// unloaded.
     fn dispatch(&mut self, name: &GroupName, event: Event) {
-        let (now_ms, room_bytes) = (now_ms(&self.core), self.room_bytes());
+        let now_ms = now_ms(&self.core);
+        let room_bytes = self.room_bytes();
         let Some(actions) = self.groups.on_event(name, now_ms, room_bytes, event) else {
             return;
         };
-        self.act(name, actions);
+
+        self.execute(name, actions);
         self.answer_standalone(name);
     }
 
-    fn act(&mut self, name: &GroupName, actions: Vec<Action>) {
+    /// Sends a group's responses, and starts its reads and writes, whose results return to the group as events.
+    fn execute(&mut self, name: &GroupName, actions: Vec<Action>) {
         for action in actions {
-            let (feature, coordinator) = (Arc::clone(&self.feature), Arc::clone(&self.coordinator));
-            let (name, epoch) = (name.clone(), self.epoch);
+            let feature = Arc::clone(&self.feature);
+            let coordinator = Arc::clone(&self.coordinator);
+            let name = name.clone();
+            let epoch = self.epoch;
+
             match action {
                 Action::Answer(ticket, answer) => {
                     if let Some(answer) = self.silence.unless_held(ticket, answer)
@@ -298,26 +323,27 @@ impl ActiveCoordinator {
                     (name, event)
                 })),
                 Action::Fence(fence) => self.proposals.push(Box::pin(async move {
-                    (name, proposal::fence(&coordinator, epoch, fence).await)
+                    let event = proposal::fence(&coordinator, epoch, fence).await;
+                    (name, event)
                 })),
                 Action::ReadRecord => self.proposals.push(Box::pin(async move {
                     let event = proposal::read(&feature.core, &name).await;
                     (name, event)
                 })),
-                Action::Close => self.is_over = true,
+                Action::Close => self.must_step_down = true,
             }
         }
     }
 
     fn metadata_changed(&mut self, state: &State) {
         let index = self.coordinator.replica.index;
-        let newest = state
-            .offsets_partition(index)
-            .map(|one| one.coordinator_epoch);
-        if newest.is_some_and(|newest| newest > self.epoch) {
-            self.is_over = true;
+        if let Some(recorded) = state.offsets_partition(index)
+            && recorded.coordinator_epoch > self.epoch
+        {
+            self.must_step_down = true;
             return;
         }
+
         if !self.layout.is_at(state) {
             self.follow_topics(state);
         }
@@ -335,11 +361,18 @@ impl ActiveCoordinator {
             LayoutChanges::Only { topics, .. } => topics.into_values().collect(),
         };
         self.core.count_examined(names.len());
+
+        // Update the topics, and keep the names of those that have really changed.
         let mut deleted = BTreeSet::new();
         names.retain(|name| {
-            let (former, shape) = (topics.get(name).copied(), shape_of(state, name));
-            let former_id = former.map(|former| former.topic_id);
-            deleted.extend(former_id.filter(|id| state.topic(id).is_none()));
+            let former = topics.get(name).copied();
+            if let Some(former) = former
+                && state.topic(&former.topic_id).is_none()
+            {
+                deleted.insert(former.topic_id);
+            }
+
+            let shape = shape_of(state, name);
             if let Some(shape) = shape {
                 topics.insert_mut(name.clone(), shape);
             } else {
@@ -348,9 +381,11 @@ impl ActiveCoordinator {
             former != shape
         });
         self.forget_topics(deleted);
+
         if names.is_empty() {
             return;
         }
+
         let affected = self.groups.set_topics(topics, &names);
         self.core.count_examined(affected.len());
         for name in affected {
@@ -365,7 +400,9 @@ impl ActiveCoordinator {
                 request,
                 reply,
             } => self.handle_member_request(&group, *request, reply),
-            CoordinatorRequest::Standalone { group, reply } => self.standalone(&group, reply),
+            CoordinatorRequest::Standalone { group, reply } => {
+                self.prepare_standalone(&group, reply);
+            }
             CoordinatorRequest::Describe { group, reply } => {
                 drop(reply.send(self.describe(&group)))
             }
@@ -418,38 +455,47 @@ impl ActiveCoordinator {
         if self.groups.contains(name) {
             return Ok(());
         }
+
         let state = self.core.metadata.state();
         // Kafka treats a group that only stores offsets as a classic group with an empty protocol type.
         let kind = state
             .group(name)
             .map_or(MembershipKind::Classic, |record| record.kind);
+
         self.find(name, kind).map_err(|occupancy| match occupancy {
             Occupancy::Members => Error::InvalidRequest(None),
             Occupancy::Settling => Error::CoordinatorLoading,
         })
     }
 
-    fn standalone(&mut self, name: &GroupName, reply: Reply<()>) {
+    /// Prepares a group for an offset commit from a client that is not a member. `answer_standalone` sends the reply.
+    fn prepare_standalone(&mut self, name: &GroupName, reply: Reply<()>) {
         // An interrupted deletion can leave a group in memory although its fence has been deleted. Unload such a group
         // first.
         self.unload_if_unused(name);
+
         let admitted = self.admit_standalone(name);
         if let Err(failure) = admitted.and_then(|()| self.load_as_recorded(name)) {
-            return drop(reply.send(Err(failure)));
+            drop(reply.send(Err(failure)));
+            return;
         }
+
         self.standalone.entry(name.clone()).or_default().push(reply);
         self.dispatch(name, Event::PrepareStandalone);
     }
 
+    /// Answers the waiting non-members, once it is certain whether the group has members.
     fn answer_standalone(&mut self, name: &GroupName) {
         let Some(group) = self.groups.get(name) else {
             return;
         };
+
         let outcome = match group.standalone_commits() {
             StandaloneCommits::Pending => return,
             StandaloneCommits::Ready => Ok(()),
             StandaloneCommits::HasMembers => Err(Error::GroupNotEmpty),
         };
+
         for reply in self.standalone.remove(name).into_iter().flatten() {
             drop(reply.send(outcome.clone()));
         }

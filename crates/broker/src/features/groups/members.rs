@@ -100,10 +100,8 @@ impl Groups {
         group: GroupName,
         departures: Vec<Departure>,
     ) -> Result<Vec<Result<(), MemberRefusal>>, Error> {
-        match self
-            .ask_group(group, MemberRequest::Leave(departures))
-            .await?
-        {
+        let request = MemberRequest::Leave(departures);
+        match self.ask_group(group, request).await? {
             Answer::Leave(outcomes) => Ok(outcomes),
             answer => Err(unexpected(&answer)),
         }
@@ -135,10 +133,8 @@ impl Groups {
         group: GroupName,
         beat: floe_group::share::Heartbeat,
     ) -> Result<HeartbeatReply, Error> {
-        match self
-            .ask_group(group, MemberRequest::ShareHeartbeat(beat))
-            .await?
-        {
+        let request = MemberRequest::ShareHeartbeat(beat);
+        match self.ask_group(group, request).await? {
             Answer::ConsumerHeartbeat(reply) => Ok(reply),
             answer => Err(unexpected(&answer)),
         }
@@ -177,11 +173,13 @@ impl Groups {
                 Assignor::Members => return Err(Error::InvalidRequest(None)),
             },
         };
+
         if self.core.metadata.state().is_share_group(&request.group) {
             return Err(Error::invalid_request(
                 "the name belongs to a queue; use a queue consumer, or another name for the consumer group",
             ));
         }
+
         let native = MemberRequest::NativeJoin(join);
         match self.ask_group(request.group, native).await? {
             Answer::NativeJoin(NativeJoinReply {
@@ -209,6 +207,7 @@ impl Groups {
             generation: request.generation,
             held: request.held.into_iter().collect(),
         });
+
         match self.ask_group(request.group, native).await? {
             Answer::NativeHeartbeat(NativeHeartbeatReply {
                 generation,
@@ -244,17 +243,19 @@ impl Groups {
         partitions: BTreeMap<TopicIdPartition, FencingToken>,
     ) -> Vec<AssignedPartition> {
         let state = self.core.metadata.state();
-        let named = partitions.into_iter().filter_map(|(id, token)| {
-            // Skip a topic that has just been deleted. The coordinator is about to remove it from the
-            // assignment.
-            let topic = state.topic(&id.topic_id)?.name.clone();
-            Some(AssignedPartition {
-                key: id,
-                topic,
-                token,
-            })
-        });
-        named.collect()
+
+        let mut assigned = Vec::new();
+        for (key, token) in partitions {
+            // Skip a topic that has just been deleted. The coordinator is about to remove it from the assignment.
+            if let Some(topic) = state.topic(&key.topic_id) {
+                assigned.push(AssignedPartition {
+                    key,
+                    topic: topic.name.clone(),
+                    token,
+                });
+            }
+        }
+        assigned
     }
 }
 

@@ -53,8 +53,8 @@ pub struct OffsetsPage {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// An offsets partition that this node leads.
-struct Led {
+/// The leader's view of one offsets partition.
+struct LeaderView {
     coordinator: Arc<Coordinator>,
     epoch: LeaderEpoch,
     /// The offset of the change with the number 0.
@@ -68,7 +68,7 @@ fn base_of(epoch: LeaderEpoch) -> i64 {
     i64::from(epoch.0).rem_euclid(i64::MAX / EPOCH_OFFSETS) * EPOCH_OFFSETS
 }
 
-impl Led {
+impl LeaderView {
     /// Whether the change can be presented. The name of a deleted topic is no longer known.
     fn can_name(&self, change: &Change<'_>) -> bool {
         match change.kind {
@@ -82,13 +82,14 @@ impl Led {
     }
 
     fn record(&self, change: Change<'_>) -> Option<OffsetsRecord> {
-        let (partition, committed) = match change.kind {
-            ChangeKind::Offset(id, committed) => {
-                let topic = self.metadata.topic(&id.topic_id)?.name.clone();
-                (Some((topic, id.partition)), committed.cloned())
-            }
-            ChangeKind::GroupDeleted => (None, None),
-        };
+        let mut partition = None;
+        let mut committed = None;
+        if let ChangeKind::Offset(id, offset) = change.kind {
+            let topic = self.metadata.topic(&id.topic_id)?.name.clone();
+            partition = Some((topic, id.partition));
+            committed = offset.cloned();
+        }
+
         Some(OffsetsRecord {
             offset: self.offset(change.number),
             timestamp_ms: change.at_ms,
@@ -102,42 +103,50 @@ impl Led {
 impl Groups {
     /// The leaders and replicas of the offsets partitions.
     pub(crate) fn offsets_partitions(&self) -> Vec<PartitionInfo> {
-        let (core, state) = (&self.core, self.core.metadata.state());
+        let core = &self.core;
+        let state = core.metadata.state();
+
         let info = |index| {
             let set = state.replica_set(RaftGroupId::offsets(index))?;
             let available = core.availability(&state, set);
             let in_sync = set
                 .kept()
-                .filter(|one| core.is_in_sync(set, one, available.elected));
+                .filter(|replica| core.is_in_sync(set, replica, available.elected));
+
             Some(PartitionInfo {
                 partition: PartitionIndex(index),
                 leader: available
                     .leader
                     .or_else(|| core.presumed_leader(&state, set)),
                 leader_epoch: available.epoch,
-                replicas: set.kept().map(|one| one.node_id).collect(),
-                alive_replicas: in_sync.map(|one| one.node_id).collect(),
+                replicas: set.kept().map(|replica| replica.node_id).collect(),
+                alive_replicas: in_sync.map(|replica| replica.node_id).collect(),
                 log_start_offset: None,
                 high_watermark: None,
             })
         };
+
         (0..OFFSETS_PARTITIONS).filter_map(info).collect()
     }
 
-    fn led_offsets(&self, index: PartitionIndex) -> Result<Led, Error> {
+    fn leader_view(&self, index: PartitionIndex) -> Result<LeaderView, Error> {
         self.core.check_serving()?;
         if index.0 >= OFFSETS_PARTITIONS {
             return Err(Error::UnknownTopicOrPartition);
         }
-        let led = self.coordinator_at(index.0);
-        let (coordinator, epoch) = led.map_err(|_| Error::NotLeader(None))?;
+
+        let Ok((coordinator, epoch)) = self.coordinator_at(index.0) else {
+            return Err(Error::NotLeader(None));
+        };
+
         // Metadata that has this epoch also has every topic for which an earlier leader accepted a commit.
         let metadata = self.core.metadata.state();
         let recorded = metadata.offsets_partition(index.0);
-        if recorded.is_none_or(|one| one.coordinator_epoch != epoch) {
+        if recorded.is_none_or(|partition| partition.coordinator_epoch != epoch) {
             return Err(Error::NotLeader(None));
         }
-        Ok(Led {
+
+        Ok(LeaderView {
             coordinator,
             epoch,
             base: base_of(epoch),
@@ -155,11 +164,11 @@ impl Groups {
         from: Offset,
         is_shown: impl Fn(&GroupName) -> bool + Copy,
     ) -> Result<OffsetsPage, Error> {
-        let mut led = self.led_offsets(index)?;
-        let log_end = led.offset(led.coordinator.state.lock().next_change());
+        let mut view = self.leader_view(index)?;
+        let log_end = view.offset(view.coordinator.state.lock().next_change());
         if from.0 < 0 || from > log_end {
             // The position may come from a successor of which this node has not learned yet.
-            let confirmed = led.coordinator.replica.read_index().await;
+            let confirmed = view.coordinator.replica.read_index().await;
             confirmed.map_err(|_| Error::NotLeader(None))?;
             return Err(Error::OffsetOutOfRange {
                 offset: from,
@@ -167,27 +176,33 @@ impl Groups {
                 log_end,
             });
         }
-        let state = led.coordinator.state.lock();
+
+        let state = view.coordinator.state.lock();
         // A commit for a new topic may have been applied in the meantime.
-        led.metadata = self.core.metadata.state();
-        let (mut first, mut end) = (BTreeMap::new(), from);
-        for change in state
-            .changes(from.0 - led.base, is_shown)
-            .filter(|one| led.can_name(one))
-        {
-            end = end.max(led.offset(change.number + 1));
-            first.insert(change.number, change);
-            if first.len() > RECORDS_MAX {
-                first.pop_last();
+        view.metadata = self.core.metadata.state();
+
+        // The page takes the oldest changes, but its end offset follows the newest one.
+        let mut oldest = BTreeMap::new();
+        let mut end = from;
+        for change in state.changes(from.0 - view.base, is_shown) {
+            if !view.can_name(&change) {
+                continue;
+            }
+
+            end = end.max(view.offset(change.number + 1));
+            oldest.insert(change.number, change);
+            if oldest.len() > RECORDS_MAX {
+                oldest.pop_last();
             }
         }
+
+        let records = oldest
+            .into_values()
+            .filter_map(|change| view.record(change));
         Ok(OffsetsPage {
-            records: first
-                .into_values()
-                .filter_map(|one| led.record(one))
-                .collect(),
+            records: records.collect(),
             end,
-            leader_epoch: led.epoch,
+            leader_epoch: view.epoch,
         })
     }
 
@@ -201,28 +216,32 @@ impl Groups {
         sought: OffsetSought,
         is_shown: impl Fn(&GroupName) -> bool + Copy,
     ) -> Result<Option<FoundOffset>, Error> {
-        let led = self.led_offsets(index)?;
-        let state = led.coordinator.state.lock();
-        let changes = state.changes(0, is_shown).filter(|one| led.can_name(one));
+        let view = self.leader_view(index)?;
+        let state = view.coordinator.state.lock();
+        let changes = state
+            .changes(0, is_shown)
+            .filter(|change| view.can_name(change));
+
         let found = |offset, timestamp_ms| FoundOffset {
             offset,
             timestamp_ms,
             leader_epoch: None,
         };
-        let record = |one: Change<'_>| found(led.offset(one.number), Some(one.at_ms));
+        let record = |change: Change<'_>| found(view.offset(change.number), Some(change.at_ms));
+
         Ok(match sought {
             OffsetSought::LastUploaded | OffsetSought::FirstPending => None,
             OffsetSought::Start | OffsetSought::LocalStart => Some(found(Offset(0), None)),
             OffsetSought::End => {
-                let end = changes.map(|one| led.offset(one.number + 1)).max();
+                let end = changes.map(|change| view.offset(change.number + 1)).max();
                 Some(found(end.unwrap_or(Offset(0)), None))
             }
             OffsetSought::Timestamp(at_ms) => changes
-                .filter(|one| one.at_ms >= at_ms)
-                .min_by_key(|one| one.number)
+                .filter(|change| change.at_ms >= at_ms)
+                .min_by_key(|change| change.number)
                 .map(record),
             OffsetSought::LargestTimestamp => changes
-                .max_by_key(|one| (one.at_ms, -one.number))
+                .max_by_key(|change| (change.at_ms, -change.number))
                 .map(record),
         })
     }
@@ -235,7 +254,7 @@ mod tests {
     #[test]
     fn an_epoch_has_room_for_its_offsets_after_any_number_of_restores() {
         for epoch in (1..i32::MAX).step_by(1_000_000) {
-            let [base, next] = [epoch, epoch + 1].map(|one| base_of(LeaderEpoch(one)));
+            let [base, next] = [epoch, epoch + 1].map(|epoch| base_of(LeaderEpoch(epoch)));
             let end = base.checked_add(EPOCH_OFFSETS).unwrap();
             assert!(base >= 0 && (next == end || next == 0), "{epoch}");
         }

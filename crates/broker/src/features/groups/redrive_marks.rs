@@ -1,4 +1,4 @@
-//! Stores how far a queue's dead letters have been redriven, as the offsets of the group `QUEUE.redrive` (ADR 93).
+//! Stores how far a queue's dead letters have been redriven, as the offsets of the group `QUEUE.redrive` (ADR 107).
 //!
 //! Leaders ignore a letter that they have seen in the same *pass*. The pass is kept in the commit's metadata, so it ends when
 //! anything but a redrive moves or deletes the offset, and the next redrive then reopens every letter that it reads.

@@ -168,6 +168,6 @@ impl ActiveCoordinator {
             None => Vec::new(),
         };
         self.groups.insert(name, group, !self.is_recorded(name));
-        self.act(name, actions);
+        self.execute(name, actions);
     }
 }

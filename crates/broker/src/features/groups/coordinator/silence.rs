@@ -1,4 +1,4 @@
-//! Adds up how long successive coordinators have waited for a member, so that failovers cannot keep it alive (ADR 68).
+//! Adds up how long successive coordinators have waited for a member, so that failovers cannot keep it alive (ADR 105).
 //!
 //! A new coordinator gives every member a full session. Until a member sends a request, the coordinator lists it in the
 //! offsets log with the time waited so far. The next coordinator continues from that time.
@@ -198,7 +198,7 @@ impl ActiveCoordinator {
     pub(super) fn silence_written(&mut self, written: Option<SilentMembers>) {
         let Some(list) = written else { return };
         for (name, answer) in self.silence.committed(list) {
-            self.act(&name, vec![answer]);
+            self.execute(&name, vec![answer]);
         }
     }
 }

@@ -48,7 +48,10 @@ impl Found {
         resume_after: Option<Bytes>,
     ) -> Self {
         self.resume_after = self.resume_after.into_iter().chain(resume_after).min();
-        keys.retain(|key, _| self.resume_after.as_ref().is_none_or(|last| key <= last));
+        if let Some(last) = &self.resume_after {
+            keys.retain(|key, _| key <= last);
+        }
+
         self.keys = keys.into_iter().collect();
         self
     }
@@ -75,12 +78,24 @@ pub(super) fn may_have_changed(
     match selection {
         KeySelection::Keys(keys) => {
             let lookup = replica.index.lookup(&bytes_of(keys), from);
-            lookup.needs_files() || !lookup.finish().is_ok_and(|found| found.is_empty())
+            if lookup.needs_files() {
+                return true;
+            }
+
+            match lookup.finish() {
+                Ok(found) => !found.is_empty(),
+                Err(_) => true,
+            }
         }
         KeySelection::Prefix(prefix) => {
-            let is_changed = |page: ScanPage| !page.entries.is_empty();
-            replica.index.end() > from
-                && replica.index.scan_map(prefix, from).is_none_or(is_changed)
+            if replica.index.end() <= from {
+                return false;
+            }
+
+            match replica.index.scan_map(prefix, from) {
+                Some(page) => !page.entries.is_empty(),
+                None => true,
+            }
         }
     }
 }
@@ -89,6 +104,7 @@ fn bytes_of(keys: &[Payload]) -> Vec<&[u8]> {
     keys.iter().map(|key| &key[..]).collect()
 }
 
+/// Finds the keys of one page below the last stable offset.
 pub(super) async fn find(
     core: &Core,
     replica: &Arc<IndexedReplica>,
@@ -97,6 +113,8 @@ pub(super) async fn find(
     // The index moves back when it discards a damaged file.
     let is_complete =
         |end: Offset, needed: Offset| end >= needed.max(replica.progress.borrow().complete_at);
+
+    // The recent changes of a prefix can often be found without the index's files.
     if let (KeySelection::Prefix(prefix), Some(from)) = (&request.selection, request.from) {
         let end = catch_up(replica).await?;
         if let Some(mut page) = replica.index.scan_map(prefix, from)
@@ -106,10 +124,12 @@ pub(super) async fn find(
             page.entries.retain(|(key, _)| Some(&key[..]) > after);
             return Ok(page.into());
         }
+
         if let Some(found) = in_recent_log(core, replica, prefix, request, from..end).await? {
             return Ok(found);
         }
     }
+
     for _ in 0..ATTEMPTS {
         let complete_end = catch_up(replica).await?;
         match in_index(core, replica, request).await? {
@@ -122,9 +142,11 @@ pub(super) async fn find(
             }
         }
     }
+
     Err(behind(replica))
 }
 
+/// Queries the index, on the blocking pool if that reads files. The inner error is worth another attempt.
 async fn in_index(
     core: &Core,
     replica: &Arc<IndexedReplica>,
@@ -132,11 +154,14 @@ async fn in_index(
 ) -> Result<Result<Found, IndexError>, Error> {
     let log_start = replica.partition.log_start_offset();
     let from = request.from.unwrap_or_default().max(log_start);
+
     let found = match &request.selection {
         KeySelection::Keys(keys) => {
             let keys: Vec<_> = keys.iter().map(|key| key.0.clone()).collect();
             let lookup = replica.index.lookup(&keys, from);
-            let (end, needs_files) = (lookup.end, lookup.needs_files());
+            let end = lookup.end;
+            let needs_files = lookup.needs_files();
+
             let finish = move || {
                 let keys = lookup.finish()?.into_iter();
                 Ok(Found {
@@ -145,17 +170,22 @@ async fn in_index(
                     ..Found::default()
                 })
             };
-            match needs_files {
-                true => core.env.spawn.blocking(finish).await,
-                false => Ok(finish()),
+            if needs_files {
+                core.env.spawn.blocking(finish).await
+            } else {
+                Ok(finish())
             }
         }
         KeySelection::Prefix(prefix) => {
-            let (replica, prefix, request) = (Arc::clone(replica), prefix.clone(), request.clone());
+            let replica = Arc::clone(replica);
+            let prefix = prefix.clone();
+            let request = request.clone();
+
             let scanning = move || scan(&replica, &prefix, &request, from);
             core.env.spawn.blocking(scanning).await
         }
     };
+
     found.map_err(|_| Error::ShuttingDown)
 }
 
@@ -184,12 +214,15 @@ async fn in_recent_log(
     request: &Latest,
     offsets: Range<Offset>,
 ) -> Result<Option<Found>, Error> {
-    let (from, end) = (offsets.start, offsets.end);
+    let Range { start: from, end } = offsets;
     if end - from > RECENT_OFFSETS_MAX {
         return Ok(None);
     }
+
     let mut newest = BTreeMap::new();
-    let (mut next, mut read_bytes, mut copied_bytes) = (from, 0, 0);
+    let mut next = from;
+    let mut read_bytes = 0;
+    let mut copied_bytes = 0;
     while next < end {
         let read = replica
             .partition
@@ -199,6 +232,7 @@ async fn in_recent_log(
         if batches.is_empty() {
             return Ok(None);
         }
+
         for batch in batches {
             read_bytes += batch.size_bytes();
             let has_gap = batch.base_offset() > next
@@ -207,7 +241,9 @@ async fn in_recent_log(
                 return Ok(None);
             }
             next = batch.next_offset();
-            let (prefix, after) = (prefix.clone(), request.after.clone());
+
+            let prefix = prefix.clone();
+            let after = request.after.clone();
             let is_on_page =
                 move |_, key: &[u8]| key.starts_with(&prefix) && Some(key) > after.as_deref();
             for record in records::decode(core, batch, from..end, is_on_page).await? {
@@ -217,12 +253,16 @@ async fn in_recent_log(
             }
         }
     }
+
     let keys = newest
         .iter()
         .map(|(key, record)| (key.clone(), record.offset));
     Ok(Some(Found {
         keys: keys.collect(),
-        records: newest.into_values().map(|one| (one.offset, one)).collect(),
+        records: newest
+            .into_values()
+            .map(|record| (record.offset, record))
+            .collect(),
         resume_after: None,
         end,
     }))

@@ -30,9 +30,11 @@ const OPTIONAL_QUESTIONS_LIMIT: Duration = Duration::from_millis(500);
 /// The most offsets that are scanned for each page of a prefix, or for a read that is not linearizable.
 const SCANNED_OFFSETS_MAX: i64 = 50_000;
 
+/// Whether the request must also search the log between the last stable offset and the high watermark.
 fn searches_tail(replica: &IndexedReplica, request: &Latest) -> bool {
     let view = replica.partition.stable_view();
     let offsets = view.high_watermark - view.last_stable_offset;
+
     match &request.selection {
         KeySelection::Keys(keys) => offsets > 0 && !keys.is_empty(),
         KeySelection::Prefix(_) => (1..=SCANNED_OFFSETS_MAX).contains(&offsets),
@@ -68,15 +70,17 @@ pub(super) async fn find_locally(
     if !searches_tail(replica, request) {
         return changes::find(core, replica, request).await.ok();
     }
-    let search = Box::pin(TailSearch::plan(tables, replica, request))
-        .await
-        .ok()?;
-    match search.open_writers().is_empty() {
-        true => Box::pin(combine(core, replica, request, search)).await.ok(),
-        false => None,
+
+    let planning = Box::pin(TailSearch::plan(tables, replica, request));
+    let search = planning.await.ok()?;
+    if !search.open_writers().is_empty() {
+        return None;
     }
+
+    Box::pin(combine(core, replica, request, search)).await.ok()
 }
 
+/// Finds the keys after the markers of the committed transactions that may have written them have arrived.
 async fn find_after_commits(
     tables: &Tables,
     replica: &Arc<IndexedReplica>,
@@ -86,10 +90,15 @@ async fn find_after_commits(
     if is_too_long(request, &search) {
         return changes::find(&tables.core, replica, request).await;
     }
+
     let writers = search.open_writers();
     if !writers.is_empty() && tables.core.feature_level() >= Level::TOPIC_DEFAULTS {
-        let give_up_at = (!request.is_linearizable)
-            .then(|| tables.core.env.clock.now() + OPTIONAL_QUESTIONS_LIMIT);
+        let give_up_at = if request.is_linearizable {
+            None
+        } else {
+            Some(tables.core.env.clock.now() + OPTIONAL_QUESTIONS_LIMIT)
+        };
+
         for chunk in writers.chunks(CONCURRENT_QUESTIONS) {
             let mut waits = Vec::with_capacity(chunk.len());
             for &(id, first) in chunk {
@@ -97,12 +106,14 @@ async fn find_after_commits(
             }
             try_join_all(waits).await?;
         }
+
         // A coordinator may have delivered its marker to a newer leader.
         if request.is_linearizable {
             confirm_leadership(replica).await?;
         }
         search = TailSearch::plan(tables, replica, request).await?;
     }
+
     combine(&tables.core, replica, request, search).await
 }
 
@@ -117,6 +128,7 @@ async fn await_commit(
 ) -> Result<(), Error> {
     let partition = &replica.partition;
     let mut high_watermark = partition.log().watch_high_watermark();
+
     let waiting = async {
         let asking = Box::pin(tables.transactions.is_committing(id));
         let is_committing = match give_up_at {
@@ -126,13 +138,17 @@ async fn await_commit(
                 tokio::time::timeout(left, asking).await == Ok(Some(true))
             }
         };
+
         while is_committing && partition.open_since(id) == Some(first) {
             high_watermark.changed().await.ok()?;
         }
         Some(())
     };
-    let waited = tokio::time::timeout(CATCH_UP_LIMIT, waiting).await;
-    waited.ok().flatten().ok_or(Error::BehindTransaction(first))
+
+    match tokio::time::timeout(CATCH_UP_LIMIT, waiting).await {
+        Ok(Some(())) => Ok(()),
+        Ok(None) | Err(_) => Err(Error::BehindTransaction(first)),
+    }
 }
 
 /// Finds the keys that have changed below the last stable offset. Each has its newest committed record, because the
@@ -148,6 +164,7 @@ async fn find_stable_changes(
     if found.keys.is_empty() {
         return Ok(found);
     }
+
     let keys = found.keys.iter().map(|(key, _)| Payload(key.clone()));
     let query = Latest {
         from: Some(found.end),
@@ -157,11 +174,13 @@ async fn find_stable_changes(
     if is_too_long(request, &search) {
         return Ok(found);
     }
+
     let newer = combine(core, replica, &query, search).await?;
     let keys: BTreeMap<_, _> = found.keys.drain(..).chain(newer.keys).collect();
     Ok(found.with_keys(keys, newer.resume_after))
 }
 
+/// Finishes the search of the log's tail, and merges its keys into those of the index.
 async fn combine(
     core: &Core,
     replica: &Arc<IndexedReplica>,
@@ -174,15 +193,22 @@ async fn combine(
         ..
     } = search.finish().await?;
     let mut found = changes::find(core, replica, request).await?;
+
     let omits_deleted =
         request.from.is_none() && matches!(request.selection, KeySelection::Prefix(_));
     let mut keys: BTreeMap<_, _> = found.keys.drain(..).collect();
-    // Below its end, the index is at least as recent as the search.
-    for (key, position) in newer.into_iter().filter(|(_, at)| at.offset >= found.end) {
-        match position.is_tombstone && omits_deleted {
-            true => keys.remove(&key),
-            false => keys.insert(key, position.offset),
-        };
+    for (key, position) in newer {
+        // Below its end, the index is at least as recent as the search.
+        if position.offset < found.end {
+            continue;
+        }
+
+        if position.is_tombstone && omits_deleted {
+            keys.remove(&key);
+        } else {
+            keys.insert(key, position.offset);
+        }
     }
+
     Ok(found.with_keys(keys, resume_after))
 }

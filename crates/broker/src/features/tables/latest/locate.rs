@@ -26,6 +26,7 @@ impl Tables {
         request: LocateKeys,
     ) -> Result<Vec<Option<Vec<u16>>>, Error> {
         self.core.check_serving()?;
+
         let LocateKeys {
             topic_id,
             partitions,
@@ -36,6 +37,7 @@ impl Tables {
                 "the request has too many partitions",
             ));
         }
+
         let key_of = |partition| PartitionKey {
             topic_id,
             partition,
@@ -43,6 +45,7 @@ impl Tables {
         // A search of the index ignores the partition of the query.
         let mut query = Latest::new(key_of(PartitionIndex(0)), KeySelection::Keys(keys.clone()));
         normalize(&mut query)?;
+
         let mut located = Vec::with_capacity(partitions.len());
         let searching = async {
             for chunk in partitions.chunks(CONCURRENT_PARTITIONS) {
@@ -54,11 +57,13 @@ impl Tables {
             }
         };
         let _is_complete = tokio::time::timeout(SEARCH_LIMIT, searching).await.is_ok();
+
         located.resize(partitions.len(), None);
         Ok(located)
     }
 }
 
+/// Returns the positions in `keys` of those that have a record in one partition, or `None` if this node cannot tell.
 async fn search(
     tables: &Tables,
     key: PartitionKey,
@@ -67,10 +72,19 @@ async fn search(
 ) -> Option<Vec<u16>> {
     let partition = tables.core.partitions.get(&key)?;
     partition.serving_epoch().ok()?;
-    let replica = tables.indexes.get(partition.group());
-    let replica = replica.filter(|replica| Arc::ptr_eq(&replica.partition, &partition))?;
+
+    let replica = tables.indexes.get(partition.group())?;
+    if !Arc::ptr_eq(&replica.partition, &partition) {
+        return None;
+    }
+
     let found = committed::find_locally(tables, &replica, query).await?.keys;
-    let is_found = |key: &Payload| found.binary_search_by(|(one, _)| one.cmp(&key.0)).is_ok();
-    let positions = (0..).zip(keys).filter(|(_, key)| is_found(key));
-    Some(positions.map(|(position, _)| position).collect())
+
+    let mut positions = Vec::new();
+    for (position, Payload(wanted)) in (0..).zip(keys) {
+        if found.binary_search_by(|(key, _)| key.cmp(wanted)).is_ok() {
+            positions.push(position);
+        }
+    }
+    Some(positions)
 }

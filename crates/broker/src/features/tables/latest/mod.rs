@@ -18,8 +18,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::Offset;
-use floe_rpc::{KeySelection, Latest, LatestPage};
+use floe_model::{Offset, timeouts};
+use floe_rpc::{KeySelection, Latest, LatestPage, Payload};
 
 use super::Tables;
 use crate::error::Error;
@@ -31,6 +31,7 @@ use crate::partition::Partition;
 /// How long a request waits for the index to catch up with the log. It is below a client's timeout, so that the
 /// client receives the progress.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
+const _: () = assert!(CATCH_UP_LIMIT.as_millis() < timeouts::CLIENT_ATTEMPT.as_millis());
 
 impl Tables {
     /// Returns one page of the newest records of the selected keys, waiting up to `wait_ms_max` if there is none.
@@ -42,6 +43,7 @@ impl Tables {
         normalize(&mut request)?;
         let (partition, _) = self.core.led(request.key).await?;
         let replica = self.indexed(&partition, request.partition_count).await?;
+
         let is_beyond_log = || request.from > Some(partition.log().high_watermark());
         // Only a confirmed leader can tell that an offset does not exist.
         if request.is_linearizable || is_beyond_log() {
@@ -50,15 +52,18 @@ impl Tables {
                 return Ok(expired());
             }
         }
+
         let wait = Duration::from_millis(request.wait_ms_max.into()).min(WAIT_MAX);
         let mut waited = pin!(tokio::time::sleep(wait));
         let mut may_wait = !wait.is_zero() && request.from.is_some() && request.after.is_none();
+
         loop {
             let page = Box::pin(page::read(self, &replica, &request)).await?;
             let is_empty = page.records.is_empty() && page.resume_after.is_none();
             if !may_wait || !is_empty || page.is_expired {
                 return Ok(page);
             }
+
             request.from = Some(page.next_offset);
             let changed = self.wait_for_change(&replica, &request.selection, page.next_offset);
             tokio::select! {
@@ -82,20 +87,24 @@ impl Tables {
     ) -> Result<(LatestPage, u32), Error> {
         self.core.check_serving()?;
         let (partition, _) = self.core.led(request.key).await?;
-        let current = || {
+        let current_history = || {
             partition
                 .serving_epoch()
                 .map(|epoch| partition.history(epoch))
         };
-        if current()? != history {
-            return Ok((expired(), current()?));
+
+        if current_history()? != history {
+            return Ok((expired(), current_history()?));
         }
+
         let page = self.latest(request).await?;
+
         // The node may have been elected again while the request waited.
-        match current()? {
-            same if same == history => Ok((page, same)),
-            other => Ok((expired(), other)),
+        let history_after = current_history()?;
+        if history_after != history {
+            return Ok((expired(), history_after));
         }
+        Ok((page, history))
     }
 
     /// Finds the key index of a local replica, and waits briefly if it is still being opened.
@@ -104,15 +113,16 @@ impl Tables {
         partition: &Arc<Partition>,
         partition_count: u32,
     ) -> Result<Arc<IndexedReplica>, Error> {
-        let (indexes, topic_id) = (&self.indexes, partition.key.topic_id);
+        let indexes = &self.indexes;
+        let topic_id = partition.key.topic_id;
+
         let mut state = self.core.metadata.state();
-        if !state
-            .topic(&topic_id)
-            .is_some_and(|topic| topic.config.has_key_index())
-        {
+        let known_topic = state.topic(&topic_id);
+        if !known_topic.is_some_and(|topic| topic.config.has_key_index()) {
             // The setting may have been changed through another node a moment ago.
             state = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
         }
+
         let topic = state
             .topic(&topic_id)
             .ok_or(Error::UnknownTopicOrPartition)?;
@@ -126,6 +136,7 @@ impl Tables {
             let reason = "partitions were added to the topic; open the table again";
             return Err(Error::invalid_request(reason));
         }
+
         let opened = async {
             loop {
                 let opened = indexes.opened.notified();
@@ -151,6 +162,7 @@ impl Tables {
     ) -> Result<(), Error> {
         let waiting = &self.indexes.waiting;
         let _permit = waiting.try_acquire().map_err(|_| Error::Busy)?;
+
         let leadership_changed = replica.leadership_changed.notified();
         replica.partition.serving_epoch()?;
         let registration = replica.waiters.register(selection);
@@ -158,6 +170,7 @@ impl Tables {
         if changes::may_have_changed(replica, selection, from) {
             return Ok(());
         }
+
         tokio::select! {
             biased;
             () = registration.changed() => {}
@@ -165,17 +178,22 @@ impl Tables {
             () = replica.closed.cancelled() => return Err(Error::NotLeader(None)),
             () = self.core.draining.cancelled() => return Err(Error::ShuttingDown),
         }
+
         replica.partition.serving_epoch().map(drop)
     }
 }
 
+/// Confirms with a majority that this replica still leads (Raft's read index).
 async fn confirm_leadership(replica: &IndexedReplica) -> Result<(), Error> {
     let partition = &replica.partition;
     let round = async { partition.raft().read_index().await.is_ok() };
-    match replica.read_index.confirm(round).await {
-        true => Ok(()),
-        false => partition.serving_epoch().and(Err(Error::NotLeader(None))),
+    if replica.read_index.confirm(round).await {
+        return Ok(());
     }
+
+    // Prefer the partition's own error, which is more specific.
+    partition.serving_epoch()?;
+    Err(Error::NotLeader(None))
 }
 
 /// Checks the limits of a request, sorts its keys, and drops those of earlier pages.
@@ -194,12 +212,14 @@ fn normalize(request: &mut Latest) -> Result<(), Error> {
     if request.from.is_some_and(|from| from < Offset::ZERO) {
         return Err(Error::invalid_request("the offset must not be negative"));
     }
+
     if let KeySelection::Keys(keys) = &mut request.selection {
         let after = request.after.as_deref();
         keys.retain(|key| Some(&key[..]) > after);
-        keys.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        keys.sort_unstable_by(|Payload(left), Payload(right)| left.cmp(right));
         keys.dedup();
     }
+
     request.records_max = request.records_max.clamp(1, Latest::KEYS_MAX as u32);
     request.bytes_max = request.bytes_max.min(Latest::BYTES_MAX as u32);
     Ok(())
@@ -218,6 +238,7 @@ async fn catch_up(replica: &IndexedReplica) -> Result<Offset, Error> {
     let mut progress = replica.progress.subscribe();
     let covered = progress.wait_for(|progress| progress.covers(stable_end));
     replica.awaited.notify_one();
+
     match tokio::time::timeout(CATCH_UP_LIMIT, covered).await {
         Ok(Ok(progress)) => Ok(progress.end),
         Ok(Err(_)) | Err(_) => Err(behind(replica)),

@@ -35,20 +35,28 @@ pub(super) async fn read(
     let mut found = committed::find(tables, replica, request).await?;
     let mut reader = RecordReader::new(core, replica, request, &mut found);
     let mut page = PageBuilder::new(core, request);
-    let (mut resume_after, mut last_key) = (found.resume_after, None);
+
+    let mut resume_after = found.resume_after;
+    let mut last_key = None;
     for (key, offset) in found.keys {
         let record = reader.newest(&key, offset).await?;
-        let pushed = page.push(record, last_key.is_none());
-        // A client fetches an oversized record as a consumer would, which it can do only once the record is stable.
-        if offset >= found.end && pushed.as_ref().is_err_and(|error| *error != Error::Busy) {
-            return Err(Error::BehindTransaction(found.end));
-        }
-        if !pushed? {
+        let is_first = last_key.is_none();
+        let is_added = match page.push(record, is_first) {
+            Ok(is_added) => is_added,
+            // A client fetches an oversized record as a consumer would, which it can do only once the record is stable.
+            Err(error) if offset >= found.end && error != Error::Busy => {
+                return Err(Error::BehindTransaction(found.end));
+            }
+            Err(error) => return Err(error),
+        };
+
+        if !is_added {
             resume_after = last_key;
             break;
         }
         last_key = Some(key);
     }
+
     // Check last, because a tombstone can be removed while the page is being read.
     let partition = &replica.partition;
     let known_from = partition
@@ -57,6 +65,7 @@ pub(super) async fn read(
     if request.from.is_some_and(|from| from < known_from) {
         return Ok(expired());
     }
+
     Ok(LatestPage {
         records: page.finish(),
         next_offset: found.end.max(request.from.unwrap_or_default()),
@@ -96,6 +105,7 @@ impl<'a> PageBuilder<'a> {
         if is_full && !is_first {
             return Ok(false);
         }
+
         let Some(record) = record else {
             return Ok(true);
         };
@@ -104,6 +114,7 @@ impl<'a> PageBuilder<'a> {
             let reason = OversizedRecord { offset, size_bytes };
             return Err(Error::invalid_request(reason.to_string()));
         }
+
         if size_bytes > UNRESERVED_BYTES_MAX && self.memory.is_none() {
             self.memory = self.core.fetch_budget.take(None, size_bytes.max(bytes_max));
             if self.memory.is_none() {
@@ -114,19 +125,24 @@ impl<'a> PageBuilder<'a> {
                 };
             }
         }
+
         self.size_bytes = size_bytes;
         self.records.push(record);
         Ok(true)
     }
 
     fn finish(mut self) -> Vec<LatestRecord> {
-        if let Some((last, memory)) = self.records.last_mut().zip(self.memory) {
+        // The last key owns the reservation, which therefore lasts until the response is dropped.
+        if let Some(memory) = self.memory
+            && let Some(last) = self.records.last_mut()
+        {
             let key = ReservedBytes {
                 bytes: std::mem::take(&mut last.key.0),
                 _memory: memory,
             };
             last.key.0 = Bytes::from_owner(key);
         }
+
         self.records
     }
 }

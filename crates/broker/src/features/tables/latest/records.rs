@@ -45,9 +45,12 @@ pub(super) async fn decode(
     {
         return Ok(records);
     }
+
     let decoding = move || keyed_records(&batch, &offsets, DECOMPRESSED_BYTES_MAX, is_wanted);
-    let decoded = core.env.spawn.blocking(decoding).await;
-    decoded.map_err(|_| Error::ShuttingDown)?.map_err(|error| {
+    let Ok(decoded) = core.env.spawn.blocking(decoding).await else {
+        return Err(Error::ShuttingDown);
+    };
+    decoded.map_err(|error| {
         tracing::error!(%error, "a stored batch cannot be decoded");
         Error::Internal
     })
@@ -89,10 +92,12 @@ impl<'a> RecordReader<'a> {
         mut offset: Offset,
     ) -> Result<Option<LatestRecord>, Error> {
         loop {
-            let record = self.read(offset).await?;
-            if let Some(record) = record.filter(|record| record.key.0 == *key) {
+            if let Some(record) = self.read(offset).await?
+                && record.key.0 == *key
+            {
                 return Ok(Some(record));
             }
+
             let again = Latest::new(
                 self.request.key,
                 KeySelection::Keys(vec![key.clone().into()]),
@@ -105,12 +110,14 @@ impl<'a> RecordReader<'a> {
         }
     }
 
+    /// Reads the record at `offset` if the log still has it, and keeps the page's other records from the same batch.
     async fn read(&mut self, offset: Offset) -> Result<Option<LatestRecord>, Error> {
         self.wanted.remove(&offset);
         let known = self.read_ahead.remove(&offset);
         if let Some(record) = known.or_else(|| self.replica.waiters.cached(offset)) {
             return Ok(Some(record));
         }
+
         let partition = &self.replica.partition;
         let batch = match Box::pin(partition.log().batch_at(offset)).await {
             Ok(batch) => batch,
@@ -118,11 +125,13 @@ impl<'a> RecordReader<'a> {
             Err(error) => return Err(read_failure(partition, &error)),
         };
         let batch = batch.ok_or(Error::OffsetNotAvailable)?;
+
         let others = self.wanted.range(batch.base_offset()..batch.next_offset());
         let selected: BTreeSet<_> = others.copied().chain([offset]).collect();
         let last = selected.last().copied().unwrap_or(offset);
         let offsets = batch.base_offset()..last + 1;
         let is_selected = move |offset, _: &[u8]| selected.contains(&offset);
+
         let mut found = None;
         for record in decode(self.core, batch, offsets, is_selected).await? {
             if record.offset == offset {
