@@ -11,7 +11,7 @@ pub(crate) struct Budget {
 }
 
 /// A part of a budget, which returns when this is dropped.
-pub(crate) struct Share {
+pub(crate) struct Reservation {
     used: Arc<AtomicUsize>,
     amount: usize,
 }
@@ -24,15 +24,21 @@ impl Budget {
         }
     }
 
-    pub(crate) fn take(&self, amount: usize) -> Option<Share> {
-        let share = self.overdraw(amount);
-        (self.used() <= self.limit).then_some(share)
+    /// Reserves an amount, unless that would exceed the limit.
+    pub(crate) fn take(&self, amount: usize) -> Option<Reservation> {
+        let reservation = self.overdraw(amount);
+        if self.used() > self.limit {
+            // Dropping the reservation returns the amount.
+            return None;
+        }
+
+        Some(reservation)
     }
 
     /// Takes an amount even if that exceeds the limit.
-    pub(crate) fn overdraw(&self, amount: usize) -> Share {
+    pub(crate) fn overdraw(&self, amount: usize) -> Reservation {
         self.used.fetch_add(amount, Ordering::Relaxed);
-        Share {
+        Reservation {
             used: Arc::clone(&self.used),
             amount,
         }
@@ -47,7 +53,7 @@ impl Budget {
     }
 }
 
-impl Drop for Share {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.used.fetch_sub(self.amount, Ordering::Relaxed);
     }

@@ -24,7 +24,9 @@ use crate::users::User;
 use crate::watches::TopicKey;
 use crate::{cors, get, stream, writing};
 
-pub(crate) struct Routes(pub(crate) Arc<Service>);
+pub(crate) struct Routes {
+    pub(crate) service: Arc<Service>,
+}
 
 #[derive(Clone, Copy)]
 enum Route<'a> {
@@ -51,7 +53,7 @@ impl PublicHandler for Routes {
     fn response_headers(&self, head: &Request) -> Headers {
         match library_file(head.path()) {
             Some(_) => cors::public_headers(),
-            None => cors::response_headers(&self.0.config.origins, head),
+            None => cors::response_headers(&self.service.config.origins, head),
         }
     }
 
@@ -72,7 +74,7 @@ impl PublicHandler for Routes {
     }
 
     fn note_refusal(&self, code: &'static str) {
-        self.0.metrics.count_refusal(code);
+        self.service.metrics.count_refusal(code);
     }
 }
 
@@ -85,12 +87,12 @@ impl Routes {
             return Err(file);
         }
 
-        if let Err(refusal) = cors::check_origin(&self.0.config.origins, head) {
+        if let Err(refusal) = cors::check_origin(&self.service.config.origins, head) {
             self.note_refusal(refusal.code);
             return Err(refusal.document());
         }
         if head.method() == Method::OPTIONS {
-            self.0.metrics.preflights.inc();
+            self.service.metrics.preflights.inc();
             return Err(cors::preflight());
         }
 
@@ -113,11 +115,9 @@ impl Routes {
     }
 
     async fn authorize(&self, route: Route<'_>, head: &Request) -> Result<Admitted, Refusal> {
-        let token = self.0.tokens.authenticate(head).await?;
-        let user = self
-            .0
-            .users
-            .admit(&token.bearer.identity.user, self.0.env.clock.now())?;
+        let token = self.service.tokens.authenticate(head).await?;
+        let now = self.service.env.clock.now();
+        let user = self.service.users.admit(&token.bearer.identity.user, now)?;
 
         let operation = match route {
             Route::Records { topic } => {
@@ -134,6 +134,7 @@ impl Routes {
             }
             Route::Watch => Operation::Watch(self.selection(&token, head)?),
         };
+
         Ok(Admitted {
             token,
             user,
@@ -141,6 +142,7 @@ impl Routes {
         })
     }
 
+    /// Parses the keys or the prefix of a watch, and checks that the token may read them.
     fn selection(&self, token: &Token, head: &Request) -> Result<Selection, Refusal> {
         let keys: Vec<_> = head.parameter_bytes("key").collect();
         let prefixes: Vec<_> = head.parameter_bytes("prefix").collect();
@@ -149,13 +151,14 @@ impl Routes {
             ([_, ..], []) => self.selected_keys(token, &keys),
             ([], [parameter]) => {
                 let (topic, prefix) = split_topic(parameter)?;
+                let topic = self.readable(token, topic, Target::Prefix(prefix))?;
+
+                // Without a valid cursor, the watch starts with the current records.
+                let cursor = head.header("last-event-id").and_then(|id| id.parse().ok());
                 Ok(Selection::Prefix {
-                    topic: self.readable(token, topic, Target::Prefix(prefix))?,
+                    topic,
                     prefix: Bytes::copy_from_slice(prefix),
-                    cursor: head
-                        .header("last-event-id")
-                        .and_then(|id| id.parse().ok())
-                        .unwrap_or_default(),
+                    cursor: cursor.unwrap_or_default(),
                 })
             }
             _ => Err(Refusal::bad_request(
@@ -165,7 +168,7 @@ impl Routes {
     }
 
     fn selected_keys(&self, token: &Token, parameters: &[Vec<u8>]) -> Result<Selection, Refusal> {
-        let count_max = self.0.config.limits.request_records;
+        let count_max = self.service.config.limits.request_records;
         if parameters.len() > count_max {
             return Err(Refusal::too_large(format!(
                 "a stream may have at most {count_max} keys"
@@ -184,6 +187,7 @@ impl Routes {
         Ok(Selection::Keys(keys))
     }
 
+    /// Returns the topic's name if the token may read `target` there, and the server exposes the topic.
     fn readable(
         &self,
         token: &Token,
@@ -204,7 +208,7 @@ impl Routes {
 
     fn exposed(&self, topic: &str) -> Result<TopicName, Refusal> {
         match TopicName::new(topic) {
-            Ok(name) if self.0.config.topic(&name).is_some() => Ok(name),
+            Ok(name) if self.service.config.topic(&name).is_some() => Ok(name),
             Ok(_) | Err(_) => Err(Refusal::unknown_topic(format!(
                 "this server does not expose the topic '{topic}'"
             ))),
@@ -217,7 +221,9 @@ impl Routes {
             user,
             operation,
         } = admitted;
-        let service = &self.0;
+        let service = &self.service;
+
+        // The token may have expired while the body was arriving.
         service.tokens.time_left(&token.bearer)?;
 
         match operation {
@@ -252,7 +258,7 @@ impl Routes {
 
         // An `EventSource` never reconnects after an error status.
         if is_watch && refusal.is_retriable() {
-            return Reply::Events(stream::refused(&self.0, refusal));
+            return Reply::Events(stream::refused(&self.service, refusal));
         }
         Reply::Document(refusal.document())
     }
@@ -276,6 +282,7 @@ fn library_file(path: &str) -> Option<Document> {
 }
 
 fn key_of_get(head: &Request) -> Result<Vec<u8>, Refusal> {
+    // Invalid hexadecimal text becomes `None`, so that it still counts as a parameter.
     let mut keys: Vec<_> = head.parameter_bytes("key").map(Some).collect();
     keys.extend(head.parameters("key_hex").iter().map(|text| from_hex(text)));
 

@@ -80,7 +80,9 @@ impl AppServer {
         ));
         service.spawn(Arc::clone(&service.tokens.verifier).follow());
 
-        let routes = Arc::new(Routes(Arc::clone(&service)));
+        let routes = Arc::new(Routes {
+            service: Arc::clone(&service),
+        });
         let public = PublicServer::start(parts.listener, routes, limits, &parts.listener_env);
         let private = parts
             .private_listener

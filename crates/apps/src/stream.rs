@@ -17,7 +17,7 @@ use serde_json::json;
 use tokio::time::Sleep;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use crate::budget::Share;
+use crate::budget::Reservation;
 use crate::documents::event_of;
 use crate::refusal::Refusal;
 use crate::service::Service;
@@ -51,13 +51,11 @@ pub(crate) fn open(
     selection: Selection,
 ) -> Result<EventStream, Refusal> {
     let time_left = service.tokens.time_left(bearer)?;
-    let of_user = service.users.open_stream(&bearer.identity.user)?;
-    let of_server = service
-        .budgets
-        .streams
-        .take(1)
-        .ok_or_else(|| Refusal::busy("streams"))?;
-    let (updates, of_watches) = subscribe(service, selection)?;
+    let user_stream = service.users.open_stream(&bearer.identity.user)?;
+    let Some(stream_reservation) = service.budgets.streams.take(1) else {
+        return Err(Refusal::busy("streams"));
+    };
+    let (updates, watch_reservation) = subscribe(service, selection)?;
 
     let events = ClientEvents {
         service: Arc::clone(service),
@@ -66,8 +64,8 @@ pub(crate) fn open(
         timer: Box::pin(tokio::time::sleep(time_left.min(PING_INTERVAL))),
         stopping: Box::pin(service.stopping.clone().cancelled_owned()),
         is_ended: false,
-        _of_user: of_user,
-        _shares: [of_server, of_watches],
+        _user_stream: user_stream,
+        _reservations: [stream_reservation, watch_reservation],
     };
     Ok(EventStream::new(
         stream::iter([retry(service)]).chain(events),
@@ -79,11 +77,15 @@ pub(crate) fn refused(service: &Service, refusal: &Refusal) -> EventStream {
     EventStream::new(stream::iter([retry(service), refusal.end_event()]))
 }
 
+/// The event that sets how long the client waits before it reconnects.
 fn retry(service: &Service) -> Event {
     Event::retry(service.env.rng.jitter(RETRY_MIN, RETRY_SPREAD))
 }
 
-fn subscribe(service: &Arc<Service>, selection: Selection) -> Result<(Updates, Share), Refusal> {
+fn subscribe(
+    service: &Arc<Service>,
+    selection: Selection,
+) -> Result<(Updates, Reservation), Refusal> {
     let source_of = |topic| TopicSource {
         service: Arc::clone(service),
         topic,
@@ -95,15 +97,12 @@ fn subscribe(service: &Arc<Service>, selection: Selection) -> Result<(Updates, S
             prefix,
             cursor,
         } => {
-            let share = service
-                .budgets
-                .watched_prefixes
-                .take(1)
-                .ok_or_else(|| Refusal::busy("watched prefixes"))?;
-            Ok((
-                watch_prefix(Box::new(source_of(topic)), prefix, cursor),
-                share,
-            ))
+            let Some(reservation) = service.budgets.watched_prefixes.take(1) else {
+                return Err(Refusal::busy("watched prefixes"));
+            };
+
+            let updates = watch_prefix(Box::new(source_of(topic)), prefix, cursor);
+            Ok((updates, reservation))
         }
         Selection::Keys(keys) => {
             let busy = || Refusal::busy("watched keys");
@@ -111,7 +110,7 @@ fn subscribe(service: &Arc<Service>, selection: Selection) -> Result<(Updates, S
                 .iter()
                 .map(|named| 1 + named.key.len() / KEY_WEIGHT_BYTES)
                 .sum();
-            let share = service.budgets.watched_keys.take(weight).ok_or_else(busy)?;
+            let reservation = service.budgets.watched_keys.take(weight).ok_or_else(busy)?;
             let subscription = service.watches.subscribe(keys).ok_or_else(busy)?;
 
             for topic in subscription.new_topics {
@@ -119,7 +118,7 @@ fn subscribe(service: &Arc<Service>, selection: Selection) -> Result<(Updates, S
                 service
                     .spawn(async move { source.service.watches.run(&source.topic, &source).await });
             }
-            Ok((subscription.updates, share))
+            Ok((subscription.updates, reservation))
         }
     }
 }
@@ -132,8 +131,8 @@ struct ClientEvents {
     timer: Pin<Box<Sleep>>,
     stopping: Pin<Box<WaitForCancellationFutureOwned>>,
     is_ended: bool,
-    _of_user: UserStream,
-    _shares: [Share; 2],
+    _user_stream: UserStream,
+    _reservations: [Reservation; 2],
 }
 
 impl ClientEvents {

@@ -68,6 +68,7 @@ impl Client {
     pub async fn table(&self, topic: impl Into<String>) -> Result<Table, Error> {
         let topic = topic_name(topic)?;
         let layout = self.fresh_layout_of(&topic, false, TIMEOUT_DEFAULT).await?;
+
         Ok(Table {
             client: self.clone(),
             topic: Arc::new(topic),
@@ -163,12 +164,15 @@ impl Table {
             self.read_or_skip(partition, keys, optional.contains(&partition))
         });
         let mut answers = asked.buffer_unordered(CONCURRENT_PARTITIONS).boxed();
+
         let mut skipped = Vec::new();
         while let Some((partition, messages)) = answers.try_next().await? {
-            if messages.is_none() {
+            let Some(messages) = messages else {
                 skipped.push(partition);
-            }
-            for message in messages.unwrap_or_default() {
+                continue;
+            };
+
+            for message in messages {
                 keep_newest(newest, message);
             }
         }
@@ -180,11 +184,13 @@ impl Table {
         if keys.is_empty() {
             return Ok(messages);
         }
+
         let mut request = self.request(partition, KeySelection::Keys(keys));
         loop {
             let page = self.ask(&request).await?;
             let records = page.records.into_iter();
             messages.extend(records.map(|record| self.message(partition, record)));
+
             request.after = page.resume_after;
             if request.after.is_none() {
                 return Ok(messages);
@@ -197,6 +203,7 @@ impl Table {
             topic_id: self.topic_id,
             partition: PartitionIndex(partition),
         };
+
         Latest {
             partition_count: self.partition_count,
             is_linearizable: self.is_linearizable,
@@ -206,9 +213,10 @@ impl Table {
 
     fn message(&self, partition: u32, record: LatestRecord) -> Message {
         self.note_placement(partition, &record.key);
-        let header = |(key, value): (Payload, Option<Payload>)| Header {
-            key: key.0,
-            value: value.map(|value| value.0),
+
+        let header = |(Payload(key), value): (Payload, Option<Payload>)| Header {
+            key,
+            value: value.map(|Payload(bytes)| bytes),
         };
         Message {
             topic: Arc::clone(&self.topic),
@@ -234,18 +242,20 @@ fn key_of(message: &Message) -> Bytes {
 
 fn keep_newest(newest: &mut BTreeMap<Bytes, Message>, message: Message) {
     let key = key_of(&message);
-    let replaces = |known: &Message| match known.partition == message.partition {
-        true => known.offset < message.offset,
-        false => rank(known) < rank(&message),
+    let is_newest = match newest.get(&key) {
+        None => true,
+        Some(known) if known.partition == message.partition => known.offset < message.offset,
+        Some(known) => rank(known) < rank(&message),
     };
-    if newest.get(&key).is_none_or(replaces) {
+
+    if is_newest {
         newest.insert(key, message);
     }
 }
 
 fn copied<K: AsRef<[u8]>>(keys: impl IntoIterator<Item = K>) -> Vec<Bytes> {
-    let keys = keys.into_iter();
-    keys.map(|key| Bytes::copy_from_slice(key.as_ref()))
+    keys.into_iter()
+        .map(|key| Bytes::copy_from_slice(key.as_ref()))
         .collect()
 }
 

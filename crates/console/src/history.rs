@@ -36,13 +36,13 @@ pub(crate) struct History {
     /// The lag of the queues that requests have described.
     queues: HashMap<String, Timeline<u64>>,
     /// The timestamps of the groups' oldest unread records, by partition and committed offset.
-    pub(crate) times: HashMap<(PartitionKey, Offset), UnreadTime>,
+    pub(crate) times: HashMap<(PartitionKey, Offset), OldestUnreadTimestamp>,
 }
 
 /// The cached timestamp of the first record at or after a committed offset. It can change only when the partition's
 /// end offset does: a record may arrive, or a marker may abort the record.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct UnreadTime {
+pub(crate) struct OldestUnreadTimestamp {
     /// `None` if there were only markers and aborted records up to `end_offset`.
     pub(crate) timestamp_ms: Option<i64>,
     /// The partition's end offset before the lookup.
@@ -50,7 +50,7 @@ pub(crate) struct UnreadTime {
     pub(crate) asked_at: Duration,
 }
 
-impl UnreadTime {
+impl OldestUnreadTimestamp {
     /// Whether there is no record to read in a partition that now ends at `end_offset`.
     pub(crate) fn is_caught_up(&self, end_offset: i64) -> bool {
         self.timestamp_ms.is_none() && end_offset <= self.end_offset

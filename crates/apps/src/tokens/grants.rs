@@ -191,11 +191,8 @@ impl Grants {
 
     /// Refuses a post before its body is read, if no record could be allowed.
     pub(crate) fn check_any_write(&self, topic: &str) -> Result<(), Refusal> {
-        if self
-            .0
-            .iter()
-            .any(|grant| grant.topic == topic && !only_reads(grant))
-        {
+        let allows_changes = |grant: &Grant| grant.topic == topic && !only_reads(grant);
+        if self.0.iter().any(allows_changes) {
             return Ok(());
         }
 

@@ -82,9 +82,8 @@ impl Tokens {
     }
 
     pub(crate) async fn authenticate(&self, request: &Request) -> Result<Arc<Token>, Refusal> {
-        if let Some((scheme, text)) = request
-            .header("authorization")
-            .and_then(|value| value.split_once(' '))
+        if let Some(header) = request.header("authorization")
+            && let Some((scheme, text)) = header.split_once(' ')
             && scheme.eq_ignore_ascii_case("bearer")
         {
             return self.verify(text.trim()).await;
@@ -157,8 +156,8 @@ impl Tokens {
                 "the token's signing key has been removed",
             ));
         }
-        Ok(Duration::from_millis(
-            bearer.identity.expires_at_ms.abs_diff(now_ms),
-        ))
+
+        let left_ms = bearer.identity.expires_at_ms.abs_diff(now_ms);
+        Ok(Duration::from_millis(left_ms))
     }
 }

@@ -12,7 +12,7 @@ use floe_web::Event;
 use parking_lot::Mutex;
 
 use super::Update;
-use crate::budget::Share;
+use crate::budget::Reservation;
 
 /// An event on its way to any number of streams.
 pub(super) struct QueuedEvent {
@@ -21,7 +21,7 @@ pub(super) struct QueuedEvent {
     pub(super) number: u64,
     /// Whether it overtakes the events that wait.
     pub(super) is_urgent: bool,
-    pub(super) _backlog: Share,
+    pub(super) _backlog: Reservation,
 }
 
 #[derive(Default)]

@@ -16,6 +16,7 @@ use crate::refusal::Refusal;
 
 pub(crate) fn parse(body: &[u8], count_max: usize) -> Result<Vec<Record>, Refusal> {
     let text = str::from_utf8(body).map_err(bad_json)?;
+    // `children` relies on valid JSON.
     serde_json::from_str::<IgnoredAny>(text).map_err(bad_json)?;
 
     let text = text.trim_ascii();

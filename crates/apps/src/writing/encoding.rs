@@ -15,29 +15,28 @@ pub(super) async fn encode(
     encoder: &dyn ValueEncoder,
     submissions: Vec<Submission>,
 ) -> Vec<Submission> {
-    let mut together = encoder
-        .encode(documents_of(&submissions))
-        .await
-        .map(Vec::into_iter);
+    let joint_result = encoder.encode(documents_of(&submissions)).await;
+    let mut joint_values = joint_result.map(Vec::into_iter);
     let is_shared = submissions.len() > 1;
 
     let mut encoded = Vec::with_capacity(submissions.len());
     for mut submission in submissions {
         let count = values_of(&submission).count();
-        let values = match &mut together {
+        let values = match &mut joint_values {
             Ok(values) => Ok(values.take(count).collect()),
             Err(JobError::Aborted(_)) if is_shared => {
-                encoder
-                    .encode(documents_of(std::slice::from_ref(&submission)))
-                    .await
+                // Any of the requests may have broken the parser, so each is tried again alone.
+                let documents = documents_of(std::slice::from_ref(&submission));
+                encoder.encode(documents).await
             }
             Err(error) => Err(error.clone()),
         };
 
-        match values
-            .map_err(|error| refusal_of(&error))
-            .and_then(|values| replace_values(&mut submission, values))
-        {
+        let replaced = match values {
+            Ok(values) => replace_values(&mut submission, values),
+            Err(error) => Err(refusal_of(&error)),
+        };
+        match replaced {
             Ok(()) => encoded.push(submission),
             Err(refusal) => submission.refuse(refusal),
         }

@@ -35,7 +35,9 @@ const RECORD_OVERHEAD_BYTES: usize = 128;
 
 /// The queues of the topics that have been written to.
 #[derive(Default)]
-pub(crate) struct Writers(Mutex<BTreeMap<TopicName, mpsc::Sender<Submission>>>);
+pub(crate) struct Writers {
+    queues: Mutex<BTreeMap<TopicName, mpsc::Sender<Submission>>>,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(tag = "status", rename_all = "snake_case")]
@@ -95,31 +97,27 @@ pub(crate) async fn post(
     };
 
     let metrics = &service.metrics;
-    metrics.write_seconds.observe(
-        service
-            .env
-            .clock
-            .now()
-            .saturating_sub(began_at)
-            .as_secs_f64(),
-    );
+    let elapsed = service.env.clock.now().saturating_sub(began_at);
+    metrics.write_seconds.observe(elapsed.as_secs_f64());
     for outcome in &receipt.records {
         metrics.count_record(outcome.name());
     }
 
+    respond(service, &receipt)
+}
+
+/// Turns the outcomes of a post's records into its response.
+fn respond(service: &Service, receipt: &Receipt) -> Result<Document, Refusal> {
     let Some(failure) = &receipt.failure else {
-        return Ok(Document::json(StatusCode::OK, &receipt));
+        return Ok(Document::json(StatusCode::OK, receipt));
     };
-    if failure.status.is_client_error()
-        && receipt
-            .records
-            .iter()
-            .all(|&outcome| outcome == Outcome::Refused)
-    {
+
+    let is_refused = |outcome: &Outcome| *outcome == Outcome::Refused;
+    if failure.status.is_client_error() && receipt.records.iter().all(is_refused) {
         return Err(failure.clone());
     }
 
-    metrics.count_refusal(failure.code);
+    service.metrics.count_refusal(failure.code);
     let report =
         json!({ "code": failure.code, "error": failure.reason, "records": receipt.records });
     Ok(Document::json(StatusCode::SERVICE_UNAVAILABLE, &report)
@@ -154,29 +152,27 @@ async fn write(
     topic: &TopicName,
     records: Vec<Record>,
 ) -> Result<Receipt, Refusal> {
-    let share = service
-        .budgets
-        .unacknowledged_bytes
-        .take(records.iter().map(size_bytes).sum());
-    let _share = share.ok_or_else(|| Refusal::busy("unacknowledged records"))?;
+    let total_bytes = records.iter().map(size_bytes).sum();
+    let Some(_reservation) = service.budgets.unacknowledged_bytes.take(total_bytes) else {
+        return Err(Refusal::busy("unacknowledged records"));
+    };
 
     let (reply, replied) = oneshot::channel();
-    submit(
-        service,
-        topic,
-        Submission {
-            records,
-            arrived_at: service.env.clock.now(),
-            reply,
-        },
-    )?;
+    let submission = Submission {
+        records,
+        arrived_at: service.env.clock.now(),
+        reply,
+    };
+    submit(service, topic, submission)?;
+
+    let Ok(enqueued) = replied.await else {
+        return Err(Refusal::unavailable("the topic"));
+    };
     let Enqueued {
         deliveries,
         _producer,
-        _shares,
-    } = replied
-        .await
-        .map_err(|_| Refusal::unavailable("the topic"))??;
+        _reservations,
+    } = enqueued?;
 
     let mut receipt = Receipt {
         records: Vec::with_capacity(deliveries.len()),
@@ -189,10 +185,10 @@ async fn write(
         };
 
         receipt.records.push(Outcome::of(&delivered));
-        if let Err(error) = delivered {
-            receipt
-                .failure
-                .get_or_insert_with(|| Refusal::of_write(&error));
+        if let Err(error) = delivered
+            && receipt.failure.is_none()
+        {
+            receipt.failure = Some(Refusal::of_write(&error));
         }
     }
     Ok(receipt)
@@ -204,7 +200,7 @@ fn submit(
     topic: &TopicName,
     mut submission: Submission,
 ) -> Result<(), Refusal> {
-    let mut queues = service.writers.0.lock();
+    let mut queues = service.writers.queues.lock();
     if let Some(queue) = queues.get(topic) {
         submission = match queue.try_send(submission) {
             Ok(()) => return Ok(()),

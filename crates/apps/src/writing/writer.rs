@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::rules::TopicRules;
 use super::{encoding, size_bytes};
 use crate::ValueEncoder;
-use crate::budget::{Budget, Share};
+use crate::budget::{Budget, Reservation};
 use crate::refusal::Refusal;
 use crate::service::{CLUSTER_TIMEOUT, Service};
 
@@ -52,7 +52,7 @@ pub(super) struct Enqueued {
     pub(super) deliveries: Vec<Result<Delivery, Error>>,
     /// The writer may replace its producer meanwhile.
     pub(super) _producer: Producer,
-    pub(super) _shares: Vec<Share>,
+    pub(super) _reservations: Vec<Reservation>,
 }
 
 #[derive(Clone)]
@@ -146,7 +146,8 @@ impl Writer {
         // This comes first, because building a producer could create the topic.
         let admin = service.client.admin();
         let info = Box::pin(admin.describe_topic(self.topic.as_str())).await;
-        let rules = TopicRules::of(&info.map_err(|error| Refusal::of_write(&error))?, &config);
+        let info = info.map_err(|error| Refusal::of_write(&error))?;
+        let rules = TopicRules::of(&info, &config);
 
         let encoder = match (&config.subject, &service.schemas) {
             (Some(subject), Some(schemas)) => schemas
@@ -193,8 +194,8 @@ impl Writer {
     async fn enqueue(&self, open: &OpenTopic, round: Vec<Submission>) -> Result<(), Refusal> {
         let mut outcome = Ok(());
         for mut submission in round {
-            let shares = match self.admit(open, &mut submission) {
-                Ok(shares) => shares,
+            let reservations = match self.admit(open, &mut submission) {
+                Ok(reservations) => reservations,
                 Err(refusal) => {
                     submission.refuse(refusal);
                     continue;
@@ -213,7 +214,7 @@ impl Writer {
             let enqueued = Enqueued {
                 deliveries,
                 _producer: open.producer.clone(),
-                _shares: shares,
+                _reservations: reservations,
             };
             drop(submission.reply.send(Ok(enqueued)));
         }
@@ -221,7 +222,11 @@ impl Writer {
     }
 
     /// Checks all records, and reserves room for them in their partitions.
-    fn admit(&self, open: &OpenTopic, submission: &mut Submission) -> Result<Vec<Share>, Refusal> {
+    fn admit(
+        &self,
+        open: &OpenTopic,
+        submission: &mut Submission,
+    ) -> Result<Vec<Reservation>, Refusal> {
         let env = &self.service.env;
         if env.clock.now() > submission.arrived_at + CLUSTER_TIMEOUT {
             return Err(Refusal::unavailable("the topic"));
@@ -229,7 +234,7 @@ impl Writer {
 
         let count = open.rules.partition_count;
         let mut keyless_partition = None;
-        let mut shares = Vec::with_capacity(submission.records.len());
+        let mut reservations = Vec::with_capacity(submission.records.len());
         for record in &mut submission.records {
             open.rules.check(record)?;
 
@@ -243,15 +248,17 @@ impl Writer {
                 }
             };
 
-            let share = open.partitions[partition as usize].take(size_bytes(record));
-            shares.push(
-                share.ok_or_else(|| Refusal::busy("unacknowledged records for this partition"))?,
-            );
+            let Some(reservation) = open.partitions[partition as usize].take(size_bytes(record))
+            else {
+                return Err(Refusal::busy("unacknowledged records for this partition"));
+            };
+            reservations.push(reservation);
         }
-        Ok(shares)
+        Ok(reservations)
     }
 }
 
+/// Takes the submissions that are already waiting behind `first`, up to the size of a round.
 fn take_round(first: Submission, submissions: &mut mpsc::Receiver<Submission>) -> Vec<Submission> {
     let mut round = vec![first];
     let mut round_bytes = 0;

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_model::ErrorCode;
 use floe_model::ordering::CollectMap as _;
-use floe_model::{ErrorCode, FencingToken};
 use floe_rpc::{AssignedPartition, GroupHeartbeat, GroupHeartbeatReply, LeaveGroup, PartitionKey};
 use futures::future::join_all;
 
@@ -39,12 +39,12 @@ const REJOIN_PAUSE: Duration = Duration::from_millis(200);
 pub(super) struct Membership {
     shared: Arc<ConsumerCore>,
     interval: Duration,
-    beat_due: Duration,
+    heartbeat_due: Duration,
     commit_due: Duration,
     is_member: bool,
     lease: Lease,
     /// Whether a join request has ever been sent.
-    has_asked: bool,
+    has_sent_join: bool,
     /// This consumer's previous member id, if the group may still count it as a member.
     former_id: Option<String>,
     matched: MatchedTopics,
@@ -59,16 +59,17 @@ impl Membership {
         let mut membership = Self {
             shared,
             interval: Duration::ZERO,
-            beat_due: now,
+            heartbeat_due: now,
             commit_due: now,
             is_member: false,
             lease: Lease::new(now, Duration::ZERO, Duration::ZERO),
-            has_asked: false,
+            has_sent_join: false,
             former_id: None,
             matched: MatchedTopics::default(),
             leaving: BTreeMap::new(),
         };
-        membership.enter(timeout).await?;
+
+        membership.join_group(timeout).await?;
         Ok(membership)
     }
 
@@ -77,59 +78,67 @@ impl Membership {
         let stop = self.shared.stop.clone();
         loop {
             let due = if self.is_member {
-                let due = self.beat_due.min(self.commit_due);
+                let due = self.heartbeat_due.min(self.commit_due);
                 self.leaving.values().copied().fold(due, Duration::min)
             } else {
-                self.beat_due
+                self.heartbeat_due
             };
             let wait = due.saturating_sub(self.now());
+
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
                 () = self.shared.member_wake.notified() => {}
                 () = tokio::time::sleep(wait) => {}
             }
+
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
                 () = self.work() => {}
             }
         }
+
         self.leave().await
     }
 
+    /// Does what is due: rejoins the group, or releases revoked partitions, sends a heartbeat and commits.
     async fn work(&mut self) {
         let now = self.now();
         if !self.is_member {
-            if now >= self.beat_due
-                && let Err(error) = self.enter(self.group().session_timeout).await
+            if now >= self.heartbeat_due
+                && let Err(error) = self.join_group(self.group().session_timeout).await
             {
                 tracing::warn!(%error, group = %self.group().coordinator.group, "failed to join the consumer group");
-                self.beat_due = self.now() + REJOIN_PAUSE;
+                self.heartbeat_due = self.now() + REJOIN_PAUSE;
                 if !error.is_retriable() {
                     self.shared.holding.lock().report(error);
                 }
             }
             return;
         }
+
         self.release_revoked(now).await;
+
         let is_heartbeat_requested = self.shared.take_heartbeat_request();
-        if is_heartbeat_requested || self.now() >= self.beat_due {
-            self.beat().await;
+        if is_heartbeat_requested || self.now() >= self.heartbeat_due {
+            self.send_heartbeat().await;
         }
-        if let Some(interval) = self.group().auto_commit
-            && self.now() >= self.commit_due
-        {
-            self.commit_processed().await;
-            self.commit_due = self.now() + interval;
-        } else if self.group().auto_commit.is_none() {
-            self.commit_due = Duration::MAX;
+
+        match self.group().auto_commit {
+            Some(interval) if self.now() >= self.commit_due => {
+                self.commit_processed().await;
+                self.commit_due = self.now() + interval;
+            }
+            Some(_) => {}
+            None => self.commit_due = Duration::MAX,
         }
     }
 
-    async fn enter(&mut self, timeout: Duration) -> Result<(), Error> {
+    async fn join_group(&mut self, timeout: Duration) -> Result<(), Error> {
         self.leave_under_former_id(timeout).await?;
-        self.has_asked = true;
+
+        self.has_sent_join = true;
         let asked_at = self.now();
         let reply = self.subscribe(timeout).await?;
 
@@ -139,14 +148,15 @@ impl Membership {
         holding.generation = reply.generation;
         holding.renew_lease(self.lease.reading_end());
         drop(holding);
+
         let interval = Duration::from_millis(u64::from(reply.heartbeat_interval_ms));
         self.interval = interval.clamp(Duration::from_millis(20), Duration::from_secs(60));
         self.is_member = true;
-        self.beat_due = self.now();
+        self.heartbeat_due = self.now();
         Ok(())
     }
 
-    async fn beat(&mut self) {
+    async fn send_heartbeat(&mut self) {
         let sent_at = self.now();
         let request = {
             let holding = self.shared.holding.lock();
@@ -157,6 +167,7 @@ impl Membership {
                 held: holding.partitions.keys().copied().collect(),
             }
         };
+
         let ask = |call: Call| {
             let request = request.clone();
             async move { call.api.group_heartbeat(call.context, request).await }
@@ -167,62 +178,79 @@ impl Membership {
         let outcome = client
             .ask_coordinator(&self.group().coordinator, left, ask)
             .await;
-        match outcome {
-            Ok(reply) => {
-                let assigned: BTreeSet<_> = reply.assigned.iter().map(|one| one.key).collect();
-                let holds_revoked = request.held.iter().any(|key| !assigned.contains(key));
-                self.lease.renew(sent_at, holds_revoked);
-                let reading_end = self.lease.reading_end();
-                self.shared.holding.lock().renew_lease(reading_end);
-                let pause = if reply.rebalancing {
-                    REBALANCE_INTERVAL.min(self.interval)
-                } else {
-                    self.interval
-                };
-                let is_changed = self.follow(reply).await;
-                // If the set of held partitions changed, send the next heartbeat immediately, because the rebalance
-                // waits for this member to confirm the change.
-                self.beat_due = if is_changed {
-                    self.now()
-                } else {
-                    sent_at + pause
-                };
 
-                if !is_changed {
-                    Box::pin(self.refresh_subscription()).await;
-                }
+        let reply = match outcome {
+            Ok(reply) => reply,
+            Err(error) => {
+                self.handle_heartbeat_failure(&error);
+                return;
             }
-            Err(error) => self.missed(&error),
+        };
+
+        let assigned: BTreeSet<_> = reply
+            .assigned
+            .iter()
+            .map(|partition| partition.key)
+            .collect();
+        let holds_revoked = request.held.iter().any(|key| !assigned.contains(key));
+        self.lease.renew(sent_at, holds_revoked);
+        let reading_end = self.lease.reading_end();
+        self.shared.holding.lock().renew_lease(reading_end);
+
+        let pause = if reply.rebalancing {
+            REBALANCE_INTERVAL.min(self.interval)
+        } else {
+            self.interval
+        };
+        let is_changed = self.apply_assignment(reply).await;
+        if is_changed {
+            // The rebalance waits for this member to confirm the change.
+            self.heartbeat_due = self.now();
+        } else {
+            self.heartbeat_due = sent_at + pause;
+            Box::pin(self.refresh_subscription()).await;
         }
     }
 
-    /// Handles a failed heartbeat.
-    fn missed(&mut self, error: &Error) {
+    /// Schedules another heartbeat, or gives up all partitions and rejoins if the membership has ended.
+    fn handle_heartbeat_failure(&mut self, error: &Error) {
         let now = self.now();
-        self.beat_due = now + REBALANCE_INTERVAL;
-        let is_over = self.lease.session_end() <= now;
-        if !is_over && !is_out(error) && error.is_retriable() {
+        self.heartbeat_due = now + REBALANCE_INTERVAL;
+
+        let is_session_expired = self.lease.session_end() <= now;
+        if !is_session_expired && !is_not_member(error) && error.is_retriable() {
             tracing::debug!(%error, "heartbeat failed");
             return;
         }
+
         tracing::warn!(%error, group = %self.group().coordinator.group, "lost the group membership; rejoining");
         self.leaving.clear();
         self.shared.lose_all();
-        if error.code() == Some(ErrorCode::UnknownMember) || is_over {
+
+        if error.code() == Some(ErrorCode::UnknownMember) || is_session_expired {
             let member_id = self.shared.client.new_member_id();
             let former_id = std::mem::replace(&mut self.shared.holding.lock().member_id, member_id);
             // The group may reserve partitions for the old member id until that id's session ends. Remember the old
             // id, so that a leave request can be sent for it later.
-            self.former_id = is_over.then_some(former_id);
+            self.former_id = if is_session_expired {
+                Some(former_id)
+            } else {
+                None
+            };
         }
+
         self.is_member = false;
     }
 
     /// Applies the assignment in a heartbeat response. Returns whether the held partitions changed.
-    async fn follow(&mut self, reply: GroupHeartbeatReply) -> bool {
+    async fn apply_assignment(&mut self, reply: GroupHeartbeatReply) -> bool {
         let now = self.now();
-        let assigned = reply.assigned.into_iter().map(|a| (a.key, a));
+        let assigned = reply
+            .assigned
+            .into_iter()
+            .map(|partition| (partition.key, partition));
         let assigned: BTreeMap<PartitionKey, AssignedPartition> = assigned.collect();
+
         let mut wanted = Vec::new();
         let lost = {
             let mut holding = self.shared.holding.lock();
@@ -246,15 +274,17 @@ impl Membership {
 
             for (key, assigned) in assigned {
                 if !holding.partitions.contains_key(&key) {
-                    wanted.push((assigned.topic, key, assigned.token));
+                    wanted.push(assigned);
                 }
             }
             lost
         };
+
         if !lost.is_empty() {
             self.shared.publish(RebalanceEvent::Lost(lost));
         }
         self.shared.fetch_wake.notify_one();
+
         let is_smaller = self.release_revoked(now).await;
         let is_larger = !wanted.is_empty() && self.start_assigned(wanted).await;
         is_smaller || is_larger
@@ -303,9 +333,10 @@ impl Membership {
                 tracing::warn!(%error, "failed to commit the offsets of revoked partitions");
             }
         }
+
         self.leaving.retain(|key, _| !finished.contains(key));
         let names = self.shared.holding.lock().lose(&finished);
-        self.beat_due = self.now();
+        self.heartbeat_due = self.now();
         if !names.is_empty() {
             self.shared.publish(RebalanceEvent::Revoked(names));
         }
@@ -313,11 +344,8 @@ impl Membership {
     }
 
     /// Starts reading newly assigned partitions from their committed offsets.
-    async fn start_assigned(
-        &mut self,
-        wanted: Vec<(floe_model::TopicName, PartitionKey, FencingToken)>,
-    ) -> bool {
-        let keys = wanted.iter().map(|(_, key, _)| *key).collect();
+    async fn start_assigned(&mut self, wanted: Vec<AssignedPartition>) -> bool {
+        let keys = wanted.iter().map(|partition| partition.key).collect();
         let timeout = self.group().session_timeout / 3;
         let client = &self.shared.client;
         let coordinator = &self.group().coordinator;
@@ -333,13 +361,15 @@ impl Membership {
                 return false;
             }
         };
+
         let committed = committed
             .into_iter()
             .map(|committed| (committed.key, committed.offset));
         let committed = committed.collect_map();
+
         let mut names = Vec::new();
         let mut holding = self.shared.holding.lock();
-        for (topic, key, token) in wanted {
+        for AssignedPartition { key, topic, token } in wanted {
             let begin = match (committed.get(&key), holding.take_begin(key)) {
                 (Some(offset), _) => StartPosition::At {
                     offset: *offset,
@@ -354,6 +384,7 @@ impl Membership {
             names.push(holding.add(key, Arc::new(topic), Some(token), begin));
         }
         drop(holding);
+
         self.shared.fetch_wake.notify_one();
         self.shared.publish(RebalanceEvent::Assigned(names));
         true
@@ -381,15 +412,22 @@ impl Membership {
             holding.clear_committed_losses();
             outcome = outcome.and(holding.report_lost());
         }
+
         if !self.is_member {
             // A join request may still be in flight, so send a leave request anyway. If the leave request fails,
             // the group removes the member when its session times out.
-            let own_id = self.shared.holding.lock().member_id.clone();
-            let own_id = self.has_asked.then_some(own_id);
-            let ids = self.former_id.take().into_iter().chain(own_id);
-            join_all(ids.map(|id| self.leave_group_as(id, LEAVE_TIMEOUT))).await;
+            let mut ids = Vec::from_iter(self.former_id.take());
+            if self.has_sent_join {
+                ids.push(self.shared.holding.lock().member_id.clone());
+            }
+
+            let requests = ids
+                .into_iter()
+                .map(|id| self.leave_group_as(id, LEAVE_TIMEOUT));
+            join_all(requests).await;
             return outcome;
         }
+
         let member_id = self.shared.holding.lock().member_id.clone();
         outcome.and(self.leave_group_as(member_id, LEAVE_TIMEOUT).await)
     }
@@ -410,6 +448,7 @@ impl Membership {
         if self.group().instance_id.is_some() {
             return Ok(());
         }
+
         let coordinator = &self.group().coordinator;
         let ask = |call: Call| {
             let request = LeaveGroup {
@@ -418,11 +457,12 @@ impl Membership {
             };
             async move { call.api.leave_group(call.context, request).await }
         };
+
         let client = &self.shared.client;
         match client.ask_coordinator(coordinator, timeout, ask).await {
             Ok(()) => Ok(()),
             // The member has already left, which counts as success.
-            Err(error) if is_out(&error) => Ok(()),
+            Err(error) if is_not_member(&error) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -440,7 +480,7 @@ impl Membership {
 }
 
 /// Whether the error means that the member is not in the group, or that the group does not exist.
-fn is_out(error: &Error) -> bool {
+fn is_not_member(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Fenced | ErrorKind::NotFound)
 }
 

@@ -167,10 +167,8 @@ impl ConsumerCore {
                 range: "from 1 to 10,000",
             }));
         }
-        if self
-            .group
-            .as_ref()
-            .is_some_and(|group| group.auto_commit.is_none())
+        if let Some(group) = &self.group
+            && group.auto_commit.is_none()
         {
             return Err(Error::from(Cause::Option {
                 option: "the consumer",
@@ -182,6 +180,7 @@ impl ConsumerCore {
         Ok(())
     }
 
+    /// Stops starting handlers, except those that close a gap before a started message within `gap_timeout`.
     fn drain_all(&self, gap_timeout: Duration) {
         let starts_until = self.client.core.env.clock.now().saturating_add(gap_timeout);
         for partition in self.holding.lock().partitions.values_mut() {

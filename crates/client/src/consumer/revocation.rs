@@ -52,10 +52,8 @@ impl Revocation {
         let holding = consumer.holding.lock();
         for name in &self.partitions {
             // A partition without a hook was lost and assigned again.
-            if holding
-                .get(name)
-                .is_none_or(|partition| partition.hook.is_none())
-            {
+            let held = holding.get(name);
+            if held.is_none_or(|partition| partition.hook.is_none()) {
                 return Err(Error::from(Cause::Lost).in_partition(&name.topic, name.partition));
             }
         }
@@ -92,18 +90,16 @@ impl ConsumerCore {
         holding: &mut HeldPartitions,
         mut keys: Vec<PartitionKey>,
     ) {
-        let Some(Hook(hook)) = self
-            .group
-            .as_ref()
-            .and_then(|group| group.before_revoke.clone())
-        else {
+        let Some(group) = &self.group else {
             return;
         };
+        let Some(Hook(hook)) = group.before_revoke.clone() else {
+            return;
+        };
+
         keys.retain(|key| {
-            holding
-                .partitions
-                .get(key)
-                .is_some_and(|it| it.hook.is_none())
+            let held = holding.partitions.get(key);
+            held.is_some_and(|partition| partition.hook.is_none())
         });
         if keys.is_empty() {
             return;
@@ -151,16 +147,14 @@ impl ConsumerCore {
             let calls = holding
                 .partitions
                 .values()
-                .filter_map(|it| it.hook.as_ref());
+                .filter_map(|partition| partition.hook.as_ref());
             calls
                 .map(|call| call.ended.clone().cancelled_owned())
                 .collect()
         };
 
-        if tokio::time::timeout(self.release_timeout(), join_all(ends))
-            .await
-            .is_err()
-        {
+        let waited = tokio::time::timeout(self.release_timeout(), join_all(ends)).await;
+        if waited.is_err() {
             tracing::warn!("the revocation hook timed out while the consumer was closing");
         }
     }

@@ -57,7 +57,11 @@ impl HeldPartitions {
         })?;
 
         let partition = self.partitions.get_mut(&key)?;
-        Arc::ptr_eq(&partition.topic, &message.topic).then_some(partition)
+        if !Arc::ptr_eq(&partition.topic, &message.topic) {
+            return None;
+        }
+
+        Some(partition)
     }
 }
 
@@ -89,9 +93,12 @@ impl Unfinished {
     }
 
     pub(super) fn may_start(&self, offset: Offset, now: Duration) -> bool {
-        let closes_gap = Some(offset) < self.highest_started;
-        self.starts_until
-            .is_none_or(|until| closes_gap && now < until)
+        let Some(starts_until) = self.starts_until else {
+            return true;
+        };
+
+        let closes_gap = self.highest_started.is_some_and(|highest| offset < highest);
+        closes_gap && now < starts_until
     }
 
     pub(super) fn start(&mut self, offset: Offset) {

@@ -94,7 +94,7 @@ impl ProducerPool {
         idle.entry(key).or_default().push(producer);
 
         if idle.len() > PARTITIONS_MAX {
-            let last_use = |producers: &[PooledProducer]| producers.last().map(|it| it.used_at);
+            let last_use = |producers: &[PooledProducer]| producers.last().map(|last| last.used_at);
             let oldest = idle.iter().min_by_key(|(_, producers)| last_use(producers));
             if let Some((&oldest, _)) = oldest {
                 idle.remove(&oldest);
@@ -152,9 +152,12 @@ impl PooledWriter {
             loop {
                 let key = self.partition_of(&topic, &record, retry.left()).await?;
                 let partition = key.partition;
-                let written = self.write(&topic, key, &stored, &mut retry).await;
-                if let Some(offset) = written.map_err(|it| it.in_partition(&topic, partition))? {
-                    return Ok(Ack { partition, offset });
+
+                match self.write(&topic, key, &stored, &mut retry).await {
+                    Ok(Some(offset)) => return Ok(Ack { partition, offset }),
+                    // The record is certainly absent, so another producer may send it.
+                    Ok(None) => {}
+                    Err(error) => return Err(error.in_partition(&topic, partition)),
                 }
             }
         })
@@ -253,11 +256,8 @@ impl PooledWriter {
             }
 
             retry.pause(error).await?;
-            match self
-                .client
-                .fresh_layout_of(topic, false, retry.left())
-                .await
-            {
+            let refreshing = self.client.fresh_layout_of(topic, false, retry.left());
+            match refreshing.await {
                 Ok(layout) if layout.topic_id != key.topic_id => {
                     // Whatever reached the former topic of this name was deleted with it.
                     lease.successor = None;
@@ -288,6 +288,7 @@ impl PooledWriter {
         })
     }
 
+    /// Sends the batch once to the partition's leader, and returns its base offset.
     async fn attempt(
         &self,
         topic: &TopicName,
@@ -309,6 +310,7 @@ impl PooledWriter {
             };
             call.api.produce(call.context, request).await
         };
+
         let target = Target {
             connections: &self.connections,
             addr: &addr,

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Api;
-use super::list::{Page, contains};
+use super::list::{ListPage, contains};
 use crate::documents::{AclRow, QuotaRow, UserRow, access_word};
 use crate::error::ApiError;
 
@@ -59,7 +59,7 @@ fn list<T: Serialize>(
     let texts: Vec<_> = rows.iter().map(text).collect();
     let found = texts.iter().map(String::as_str).zip(rows);
     let found: Vec<_> = found.filter(|(text, _)| contains(text, &search)).collect();
-    let page = Page::of(request, &found, |(text, _)| (*text).to_owned())?;
+    let page = ListPage::of(request, &found, |(text, _)| (*text).to_owned())?;
     let rows: Vec<&T> = page.rows.iter().map(|(_, row)| *row).collect();
     let mut list = json!({ "total": found.len(), "next": page.next });
     list[field] = json!(rows);

@@ -4,7 +4,7 @@ use floe_web::{Document, Request};
 use serde_json::json;
 
 use super::Api;
-use super::list::{Page, contains};
+use super::list::{ListPage, contains};
 use crate::documents::RemoteDocument;
 use crate::error::ApiError;
 
@@ -20,7 +20,7 @@ impl Api {
             .iter()
             .filter(|row| contains(&row.topic, &search))
             .collect();
-        let page = Page::of(request, &found, |row| row.topic.clone())?;
+        let page = ListPage::of(request, &found, |row| row.topic.clone())?;
         let mut document = json!(status);
         document["topics"] = json!(page.rows);
         document["total"] = json!(found.len());

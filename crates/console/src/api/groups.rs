@@ -9,7 +9,7 @@ use floe_web::{Document, Request};
 use serde::Serialize;
 use serde_json::json;
 
-use super::list::{Page, contains};
+use super::list::{ListPage, contains};
 use super::{Api, alive};
 use crate::documents::{
     AdviceKind, AdviceRow, ClientAdvice, GroupDocument, GroupRow, STUCK_AFTER, oldest_unread,
@@ -40,7 +40,7 @@ impl Api {
             "name" => {}
             _ => return Err(ApiError::invalid("sort must be lag or name")),
         }
-        let page = Page::of(request, &found, |group| group.group.to_string())?;
+        let page = ListPage::of(request, &found, |group| group.group.to_string())?;
         let rows: Vec<_> = page
             .rows
             .iter()

@@ -15,12 +15,12 @@ pub(super) fn contains(name: &str, search: &str) -> bool {
 
 /// One page of a list. `next` holds the name of the page's last row. The following page starts after the row with
 /// that name, even if the row's position in the list has changed.
-pub(super) struct Page<T> {
+pub(super) struct ListPage<T> {
     pub(super) rows: Vec<T>,
     pub(super) next: Option<String>,
 }
 
-impl<T: Copy> Page<T> {
+impl<T: Copy> ListPage<T> {
     pub(super) fn of(
         request: &Request,
         all: &[T],

@@ -7,7 +7,7 @@ use floe_web::{Document, Request, StatusCode};
 use serde_json::json;
 
 use super::Api;
-use super::list::{Page, contains};
+use super::list::{ListPage, contains};
 use crate::documents::{NodeRow, PartitionRow};
 use crate::error::ApiError;
 use crate::snapshot::ClusterSnapshot;
@@ -29,7 +29,7 @@ impl Api {
                 found.extend(hosted.map(|info| (topic, info)));
             }
         }
-        let page = Page::of(request, &found, |(topic, info)| {
+        let page = ListPage::of(request, &found, |(topic, info)| {
             format!("{}/{}", topic.name, info.partition.0)
         })?;
         let rows = page.rows.iter().map(|(topic, info)| {

@@ -59,6 +59,7 @@ struct RecordAddress {
     offset: i64,
 }
 
+/// Deserializes a field that is present, so that `null` differs from a missing field.
 fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<String>>, D::Error> {
     Option::deserialize(field).map(Some)
 }
@@ -166,7 +167,12 @@ fn header(header: NewHeader) -> Header {
 /// topic, a copy without a key goes to the original record's partition.
 fn copy(message: Message, topic: &str) -> Record {
     let keeps_partition = message.key.is_none() && message.topic.as_str() == topic;
-    let partition = keeps_partition.then_some(message.partition);
+    let partition = if keeps_partition {
+        Some(message.partition)
+    } else {
+        None
+    };
+
     Record {
         key: message.key,
         value: message.value,

@@ -8,7 +8,7 @@ use futures::StreamExt as _;
 use serde_json::{Value, json};
 
 use super::Api;
-use super::list::{Page, contains};
+use super::list::{ListPage, contains};
 use crate::documents::QueueDocument;
 use crate::error::ApiError;
 
@@ -25,7 +25,7 @@ impl Api {
 
         let all = admin.queues().await?;
         let found = Vec::from_iter(all.iter().filter(|name| contains(name.as_str(), &search)));
-        let page = Page::of(request, &found, ToString::to_string)?;
+        let page = ListPage::of(request, &found, ToString::to_string)?;
 
         let admin = admin.timeout(DESCRIBE_TIMEOUT);
         let mut loads = Vec::new();

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::groups::GroupView;
-use super::list::{Page, contains};
+use super::list::{ListPage, contains};
 use super::{Api, alive};
 use crate::documents::{PartitionRow, TopicDocument, TopicRow};
 use crate::error::ApiError;
@@ -39,7 +39,7 @@ impl Api {
                 return Err(ApiError::invalid(error));
             }
         }
-        let page = Page::of(request, &found, |topic| topic.name.to_string())?;
+        let page = ListPage::of(request, &found, |topic| topic.name.to_string())?;
         let rows = page
             .rows
             .iter()

@@ -7,7 +7,7 @@ use floe_client::{Admin, NodeInfo, Offset, PartitionKey, TopicInfo};
 
 use super::Poller;
 use super::offset_requests::{Positions, leaders};
-use crate::history::UnreadTime;
+use crate::history::OldestUnreadTimestamp;
 
 /// The maximum number of record timestamps requested from one node per poll.
 const TIMES_MAX: usize = 1000;
@@ -71,7 +71,7 @@ impl Poller {
         memory.times.retain(|place, _| behind.contains(place));
         for (lookup, outcome) in told.into_iter().flatten() {
             if let Ok(timestamp_ms) = outcome {
-                let time = UnreadTime {
+                let time = OldestUnreadTimestamp {
                     timestamp_ms,
                     end_offset: lookup.end_offset,
                     asked_at,

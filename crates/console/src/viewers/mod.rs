@@ -136,7 +136,8 @@ impl Viewers {
                  address; use the floe command instead",
                 principal.address
             );
-            let (method, path) = (request.method().as_str(), request.path());
+            let method = request.method().as_str();
+            let path = request.path();
             self.broker.audit_denial(&principal, method, path, &error);
             return Err(Document::error(StatusCode::FORBIDDEN, "denied", &error));
         }
@@ -151,11 +152,13 @@ impl Viewers {
         operation: Operation,
     ) -> Result<Principal, Document> {
         let principal = self.authenticator.authenticate_probe(request).await?;
-        let may = self
+
+        let authorizing = self
             .broker
             .authorize(&principal, operation, Resource::Cluster);
-        may.await
-            .map_err(|denial| Document::error(StatusCode::FORBIDDEN, "denied", denial))?;
+        if let Err(denial) = authorizing.await {
+            return Err(Document::error(StatusCode::FORBIDDEN, "denied", denial));
+        }
         Ok(principal)
     }
 
@@ -188,15 +191,22 @@ impl Viewers {
 
         let api = Arc::new(self.start_api(principal, proof));
         let is_cached = clients.insert(login, Arc::clone(&api), users_max(&self.broker), now);
-        (is_cached || !is_stream).then_some(api)
+        if is_stream && !is_cached {
+            return None;
+        }
+        Some(api)
     }
 
     fn has_old_password(&self, api: &Api) -> bool {
-        let Some(principal) = api.session.as_ref().map(|it| it.principal()) else {
+        let Some(session) = &api.session else {
             return false;
         };
 
-        let credential = principal.session.as_ref().and_then(|it| it.credential());
+        let principal = session.principal();
+        let credential = principal
+            .session
+            .as_ref()
+            .and_then(|session| session.credential());
         match (credential, &principal.user) {
             (Some(credential), Some(user)) => !credential.is_current(&self.broker.access(), user),
             _ => false,
@@ -243,10 +253,10 @@ fn users_max(broker: &Broker) -> usize {
     }
 
     let descriptors = config.client_descriptors.limit(ClientPriority::Application);
-
     let by_descriptors = descriptors.unwrap_or(usize::MAX) / DESCRIPTORS_PER_USER;
     let by_memory = config.memory.share_bytes(2, usize::MAX) / USER_BYTES;
     let by_connections = config.client_connections_max / CONNECTIONS_PER_USER;
+
     by_descriptors
         .min(by_connections)
         .min(by_memory)

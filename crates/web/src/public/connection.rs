@@ -64,21 +64,22 @@ pub(super) async fn serve<H: PublicHandler>(
     let tls = site.env.net.tls(Port::Http);
     let accepted = match &tls {
         None => AcceptedConnection::Ready(stream.into()),
-        Some(tls) => match Box::pin(within(
-            &slot,
-            HANDSHAKE_BYTES,
-            CONNECT_TIMEOUT,
-            tls.accept(stream),
-        ))
-        .await
-        {
-            Ok(Ok(accepted)) => accepted,
-            Ok(Err(error)) => {
-                tracing::debug!(%error, "the TLS handshake with an HTTP client failed");
-                return;
+        Some(tls) => {
+            let handshake = Box::pin(within(
+                &slot,
+                HANDSHAKE_BYTES,
+                CONNECT_TIMEOUT,
+                tls.accept(stream),
+            ));
+            match handshake.await {
+                Ok(Ok(accepted)) => accepted,
+                Ok(Err(error)) => {
+                    tracing::debug!(%error, "the TLS handshake with an HTTP client failed");
+                    return;
+                }
+                Err(fault) => return site.handler.note_refusal(fault.code()),
             }
-            Err(fault) => return site.handler.note_refusal(fault.code()),
-        },
+        }
     };
     slot.note_buffers_freed();
 
@@ -107,6 +108,7 @@ pub(super) async fn serve<H: PublicHandler>(
     Box::pin(session.close()).await;
 }
 
+/// Runs a step that waits for the client, until its time limit or the connection's eviction.
 async fn within<F: Future>(
     slot: &Slot,
     held_bytes: usize,
@@ -185,15 +187,14 @@ impl<H: PublicHandler> Session<H> {
 
         let pause = self.site.limits.refusal_pause;
         if is_refusal && !pause.is_zero() {
-            return self
-                .slot
-                .wait(self.socket.unread.len(), tokio::time::sleep(pause))
-                .await
-                .is_ok();
+            let held_bytes = self.socket.unread.len();
+            let waited = self.slot.wait(held_bytes, tokio::time::sleep(pause)).await;
+            return waited.is_ok();
         }
         true
     }
 
+    /// Reads a request's head, and waits for its body only if the handler admits the request.
     async fn receive(&mut self, envelope: &mut Envelope) -> Result<Arrival<H::Admitted>, Fault> {
         let handler = &self.site.handler;
         let mut parser = Parser::new(&mut self.socket);
@@ -226,6 +227,7 @@ impl<H: PublicHandler> Session<H> {
         }
     }
 
+    /// Sends events until they end, the client disconnects, or the connection is evicted.
     async fn stream(&mut self, envelope: &Envelope, events: EventStream) {
         let mut events = events.0.fuse();
         let mut bytes = envelope.stream_head(self.site.env.clock.wall_ms());
@@ -258,10 +260,8 @@ impl<H: PublicHandler> Session<H> {
     async fn send(&mut self, bytes: Vec<u8>) -> bool {
         // TLS holds an encrypted copy.
         let held_bytes = 2 * bytes.len() + self.socket.unread.len();
-        matches!(
-            self.slot.wait(held_bytes, self.socket.send(&bytes)).await,
-            Ok(Ok(()))
-        )
+        let sent = self.slot.wait(held_bytes, self.socket.send(&bytes)).await;
+        matches!(sent, Ok(Ok(())))
     }
 
     async fn refuse(&mut self, fault: Fault) {

@@ -50,6 +50,7 @@ impl State {
         self.last_ticket
     }
 
+    /// Removes a connection from the candidates that can make room for a new one.
     fn unlist(&mut self, ticket: u64) {
         self.unauthenticated.remove(&ticket);
         self.idle.remove(&ticket);
@@ -105,6 +106,7 @@ impl Ledger {
         true
     }
 
+    /// Registers a new connection, which counts as unauthenticated until one of its requests is admitted.
     pub(super) fn enter(self: &Arc<Self>) -> Slot {
         self.state().usage.connections += 1;
 
@@ -212,6 +214,7 @@ struct Charge<'a> {
 }
 
 impl Charge<'_> {
+    /// Updates the memory of this transfer, and evicts the oldest transfers while the total exceeds the limit.
     fn set(&mut self, bytes: usize) {
         if bytes == 0 || self.slot.eviction.is_cancelled() {
             return;

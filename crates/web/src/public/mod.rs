@@ -179,6 +179,8 @@ async fn accept<H: PublicHandler>(
             while !site.ledger.make_room() {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
+
+            // Free the tasks of closed connections.
             while connections.try_join_next().is_some() {}
 
             let slot = site.ledger.enter();

@@ -46,7 +46,9 @@ impl Caught {
 }
 
 /// A service that hands its request over, and never responds.
-struct Catcher(Arc<Caught>);
+struct Catcher {
+    caught: Arc<Caught>,
+}
 
 impl Service<Request<Incoming>> for Catcher {
     type Response = Response<String>;
@@ -54,8 +56,8 @@ impl Service<Request<Incoming>> for Catcher {
     type Future = Pending<Result<Response<String>, Infallible>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        *self.0.request() = Some(request);
-        self.0.has_head.store(true, Ordering::Relaxed);
+        *self.caught.request() = Some(request);
+        self.caught.has_head.store(true, Ordering::Relaxed);
         std::future::pending()
     }
 }
@@ -67,6 +69,9 @@ impl<'a> Parser<'a> {
             socket,
             caught: Arc::clone(&caught),
         };
+        let catcher = Catcher {
+            caught: Arc::clone(&caught),
+        };
 
         // With `half_close`, Hyper does not read beyond the request to look for the end of the stream.
         let connection = http1::Builder::new()
@@ -74,7 +79,7 @@ impl<'a> Parser<'a> {
             .header_read_timeout(None)
             .max_buf_size(HEAD_BYTES_MAX)
             .max_header_size(HEAD_BYTES_MAX)
-            .serve_connection(TokioIo::new(io), Catcher(Arc::clone(&caught)));
+            .serve_connection(TokioIo::new(io), catcher);
         Self { connection, caught }
     }
 
@@ -170,6 +175,7 @@ impl AsyncWrite for ParserIo<'_> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        // Before a valid head, Hyper can only be writing its own error response, which is discarded.
         if !self.caught.has_head.load(Ordering::Relaxed) {
             return Poll::Ready(Ok(bytes.len()));
         }

@@ -112,11 +112,8 @@ impl Envelope {
             put_header(&mut bytes, name.as_str(), value.as_bytes());
         }
         if document.status != StatusCode::NO_CONTENT {
-            put_header(
-                &mut bytes,
-                "content-length",
-                document.body.len().to_string().as_bytes(),
-            );
+            let length = document.body.len().to_string();
+            put_header(&mut bytes, "content-length", length.as_bytes());
         }
         bytes.extend_from_slice(b"\r\n");
 
@@ -150,6 +147,7 @@ impl Envelope {
         [size.as_bytes(), &data[..], &b"\r\n"[..]].concat()
     }
 
+    /// Encodes the status line and the headers that every response has.
     fn begin(&self, status: StatusCode, now_ms: i64) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(RESPONSE_BYTES);
         let reason = status.canonical_reason().unwrap_or_default();

@@ -65,8 +65,8 @@ impl AsyncRead for Metered {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
 
-        self.received_bytes
-            .fetch_add(buffer.filled().len() - before, Ordering::Relaxed);
+        let count = buffer.filled().len() - before;
+        self.received_bytes.fetch_add(count, Ordering::Relaxed);
         Poll::Ready(Ok(()))
     }
 }

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-use floe_model::{Generation, Offset};
+use floe_model::{FencingToken, Generation, Offset};
 
 use super::*;
 use crate::consumer::tests::{ORDERS, assign, member};
@@ -16,11 +16,11 @@ fn reader(auto_commit: Option<Duration>) -> Membership {
     Membership {
         shared,
         interval: Duration::ZERO,
-        beat_due: Duration::ZERO,
+        heartbeat_due: Duration::ZERO,
         commit_due: Duration::ZERO,
         is_member: false,
         lease: Lease::new(Duration::ZERO, Duration::ZERO, Duration::ZERO),
-        has_asked: false,
+        has_sent_join: false,
         former_id: None,
         matched: MatchedTopics::default(),
         leaving: BTreeMap::new(),
@@ -60,10 +60,10 @@ async fn a_partition_that_was_anothers_between_two_heartbeats_is_lost() {
         assigned: vec![assigned(token)],
         rebalancing: false,
     };
-    membership.follow(reply(1)).await;
+    membership.apply_assignment(reply(1)).await;
     assert!(events.try_recv().is_err(), "nothing has changed");
     // The rejoin waits for a coordinator that is unreachable.
-    let following = membership.follow(reply(3));
+    let following = membership.apply_assignment(reply(3));
     let lost = tokio::select! {
         event = events.recv() => event.unwrap(),
         _ = following => panic!("there is nobody to ask"),
