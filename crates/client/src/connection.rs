@@ -12,13 +12,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use floe_env::Env;
-use floe_model::ClusterId;
+use floe_model::{Backoff, ClusterId};
 use floe_rpc::{ClientConnection, ClientHello, ConnectError, MethodProbes, connect_client};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 
-use crate::backoff::Backoff;
 use crate::builder::login::Login;
 
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
@@ -234,7 +233,7 @@ impl Connections {
                 State::Up(connection.clone())
             }
             Err(error) => State::Down {
-                until: env.clock.now() + slot.backoff.next(&env.rng),
+                until: env.clock.now() + env.rng.equal_jitter(slot.backoff.next_delay()),
                 error: Arc::clone(error),
             },
         };

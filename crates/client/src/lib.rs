@@ -56,7 +56,6 @@
 //! - `avro`: the same with Avro and the schema registry.
 
 pub mod admin;
-mod backoff;
 mod builder;
 mod client;
 mod connection;

@@ -77,6 +77,12 @@ impl Rng {
         let spread_us = u64::try_from(spread.as_micros()).unwrap_or(u64::MAX);
         base + Duration::from_micros(self.below(spread_us))
     }
+
+    /// A random 50% to 100% of a backoff's `delay`, so that many callers do not retry at the same moment.
+    #[must_use]
+    pub fn equal_jitter(&self, delay: Duration) -> Duration {
+        self.jitter(delay / 2, delay / 2)
+    }
 }
 
 impl std::fmt::Debug for Rng {
@@ -88,6 +94,16 @@ impl std::fmt::Debug for Rng {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn equal_jitter_keeps_at_least_half_of_the_delay() {
+        let rng = Rng::from_seed(1);
+        let delay = Duration::from_millis(100);
+
+        for _ in 0..40 {
+            assert!((delay / 2..delay).contains(&rng.equal_jitter(delay)));
+        }
+    }
 
     #[test]
     fn equal_seeds_give_equal_streams() {

@@ -10,14 +10,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::{FencingToken, LeaderEpoch, Offset, PartitionIndex, TopicName, TopicPartition};
+use floe_model::{
+    Backoff, FencingToken, LeaderEpoch, Offset, PartitionIndex, TopicName, TopicPartition,
+};
 use floe_record::StampedBatch;
 
 use super::Start;
 use super::revocation::HookCall;
 use super::unfinished::{UNFINISHED_MAX, Unfinished};
 use crate::Error;
-use crate::backoff::Backoff;
 use crate::error::Cause;
 
 const PAUSE_FIRST: Duration = Duration::from_millis(20);

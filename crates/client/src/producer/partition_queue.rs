@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_model::{Acks, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Sequence, limits};
+use floe_model::{Acks, Backoff, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Sequence, limits};
 use floe_record::Compression;
 use floe_rpc::{Payload, ProduceReceipt, ProducerIdentity};
 
@@ -27,7 +27,6 @@ use self::sequence::after;
 use super::buffers::OpenBatch;
 use super::delivery::BatchSlot;
 use crate::Error;
-use crate::backoff::Backoff;
 
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const PAUSE_LONGEST: Duration = Duration::from_millis(250);

@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use floe_model::ErrorCode;
+use floe_model::{Backoff, ErrorCode};
 
 use super::{ATTEMPT_TIMEOUT, AttemptLimits};
-use crate::backoff::Backoff;
 use crate::error::Cause;
 use crate::{Client, Error};
 
@@ -96,7 +95,8 @@ impl<'a> RetryState<'a> {
 
     /// Waits for the backoff before the next attempt. Fails if the deadline would pass first.
     pub(crate) async fn pause(&mut self, error: Error) -> Result<(), Error> {
-        let pause = self.backoff.next(&self.client.core.env.rng);
+        let delay = self.backoff.next_delay();
+        let pause = self.client.core.env.rng.equal_jitter(delay);
         if pause >= self.left() {
             // If the deadline cut the last attempt short, the previous error is more informative.
             let before = self.before.take().filter(|_| was_cut_short(&error));

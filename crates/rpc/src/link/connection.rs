@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use floe_env::{Env, Port, TlsError};
-use floe_model::{NodeId, NodeUuid};
+use floe_model::{Backoff, NodeId, NodeUuid};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -146,7 +146,7 @@ impl LinkConnection {
     }
 
     async fn keep_on(&self, env: &Env, me: &watch::Receiver<PeerIdentity>, target: &PeerTarget) {
-        let mut backoff = BACKOFF_FIRST;
+        let mut backoff = Backoff::new(BACKOFF_FIRST, BACKOFF_MAX);
         let mut is_elsewhere = false;
         let mut failing_since = None;
         let mut foreign: Option<Refusal> = None;
@@ -174,7 +174,8 @@ impl LinkConnection {
 
             match outcome {
                 Ok(()) if env.clock.now().saturating_sub(started) >= SETTLED_AFTER => {
-                    (backoff, failing_since) = (BACKOFF_FIRST, None);
+                    backoff.reset();
+                    failing_since = None;
                     continue;
                 }
                 Ok(()) => {
@@ -188,11 +189,11 @@ impl LinkConnection {
                     is_elsewhere = !is_elsewhere && failing >= ELSEWHERE_AFTER;
                 }
             }
-            let pause = env.rng.jitter(backoff / 2, backoff / 2);
+            let pause = env.rng.equal_jitter(backoff.delay());
             tokio::select! {
                 biased;
-                () = tokio::time::sleep(pause) => backoff = (backoff * 2).min(BACKOFF_MAX),
-                () = self.redial.notified() => backoff = BACKOFF_FIRST,
+                () = tokio::time::sleep(pause) => backoff.grow(),
+                () = self.redial.notified() => backoff.reset(),
             }
         }
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_model::NodeId;
+use floe_model::{Backoff, NodeId};
 use floe_rpc::NodeFacts;
 use parking_lot::Mutex;
 
@@ -35,7 +35,7 @@ impl HeardFacts {
     /// `probation`. For a node in a crash loop, the time doubles with each quick restart after the first.
     pub(crate) fn has_settled(&self, probation: Duration, now: Duration) -> bool {
         let doublings = self.short_lives.saturating_sub(1).min(DOUBLINGS_MAX);
-        self.since_start(now) >= probation * (1 << doublings)
+        self.since_start(now) >= Backoff::new(probation, Duration::MAX).delay_after(doublings)
     }
 
     /// How long ago the process started that sent the report.

@@ -199,7 +199,7 @@ impl Fetcher {
         if let Some(partition) = holding.partitions.get_mut(&key) {
             tracing::debug!(%error, topic = %partition.topic, partition = %partition.index,
                 "fetch failed");
-            partition.not_before = now + partition.backoff.next(rng);
+            partition.not_before = now + rng.equal_jitter(partition.backoff.next_delay());
             partition.doubts_leader = true;
             self.unknown.insert(TopicName::clone(&partition.topic));
         }
@@ -318,10 +318,13 @@ impl Fetcher {
             match outcome {
                 Ok(found) => match found.get(key) {
                     Some(offset) => partition.begin_at(*offset),
-                    None => partition.not_before = now + partition.backoff.next(&rng),
+                    None => {
+                        partition.not_before =
+                            now + rng.equal_jitter(partition.backoff.next_delay());
+                    }
                 },
                 Err(error) => {
-                    partition.not_before = now + partition.backoff.next(&rng);
+                    partition.not_before = now + rng.equal_jitter(partition.backoff.next_delay());
                     if error.kind() == ErrorKind::NotFound {
                         gone = Some(TopicName::clone(&partition.topic));
                     }

@@ -37,7 +37,7 @@ impl PartitionQueue {
         now: Duration,
         rng: &Rng,
     ) -> (Vec<SettledBatch>, RefreshNeeds) {
-        let pause = self.backoff.next(rng);
+        let pause = rng.equal_jitter(self.backoff.next_delay());
         self.not_before = now + pause;
         let verdict = self.classify(&error);
         self.doubt_first(self.maybe_appended(&error));

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use floe_journal::ReadError;
 use floe_key_index::{IndexError, KeyIndex, Position};
-use floe_model::Offset;
+use floe_model::{Backoff, Offset};
 use floe_record::{BatchError, StampedBatch};
 use tokio::sync::{Notify, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
@@ -120,7 +120,7 @@ async fn open(
 pub(super) struct Retry<'a> {
     partition: &'a Partition,
     stop: &'a CancellationToken,
-    delay: Duration,
+    backoff: Backoff,
 }
 
 impl<'a> Retry<'a> {
@@ -128,22 +128,22 @@ impl<'a> Retry<'a> {
         Self {
             partition,
             stop,
-            delay: RETRY_FIRST,
+            backoff: Backoff::new(RETRY_FIRST, RETRY_LONGEST),
         }
     }
 
     pub(super) fn reset(&mut self) {
-        self.delay = RETRY_FIRST;
+        self.backoff.reset();
     }
 
     pub(super) async fn pause(&mut self, error: &IndexerError) {
         // The first failure is often only a replica that is being closed.
-        if self.delay > RETRY_FIRST {
+        if self.backoff.delay() > RETRY_FIRST {
             let (topic, partition) = (&self.partition.topic, self.partition.key.partition);
             tracing::warn!(%topic, %partition, %error, "could not update the key index; retrying");
         }
-        drop(tokio::time::timeout(self.delay, self.stop.cancelled()).await);
-        self.delay = (self.delay * 2).min(RETRY_LONGEST);
+        drop(tokio::time::timeout(self.backoff.delay(), self.stop.cancelled()).await);
+        self.backoff.grow();
     }
 }
 
