@@ -1,4 +1,4 @@
-//! Remembers when the recent records of a partition arrived, so that their delivery can be delayed (ADR 89).
+//! Remembers when the recent records of a partition arrived, so that their delivery can be delayed (ADR 108).
 //!
 //! Invariants:
 //! - A record never counts as having arrived earlier than it did, and at most one interval later.
@@ -58,8 +58,8 @@ impl Arrivals {
 
     /// When an offset that is not forgotten arrived, if it has.
     pub(crate) fn time_of(&self, offset: Offset) -> Option<i64> {
-        let index = self.marks.partition_point(|it| it.end <= offset);
-        self.marks.get(index).map(|it| it.at_ms)
+        let index = self.marks.partition_point(|mark| mark.end <= offset);
+        self.marks.get(index).map(|mark| mark.at_ms)
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
@@ -67,7 +67,7 @@ impl Arrivals {
     }
 
     fn count_until(&self, at_ms: i64) -> usize {
-        self.marks.partition_point(|it| it.at_ms <= at_ms)
+        self.marks.partition_point(|mark| mark.at_ms <= at_ms)
     }
 
     fn end_of_first(&self, count: usize) -> Offset {

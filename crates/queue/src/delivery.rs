@@ -10,6 +10,7 @@
 mod backoff;
 mod delay;
 mod handover;
+mod invariants;
 mod locking;
 mod outcomes;
 mod purging;
@@ -165,12 +166,15 @@ impl Delivery {
             is_committing_redrive: false,
             discarded: 0,
         };
+
         for (offsets, open) in state.open.iter() {
             match &open.dead {
                 Some(reason) => delivery.add_dead(offsets, open.failures, reason),
                 None => delivery.add_open(offsets, open.failures, open.backoff, now),
             }
         }
+
+        delivery.check_invariants();
         delivery
     }
 
@@ -181,15 +185,19 @@ impl Delivery {
     }
 
     fn add_open(&mut self, offsets: Range<Offset>, failures: u16, backoff: Backoff, now: Now) {
-        let left_ms = backoff.until_ms.saturating_sub(now.wall_ms);
-        match left_ms.min(backoff.length_ms.into()) {
-            ..=0 => self.available.insert(offsets, failures),
-            left_ms => {
-                let until_ms = now.monotonic_ms + left_ms;
-                self.waiting.insert(offsets, Waiting { failures, until_ms });
-                self.note_deadline(until_ms);
-            }
+        // The backoff's length limits the wait if this leader's clock is behind.
+        let remaining_ms = backoff
+            .until_ms
+            .saturating_sub(now.wall_ms)
+            .min(backoff.length_ms.into());
+        if remaining_ms <= 0 {
+            self.available.insert(offsets, failures);
+            return;
         }
+
+        let until_ms = now.monotonic_ms + remaining_ms;
+        self.waiting.insert(offsets, Waiting { failures, until_ms });
+        self.note_deadline(until_ms);
     }
 
     fn add_lock(&mut self, offsets: Range<Offset>, lock: Lock) {
@@ -197,6 +205,7 @@ impl Delivery {
         self.note_deadline(lock.until_ms);
     }
 
+    /// How many more records may be opened.
     fn open_room(&self, rules: &Rules) -> u64 {
         rules.open_max.saturating_sub(self.counts().open)
     }
@@ -207,22 +216,28 @@ impl Delivery {
         if end <= self.delay.due_before && (1..=count_max).contains(&length(&offsets)) {
             self.available.insert(offsets, 0);
             self.cursor = end;
+            self.check_invariants();
         }
     }
 
     fn note_deadline(&mut self, at_ms: i64) {
-        self.deadline_ms = Some(self.deadline_ms.map_or(at_ms, |it| it.min(at_ms)));
+        if self
+            .deadline_ms
+            .is_none_or(|deadline_ms| at_ms < deadline_ms)
+        {
+            self.deadline_ms = Some(at_ms);
+        }
     }
 
     /// When [`Self::tick`] must be called, by the monotonic clock.
     #[must_use]
     pub fn deadline_ms(&self) -> Option<i64> {
-        let all = [
+        let deadlines = [
             self.deadline_ms,
             self.paused_until_ms,
             self.withheld_until_ms(),
         ];
-        all.into_iter().flatten().min()
+        deadlines.into_iter().flatten().min()
     }
 
     /// Whether no record below `end` is due before the next deadline. The limits of [`Rules`] play no part in this.
@@ -234,9 +249,11 @@ impl Delivery {
     /// The number of records in each state.
     #[must_use]
     pub fn counts(&self) -> Counts {
-        let (locked, waiting) = (self.locked.offset_count(), self.waiting.offset_count());
+        let locked = self.locked.offset_count();
+        let waiting = self.waiting.offset_count();
         let others = self.available.offset_count() + self.committing.offset_count();
         let dead = self.dead.offset_count();
+
         Counts {
             locked,
             waiting,
@@ -259,6 +276,7 @@ impl Delivery {
         else {
             return;
         };
+
         // A trim may have removed some of the records meanwhile.
         for (offsets, _) in self.committing.take(offsets.clone()) {
             match step {
@@ -272,26 +290,29 @@ impl Delivery {
                 _ => {}
             }
         }
+
+        self.check_invariants();
     }
 
     /// Ends the locks and backoffs that are over.
     pub fn tick(&mut self, rules: &Rules, now: Now) -> Vec<Step> {
-        self.paused_until_ms
-            .take_if(|at_ms| *at_ms <= now.monotonic_ms);
-        if self
-            .deadline_ms
-            .is_none_or(|at_ms| now.monotonic_ms < at_ms)
-        {
+        let has_passed = |at_ms: i64| at_ms <= now.monotonic_ms;
+        if self.paused_until_ms.is_some_and(has_passed) {
+            self.paused_until_ms = None;
+        }
+        if !self.deadline_ms.is_some_and(has_passed) {
             return Vec::new();
         }
-        for (offsets, it) in self.waiting.take_if(|it| it.until_ms <= now.monotonic_ms) {
-            self.available.insert(offsets, it.failures);
+
+        for (offsets, waiting) in self.waiting.take_if(|waiting| has_passed(waiting.until_ms)) {
+            self.available.insert(offsets, waiting.failures);
         }
-        let expired = self.locked.take_if(|it| it.until_ms <= now.monotonic_ms);
-        let locks = self.locked.iter().map(|(_, it)| it.until_ms);
-        self.deadline_ms = locks
-            .chain(self.waiting.iter().map(|(_, it)| it.until_ms))
-            .min();
+        let expired = self.locked.take_if(|lock| has_passed(lock.until_ms));
+
+        let lock_ends = self.locked.iter().map(|(_, lock)| lock.until_ms);
+        let backoff_ends = self.waiting.iter().map(|(_, waiting)| waiting.until_ms);
+        self.deadline_ms = lock_ends.chain(backoff_ends).min();
+
         self.fail_all(expired, rules, now)
     }
 
@@ -300,15 +321,23 @@ impl Delivery {
         if start <= self.log_start {
             return 0;
         }
+
         let undelivered = length(&(self.cursor..start));
-        (self.log_start, self.cursor) = (start, self.cursor.max(start));
+        self.log_start = start;
+        self.cursor = self.cursor.max(start);
 
-        let committing = self.committing.take(Offset::ZERO..start);
-        let unfinished = committing.iter().filter(|(_, it)| *it == Becoming::Open);
-        let unfinished: u64 = unfinished.map(|(offsets, _)| length(offsets)).sum();
+        let mut unfinished = self.locked.trim(start)
+            + self.dead.trim(start)
+            + self.available.trim(start)
+            + self.waiting.trim(start);
+        for (offsets, becoming) in self.committing.take(Offset::ZERO..start) {
+            if becoming == Becoming::Open {
+                unfinished += length(&offsets);
+            }
+        }
 
-        let held = self.locked.trim(start) + self.dead.trim(start);
-        undelivered + unfinished + held + self.available.trim(start) + self.waiting.trim(start)
+        self.check_invariants();
+        undelivered + unfinished
     }
 
     /// The records that wait for their dead letters, in offset order.
@@ -318,8 +347,13 @@ impl Delivery {
 
     /// Finishes the dead records within `offsets`, because their dead letters are committed.
     pub fn finish_dead(&mut self, offsets: Range<Offset>) -> Vec<Step> {
-        let dead = self.dead.take(offsets).into_iter();
-        dead.map(|(offsets, _)| self.finish(offsets)).collect()
+        let mut steps = Vec::new();
+        for (offsets, _) in self.dead.take(offsets) {
+            steps.push(self.finish(offsets));
+        }
+
+        self.check_invariants();
+        steps
     }
 
     fn finish(&mut self, offsets: Range<Offset>) -> Step {

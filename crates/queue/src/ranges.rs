@@ -12,10 +12,11 @@ pub(crate) fn length(offsets: &Range<Offset>) -> u64 {
     u64::try_from(offsets.end.0.saturating_sub(offsets.start.0)).unwrap_or(0)
 }
 
-pub(crate) fn common(one: &Range<Offset>, other: &Range<Offset>) -> Range<Offset> {
+pub(crate) fn intersection(one: &Range<Offset>, other: &Range<Offset>) -> Range<Offset> {
     one.start.max(other.start)..one.end.min(other.end)
 }
 
+/// The first `count` offsets of a range, or all of them if it has fewer.
 pub(crate) fn first_of(offsets: &Range<Offset>, count: u64) -> Range<Offset> {
     offsets.start..offsets.start + count.min(length(offsets)).cast_signed()
 }
@@ -52,6 +53,10 @@ impl<V: Clone + Eq> Ranges<V> {
         self.map.contains_key(&offset)
     }
 
+    pub(crate) fn overlaps(&self, offsets: &Range<Offset>) -> bool {
+        self.count > 0 && self.map.overlaps(offsets)
+    }
+
     pub(crate) fn get(&self, offset: Offset) -> Option<&V> {
         self.map.get(&offset)
     }
@@ -65,25 +70,40 @@ impl<V: Clone + Eq> Ranges<V> {
         &self,
         offsets: Range<Offset>,
     ) -> impl Iterator<Item = (Range<Offset>, &V)> {
-        let all = (!offsets.is_empty()).then(|| self.map.overlapping(offsets.clone()));
-        let all = all.into_iter().flatten();
-        all.map(move |(range, value)| (common(range, &offsets), value))
+        let overlapping = if offsets.is_empty() {
+            None
+        } else {
+            Some(self.map.overlapping(offsets.clone()))
+        };
+
+        overlapping
+            .into_iter()
+            .flatten()
+            .map(move |(range, value)| (intersection(range, &offsets), value))
     }
 
     pub(crate) fn insert(&mut self, offsets: Range<Offset>, value: V) {
-        if !offsets.is_empty() {
-            let replaced = self.within(offsets.clone()).map(|(it, _)| length(&it));
-            self.count = self.count - replaced.sum::<u64>() + length(&offsets);
-            self.map.insert(offsets, value);
+        if offsets.is_empty() {
+            return;
         }
+
+        let replaced_count: u64 = self
+            .within(offsets.clone())
+            .map(|(range, _)| length(&range))
+            .sum();
+        self.count = self.count - replaced_count + length(&offsets);
+        self.map.insert(offsets, value);
     }
 
     /// Removes and returns what lies within `offsets`.
     pub(crate) fn take(&mut self, offsets: Range<Offset>) -> Vec<(Range<Offset>, V)> {
-        let found = self.within(offsets.clone());
-        let taken: Vec<_> = found.map(|(it, value)| (it, value.clone())).collect();
+        let taken: Vec<_> = self
+            .within(offsets.clone())
+            .map(|(range, value)| (range, value.clone()))
+            .collect();
+
         if !taken.is_empty() {
-            self.count -= taken.iter().map(|(it, _)| length(it)).sum::<u64>();
+            self.count -= taken.iter().map(|(range, _)| length(range)).sum::<u64>();
             self.map.remove(offsets);
         }
         taken
@@ -91,9 +111,16 @@ impl<V: Clone + Eq> Ranges<V> {
 
     /// Removes and returns the ranges whose value is `wanted`.
     pub(crate) fn take_if(&mut self, wanted: impl Fn(&V) -> bool) -> Vec<(Range<Offset>, V)> {
-        let found = self.iter().filter(|(_, value)| wanted(value));
-        let found: Vec<_> = found.map(|(it, _)| it).collect();
-        found.into_iter().flat_map(|it| self.take(it)).collect()
+        let matching: Vec<_> = self
+            .iter()
+            .filter(|(_, value)| wanted(value))
+            .map(|(range, _)| range)
+            .collect();
+
+        matching
+            .into_iter()
+            .flat_map(|range| self.take(range))
+            .collect()
     }
 
     /// Removes the offsets below `start`, and returns how many there were.

@@ -27,13 +27,14 @@ impl Redrives {
         let position = self
             .0
             .iter()
-            .find(|it| it.letters == letters && it.pass == pass)?;
+            .find(|known| known.letters == letters && known.pass == pass)?;
         Some(position.last_letter)
     }
 
     pub(crate) fn set(&mut self, position: RedrivePosition) {
         self.0
-            .retain(|it| it.letters != position.letters || it.pass != position.pass);
+            .retain(|known| known.letters != position.letters || known.pass != position.pass);
+
         if self.0.len() >= POSITIONS_MAX {
             self.0.remove(0);
         }

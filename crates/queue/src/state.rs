@@ -13,7 +13,7 @@ use floe_model::{Offset, SubscriptionId, versioned};
 use serde::{Deserialize, Serialize};
 
 use crate::arrivals::Arrivals;
-use crate::ranges::{Ranges, common};
+use crate::ranges::{Ranges, intersection};
 use crate::redrives::{RedrivePosition, Redrives};
 
 /// The estimated memory of a share partition, and of one of its ranges, including the leader's copy.
@@ -143,14 +143,19 @@ impl SharePartition {
     /// The first offset that is not finished.
     #[must_use]
     pub fn start_offset(&self) -> Offset {
-        let first = self.open.iter().next();
-        first.map_or(self.next, |(offsets, _)| offsets.start)
+        self.open.first_offset().unwrap_or(self.next)
     }
 
     /// The number of offsets below `end` that are not finished.
     #[must_use]
     pub fn lag(&self, end: Offset) -> u64 {
         self.open.offset_count() + crate::ranges::length(&(self.next..end))
+    }
+
+    fn size_bytes(&self) -> usize {
+        PARTITION_BYTES
+            + RANGE_BYTES * self.open.range_count()
+            + 2 * self.history.arrivals.size_bytes()
     }
 
     /// Opens the offsets that no step has named, up to `end`.
@@ -166,8 +171,8 @@ impl SharePartition {
                 self.next = (*at).min(log.end).max(log.start);
                 self.open = Ranges::default();
             }
-            Step::Finish(offsets) => self.finish(common(offsets, log)),
-            Step::Reopen(offsets) => self.reopen(common(offsets, log)),
+            Step::Finish(offsets) => self.finish(intersection(offsets, log)),
+            Step::Reopen(offsets) => self.reopen(intersection(offsets, log)),
             Step::Fail {
                 offsets,
                 failures,
@@ -183,7 +188,7 @@ impl SharePartition {
                     backoff: *backoff,
                     dead: None,
                 };
-                self.mark(common(offsets, log), &open);
+                self.mark(intersection(offsets, log), &open);
             }
             Step::Dead {
                 offsets,
@@ -195,7 +200,7 @@ impl SharePartition {
                     backoff: Backoff::default(),
                     dead: Some(Arc::clone(reason)),
                 };
-                self.mark(common(offsets, log), &open);
+                self.mark(intersection(offsets, log), &open);
             }
             Step::Delay { length_ms } => {
                 self.history.delay_ms = *length_ms;
@@ -208,6 +213,7 @@ impl SharePartition {
         }
     }
 
+    /// Sets the state of the records within `offsets` that are not finished.
     fn mark(&mut self, offsets: Range<Offset>, open: &Open) {
         if offsets.is_empty() {
             return;
@@ -231,9 +237,11 @@ impl SharePartition {
 
     fn reopen(&mut self, offsets: Range<Offset>) {
         let offsets = offsets.start..offsets.end.min(self.next);
-        let kept = self.open.take(offsets.clone());
+
+        // Records that are still open keep their failures and their backoff.
+        let still_open = self.open.take(offsets.clone());
         self.open.insert(offsets, Open::default());
-        for (offsets, open) in kept {
+        for (offsets, open) in still_open {
             self.open.insert(offsets, open);
         }
     }
@@ -241,46 +249,50 @@ impl SharePartition {
 
 /// The share partitions of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SharePartitions(BTreeMap<SubscriptionId, SharePartition>);
+pub struct SharePartitions {
+    by_id: BTreeMap<SubscriptionId, SharePartition>,
+}
 
-type Encoded = Vec<(SubscriptionId, u64, Offset, Vec<(Range<Offset>, Open)>)>;
+/// The stored form of a share partition, without its history.
+#[derive(Serialize, Deserialize)]
+struct StoredSharePartition {
+    id: SubscriptionId,
+    number: u64,
+    next: Offset,
+    open: Vec<(Range<Offset>, Open)>,
+}
 
 impl SharePartitions {
     /// Whether no group has state in the partition.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_id.is_empty()
     }
 
     /// The state of one subscription.
     #[must_use]
     pub fn get(&self, id: SubscriptionId) -> Option<&SharePartition> {
-        self.0.get(&id)
+        self.by_id.get(&id)
     }
 
     /// The subscriptions that have state.
     pub fn ids(&self) -> impl Iterator<Item = SubscriptionId> {
-        self.0.keys().copied()
+        self.by_id.keys().copied()
     }
 
     /// The estimated memory.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
-        let of_one = |it: &SharePartition| {
-            PARTITION_BYTES
-                + RANGE_BYTES * it.open.range_count()
-                + 2 * it.history.arrivals.size_bytes()
-        };
-        self.0.values().map(of_one).sum()
+        self.by_id.values().map(SharePartition::size_bytes).sum()
     }
 
     /// Applies a step to a partition whose records have the offsets `log`. Other offsets are ignored.
     pub fn apply(&mut self, id: SubscriptionId, step: &Step, log: &Range<Offset>) {
         match step {
-            Step::Begin { .. } => self.0.entry(id).or_default().apply(step, log),
-            Step::Drop => drop(self.0.remove(&id)),
+            Step::Begin { .. } => self.by_id.entry(id).or_default().apply(step, log),
+            Step::Drop => drop(self.by_id.remove(&id)),
             _ => {
-                if let Some(share) = self.0.get_mut(&id) {
+                if let Some(share) = self.by_id.get_mut(&id) {
                     share.apply(step, log);
                 }
             }
@@ -289,7 +301,7 @@ impl SharePartitions {
 
     /// Tells the groups with a delivery delay that the offsets below `end` had arrived at the log time `at_ms`.
     pub fn note_arrivals(&mut self, end: Offset, at_ms: i64) {
-        for SharePartition { history, .. } in self.0.values_mut() {
+        for SharePartition { history, .. } in self.by_id.values_mut() {
             if history.delay_ms > 0 {
                 history.arrivals.note(end, at_ms, history.delay_ms);
             }
@@ -298,7 +310,7 @@ impl SharePartitions {
 
     /// Finishes everything below the new log start offset.
     pub fn trim_before(&mut self, start: Offset) {
-        for share in self.0.values_mut() {
+        for share in self.by_id.values_mut() {
             share.open.trim(start);
             share.next = share.next.max(start);
         }
@@ -307,19 +319,28 @@ impl SharePartitions {
     /// The bytes of the section in a partition's state.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let of_one = |(&id, it): (_, &SharePartition)| {
-            let open = it
+        let mut stored = Vec::with_capacity(self.by_id.len());
+        for (&id, share) in &self.by_id {
+            let open = share
                 .open
                 .iter()
-                .map(|(offsets, open)| (offsets, open.clone()));
-            (id, it.number, it.next, open.collect())
-        };
-        let mut bytes = versioned::encode(&self.0.iter().map(of_one).collect::<Encoded>());
+                .map(|(offsets, open)| (offsets, open.clone()))
+                .collect();
+            stored.push(StoredSharePartition {
+                id,
+                number: share.number,
+                next: share.next,
+                open,
+            });
+        }
+        let mut bytes = versioned::encode(&stored);
 
         // Older releases can read the state as long as no step of feature level 17 has left a history.
-        let histories = self.0.iter().map(|(id, it)| (id, &it.history));
-        let histories: BTreeMap<_, _> = histories
-            .filter(|(_, it)| **it != History::default())
+        let histories: BTreeMap<_, _> = self
+            .by_id
+            .iter()
+            .filter(|(_, share)| share.history != History::default())
+            .map(|(id, share)| (id, &share.history))
             .collect();
         if !histories.is_empty() {
             bytes.extend(versioned::encode(&histories));
@@ -330,29 +351,25 @@ impl SharePartitions {
     /// Decodes the output of [`Self::encode`].
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (shares, rest) = versioned::decode_start::<Encoded>(bytes).ok()?;
+        let (shares, rest) = versioned::decode_start::<Vec<StoredSharePartition>>(bytes).ok()?;
         let mut histories = BTreeMap::<SubscriptionId, History>::new();
         if !rest.is_empty() {
             histories = versioned::decode_any_size(rest).ok()?;
         }
 
-        let mut all = BTreeMap::new();
-        for (id, number, next, ranges) in shares {
-            let mut open = Ranges::default();
-            ranges
-                .into_iter()
-                .for_each(|(offsets, it)| open.insert(offsets, it));
-            let history = histories.remove(&id).unwrap_or_default();
-            all.insert(
-                id,
-                SharePartition {
-                    number,
-                    next,
-                    open,
-                    history,
-                },
-            );
+        let mut by_id = BTreeMap::new();
+        for stored in shares {
+            let mut share = SharePartition {
+                number: stored.number,
+                next: stored.next,
+                open: Ranges::default(),
+                history: histories.remove(&stored.id).unwrap_or_default(),
+            };
+            for (offsets, open) in stored.open {
+                share.open.insert(offsets, open);
+            }
+            by_id.insert(stored.id, share);
         }
-        Some(Self(all))
+        Some(Self { by_id })
     }
 }

@@ -4,6 +4,7 @@
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
+use std::time::Duration;
 
 use floe_model::Offset;
 
@@ -16,10 +17,11 @@ const DELAY_MAX_MS: u32 = 12 * 3_600_000;
 const JITTERED_PARTS_MAX: u64 = 16;
 
 fn doubled_ms(earlier_failures: u16, rules: &Rules) -> u32 {
-    let doubled_ms = u64::from(rules.backoff_ms) << earlier_failures.min(32);
-    u32::try_from(doubled_ms)
-        .unwrap_or(u32::MAX)
-        .min(rules.backoff_max_ms)
+    let first = Duration::from_millis(rules.backoff_ms.into());
+    let max = Duration::from_millis(rules.backoff_max_ms.into());
+
+    let delay = floe_model::Backoff::new(first, max).delay_after(earlier_failures.into());
+    u32::try_from(delay.as_millis()).unwrap_or(u32::MAX)
 }
 
 impl Delivery {
@@ -33,6 +35,7 @@ impl Delivery {
         now: Now,
     ) -> Vec<Step> {
         self.committing.insert(offsets.clone(), Becoming::Open);
+
         let fail = |offsets, length_ms| Step::Fail {
             offsets,
             failures: lock.failures.saturating_add(1),
@@ -55,8 +58,10 @@ impl Delivery {
         while !offsets.is_empty() {
             let part = first_of(&offsets, part_records);
             let hash = hasher.hash_one((part.start.0, lock.holder.0, now.monotonic_ms));
+            let jitter_ms = (hash % (spread_ms + 1)) as u32;
+
             offsets.start = part.end;
-            steps.push(fail(part, longest_ms - (hash % (spread_ms + 1)) as u32));
+            steps.push(fail(part, longest_ms - jitter_ms));
         }
         steps
     }

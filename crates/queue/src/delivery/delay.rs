@@ -1,4 +1,4 @@
-//! Withholds new records until the group's delivery delay has passed (ADR 89).
+//! Withholds new records until the group's delivery delay has passed (ADR 108).
 //!
 //! The replicated arrival times outlast leaders, but follow the log's time, which stands still after a clock was ahead.
 //! The leader therefore also notes arrivals by its monotonic clock, and a record is due when either says so.
@@ -50,7 +50,11 @@ impl Delivery {
     ) -> Option<Step> {
         let length_ms = rules.delay_ms;
         let delay = &mut self.delay;
-        let step = (length_ms != delay.length_ms).then_some(Step::Delay { length_ms });
+        let step = if length_ms == delay.length_ms {
+            None
+        } else {
+            Some(Step::Delay { length_ms })
+        };
         if length_ms == 0 {
             *delay = Delay::new(0);
             return step;
@@ -58,21 +62,28 @@ impl Delivery {
 
         delay.length_ms = length_ms;
         delay.observed.note(end, now.monotonic_ms, length_ms);
-        let cutoffs = [
-            (&state.history.arrivals, now.wall_ms - i64::from(length_ms)),
-            (&delay.observed, now.monotonic_ms - i64::from(length_ms)),
-        ];
 
-        let ends = cutoffs
-            .iter()
-            .map(|(arrivals, cutoff_ms)| arrivals.end_at(*cutoff_ms));
-        let due_before = ends.fold(self.cursor, Offset::max);
-        let waits_ms = cutoffs.iter().filter_map(|(arrivals, cutoff_ms)| {
-            Some(arrivals.time_of(due_before)?.saturating_sub(*cutoff_ms))
-        });
-
-        delay.next_due_ms = waits_ms.min().map(|it| now.monotonic_ms.saturating_add(it));
+        // A record is due if it had arrived by the cutoff of either clock.
+        let replicated = &state.history.arrivals;
+        let wall_cutoff_ms = now.wall_ms - i64::from(length_ms);
+        let monotonic_cutoff_ms = now.monotonic_ms - i64::from(length_ms);
+        let due_before = self
+            .cursor
+            .max(replicated.end_at(wall_cutoff_ms))
+            .max(delay.observed.end_at(monotonic_cutoff_ms));
         delay.due_before = due_before;
+
+        // The first withheld record becomes due when one of the cutoffs reaches its arrival.
+        let due_at_ms = |arrivals: &Arrivals, cutoff_ms: i64| {
+            let wait_ms = arrivals.time_of(due_before)?.saturating_sub(cutoff_ms);
+            Some(now.monotonic_ms.saturating_add(wait_ms))
+        };
+        let due_times_ms = [
+            due_at_ms(replicated, wall_cutoff_ms),
+            due_at_ms(&delay.observed, monotonic_cutoff_ms),
+        ];
+        delay.next_due_ms = due_times_ms.into_iter().flatten().min();
+
         step
     }
 

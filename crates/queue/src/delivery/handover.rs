@@ -26,9 +26,15 @@ pub struct Claim {
 
 /// The replicated state does not distinguish a hold from a retry's backoff of the same length, so both count.
 pub(super) fn holds_end_ms(state: &SharePartition, now: Now) -> Option<i64> {
-    let mut open = state.open.iter();
-    let may_have_holds = open.any(|(_, it)| it.backoff.length_ms == HOLD_MS);
-    may_have_holds.then_some(now.monotonic_ms + i64::from(HOLD_MS))
+    let may_have_holds = state
+        .open
+        .iter()
+        .any(|(_, open)| open.backoff.length_ms == HOLD_MS);
+    if !may_have_holds {
+        return None;
+    }
+
+    Some(now.monotonic_ms + i64::from(HOLD_MS))
 }
 
 impl Delivery {
@@ -54,8 +60,12 @@ impl Delivery {
 
     /// Whether a waiting record may be a running job that its consumer has yet to claim.
     pub(super) fn awaits_claims(&self) -> bool {
-        self.holds_end_ms
-            .is_some_and(|end_ms| self.waiting.iter().any(|(_, it)| it.until_ms <= end_ms))
+        let Some(end_ms) = self.holds_end_ms else {
+            return false;
+        };
+        self.waiting
+            .iter()
+            .any(|(_, waiting)| waiting.until_ms <= end_ms)
     }
 
     /// Locks a record below `end` without delivering it. As with acknowledgements, a trimmed record is ignored.
@@ -72,7 +82,7 @@ impl Delivery {
     ) -> Result<(), NotLocked> {
         let offset = claim.offset;
         let failures = claim.delivery.checked_sub(1).ok_or(NotLocked)?;
-        let is_own = |it: &Lock| it.holder == holder && it.failures == failures;
+        let is_own = |lock: &Lock| lock.holder == holder && lock.failures == failures;
         if offset < self.log_start || self.locked.get(offset).is_some_and(is_own) {
             return Ok(());
         }
@@ -82,8 +92,12 @@ impl Delivery {
             self.open_before(offset + 1, self.open_room(rules));
         }
 
-        let waiting = self.waiting.get(offset).map(|it| &it.failures);
-        if waiting.or(self.available.get(offset)) != Some(&failures) {
+        // With another number of failures, the claimed delivery is not the current one.
+        let known_failures = match self.waiting.get(offset) {
+            Some(waiting) => Some(waiting.failures),
+            None => self.available.get(offset).copied(),
+        };
+        if known_failures != Some(failures) {
             return Err(NotLocked);
         }
 
@@ -97,6 +111,8 @@ impl Delivery {
             is_native: true,
         };
         self.add_lock(offsets, lock);
+
+        self.check_invariants();
         Ok(())
     }
 }

@@ -14,7 +14,7 @@ use floe_model::Offset;
 
 use super::{Delivery, Holder, Lock, Now, Rules};
 use crate::Step;
-use crate::ranges::{common, first_of, length};
+use crate::ranges::{first_of, intersection, length};
 
 /// A backlog that is only being loaded from the bucket should keep its order.
 const STALL_MAX_MS: i64 = 2_000;
@@ -56,9 +56,15 @@ impl Demand {
 
     /// Whether records with this many failed deliveries may join the response.
     fn admits(&self, failures: u16, rules: &Rules) -> bool {
-        self.first_failures.is_none_or(|first| {
-            first == failures || halvings(first.max(failures), self.is_native, rules) == 0
-        })
+        let Some(first_failures) = self.first_failures else {
+            return true;
+        };
+        if first_failures == failures {
+            return true;
+        }
+
+        // Records with different numbers of failures share a response only if neither is throttled.
+        halvings(first_failures.max(failures), self.is_native, rules) == 0
     }
 
     /// Whether the response wants no more records.
@@ -100,14 +106,16 @@ fn halvings(failures: u16, is_native: bool, rules: &Rules) -> u32 {
 
 /// The first part of `offsets` whose records are all present or all absent, and whether they are present.
 fn first_part(offsets: &Range<Offset>, present: &[Range<Offset>]) -> (Range<Offset>, bool) {
-    match present.get(present.partition_point(|it| it.end <= offsets.start)) {
-        Some(next) if next.start <= offsets.start => (common(next, offsets), true),
+    let next_index = present.partition_point(|range| range.end <= offsets.start);
+    match present.get(next_index) {
+        Some(next) if next.start <= offsets.start => (intersection(next, offsets), true),
         Some(next) => (offsets.start..next.start.min(offsets.end), false),
         None => (offsets.clone(), false),
     }
 }
 
 impl Delivery {
+    /// How many more records may be locked.
     fn lock_room(&self, demand: &Demand, rules: &Rules) -> u64 {
         if self.dead.offset_count() >= rules.dead_max
             || (demand.is_native && self.is_handing_over())
@@ -124,7 +132,8 @@ impl Delivery {
         }
         demand.first_failures = Some(failures);
 
-        if let halvings @ 1.. = halvings(failures, demand.is_native, rules) {
+        let halvings = halvings(failures, demand.is_native, rules);
+        if halvings > 0 {
             let batch = self.retry_batch.max(self.available.offset_count());
             let part = batch.min(demand.records).unbounded_shr(halvings).max(1);
             demand.records = demand.records.min(part);
@@ -160,7 +169,11 @@ impl Delivery {
         let count = self.throttled(*demand, failures, rules).records;
         let wanted = self.within_limits(&offsets, count, demand, rules);
 
-        (!wanted.is_empty()).then_some(wanted)
+        if wanted.is_empty() {
+            None
+        } else {
+            Some(wanted)
+        }
     }
 
     /// The first offset that has been neither delivered nor passed.
@@ -173,7 +186,7 @@ impl Delivery {
     /// become open, so this has no effect if they would take more than half of the room for open records.
     pub fn pass_unreadable(&mut self, end: Offset, rules: &Rules, now: Now) {
         let offset = self.cursor;
-        self.stall.take_if(|it| it.offset != offset);
+        self.stall.take_if(|stall| stall.offset != offset);
         let stall = self.stall.get_or_insert(Stall {
             offset,
             since_ms: now.monotonic_ms,
@@ -204,10 +217,10 @@ impl Delivery {
 
         while let Some((offsets, failures)) = self.first_deliverable(rest.clone(), demand, rules) {
             let (mut offsets, is_present) = first_part(&offsets, &read.present);
-            let next = self.throttled(*demand, failures, rules);
+            let throttled = self.throttled(*demand, failures, rules);
             if is_present {
-                let count = if next.is_strict {
-                    next.records
+                let count = if throttled.is_strict {
+                    throttled.records
                 } else {
                     u64::MAX
                 };
@@ -234,13 +247,15 @@ impl Delivery {
             };
             self.add_lock(offsets.clone(), lock);
 
-            *demand = next;
+            *demand = throttled;
             demand.records = demand.records.saturating_sub(length(&offsets));
             acquired.push(Acquired {
                 offsets,
                 delivery: failures.saturating_add(1),
             });
         }
+
+        self.check_invariants();
         (acquired, steps)
     }
 
@@ -261,6 +276,9 @@ impl Delivery {
             return Some((offsets, *failures));
         }
 
-        (has_new && demand.admits(0, rules) && self.open_room(rules) > 0).then_some((new, 0))
+        if has_new && demand.admits(0, rules) && self.open_room(rules) > 0 {
+            return Some((new, 0));
+        }
+        None
     }
 }

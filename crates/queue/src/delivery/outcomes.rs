@@ -50,9 +50,11 @@ pub struct Acknowledgement {
 pub struct NotLocked;
 
 fn shortened(reason: &str) -> Arc<str> {
-    let ends = (0..=REASON_BYTES_MAX.min(reason.len())).rev();
-    let mut beginnings = ends.filter_map(|end| reason.get(..end));
-    beginnings.next().unwrap_or_default().into()
+    let mut end = REASON_BYTES_MAX.min(reason.len());
+    while !reason.is_char_boundary(end) {
+        end -= 1;
+    }
+    reason[..end].into()
 }
 
 impl Delivery {
@@ -67,23 +69,34 @@ impl Delivery {
         rules: &Rules,
         now: Now,
     ) -> Result<Vec<Step>, NotLocked> {
-        for one in acknowledgements {
-            let offsets = one.offsets.start.max(self.log_start)..one.offsets.end;
-            let own = self
-                .locked
-                .within(offsets.clone())
-                .filter(|(_, it)| it.holder == holder);
-            if own.map(|(it, _)| length(&it)).sum::<u64>() != length(&offsets) {
+        for acknowledgement in acknowledgements {
+            if !self.has_locks(holder, &acknowledgement.offsets) {
                 return Err(NotLocked);
             }
         }
+
         let mut steps = Vec::new();
-        for one in acknowledgements {
-            for (offsets, lock) in self.locked.take(one.offsets.clone()) {
-                steps.extend(self.unlock(offsets, lock, &one.outcome, rules, now));
+        for acknowledgement in acknowledgements {
+            for (offsets, lock) in self.locked.take(acknowledgement.offsets.clone()) {
+                steps.extend(self.unlock(offsets, lock, &acknowledgement.outcome, rules, now));
             }
         }
+
+        self.check_invariants();
         Ok(steps)
+    }
+
+    /// Whether the holder has locked all of `offsets` that are still in the log.
+    fn has_locks(&self, holder: Holder, offsets: &Range<Offset>) -> bool {
+        let in_log = offsets.start.max(self.log_start)..offsets.end;
+        let locked_count: u64 = self
+            .locked
+            .within(in_log.clone())
+            .filter(|(_, lock)| lock.holder == holder)
+            .map(|(range, _)| length(&range))
+            .sum();
+
+        locked_count == length(&in_log)
     }
 
     /// Like [`Self::acknowledge`], but ignores all offsets below the first unfinished one, as Kafka does.
@@ -101,6 +114,15 @@ impl Delivery {
             return Ok(steps);
         }
 
+        let start = self.first_unfinished_offset();
+        let mut from_start = acknowledgements.to_vec();
+        for acknowledgement in &mut from_start {
+            acknowledgement.offsets.start = acknowledgement.offsets.start.max(start);
+        }
+        self.acknowledge(holder, &from_start, rules, now)
+    }
+
+    fn first_unfinished_offset(&self) -> Offset {
         let firsts = [
             self.available.first_offset(),
             self.locked.first_offset(),
@@ -108,13 +130,7 @@ impl Delivery {
             self.waiting.first_offset(),
             self.dead.first_offset(),
         ];
-        let start = firsts.into_iter().flatten().fold(self.cursor, Offset::min);
-
-        let mut rest = acknowledgements.to_vec();
-        for one in &mut rest {
-            one.offsets.start = one.offsets.start.max(start);
-        }
-        self.acknowledge(holder, &rest, rules, now)
+        firsts.into_iter().flatten().fold(self.cursor, Offset::min)
     }
 
     /// Counts a failed delivery for every record that a consumer still holds.
@@ -130,10 +146,16 @@ impl Delivery {
         now: Now,
     ) -> Vec<Step> {
         let release = Outcome::Release { delay_ms: None };
-        let fail = |(offsets, lock)| self.unlock(offsets, lock, &release, rules, now);
-        locks.into_iter().flat_map(fail).collect()
+        let mut steps = Vec::new();
+        for (offsets, lock) in locks {
+            steps.extend(self.unlock(offsets, lock, &release, rules, now));
+        }
+
+        self.check_invariants();
+        steps
     }
 
+    /// Applies an outcome to records that the caller has removed from `locked`.
     fn unlock(
         &mut self,
         offsets: Range<Offset>,
@@ -143,33 +165,48 @@ impl Delivery {
         now: Now,
     ) -> Vec<Step> {
         let failures = lock.failures.saturating_add(1);
-        let reason = match outcome {
-            Outcome::Accept => return vec![self.finish(offsets)],
+
+        match outcome {
+            Outcome::Accept => vec![self.finish(offsets)],
             Outcome::Renew => {
                 let until_ms = rules.lock_end_ms(now);
                 self.add_lock(offsets, Lock { until_ms, ..lock });
-                return Vec::new();
+                Vec::new()
             }
             Outcome::Return => {
                 self.available.insert(offsets, lock.failures);
-                return Vec::new();
+                Vec::new()
             }
             Outcome::Release { delay_ms } if failures < rules.deliveries_max => {
-                return self.retry(offsets, lock, *delay_ms, rules, now);
+                self.retry(offsets, lock, *delay_ms, rules, now)
             }
-            Outcome::Release { .. } => EXHAUSTED,
-            Outcome::Reject { reason } => reason.as_deref().unwrap_or(REJECTED),
-        };
+            Outcome::Release { .. } => vec![self.give_up(offsets, failures, EXHAUSTED, rules)],
+            Outcome::Reject { reason } => {
+                let reason = reason.as_deref().unwrap_or(REJECTED);
+                vec![self.give_up(offsets, failures, reason, rules)]
+            }
+        }
+    }
+
+    /// Stops delivering records. They wait for their dead letters, or are discarded if the group has none.
+    fn give_up(
+        &mut self,
+        offsets: Range<Offset>,
+        failures: u16,
+        reason: &str,
+        rules: &Rules,
+    ) -> Step {
         if !rules.has_dead_letters {
             self.discarded += length(&offsets);
-            return vec![self.finish(offsets)];
+            return self.finish(offsets);
         }
+
         self.committing.insert(offsets.clone(), Becoming::Open);
-        vec![Step::Dead {
+        Step::Dead {
             offsets,
             failures,
             reason: shortened(reason),
-        }]
+        }
     }
 
     /// The number of records that were given up without a dead letter since the last call.

@@ -28,7 +28,12 @@ impl Delivery {
         }
 
         let count = purged.iter().map(length).sum();
-        let steps = purged.into_iter().map(|offsets| self.finish(offsets));
-        (Some(count), steps.collect())
+        let steps = purged
+            .into_iter()
+            .map(|offsets| self.finish(offsets))
+            .collect();
+
+        self.check_invariants();
+        (Some(count), steps)
     }
 }

@@ -31,7 +31,8 @@ impl Delivery {
         offsets: &BTreeSet<Offset>,
         rules: &Rules,
     ) -> Result<Vec<Step>, ReopenRefusal> {
-        let is_settling = |it: &Offset| self.dead.contains(*it) || self.committing.contains(*it);
+        let is_settling =
+            |&offset: &Offset| self.dead.contains(offset) || self.committing.contains(offset);
         if offsets.iter().any(is_settling) {
             return Err(ReopenRefusal::Settling);
         }
@@ -53,6 +54,8 @@ impl Delivery {
             self.committing.insert(offsets.clone(), Becoming::Open);
             steps.push(Step::Reopen(offsets));
         }
+
+        self.check_invariants();
         Ok(steps)
     }
 
