@@ -105,37 +105,47 @@ impl ShareGroup {
     }
 
     /// Whether a request only keeps a replicated member alive.
-    fn is_plain(&self, request: &MemberRequest) -> bool {
-        let MemberRequest::ShareHeartbeat(beat) = request else {
+    fn is_keepalive(&self, request: &MemberRequest) -> bool {
+        let MemberRequest::ShareHeartbeat(heartbeat) = request else {
             return false;
         };
-        self.members.get(&beat.member_id).is_some_and(|member| {
-            self.is_valid_epoch(member, beat.member_epoch)
-                && beat.is_assignable == member.is_assignable
-                && beat
-                    .topics
-                    .as_ref()
-                    .is_none_or(|it| *it == member.profile.topics)
-        })
+        let Some(member) = self.members.get(&heartbeat.member_id) else {
+            return false;
+        };
+
+        self.is_valid_epoch(member, heartbeat.member_epoch)
+            && heartbeat.is_assignable == member.is_assignable
+            && heartbeat
+                .topics
+                .as_ref()
+                .is_none_or(|topics| *topics == member.profile.topics)
     }
 
-    fn ask(
+    /// Answers a request, or keeps it until the change that it causes or has to follow is replicated.
+    fn on_request(
         &mut self,
         now_ms: u64,
         ticket: Ticket,
         request: MemberRequest,
         actions: &mut Vec<Action>,
     ) {
-        let is_plain = self.is_plain(&request);
-        let response = match request {
-            _ if self.replication.is_closed() => Err(MemberRefusal::NotCoordinator),
-            _ if !is_plain && !self.replication.is_idle() => {
-                match self.deferred.len() < DEFERRED_MAX {
-                    true => return self.deferred.push((ticket, request)),
-                    false => Err(MemberRefusal::Loading),
-                }
+        if self.replication.is_closed() {
+            actions.push(Action::Answer(ticket, Err(MemberRefusal::NotCoordinator)));
+            return;
+        }
+
+        let is_keepalive = self.is_keepalive(&request);
+        if !is_keepalive && !self.replication.is_idle() {
+            if self.deferred.len() < DEFERRED_MAX {
+                self.deferred.push((ticket, request));
+            } else {
+                actions.push(Action::Answer(ticket, Err(MemberRefusal::Loading)));
             }
-            MemberRequest::ShareHeartbeat(beat) => self.heartbeat(now_ms, beat),
+            return;
+        }
+
+        let response = match request {
+            MemberRequest::ShareHeartbeat(heartbeat) => self.heartbeat(now_ms, heartbeat),
             MemberRequest::NativeLeave(member_id) => {
                 self.is_changed |= self.members.remove(&member_id).is_some();
                 Ok(Response::Ready(Answer::Done))
@@ -144,65 +154,77 @@ impl ShareGroup {
         };
 
         match response {
-            Ok(response) if !is_plain && self.is_changed => self.held.push((ticket, response)),
+            Ok(response) if !is_keepalive && self.is_changed => self.held.push((ticket, response)),
             Ok(response) => actions.push(Action::Answer(ticket, self.answer(response))),
             Err(refusal) => actions.push(Action::Answer(ticket, Err(refusal))),
         }
     }
 
-    fn heartbeat(&mut self, now_ms: u64, beat: Heartbeat) -> Result<Response, MemberRefusal> {
-        match (beat.member_epoch, self.members.get(&beat.member_id)) {
-            (LEAVE_EPOCH, _) => {
-                self.is_changed |= self.members.remove(&beat.member_id).is_some();
-                let reply = HeartbeatReply {
-                    member_epoch: LEAVE_EPOCH,
-                    assignment: None,
-                };
-                return Ok(Response::Ready(Answer::ConsumerHeartbeat(reply)));
-            }
-            (JOIN_EPOCH, _) => {}
-            (_, None) => return Err(MemberRefusal::UnknownMember),
-            (given, Some(member)) if self.is_valid_epoch(member, given) => {}
-            (_, Some(_)) => return Err(MemberRefusal::FencedMemberEpoch),
+    fn heartbeat(&mut self, now_ms: u64, heartbeat: Heartbeat) -> Result<Response, MemberRefusal> {
+        if heartbeat.member_epoch == LEAVE_EPOCH {
+            self.is_changed |= self.members.remove(&heartbeat.member_id).is_some();
+            let reply = HeartbeatReply {
+                member_epoch: LEAVE_EPOCH,
+                assignment: None,
+            };
+            return Ok(Response::Ready(Answer::ConsumerHeartbeat(reply)));
         }
 
-        if let Some(topics) = &beat.topics {
-            self.subscribe(&beat, topics)?;
+        if heartbeat.member_epoch != JOIN_EPOCH {
+            let member = self
+                .members
+                .get(&heartbeat.member_id)
+                .ok_or(MemberRefusal::UnknownMember)?;
+            if !self.is_valid_epoch(member, heartbeat.member_epoch) {
+                return Err(MemberRefusal::FencedMemberEpoch);
+            }
+        }
+
+        if let Some(topics) = &heartbeat.topics {
+            self.subscribe(&heartbeat, topics)?;
         }
         let member = self
             .members
-            .get_mut(&beat.member_id)
+            .get_mut(&heartbeat.member_id)
             .ok_or(MemberRefusal::Invalid)?;
-        self.is_changed |= member.is_assignable != beat.is_assignable;
-        member.is_assignable = beat.is_assignable;
+        self.is_changed |= member.is_assignable != heartbeat.is_assignable;
+        member.is_assignable = heartbeat.is_assignable;
 
-        member.client.session_timeout_ms = beat.client.session_timeout_ms;
-        member.expires_at_ms = now_ms + u64::from(beat.client.session_timeout_ms);
+        member.client.session_timeout_ms = heartbeat.client.session_timeout_ms;
+        member.expires_at_ms = now_ms + u64::from(heartbeat.client.session_timeout_ms);
         self.expiry_ms = Some(member.expires_at_ms.min(self.expiry_ms.unwrap_or(u64::MAX)));
 
         // A client repeats its topics after it has lost a response.
+        let known_epoch = if heartbeat.topics.is_some() {
+            None
+        } else {
+            Some(heartbeat.member_epoch)
+        };
         Ok(Response::State {
-            known_epoch: beat.topics.is_none().then_some(beat.member_epoch),
-            member_id: beat.member_id,
+            known_epoch,
+            member_id: heartbeat.member_id,
         })
     }
 
     /// Adds a member, or changes its topics.
     fn subscribe(
         &mut self,
-        beat: &Heartbeat,
+        heartbeat: &Heartbeat,
         topics: &BTreeSet<TopicName>,
     ) -> Result<(), MemberRefusal> {
-        let known = self.members.get(&beat.member_id);
-        if known.is_some_and(|it| it.profile.topics == *topics) {
+        let known = self.members.get(&heartbeat.member_id);
+        if known.is_some_and(|member| member.profile.topics == *topics) {
             return Ok(());
         }
 
-        let rack = beat.rack.clone().or_else(|| known?.profile.rack.clone());
+        let rack = heartbeat
+            .rack
+            .clone()
+            .or_else(|| known?.profile.rack.clone());
         let count = self.members.len() + usize::from(known.is_none());
-        let bytes =
-            record_bytes(&beat.client, rack.as_deref(), topics) + beat.member_id.as_str().len();
-        client::check_limits(&self.members, Some(&beat.member_id), count, bytes)?;
+        let bytes = record_bytes(&heartbeat.client, rack.as_deref(), topics)
+            + heartbeat.member_id.as_str().len();
+        client::check_limits(&self.members, Some(&heartbeat.member_id), count, bytes)?;
 
         let joining = Member {
             join_epoch: self.replication.generation().0.saturating_add(1),
@@ -210,12 +232,13 @@ impl ShareGroup {
         };
         let member = self
             .members
-            .entry(beat.member_id.clone())
+            .entry(heartbeat.member_id.clone())
             .or_insert(joining);
-        member.client = beat.client.clone();
+
+        member.client = heartbeat.client.clone();
         member.profile = Profile {
-            client_id: beat.client.client_id.clone(),
-            client_host: beat.client.client_host.clone(),
+            client_id: heartbeat.client.client_id.clone(),
+            client_host: heartbeat.client.client_host.clone(),
             rack,
             topics: topics.clone(),
         };
@@ -230,13 +253,13 @@ impl ShareGroup {
                 member_id,
                 known_epoch,
             } => self
-                .report(&member_id, known_epoch)
+                .heartbeat_reply(&member_id, known_epoch)
                 .map(Answer::ConsumerHeartbeat),
         }
     }
 
     /// Returns a member's epoch, and its partitions if it may not know them.
-    fn report(
+    fn heartbeat_reply(
         &mut self,
         member_id: &MemberId,
         known_epoch: Option<i32>,
@@ -251,48 +274,81 @@ impl ShareGroup {
         };
 
         let topics = Some(member.shapes(&self.topics));
-        let is_news = known_epoch != Some(member_epoch) || member.sent_topics != topics;
+        let needs_assignment = known_epoch != Some(member_epoch) || member.sent_topics != topics;
         member.sent_epoch = Some(member_epoch);
         member.sent_topics = topics;
 
+        let assignment = if needs_assignment {
+            Some(member.partitions(&self.topics))
+        } else {
+            None
+        };
         Ok(HeartbeatReply {
             member_epoch,
-            assignment: is_news.then(|| member.partitions(&self.topics)),
+            assignment,
         })
     }
 
     fn set_topics(&mut self, topics: Arc<Topics>) {
-        let mut subscribed = self.members.values().flat_map(|it| &it.profile.topics);
-        self.are_topics_changed |= subscribed.any(|it| topics.get(it) != self.topics.get(it));
+        let mut subscribed = self
+            .members
+            .values()
+            .flat_map(|member| &member.profile.topics);
+        self.are_topics_changed |= subscribed.any(|name| topics.get(name) != self.topics.get(name));
         self.topics = topics;
     }
 
     /// Handles what has waited for the replication, and proposes the next change.
     fn advance(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         for (ticket, request) in std::mem::take(&mut self.deferred) {
-            self.ask(now_ms, ticket, request, actions);
+            self.on_request(now_ms, ticket, request, actions);
         }
-
-        if self.expiry_ms.is_some_and(|at_ms| at_ms <= now_ms) {
-            let before = self.members.len();
-            self.members.retain(|_, it| it.expires_at_ms > now_ms);
-            self.is_changed |= self.members.len() < before;
-            self.expiry_ms = self.members.values().map(|it| it.expires_at_ms).min();
-        }
+        self.expire_sessions(now_ms);
 
         let is_changed =
             std::mem::take(&mut self.is_changed) || self.replication.must_fence_empty();
-        if std::mem::take(&mut self.are_topics_changed) || is_changed {
-            let next = self.next_assignments();
-            let mut members = self.members.iter();
-            if is_changed || members.any(|(id, it)| it.assignment.as_ref() != next.get(id)) {
-                self.propose(next, actions);
-            }
+        let are_topics_changed = std::mem::take(&mut self.are_topics_changed);
+        if !is_changed && !are_topics_changed {
+            return;
+        }
+
+        let next = self.next_assignments();
+        if is_changed || !self.has_assignments(&next) {
+            self.propose(next, actions);
         }
     }
 
+    fn has_assignments(&self, assignments: &BTreeMap<MemberId, Assignment>) -> bool {
+        self.members
+            .iter()
+            .all(|(id, member)| member.assignment.as_ref() == assignments.get(id))
+    }
+
+    fn expire_sessions(&mut self, now_ms: u64) {
+        if self.expiry_ms.is_none_or(|at_ms| now_ms < at_ms) {
+            return;
+        }
+
+        let count_before = self.members.len();
+        self.members
+            .retain(|_, member| member.expires_at_ms > now_ms);
+        self.is_changed |= self.members.len() < count_before;
+        self.expiry_ms = self.first_expiry_ms();
+    }
+
+    fn first_expiry_ms(&self) -> Option<u64> {
+        self.members
+            .values()
+            .map(|member| member.expires_at_ms)
+            .min()
+    }
+
     fn next_assignments(&self) -> BTreeMap<MemberId, Assignment> {
-        let assignable = || self.members.iter().filter(|(_, it)| it.is_assignable);
+        let assignable = || {
+            self.members
+                .iter()
+                .filter(|(_, member)| member.is_assignable)
+        };
         let subscribers = assignable().map(|(_, member)| Subscriber {
             topics: &member.profile.topics,
             current: member.assignment.as_ref(),
@@ -306,7 +362,8 @@ impl ShareGroup {
     }
 
     fn propose(&mut self, assignments: BTreeMap<MemberId, Assignment>, actions: &mut Vec<Action>) {
-        let record = |(id, it): (&MemberId, &Member)| (id.clone(), it.record(assignments.get(id)));
+        let record =
+            |(id, member): (&MemberId, &Member)| (id.clone(), member.record(assignments.get(id)));
         let proposal = Proposal::Rebalance {
             expected: self.replication.generation(),
             kind: MembershipKind::Share,
@@ -317,6 +374,25 @@ impl ShareGroup {
 
         self.proposed = assignments;
         self.replication.propose(proposal, actions);
+    }
+
+    /// Gives every restored member a whole session timeout to find this coordinator.
+    fn on_loaded(&mut self, now_ms: u64) {
+        for member in self.members.values_mut() {
+            member.expires_at_ms = now_ms + u64::from(member.client.session_timeout_ms);
+        }
+        self.expiry_ms = self.first_expiry_ms();
+    }
+
+    /// Refuses all waiting requests, so that their members look for the coordinator again.
+    fn on_closed(&mut self, actions: &mut Vec<Action>) {
+        let held = self.held.drain(..).map(|(ticket, _)| ticket);
+        let deferred = self.deferred.drain(..).map(|(ticket, _)| ticket);
+        for ticket in held.chain(deferred) {
+            actions.push(Action::Answer(ticket, Err(MemberRefusal::NotCoordinator)));
+        }
+
+        actions.push(Action::Close);
     }
 
     fn on_replicated(&mut self, actions: &mut Vec<Action>) {
@@ -332,13 +408,17 @@ impl ShareGroup {
 
     /// The number of partitions in those of the topics that no assignable member reads.
     fn unassigned_partitions(&self, topics: &BTreeSet<TopicName>) -> usize {
-        let assignable = || self.members.values().filter(|it| it.is_assignable);
-        let is_new = |name: &&TopicName| !assignable().any(|it| it.profile.topics.contains(*name));
-        let shapes = topics
-            .iter()
-            .filter(is_new)
-            .filter_map(|it| self.topics.get(it));
-        shapes.map(|it| it.partitions as usize).sum()
+        let mut count = 0;
+        for name in topics {
+            let is_assigned = self
+                .members
+                .values()
+                .any(|member| member.is_assignable && member.profile.topics.contains(name));
+            if !is_assigned && let Some(shape) = self.topics.get(name) {
+                count += shape.partitions as usize;
+            }
+        }
+        count
     }
 }
 
@@ -355,30 +435,18 @@ impl Membership for ShareGroup {
     fn on_event(&mut self, now_ms: u64, event: Event) -> Vec<Action> {
         let mut actions = Vec::new();
         match event {
-            Event::Request(ticket, request) => self.ask(now_ms, ticket, request, &mut actions),
+            Event::Request(ticket, request) => {
+                self.on_request(now_ms, ticket, request, &mut actions)
+            }
             Event::TopicsChanged(topics) => self.set_topics(topics),
             event => match self.replication.on_event(now_ms, event, &mut actions) {
-                Some(Milestone::Loaded) => {
-                    for member in self.members.values_mut() {
-                        member.expires_at_ms = now_ms + u64::from(member.client.session_timeout_ms);
-                    }
-                    self.expiry_ms = self.members.values().map(|it| it.expires_at_ms).min();
-                }
+                Some(Milestone::Loaded) => self.on_loaded(now_ms),
                 Some(Milestone::Done(_)) => self.on_replicated(&mut actions),
-                Some(Milestone::Closed) => {
-                    let tickets = self
-                        .held
-                        .drain(..)
-                        .map(|it| it.0)
-                        .chain(self.deferred.drain(..).map(|it| it.0));
-                    actions.extend(
-                        tickets.map(|it| Action::Answer(it, Err(MemberRefusal::NotCoordinator))),
-                    );
-                    actions.push(Action::Close);
-                }
+                Some(Milestone::Closed) => self.on_closed(&mut actions),
                 None => {}
             },
         }
+
         if self.replication.is_idle() {
             self.advance(now_ms, &mut actions);
         }
@@ -386,9 +454,10 @@ impl Membership for ShareGroup {
     }
 
     fn next_deadline_ms(&self) -> Option<u64> {
-        match self.replication.is_idle() {
-            true => self.expiry_ms,
-            false => self.replication.retry_at_ms(),
+        if self.replication.is_idle() {
+            self.expiry_ms
+        } else {
+            self.replication.retry_at_ms()
         }
     }
 
@@ -405,53 +474,56 @@ impl Membership for ShareGroup {
     }
 
     fn size_bytes(&self) -> usize {
-        let members = self.members.iter();
-        let members = members
-            .map(|(id, it)| size::of_member(id.as_str().len(), client::Member::size_bytes(it)));
+        if self.members.is_empty() {
+            return 0;
+        }
 
-        let assignments = self
-            .members
-            .values()
-            .filter_map(|it| it.assignment.as_ref());
-        let partitions: usize = assignments.flat_map(BTreeMap::values).map(Vec::len).sum();
-
-        members.sum::<usize>()
-            + partitions * PARTITION_BYTES
-            + usize::from(!self.members.is_empty()) * size::OCCUPIED_BYTES
+        let mut bytes = size::OCCUPIED_BYTES;
+        for (id, member) in &self.members {
+            bytes += size::of_member(id.as_str().len(), client::Member::size_bytes(member));
+            if let Some(assignment) = &member.assignment {
+                let partition_count: usize = assignment.values().map(Vec::len).sum();
+                bytes += partition_count * PARTITION_BYTES;
+            }
+        }
+        bytes
     }
 
     fn growth_bytes(&self, request: &MemberRequest) -> usize {
-        let MemberRequest::ShareHeartbeat(
-            beat @ Heartbeat {
-                topics: Some(topics),
-                member_epoch: JOIN_EPOCH..,
-                ..
-            },
-        ) = request
-        else {
+        let MemberRequest::ShareHeartbeat(heartbeat) = request else {
             return 0;
         };
-        let of_member = |bytes| size::of_member(beat.member_id.as_str().len(), bytes);
-        let before = self
-            .members
-            .get(&beat.member_id)
-            .map(client::Member::size_bytes);
-        let after = of_member(record_bytes(&beat.client, beat.rack.as_deref(), topics));
-        let partitions = if beat.is_assignable {
-            self.unassigned_partitions(topics)
-        } else {
-            0
+        let Some(topics) = &heartbeat.topics else {
+            return 0;
         };
+        if heartbeat.member_epoch < JOIN_EPOCH {
+            return 0;
+        }
 
-        after.saturating_sub(before.map_or(0, of_member))
-            + partitions * PARTITION_BYTES
-            + usize::from(self.members.is_empty()) * size::OCCUPIED_BYTES
+        let member_bytes = |bytes| size::of_member(heartbeat.member_id.as_str().len(), bytes);
+        let known = self.members.get(&heartbeat.member_id);
+        let before = known.map_or(0, |member| member_bytes(client::Member::size_bytes(member)));
+        let after = member_bytes(record_bytes(
+            &heartbeat.client,
+            heartbeat.rack.as_deref(),
+            topics,
+        ));
+
+        let mut growth = after.saturating_sub(before);
+        if heartbeat.is_assignable {
+            growth += self.unassigned_partitions(topics) * PARTITION_BYTES;
+        }
+        if self.members.is_empty() {
+            growth += size::OCCUPIED_BYTES;
+        }
+        growth
     }
 
     fn state(&self) -> GroupState {
-        match self.members.is_empty() {
-            true => GroupState::Empty,
-            false => GroupState::Stable,
+        if self.members.is_empty() {
+            GroupState::Empty
+        } else {
+            GroupState::Stable
         }
     }
 
@@ -460,8 +532,11 @@ impl Membership for ShareGroup {
     }
 
     fn is_subscribed(&self, topic: &str) -> bool {
-        let mut topics = self.members.values().flat_map(|it| &it.profile.topics);
-        topics.any(|it| it.as_str() == topic)
+        let mut topics = self
+            .members
+            .values()
+            .flat_map(|member| &member.profile.topics);
+        topics.any(|name| name.as_str() == topic)
     }
 
     fn describe(&self) -> Description {
@@ -472,6 +547,7 @@ impl Membership for ShareGroup {
             assigned: member.partitions(&self.topics),
             ..MemberDescription::new(id, &member.client)
         };
+
         Description {
             kind: MembershipKind::Share,
             state: self.state(),

@@ -131,7 +131,7 @@ impl ClusterHandler for PeerRequestHandler {
                     features.backups.serve_encoded(&request).await?,
                 )),
                 ClusterRequest::ShareProgress(shares) => Ok(ClusterReply::ShareProgress(
-                    features.queues.progress_here(&shares),
+                    features.queues.serve_progress(&shares),
                 )),
                 ClusterRequest::DeadLetters { key, batch } => {
                     Box::pin(features.queues.append_dead_letters(key, batch.0)).await?;

@@ -81,19 +81,19 @@ fn pools<'a>(
 
 /// The positions of those partitions of a pool that are in an assignment.
 fn positions(assignment: Option<&Assignment>, partitions: &[Partition<'_>]) -> Vec<usize> {
+    let Some(assignment) = assignment else {
+        return Vec::new();
+    };
+
+    // The partitions of each topic are consecutive, from `start` to `end`.
     let mut found = Vec::new();
     let mut start = 0;
     while let Some(&Partition { topic, .. }) = partitions.get(start) {
-        let end = partitions.partition_point(|it| it.topic <= topic);
-        let indexes = assignment
-            .and_then(|it| it.get(topic))
-            .into_iter()
-            .flatten();
-        found.extend(
-            indexes
-                .map(|&it| start + it as usize)
-                .filter(|&it| it < end),
-        );
+        let end = partitions.partition_point(|partition| partition.topic <= topic);
+        if let Some(indexes) = assignment.get(topic) {
+            let positions = indexes.iter().map(|&index| start + index as usize);
+            found.extend(positions.filter(|&position| position < end));
+        }
         start = end;
     }
     found
@@ -181,6 +181,7 @@ impl Pool {
         }
     }
 
+    /// The last partition of the member `from` that the member `to` does not have yet.
     fn movable(&self, from: usize, to: usize) -> Option<usize> {
         let mut partitions = self.partitions_of[from].iter().copied();
         partitions.rfind(|partition| !self.partitions_of[to].contains(partition))

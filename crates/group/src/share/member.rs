@@ -103,7 +103,7 @@ impl Member {
                 None => partitions.extend((0..shape.partitions).map(key)),
                 Some(assignment) => {
                     let indexes = assignment.get(name).into_iter().flatten().copied();
-                    partitions.extend(indexes.filter(|&it| it < shape.partitions).map(key));
+                    partitions.extend(indexes.filter(|&index| index < shape.partitions).map(key));
                 }
             }
         }
@@ -132,7 +132,7 @@ pub(super) fn record_bytes(
 ) -> usize {
     let topics_bytes: usize = topics
         .iter()
-        .map(|it| it.as_str().len() + TOPIC_BYTES)
+        .map(|name| name.as_str().len() + TOPIC_BYTES)
         .sum();
     FIXED_BYTES + client.size_bytes() + rack.map_or(0, str::len) + topics_bytes
 }

@@ -28,10 +28,16 @@ impl Queues {
         key: PartitionKey,
     ) -> Result<Option<Source>, Error> {
         let source = self.source(group, key).await?;
-        match self.core.has_full_disk(self.core.config.node_id) {
-            true => Err(Error::DiskFull),
-            false => Ok(source),
+
+        if self.core.has_full_disk(self.core.config.node_id) {
+            return Err(Error::DiskFull);
         }
+        Ok(source)
+    }
+
+    fn allows_renewal(&self, group: &GroupName) -> bool {
+        let state = self.core.metadata.state();
+        state.shares().settings(group).allows_renewal
     }
 
     /// Applies all of a partition's acknowledgements or none. They must be ascending and must not overlap. The returned
@@ -44,20 +50,13 @@ impl Queues {
         below_start: BelowStart,
     ) -> Result<impl Future<Output = Result<(), Error>> + Send + use<>, Error> {
         let member = &session.member;
-        let Source { led, id, .. } = self
+        let Source { leader, id, .. } = self
             .writable(&member.group, key)
             .await?
             .ok_or(ShareError::NotLocked)?;
-        let has = |outcome| acknowledgements.iter().any(|it| it.outcome == outcome);
-        if has(Outcome::Renew)
-            && !self
-                .core
-                .metadata
-                .state()
-                .shares()
-                .settings(&member.group)
-                .allows_renewal
-        {
+
+        let has_outcome = |outcome| acknowledgements.iter().any(|ack| ack.outcome == outcome);
+        if has_outcome(Outcome::Renew) && !self.allows_renewal(&member.group) {
             return Err(ShareError::RenewalDisabled.into());
         }
 
@@ -65,17 +64,19 @@ impl Queues {
             BelowStart::Ignored => Delivery::acknowledge_from_start,
             BelowStart::Refused => Delivery::acknowledge,
         };
-        let decided = led.decide(self, id, |it, rules, now| {
-            match acknowledge(it, member.holder, acknowledgements, rules, now) {
-                Ok(steps) => (true, steps),
-                Err(NotLocked) => (false, Vec::new()),
+        let decided = leader.decide(self, id, |delivery, rules, now| {
+            match acknowledge(delivery, member.holder, acknowledgements, rules, now) {
+                Ok(steps) => (Ok(()), steps),
+                Err(NotLocked) => (Err(NotLocked), Vec::new()),
             }
         });
-        let Some((true, commit)) = decided else {
+        let Some((Ok(()), commit)) = decided else {
             return Err(ShareError::NotLocked.into());
         };
-        if has(Outcome::Return) {
-            led.changed.announce();
+
+        // Returned records have no step whose commit would wake the waiting fetches.
+        if has_outcome(Outcome::Return) {
+            leader.changed.announce();
         }
         Ok(commit.wait())
     }

@@ -15,17 +15,20 @@ impl Queues {
     pub(crate) async fn heartbeat(
         &self,
         group: GroupName,
-        mut beat: Heartbeat,
+        mut heartbeat: Heartbeat,
     ) -> Result<(HeartbeatReply, u32), Error> {
         self.check_level().await?;
+
         let state = self.core.metadata.state();
         let settings = state.shares().settings(&group);
-        beat.client.session_timeout_ms = settings.session_timeout_ms;
+        heartbeat.client.session_timeout_ms = settings.session_timeout_ms;
         // An older coordinator cannot read a stored assignment.
-        beat.is_assignable &= state.level() >= Level::CONSISTENT_BACKUPS;
+        heartbeat.is_assignable &= state.level() >= Level::CONSISTENT_BACKUPS;
         let interval_ms = settings.heartbeat_interval_ms;
         drop(state);
-        Ok((self.groups.share_heartbeat(group, beat).await?, interval_ms))
+
+        let reply = self.groups.share_heartbeat(group, heartbeat).await?;
+        Ok((reply, interval_ms))
     }
 
     /// Applies edits atomically. Only the group's coordinator can create it.
@@ -40,19 +43,25 @@ impl Queues {
         if edits.contains(&ShareEdit::Create) {
             self.groups.check_share_name(&group)?;
         }
-        let (name, at_ms) = (group.clone(), self.core.clock.wall_ms());
+
         let command = Command::EditShareGroup {
-            group,
+            group: group.clone(),
             edits,
-            at_ms,
+            at_ms: self.core.clock.wall_ms(),
         };
+
         // A consumer repeats a refused subscription with every fetch, which must not fill the log.
         let confirmed = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
         let mut next = State::clone(&confirmed);
         floe_metadata::apply(&mut next, command.clone())?;
-        if intent != Intent::Check
-            && (next.shares() != confirmed.shares() || next.group(&name) != confirmed.group(&name))
-        {
+
+        if intent == Intent::Check {
+            return Ok(());
+        }
+
+        let has_effect =
+            next.shares() != confirmed.shares() || next.group(&group) != confirmed.group(&group);
+        if has_effect {
             self.core.propose_once(&command, METADATA_TIMEOUT).await?;
         }
         Ok(())
@@ -76,6 +85,7 @@ impl Queues {
         let intent = Intent::CarryOut {
             limit: METADATA_TIMEOUT,
         };
+
         match self.edit(group.clone(), edits, intent).await {
             Err(Error::Metadata(refusal))
                 if matches!(*refusal, MetadataRefusal::UnknownGroup { .. }) =>

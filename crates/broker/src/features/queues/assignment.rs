@@ -77,7 +77,7 @@ impl Assignments {
                 pending: BTreeSet::new(),
                 next_start: turn % count.max(1),
             }),
-            line: tokio::sync::Mutex::new(()),
+            waiter: tokio::sync::Mutex::new(()),
         });
         all.insert(identity, Arc::downgrade(&assignment));
         Ok(assignment)
@@ -94,7 +94,7 @@ pub struct ShareAssignment {
     news_taken: Notify,
     slots: Mutex<Slots>,
     /// Held by the one fetch that waits for changes. The others wait for this lock.
-    pub(super) line: tokio::sync::Mutex<()>,
+    pub(super) waiter: tokio::sync::Mutex<()>,
 }
 
 struct Slots {
@@ -185,6 +185,7 @@ impl ShareAssignment {
         let start = later.or(slots.pending.first()).copied().unwrap_or(0);
         slots.next_start = start + 1;
 
+        // The lock is taken anew for each slot, because the caller awaits in between.
         let mut ranges = [start..self.keys().len(), 0..start];
         std::iter::from_fn(move || {
             let slots = self.slots.lock();
@@ -231,9 +232,9 @@ impl ShareAssignment {
             Ok(None) => return SlotState::Unsubscribed,
             Err(_) => return SlotState::Unresolved,
         };
-        watches.deliveries = Some(source.led.changed.watch(&self.news, slot));
+        watches.deliveries = Some(source.leader.changed.watch(&self.news, slot));
 
-        if source.led.is_drained(source.id, source.number) {
+        if source.leader.is_drained(source.id, source.number) {
             return SlotState::Drained;
         }
         SlotState::Pending(source)
@@ -250,7 +251,7 @@ impl Drop for ShareAssignment {
         // A new assignment may have taken the entry already.
         if all
             .get(&self.identity)
-            .is_some_and(|it| it.strong_count() == 0)
+            .is_some_and(|assignment| assignment.strong_count() == 0)
         {
             all.remove(&self.identity);
         }

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_metadata::{State, Topic};
-use floe_model::{Acks, GroupName, Offset, PartitionIndex, SubscriptionId, TopicName};
+use floe_model::{Acks, Backoff, GroupName, Offset, PartitionIndex, SubscriptionId, TopicName};
 use floe_queue::DeadRecords;
 use floe_record::{BatchBuilder, Compression, Header, Record, StampedBatch, records};
 use floe_rpc::{ClusterRequest, PartitionKey, Payload};
 
-use super::led::Led;
+use super::leader::LeaderState;
 use super::{Queues, reading};
 use crate::error::Error;
 use crate::features::fetch::Isolation;
@@ -44,96 +44,106 @@ enum Failure {
     Write(TopicName, PartitionIndex, Error),
 }
 
+/// Why the dead letters of a share partition cannot be written.
+#[derive(Clone)]
+pub(super) struct OngoingFailure {
+    pub(super) cause: String,
+    /// The time of the first failed attempt, by the monotonic clock.
+    pub(super) since: Duration,
+}
+
+/// Consecutive records that were given up for the same reason.
+#[derive(Clone)]
+struct DeadRange {
+    offsets: Range<Offset>,
+    why: DeadRecords,
+}
+
 /// Runs until the partition has no dead records, or its leader epoch ends.
-pub(super) async fn run(queues: Arc<Queues>, led: Arc<Led>) {
-    let mut pause = RETRY_MIN;
-    while led.is_current() {
-        let (shares, mut has_progressed) = (led.with_dead_records(), false);
-        led.dead_letter_failures
+pub(super) async fn run(queues: Arc<Queues>, leader: Arc<LeaderState>) {
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+    while leader.is_current() {
+        let groups = leader.with_dead_records();
+        leader
+            .dead_letter_failures
             .lock()
-            .retain(|id, _| shares.iter().any(|it| it.0 == *id));
-        if shares.is_empty() {
+            .retain(|id, _| groups.contains_key(id));
+        if groups.is_empty() {
             return;
         }
-        for (id, group) in shares {
-            let outcome = Box::pin(write_some(&queues, &led, id, &group)).await;
-            let mut failures = led.dead_letter_failures.lock();
-            let since = failures
-                .remove(&id)
-                .map_or(queues.core.env.clock.now(), |it| it.1);
+
+        let mut has_progressed = false;
+        for (id, group) in groups {
+            let outcome = Box::pin(write_batch(&queues, &leader, id, &group)).await;
             has_progressed |= outcome.is_ok();
-            failures.extend(
-                outcome
-                    .err()
-                    .map(|failure| (id, (failure.to_string(), since))),
-            );
+            record_outcome(&queues, &leader, id, outcome);
         }
+
         if has_progressed {
-            pause = RETRY_MIN;
+            backoff.reset();
         } else {
-            tokio::time::sleep(pause).await;
-            pause = RETRY_MAX.min(pause * 2);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 }
 
-fn target<'a>(state: &'a State, name: &TopicName) -> Result<&'a Topic, Failure> {
+/// Keeps a failure for `floe doctor`, or clears it after a success.
+fn record_outcome(
+    queues: &Queues,
+    leader: &LeaderState,
+    id: SubscriptionId,
+    outcome: Result<(), Failure>,
+) {
+    let mut failures = leader.dead_letter_failures.lock();
+    let earlier = failures.remove(&id);
+    let now = queues.core.env.clock.now();
+
+    if let Err(failure) = outcome {
+        let ongoing = OngoingFailure {
+            cause: failure.to_string(),
+            since: earlier.map_or(now, |earlier| earlier.since),
+        };
+        failures.insert(id, ongoing);
+    }
+}
+
+fn dead_letter_topic<'a>(state: &'a State, name: &TopicName) -> Result<&'a Topic, Failure> {
     let topic = state
         .topic_named(name)
         .ok_or_else(|| Failure::NoTopic(name.clone()))?;
-    let checked = topic.config.check_dead_letters();
-    checked
-        .map(|()| topic)
-        .map_err(|fault| Failure::Unsuitable(name.clone(), fault))
+
+    match topic.config.check_dead_letters() {
+        Ok(()) => Ok(topic),
+        Err(fault) => Err(Failure::Unsuitable(name.clone(), fault)),
+    }
 }
 
 /// Writes one batch of dead letters, for the first dead records of a share partition.
-async fn write_some(
+async fn write_batch(
     queues: &Arc<Queues>,
-    led: &Arc<Led>,
+    leader: &Arc<LeaderState>,
     id: SubscriptionId,
     group: &GroupName,
 ) -> Result<(), Failure> {
-    let (_turn, state) = (
-        queues.dead_letter_writers.acquire().await,
-        queues.core.metadata.state(),
-    );
-    let (settings, partition) = (state.shares().settings(group), &led.partition);
-    let dead = led.decide(queues, id, |it, _, _| {
-        let dead = it.dead().map(|(offsets, why)| (offsets, why.clone()));
-        (dead.collect::<Vec<_>>(), Vec::new())
-    });
-    let mut dead = dead.map(|it| it.0).unwrap_or_default();
+    let _permit = queues.dead_letter_writers.acquire().await;
+    let state = queues.core.metadata.state();
+    let settings = state.shares().settings(group);
+    let partition = &leader.partition;
+
+    let dead = dead_ranges(queues, leader, id);
     let (Some(first), Some(last)) = (dead.first(), dead.last()) else {
         return Ok(());
     };
-    let wanted = first.0.start..last.0.end.min(first.0.start + OFFSETS_MAX);
-    let mut end = wanted.end;
-    match settings
-        .dead_letter_topic
-        .as_ref()
-        .filter(|it| **it != partition.topic)
-    {
-        None => {
-            let count = count_before(&dead, end);
-            queues
-                .counters
-                .note_discarded(group, &partition.topic, count, queues.now());
-        }
-        Some(name) => {
-            let topic = target(&state, name)?;
-            let read = queues.fetching.read_range(
-                partition,
-                wanted,
-                BATCH_BYTES,
-                Isolation::ReadUncommitted,
-            );
-            let batches = read
-                .await
-                .and_then(|it| it.map_err(|_| Error::Busy))
-                .map_err(Failure::Read)?;
+    let start = first.offsets.start;
+    let wanted = start..last.offsets.end.min(start + OFFSETS_MAX);
+
+    let end = match &settings.dead_letter_topic {
+        Some(name) if *name != partition.topic => {
+            let topic = dead_letter_topic(&state, name)?;
+            let batches = read_records(queues, leader, wanted).await?;
             let letters = Letters {
-                origin: (partition.topic.clone(), partition.key),
+                source_topic: partition.topic.clone(),
+                source_key: partition.key,
                 group: group.clone(),
                 copies_records: settings.copies_records,
                 may_copy: state.may_copy_to_dead_letters(group, &partition.topic),
@@ -144,21 +154,65 @@ async fn write_some(
                 at_ms: queues.now().wall_ms,
                 dead: dead.clone(),
             };
-            end = append(queues, &state, topic, letters, batches).await?;
+            append(queues, &state, topic, letters, batches).await?
         }
-    }
-    // Records that have died meanwhile have no dead letter yet.
-    dead.retain(|(offsets, _)| offsets.start < end);
-    let written = dead.iter().map(|(it, _)| it.start..it.end.min(end));
-    let finish = |it: &mut floe_queue::Delivery, _: &_, _| {
-        let steps = written.flat_map(|offsets| it.finish_dead(offsets));
-        ((), steps.collect())
+        // The group has no dead-letter topic, or the records are dead letters themselves.
+        Some(_) | None => {
+            let count = count_before(&dead, wanted.end);
+            queues
+                .counters
+                .note_discarded(group, &partition.topic, count, queues.now());
+            wanted.end
+        }
     };
-    drop(led.decide(queues, id, finish));
+
+    // Only the ranges in `dead` are finished. Records that have died meanwhile have no dead letter yet.
+    drop(leader.change(queues, id, |delivery, _, _| {
+        ranges_before(&dead, end)
+            .flat_map(|offsets| delivery.finish_dead(offsets))
+            .collect()
+    }));
     Ok(())
 }
 
-/// Returns the offset before which all dead records now have a dead letter.
+fn dead_ranges(
+    queues: &Arc<Queues>,
+    leader: &Arc<LeaderState>,
+    id: SubscriptionId,
+) -> Vec<DeadRange> {
+    let ranges = leader.with_delivery(queues, id, |delivery, _, _| {
+        delivery
+            .dead()
+            .map(|(offsets, why)| DeadRange {
+                offsets,
+                why: why.clone(),
+            })
+            .collect()
+    });
+    ranges.unwrap_or_default()
+}
+
+async fn read_records(
+    queues: &Queues,
+    leader: &LeaderState,
+    offsets: Range<Offset>,
+) -> Result<Vec<StampedBatch>, Failure> {
+    let read = queues.fetching.read_range(
+        &leader.partition,
+        offsets,
+        BATCH_BYTES,
+        Isolation::ReadUncommitted,
+    );
+
+    match read.await {
+        Ok(Ok(batches)) => Ok(batches),
+        // The records are being loaded from the bucket.
+        Ok(Err(_load)) => Err(Failure::Read(Error::Busy)),
+        Err(error) => Err(Failure::Read(error)),
+    }
+}
+
+/// Builds a batch of dead letters and writes it. Returns the offset before which all dead records now have one.
 async fn append(
     queues: &Queues,
     state: &State,
@@ -166,17 +220,15 @@ async fn append(
     letters: Letters,
     batches: Vec<StampedBatch>,
 ) -> Result<Offset, Failure> {
-    let origin = letters.origin.1.partition;
-    let built = queues
-        .core
-        .env
-        .spawn
-        .blocking(move || letters.build(&batches))
-        .await;
+    let source_index = letters.source_key.partition;
+    let spawn = &queues.core.env.spawn;
+    let built = spawn.blocking(move || letters.build(&batches)).await;
     let Built { builder, end } = built
         .unwrap_or(Err(Error::ShuttingDown))
         .map_err(Failure::Read)?;
-    let index = PartitionIndex(origin.0 % u32::try_from(topic.partitions.len()).unwrap_or(1));
+
+    let partition_count = u32::try_from(topic.partitions.len()).unwrap_or(1);
+    let index = PartitionIndex(source_index.0 % partition_count);
     let key = PartitionKey {
         topic_id: topic.topic_id,
         partition: index,
@@ -191,12 +243,20 @@ async fn append(
     Ok(end)
 }
 
-fn count_before(dead: &[(Range<Offset>, DeadRecords)], end: Offset) -> u64 {
+/// The dead offsets below `end`.
+fn ranges_before(dead: &[DeadRange], end: Offset) -> impl Iterator<Item = Range<Offset>> {
     dead.iter()
-        .map(|(it, _)| u64::try_from(it.end.min(end) - it.start).unwrap_or(0))
+        .filter(move |range| range.offsets.start < end)
+        .map(move |range| range.offsets.start..range.offsets.end.min(end))
+}
+
+fn count_before(dead: &[DeadRange], end: Offset) -> u64 {
+    ranges_before(dead, end)
+        .map(|offsets| (offsets.end - offsets.start).unsigned_abs())
         .sum()
 }
 
+/// Sends a batch to the leader of a dead-letter partition, and waits until it is committed.
 async fn send(
     queues: &Queues,
     state: &State,
@@ -210,6 +270,7 @@ async fn send(
         .replica_set
         .raft_group;
     let (leader, _) = core.leader_of(state, group).ok_or(Error::NotLeader(None))?;
+
     let request = ClusterRequest::DeadLetters {
         key,
         batch: Payload(batch),
@@ -234,6 +295,7 @@ impl Queues {
             .producing
             .admit_produce(&account, batch.len(), WRITE_TIMEOUT_MS, || usize::MAX)
             .await;
+
         let request = Produce {
             acks: Acks::Quorum,
             timeout_ms: WRITE_TIMEOUT_MS,
@@ -244,22 +306,25 @@ impl Queues {
             transaction: None,
         };
         let replies = self.producing.produce(request, admission).await?;
-        replies
-            .into_iter()
-            .try_for_each(|reply| reply.outcome.map(drop))
+
+        for reply in replies {
+            reply.outcome?;
+        }
+        Ok(())
     }
 }
 
 /// What a batch of dead letters is built from.
 struct Letters {
-    origin: (TopicName, PartitionKey),
+    source_topic: TopicName,
+    source_key: PartitionKey,
     group: GroupName,
     copies_records: bool,
     /// Whether the ACLs let the letters have anything of their records, including the headers.
     may_copy: bool,
     bytes_max: usize,
     at_ms: i64,
-    dead: Vec<(Range<Offset>, DeadRecords)>,
+    dead: Vec<DeadRange>,
 }
 
 /// One batch of dead letters.
@@ -281,14 +346,15 @@ impl Letters {
             if dead.peek().is_none_or(|(offset, _)| *offset >= end) {
                 continue;
             }
-            let stored = match batch.header().is_control() {
-                true => Vec::new(),
-                false => records(batch, &reading::LIMITS).map_err(|_| Error::StorageFailed)?,
+
+            let stored = if batch.header().is_control() {
+                Vec::new()
+            } else {
+                records(batch, &reading::LIMITS).map_err(|_| Error::StorageFailed)?
             };
 
             while let Some((offset, why)) = dead.next_if(|(offset, _)| *offset < end) {
-                let place = stored.binary_search_by_key(&offset, |(offset, _)| *offset);
-                let record = place.ok().map(|place| &stored[place].1);
+                let record = record_at(&stored, offset);
                 let letter = self.letter(offset, record, why, letter_bytes_max);
 
                 let size_bytes = builder.size_bytes() + letter.size_bytes_max();
@@ -309,7 +375,7 @@ impl Letters {
     }
 
     fn each_dead(&self) -> impl Iterator<Item = (Offset, &DeadRecords)> {
-        self.dead.iter().flat_map(|(offsets, why)| {
+        self.dead.iter().flat_map(|DeadRange { offsets, why }| {
             (offsets.start.0..offsets.end.0).map(move |offset| (Offset(offset), why))
         })
     }
@@ -323,17 +389,20 @@ impl Letters {
         bytes_max: usize,
     ) -> Record {
         let record = if self.may_copy { record } else { None };
-        let mut own = self.describe(offset, why);
-        own.extend(record.map(|it| header(TIMESTAMP_HEADER, &it.timestamp_ms)));
+        let mut own_headers = self.describe(offset, why);
+        if let Some(record) = record {
+            own_headers.push(header(TIMESTAMP_HEADER, &record.timestamp_ms));
+        }
 
         let mut letter = record.cloned().unwrap_or_default();
         letter.timestamp_ms = self.at_ms;
+
         // A producer must not be able to make a redrive reopen other records.
         letter
             .headers
-            .retain(|header| own.iter().all(|it| header.key != it.key));
-        let inherited = letter.headers.len();
-        letter.headers.extend(own);
+            .retain(|header| own_headers.iter().all(|own| header.key != own.key));
+        let inherited_count = letter.headers.len();
+        letter.headers.extend(own_headers);
 
         if record.is_none() || !self.copies_records || letter.size_bytes_max() > bytes_max {
             letter.key = None;
@@ -344,24 +413,31 @@ impl Letters {
             });
         }
         if letter.size_bytes_max() > bytes_max {
-            letter.headers.drain(..inherited);
+            letter.headers.drain(..inherited_count);
         }
         letter
     }
 
     /// The headers that name a record and its failure.
     fn describe(&self, offset: Offset, why: &DeadRecords) -> Vec<Header> {
-        let (topic, key) = &self.origin;
         vec![
-            header("__dlq.errors.topic", topic),
-            header("__dlq.errors.partition", &key.partition),
+            header("__dlq.errors.topic", &self.source_topic),
+            header("__dlq.errors.partition", &self.source_key.partition),
             header("__dlq.errors.offset", &offset),
             header("__dlq.errors.group", &self.group),
             header("__dlq.errors.delivery.count", &why.deliveries),
             header("__dlq.errors.message", &why.reason),
-            header("floe.topic.id", &key.topic_id),
+            header("floe.topic.id", &self.source_key.topic_id),
         ]
     }
+}
+
+fn record_at(records: &[(Offset, Record)], wanted: Offset) -> Option<&Record> {
+    let index = records
+        .binary_search_by_key(&wanted, |(offset, _)| *offset)
+        .ok()?;
+    let (_, record) = &records[index];
+    Some(record)
 }
 
 fn header(key: &'static str, value: &dyn ToString) -> Header {

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use super::Queues;
 use super::assignment::{ShareAssignment, SlotState};
-use super::led::Led;
+use super::leader::LeaderState;
 use super::sessions::{Member, ShareSession};
 use crate::core::hold;
 use crate::error::Error;
@@ -34,6 +34,8 @@ const BYTES_MAX: usize = 6 << 20;
 const RECORD_BYTES_GUESS: usize = 4 << 10;
 /// The limit on the reads of one partition in one pass.
 const READS_MAX: usize = 64;
+/// The pause before a fetch examines a partition again whose change no watch would report.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A request for records.
 #[derive(Clone, Debug)]
@@ -66,16 +68,16 @@ pub type ShareReads = Vec<(PartitionKey, Result<LockedRecords, Error>)>;
 
 /// A share partition of the request.
 pub(super) struct Source {
-    pub(super) led: Arc<Led>,
+    pub(super) leader: Arc<LeaderState>,
     pub(super) id: SubscriptionId,
     /// The number with which it must have begun.
     pub(super) number: u64,
 }
 
 /// How the read of some wanted offsets has ended.
-enum Taken {
+enum ReadOutcome {
     /// It has covered the offsets below this one.
-    Before(Offset),
+    CoveredUpTo(Offset),
     /// The records are being loaded from the bucket.
     Loading,
     /// The response or the node has no room for them.
@@ -118,17 +120,19 @@ impl Queues {
         let state = self.core.metadata.state();
         let key = partition.key;
         let Some(subscription) = state.shares().subscription(group, &key.topic_id) else {
-            return partition.serving_epoch().map(|_| None);
+            partition.serving_epoch()?;
+            return Ok(None);
         };
-        let (led, id, (number, _)) = (
-            self.led(partition)?,
-            subscription.id,
-            subscription.start_of(key.partition),
-        );
-        if led.load(self, id, group) < Some(number) {
+
+        let leader = self.leader_state(partition)?;
+        let id = subscription.id;
+        let (number, _) = subscription.start_of(key.partition);
+
+        // If the group has yet to begin with this number, the subscription task starts it.
+        if leader.load(self, id, group) < Some(number) {
             self.changed.now(partition.group());
         }
-        Ok(Some(Source { led, id, number }))
+        Ok(Some(Source { leader, id, number }))
     }
 
     /// Subscribes the group to the request's topics of which this node leads a partition. Returns the refusals.
@@ -138,9 +142,9 @@ impl Queues {
         } else {
             ShareStart::Latest
         };
-        let is_led = |key: &PartitionKey| {
+        let is_leader = |key: &PartitionKey| {
             let partition = self.core.partitions.get(key);
-            partition.is_some_and(|it| it.serving_epoch().is_ok())
+            partition.is_some_and(|partition| partition.serving_epoch().is_ok())
         };
 
         let state = self.core.metadata.state();
@@ -151,7 +155,7 @@ impl Queues {
             }
 
             let keys = request.partitions.keys_of(topic_id);
-            if keys.iter().any(is_led)
+            if keys.iter().any(is_leader)
                 && let Err(error) = Box::pin(self.subscribe(group, topic_id, start)).await
             {
                 refused.extend(keys.iter().map(|key| (*key, Err(error.clone()))));
@@ -160,38 +164,41 @@ impl Queues {
         refused
     }
 
+    fn isolation_of(&self, group: &GroupName, request: &ShareFetch) -> Isolation {
+        let metadata = &self.core.metadata;
+        let is_committed =
+            request.is_native || metadata.state().shares().settings(group).reads_committed;
+
+        if is_committed {
+            Isolation::HideAborted
+        } else {
+            Isolation::ReadUncommitted
+        }
+    }
+
+    /// Locks records for the session's member and returns them. If there are none, it waits as long as the request allows.
     pub(crate) async fn fetch(
         self: &Arc<Self>,
         session: &ShareSession,
         request: &ShareFetch,
     ) -> ShareReads {
-        let deadline = self.core.env.clock.now()
-            + Duration::from_millis(request.wait_ms_max.into()).min(WAIT_MAX);
+        let wait = Duration::from_millis(request.wait_ms_max.into()).min(WAIT_MAX);
+        let deadline = self.core.env.clock.now() + wait;
         let member = &*session.member;
         let assignment = &*request.partitions;
+
         if let Err(error) = self.core.check_serving() {
             let keys = assignment.keys().iter();
             return keys.map(|key| (*key, Err(error.clone()))).collect();
         }
 
         let mut refused = self.subscribe_to_new_topics(&member.group, request).await;
-        let is_committed = request.is_native
-            || self
-                .core
-                .metadata
-                .state()
-                .shares()
-                .settings(&member.group)
-                .reads_committed;
+
         let mut pass = Pass {
             queues: self,
             member,
             assignment,
-            isolation: if is_committed {
-                Isolation::HideAborted
-            } else {
-                Isolation::ReadUncommitted
-            },
+            isolation: self.isolation_of(&member.group, request),
             deadline,
             demand: Demand::new(request.records_max, request.is_strict).native(request.is_native),
             bytes_max: BYTES_MAX
@@ -209,6 +216,7 @@ impl Queues {
         // Another member may have subscribed meanwhile.
         refused.retain(|(key, _)| reads.iter().all(|(read, _)| read != key));
         reads.append(&mut refused);
+
         if reads.is_empty() && request.wait_ms_max > 0 {
             Box::pin(pass.wait(&mut reads)).await;
         }
@@ -223,8 +231,10 @@ impl Pass<'_> {
     async fn wait(&mut self, reads: &mut ShareReads) {
         let assignment = self.assignment;
         let draining = &self.queues.core.draining;
-        let turn = draining.run_until_cancelled(assignment.line.lock());
-        let Ok(Some(_turn)) = timeout(self.left(), turn).await else {
+
+        // Only one fetch of an assignment waits for changes, so a new record does not wake all members.
+        let turn = draining.run_until_cancelled(assignment.waiter.lock());
+        let Ok(Some(_turn)) = timeout(self.time_left(), turn).await else {
             return;
         };
 
@@ -234,17 +244,18 @@ impl Pass<'_> {
             let changed = assignment.changed();
             self.run(reads).await;
 
-            let left = self.left();
-            if !reads.is_empty() || left.is_zero() {
+            let time_left = self.time_left();
+            if !reads.is_empty() || time_left.is_zero() {
                 return;
             }
+
             tokio::select! {
-                biased;
-                () = draining.cancelled() => return,
-                () = changed => {}
-                Some(()) = self.waits.next() => {}
-                () = tokio::time::sleep(left) => return,
-            }
+                            biased;
+                            () = draining.cancelled() => return,
+                            () = changed => {}
+                            Some(()) = self.waits.next() => {}
+            () = tokio::time::sleep(time_left) => return,
+                        }
         }
     }
 
@@ -269,6 +280,7 @@ impl Pass<'_> {
             if unresolved.contains(&slot) {
                 continue;
             }
+
             match assignment.examine(self.queues, slot) {
                 SlotState::Pending(source) => self.read(&source, reads).await,
                 SlotState::Unresolved => self.report_unresolved(slot, reads).await,
@@ -286,16 +298,24 @@ impl Pass<'_> {
         }
     }
 
+    /// Adds the records or the error of one partition to the response.
     async fn read(&mut self, source: &Source, reads: &mut ShareReads) {
-        let key = source.led.partition.key;
+        let key = source.leader.partition.key;
         let mut locked = LockedRecords::default();
-        match self.take_from(source, &mut locked).await {
-            _ if !locked.acquired.is_empty() => reads.push((key, Ok(locked))),
+
+        let outcome = self.take_from(source, &mut locked).await;
+        if !locked.acquired.is_empty() {
+            // The consumer must receive what was locked for it, even if a later read has failed.
+            reads.push((key, Ok(locked)));
+            return;
+        }
+
+        match outcome {
             Ok(()) => {}
             // A trim or an upload has overtaken the read.
             Err(Error::OffsetRemoved | Error::OffsetNotAvailable) => self.retry_soon(),
             // Other partitions may have records, and clients would repeat a failed fetch in a tight loop.
-            Err(Error::StorageFailed) if RETRY_PAUSE < self.left() => self.retry_soon(),
+            Err(Error::StorageFailed) if RETRY_PAUSE < self.time_left() => self.retry_soon(),
             Err(error) => {
                 self.queues.core.metrics.failed("share_fetch", &error);
                 reads.push((key, Err(error)));
@@ -303,7 +323,7 @@ impl Pass<'_> {
         }
     }
 
-    fn left(&self) -> Duration {
+    fn time_left(&self) -> Duration {
         self.deadline
             .saturating_sub(self.queues.core.env.clock.now())
     }
@@ -316,16 +336,17 @@ impl Pass<'_> {
         !self.demand.is_met() && self.bytes < self.bytes_max
     }
 
+    /// Reads and locks records of one partition until the response is full or no more are due.
     async fn take_from(
         &mut self,
         source: &Source,
         locked: &mut LockedRecords,
     ) -> Result<(), Error> {
-        let Source { led, id, number } = source;
-        let Some(reading) = led.reading(*id, *number) else {
+        let Source { leader, id, number } = source;
+        let Some(read_lock) = leader.read_lock(*id, *number) else {
             return Ok(());
         };
-        let _turn = reading.lock().await;
+        let _turn = read_lock.lock().await;
 
         let mut floor = Offset::ZERO;
         let mut outcome = Ok(());
@@ -335,9 +356,9 @@ impl Pass<'_> {
             };
 
             floor = match self.take(source, wanted.clone(), locked).await {
-                Ok(Taken::Before(end)) => end,
-                Ok(Taken::NoRoom) => break,
-                Ok(Taken::Loading) => self.skip(source, &wanted),
+                Ok(ReadOutcome::CoveredUpTo(end)) => end,
+                Ok(ReadOutcome::NoRoom) => break,
+                Ok(ReadOutcome::Loading) => self.skip(source, &wanted),
                 Err(error @ (Error::StorageFailed | Error::OffsetNotAvailable)) => {
                     outcome = Err(error);
                     self.skip(source, &wanted)
@@ -361,29 +382,32 @@ impl Pass<'_> {
             return None;
         }
 
-        let end = self.readable_end(&source.led.partition);
-        let (wanted, _) = source.led.decide(self.queues, source.id, |it, rules, _| {
-            (it.wanted(floor..end, &self.demand, rules), Vec::new())
-        })?;
-        wanted
+        let end = self.readable_end(&source.leader.partition);
+        source
+            .leader
+            .with_delivery(self.queues, source.id, |delivery, rules, _| {
+                delivery.wanted(floor..end, &self.demand, rules)
+            })
+            .flatten()
     }
 
     /// Returns the offset at which to continue after offsets that cannot be read now.
     fn skip(&self, source: &Source, unread: &Range<Offset>) -> Offset {
-        let local_start = source.led.partition.local_start_offset();
-        let decided = source.led.decide(self.queues, source.id, |it, rules, now| {
-            if unread.start == it.first_new_offset() {
-                it.pass_unreadable(local_start, rules, now);
+        let leader = &source.leader;
+        let local_start = leader.partition.local_start_offset();
+        let first_new = leader.with_delivery(self.queues, source.id, |delivery, rules, now| {
+            if unread.start == delivery.first_new_offset() {
+                delivery.pass_unreadable(local_start, rules, now);
             }
-            (it.first_new_offset(), Vec::new())
+            delivery.first_new_offset()
         });
-        let first_new = decided.map_or(unread.end, |(offset, _)| offset);
 
         // The neighboring retries are probably unreadable too, and could use up the reads of every pass.
+        let next = first_new.unwrap_or(unread.end).max(unread.end);
         if unread.start < local_start {
-            return local_start.min(first_new.max(unread.end));
+            return local_start.min(next);
         }
-        first_new.max(unread.end)
+        next
     }
 
     /// Reads the wanted offsets, and adds the records that it can lock to `locked`.
@@ -392,9 +416,9 @@ impl Pass<'_> {
         source: &Source,
         wanted: Range<Offset>,
         locked: &mut LockedRecords,
-    ) -> Result<Taken, Error> {
+    ) -> Result<ReadOutcome, Error> {
         let queues = self.queues;
-        let partition = &*source.led.partition;
+        let partition = &*source.leader.partition;
         let from = wanted.start;
 
         let guess_bytes = usize::try_from(wanted.end - from).unwrap_or(0) * RECORD_BYTES_GUESS;
@@ -404,7 +428,7 @@ impl Pass<'_> {
             .limits
             .batch_bytes_max;
         let Some(memory) = self.reserve(asked_bytes.max(largest_bytes)).await else {
-            return Ok(Taken::NoRoom);
+            return Ok(ReadOutcome::NoRoom);
         };
 
         let read = queues
@@ -414,48 +438,52 @@ impl Pass<'_> {
             Ok(batches) => batches,
             Err(load) => {
                 self.waits.push(load.ended().boxed());
-                return Ok(Taken::Loading);
+                return Ok(ReadOutcome::Loading);
             }
         };
         if self.bytes > 0 && size_of_all(&batches) + self.bytes > BYTES_MAX {
-            return Ok(Taken::NoRoom);
+            return Ok(ReadOutcome::NoRoom);
         }
 
         let read = queues
             .describe_read(partition.group(), from, &batches)
             .await?;
-        let decided = source.led.decide(queues, source.id, |it, rules, now| {
-            it.lock(self.member.holder, &read, &mut self.demand, rules, now)
-        });
+        let decided = source
+            .leader
+            .decide(queues, source.id, |delivery, rules, now| {
+                delivery.lock(self.member.holder, &read, &mut self.demand, rules, now)
+            });
         let acquired = decided.map(|(acquired, _)| acquired).unwrap_or_default();
 
         if !acquired.is_empty() {
             self.member.partitions.lock().insert(partition.group());
             queues.counters.note_deliveries(&acquired);
+
             queues
                 .reduce(partition.group(), &mut batches, &acquired)
                 .await?;
             hold(memory, &mut batches);
+
             self.bytes += size_of_all(&batches);
             locked.batches.append(&mut batches);
             locked.acquired.extend(acquired);
         }
-        Ok(Taken::Before(read.covered.end))
+        Ok(ReadOutcome::CoveredUpTo(read.covered.end))
     }
 
     /// Only a response without records waits for memory.
     async fn reserve(&mut self, bytes: usize) -> Option<tokio::sync::OwnedSemaphorePermit> {
         let budget = &self.queues.core.fetch_budget;
-        match budget.take(None, bytes) {
-            None if self.bytes == 0 => Box::pin(timeout(self.left(), budget.wait(bytes)))
-                .await
-                .ok(),
-            memory => memory,
+        let memory = budget.take(None, bytes);
+        if memory.is_some() || self.bytes > 0 {
+            return memory;
         }
+
+        Box::pin(timeout(self.time_left(), budget.wait(bytes)))
+            .await
+            .ok()
     }
 }
-
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 fn size_of_all(batches: &[StampedBatch]) -> usize {
     batches.iter().map(StampedBatch::size_bytes).sum()

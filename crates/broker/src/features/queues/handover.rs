@@ -20,16 +20,20 @@ impl Queues {
         self: &Arc<Self>,
         group: RaftGroupId,
     ) -> Option<BoxFuture<'static, ()>> {
-        let led = self.led.lock().get(&group).cloned()?;
-        if self.core.metadata.state().level() < Level::CONSISTENT_BACKUPS || !led.is_current() {
+        let leader = self.find_leader_state(group)?;
+        if self.core.metadata.state().level() < Level::CONSISTENT_BACKUPS || !leader.is_current() {
             return None;
         }
 
         let mut commits = Vec::new();
-        for (id, ..) in led.shares() {
-            let decided = led.decide(self, id, |it, _, now| ((), it.hand_over(now)));
-            commits.extend(decided.map(|((), commit)| commit.wait()));
+        for summary in leader.share_partitions() {
+            let commit =
+                leader.change(self, summary.id, |delivery, _, now| delivery.hand_over(now));
+            if let Some(commit) = commit {
+                commits.push(commit.wait());
+            }
         }
+
         Some(Box::pin(async move { drop(join_all(commits).await) }))
     }
 
@@ -42,22 +46,21 @@ impl Queues {
     ) -> Result<(), Error> {
         let member = &session.member;
         let source = self.source(&member.group, key).await?;
-        let Source { led, id, .. } = source.ok_or(ShareError::NotLocked)?;
-        let end = led.partition.last_stable_offset();
+        let Source { leader, id, .. } = source.ok_or(ShareError::NotLocked)?;
+        let end = leader.partition.last_stable_offset();
 
-        let decided = led.decide(self, id, |it, rules, now| {
-            if it.is_handing_over() {
-                return (Err(Error::Busy), Vec::new());
-            }
-            let claimed = it.claim(member.holder, claim, end, rules, now);
-            (
-                claimed.map_err(|NotLocked| ShareError::NotLocked.into()),
-                Vec::new(),
-            )
-        });
-        let (claimed, _) = decided.ok_or(ShareError::NotLocked)?;
+        let claimed = leader
+            .with_delivery(self, id, |delivery, rules, now| {
+                if delivery.is_handing_over() {
+                    return Err(Error::Busy);
+                }
+                delivery
+                    .claim(member.holder, claim, end, rules, now)
+                    .map_err(|NotLocked| ShareError::NotLocked.into())
+            })
+            .ok_or(ShareError::NotLocked)?;
 
-        member.partitions.lock().insert(led.partition.group());
+        member.partitions.lock().insert(leader.partition.group());
         claimed
     }
 }

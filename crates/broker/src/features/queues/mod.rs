@@ -13,7 +13,7 @@ mod dead_letters;
 mod decoded;
 pub(crate) mod fetch;
 mod handover;
-mod led;
+mod leader;
 mod progress;
 mod purge;
 mod reading;
@@ -37,7 +37,7 @@ use tokio::sync::Semaphore;
 
 use self::assignment::Assignments;
 use self::decoded::DecodedBatches;
-use self::led::Led;
+use self::leader::LeaderState;
 use self::report::Counters;
 use self::sessions::Sessions;
 pub(crate) use self::starts::{ShareStarts, saved_share_starts, with_share_starts};
@@ -65,7 +65,7 @@ pub(crate) struct Queues {
     offset_lookup: Arc<OffsetLookup>,
     groups: Arc<Groups>,
     producing: Arc<Producing>,
-    led: Mutex<BTreeMap<RaftGroupId, Arc<Led>>>,
+    leaders: Mutex<BTreeMap<RaftGroupId, Arc<LeaderState>>>,
     /// The partitions whose state must be compared with the metadata.
     changed: Schedule,
     /// When a lock, a backoff or a delay ends, in milliseconds of the monotonic clock.
@@ -91,7 +91,7 @@ impl Queues {
             offset_lookup: Arc::clone(offset_lookup),
             groups: Arc::clone(groups),
             producing: Arc::clone(producing),
-            led: Mutex::default(),
+            leaders: Mutex::default(),
             changed: Schedule::default(),
             timers: Schedule::default(),
             sessions: Sessions::default(),
@@ -105,10 +105,11 @@ impl Queues {
     /// Fails unless the cluster's feature level has share groups. A new cluster gets a moment to reach it.
     async fn check_level(&self) -> Result<(), Error> {
         self.core.await_automatic_level(Level::QUEUES).await;
-        match self.core.metadata.state().level() >= Level::QUEUES {
-            true => Ok(()),
-            false => Err(ShareError::BelowLevel.into()),
+
+        if self.core.metadata.state().level() < Level::QUEUES {
+            return Err(ShareError::BelowLevel.into());
         }
+        Ok(())
     }
 
     fn now(&self) -> Now {
@@ -120,11 +121,14 @@ impl Queues {
 
     fn rules(&self, settings: &ShareSettings) -> Rules {
         let config = &self.core.config;
-        let open_max =
-            match self.core.state_budgets.share_bytes() < config.share_state_bytes_max as u64 {
-                true => config.share_open_max,
-                false => config.share_open_max.min(OPEN_OVER_BUDGET_MAX),
-            };
+        let is_within_budget =
+            self.core.state_budgets.share_bytes() < config.share_state_bytes_max as u64;
+        let open_max = if is_within_budget {
+            config.share_open_max
+        } else {
+            config.share_open_max.min(OPEN_OVER_BUDGET_MAX)
+        };
+
         Rules {
             lock_ms: settings.lock_ms,
             deliveries_max: settings.deliveries_max,
@@ -140,23 +144,29 @@ impl Queues {
     }
 
     /// The leader's state of a partition, which is created at its first use in an epoch.
-    fn led(&self, partition: &Arc<Partition>) -> Result<Arc<Led>, Error> {
-        let mut all = self.led.lock();
+    fn leader_state(&self, partition: &Arc<Partition>) -> Result<Arc<LeaderState>, Error> {
+        let mut leaders = self.leaders.lock();
         // The epoch is read under the lock, so that an older one never replaces a newer one.
         let epoch = partition.serving_epoch()?;
-        let known = all.get(&partition.group());
-        if let Some(led) =
-            known.filter(|it| it.epoch == epoch && Arc::ptr_eq(&it.partition, partition))
+        if let Some(leader) = leaders.get(&partition.group())
+            && leader.epoch == epoch
+            && Arc::ptr_eq(&leader.partition, partition)
         {
-            return Ok(Arc::clone(led));
+            return Ok(Arc::clone(leader));
         }
-        let led = Led::new(Arc::clone(partition), epoch);
-        all.insert(partition.group(), Arc::clone(&led));
-        Ok(led)
+
+        let leader = LeaderState::new(Arc::clone(partition), epoch);
+        leaders.insert(partition.group(), Arc::clone(&leader));
+        Ok(leader)
     }
 
-    fn all_led(&self) -> Vec<Arc<Led>> {
-        self.led.lock().values().cloned().collect()
+    /// The leader's state of a partition, if it has been created. Its epoch may have ended.
+    fn find_leader_state(&self, group: RaftGroupId) -> Option<Arc<LeaderState>> {
+        self.leaders.lock().get(&group).cloned()
+    }
+
+    fn leader_states(&self) -> Vec<Arc<LeaderState>> {
+        self.leaders.lock().values().cloned().collect()
     }
 }
 
@@ -171,10 +181,12 @@ impl Feature for Queues {
     }
 
     fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
-        use PartitionEvent as E;
         let matters = matches!(
             event,
-            E::Opened | E::Closed | E::LeadershipChanged | E::Command
+            PartitionEvent::Opened
+                | PartitionEvent::Closed
+                | PartitionEvent::LeadershipChanged
+                | PartitionEvent::Command
         );
         if matters && !self.core.metadata.state().shares().is_unused() {
             self.changed.now(group);
@@ -198,7 +210,7 @@ impl Feature for Queues {
     }
 
     fn close(&self) {
-        self.led.lock().clear();
+        self.leaders.lock().clear();
     }
 }
 
@@ -207,9 +219,11 @@ async fn run_timers(queues: Arc<Queues>) {
     loop {
         let now_ms = queues.now().monotonic_ms;
         for group in queues.timers.take_due(now_ms) {
-            let led = queues.led.lock().get(&group).cloned();
-            led.inspect(|led| led.tick(&queues));
+            if let Some(leader) = queues.find_leader_state(group) {
+                leader.tick(&queues);
+            }
         }
+
         queues.timers.wait(now_ms, Duration::from_secs(3600)).await;
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_metadata::{SHARE_SETTINGS, State};
+use floe_metadata::{SHARE_SETTINGS, ShareSettings, State, Subscription, Topic};
 use floe_model::{GroupName, NodeId, RaftGroupId, SubscriptionId};
 use floe_rpc::{
     ClusterReply, ClusterRequest, QueueDescription, QueueProgress, QueueSetting, QueueTopic,
@@ -15,146 +15,211 @@ use crate::error::Error;
 use crate::metadata::METADATA_TIMEOUT;
 
 /// The limit on the share partitions in one request, so that the response fits in a control message.
-const SHARES_MAX: usize = 8192;
+const SHARE_PARTITIONS_MAX: usize = 8192;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A leader needs a moment to start a group, or to start it again.
-const BEGIN_PATIENCE: Duration = Duration::from_millis(500);
+const BEGIN_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-pub(super) type Share = (RaftGroupId, SubscriptionId);
+/// Identifies one group's state in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SharePartitionKey {
+    raft_group: RaftGroupId,
+    subscription: SubscriptionId,
+}
+
+impl SharePartitionKey {
+    pub(super) fn new(raft_group: RaftGroupId, subscription: SubscriptionId) -> Self {
+        Self {
+            raft_group,
+            subscription,
+        }
+    }
+}
+
 /// The progress of a share partition, with the number that it has begun with.
-type Numbered = (u64, QueueProgress);
+pub(super) struct NumberedProgress {
+    pub(super) number: u64,
+    pub(super) progress: QueueProgress,
+}
 
 impl Queues {
-    /// Serves another node's request.
-    pub(crate) fn progress_here(&self, shares: &[Share]) -> Vec<Option<Numbered>> {
-        let of_one = |&(group, id): &Share| {
-            let partition = self.core.partitions.by_group(group)?;
-            let (leader_epoch, end) = (
-                partition.serving_epoch().ok()?,
-                partition.log().high_watermark(),
-            );
-            let led = self.led.lock().get(&group).cloned();
-            let counts = led.and_then(|led| led.shares().into_iter().find(|it| it.0 == id));
-            let (counts, state) = (
-                counts.map(|it| it.2).unwrap_or_default(),
-                partition.state().lock(),
-            );
-            let share = state.shares.get(id)?;
-            let progress = QueueProgress {
+    /// Serves a [`ClusterRequest::ShareProgress`].
+    pub(crate) fn serve_progress(
+        &self,
+        share_partitions: &[(RaftGroupId, SubscriptionId)],
+    ) -> Vec<Option<(u64, QueueProgress)>> {
+        share_partitions
+            .iter()
+            .map(|&(group, id)| {
+                let found = self.local_progress(group, id)?;
+                Some((found.number, found.progress))
+            })
+            .collect()
+    }
+
+    /// Returns `None` unless this node leads the partition, and the group has begun in it.
+    fn local_progress(&self, group: RaftGroupId, id: SubscriptionId) -> Option<NumberedProgress> {
+        let partition = self.core.partitions.by_group(group)?;
+        let leader_epoch = partition.serving_epoch().ok()?;
+        let end = partition.log().high_watermark();
+
+        let summaries = self
+            .find_leader_state(group)
+            .map(|leader| leader.share_partitions())
+            .unwrap_or_default();
+        let summary = summaries.into_iter().find(|summary| summary.id == id);
+        let counts = summary.map(|summary| summary.counts).unwrap_or_default();
+
+        let state = partition.state().lock();
+        let stored = state.shares.get(id)?;
+        Some(NumberedProgress {
+            number: stored.number(),
+            progress: QueueProgress {
                 leader_epoch,
-                start_offset: share.start_offset(),
-                lag: share.lag(end),
+                start_offset: stored.start_offset(),
+                lag: stored.lag(end),
                 locked: counts.locked,
                 waiting: counts.waiting,
                 dead: counts.dead,
-            };
-            Some((share.number(), progress))
-        };
-        shares.iter().map(of_one).collect()
+            },
+        })
     }
 
+    /// Returns the progress of the share partitions whose leaders respond.
     pub(super) async fn ask_leaders(
         &self,
         state: &State,
-        shares: Vec<Share>,
-    ) -> BTreeMap<Share, Numbered> {
-        let mut by_node = BTreeMap::<NodeId, Vec<Share>>::new();
-        for share in shares {
-            if let Some((node, _)) = self.core.leader_of(state, share.0) {
-                by_node.entry(node).or_default().push(share);
+        keys: Vec<SharePartitionKey>,
+    ) -> BTreeMap<SharePartitionKey, NumberedProgress> {
+        let mut by_node = BTreeMap::<NodeId, Vec<SharePartitionKey>>::new();
+        for key in keys {
+            if let Some((node, _)) = self.core.leader_of(state, key.raft_group) {
+                by_node.entry(node).or_default().push(key);
             }
         }
-        let ask = async |(node, shares): (NodeId, Vec<Share>)| {
-            let mut found = Vec::new();
-            for part in shares.chunks(SHARES_MAX) {
-                let request = ClusterRequest::ShareProgress(part.to_vec());
-                let Ok(ClusterReply::ShareProgress(reply)) = self
-                    .core
-                    .raft
-                    .cluster_call(node, request, ANSWER_TIMEOUT)
-                    .await
-                else {
-                    break;
-                };
-                found.extend(
-                    part.iter()
-                        .zip(reply)
-                        .filter_map(|(share, it)| Some((*share, it?))),
-                );
-            }
-            found
-        };
-        join_all(by_node.into_iter().map(ask))
-            .await
+
+        let requests = by_node
             .into_iter()
-            .flatten()
-            .collect()
+            .map(|(node, keys)| self.ask_leader(node, keys));
+        join_all(requests).await.into_iter().flatten().collect()
+    }
+
+    async fn ask_leader(
+        &self,
+        node: NodeId,
+        keys: Vec<SharePartitionKey>,
+    ) -> Vec<(SharePartitionKey, NumberedProgress)> {
+        let mut found = Vec::new();
+
+        for chunk in keys.chunks(SHARE_PARTITIONS_MAX) {
+            let pairs = chunk
+                .iter()
+                .map(|key| (key.raft_group, key.subscription))
+                .collect();
+            let request = ClusterRequest::ShareProgress(pairs);
+            let call = self.core.raft.cluster_call(node, request, ANSWER_TIMEOUT);
+            let Ok(ClusterReply::ShareProgress(replies)) = call.await else {
+                break;
+            };
+
+            for (&key, reply) in chunk.iter().zip(replies) {
+                if let Some((number, progress)) = reply {
+                    found.push((key, NumberedProgress { number, progress }));
+                }
+            }
+        }
+        found
     }
 
     /// Describes a share group. The progress of a partition is missing if its leader does not answer.
     pub(crate) async fn describe(&self, group: GroupName) -> Result<QueueDescription, Error> {
         self.core.check_serving_metadata()?;
         let state = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
-        let record = state
-            .group(&group)
-            .filter(|_| state.is_share_group(&group))
-            .ok_or(Error::UnknownGroup)?;
-        let (shares, mut found) = (state.shares(), BTreeMap::new());
-        let mut topics: Vec<_> = shares
+        let record = state.group(&group).ok_or(Error::UnknownGroup)?;
+        if !state.is_share_group(&group) {
+            return Err(Error::UnknownGroup);
+        }
+
+        let shares = state.shares();
+        let mut subscribed: Vec<_> = shares
             .topics_of(&group)
             .filter_map(|id| state.topic(&id).zip(shares.subscription(&group, &id)))
             .collect();
-        topics.sort_by_key(|(topic, _)| &topic.name);
-        let mut missing = BTreeMap::new();
-        for (topic, subscription) in &topics {
-            let wanted = topic.partitions.iter().map(|it| {
-                (
-                    (it.replica_set.raft_group, subscription.id),
-                    subscription.start_of(it.index).0,
-                )
+        subscribed.sort_by_key(|(topic, _)| &topic.name);
+        let mut progress = self.current_progress(&state, &subscribed).await;
+
+        let mut topics = Vec::new();
+        for (topic, subscription) in subscribed {
+            let partitions = topic.partitions.iter().map(|partition| {
+                let key = SharePartitionKey::new(partition.replica_set.raft_group, subscription.id);
+                progress.remove(&key)
             });
-            missing.extend(wanted);
+            topics.push(QueueTopic {
+                name: topic.name.clone(),
+                topic_id: topic.topic_id,
+                partitions: partitions.collect(),
+            });
         }
-        let deadline = self.core.env.clock.now() + BEGIN_PATIENCE;
-        loop {
-            for (share, (number, progress)) in self
-                .ask_leaders(&state, missing.keys().copied().collect())
-                .await
-            {
-                if missing.get(&share) <= Some(&number) {
-                    missing.remove(&share);
-                    found.insert(share, progress);
-                }
-            }
-            if missing.is_empty() || self.core.env.clock.now() >= deadline {
-                break;
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-        let topics = topics.into_iter().map(|(topic, subscription)| QueueTopic {
-            name: topic.name.clone(),
-            topic_id: topic.topic_id,
-            partitions: topic
-                .partitions
-                .iter()
-                .map(|it| found.remove(&(it.replica_set.raft_group, subscription.id)))
-                .collect(),
-        });
-        let own = shares.settings(&group).overrides();
-        let settings = SHARE_SETTINGS.iter().map(|it| QueueSetting {
-            name: it.key.to_owned(),
-            value: own
-                .get(it.key)
-                .map_or(it.default, String::as_str)
-                .to_owned(),
-            is_default: !own.contains_key(it.key),
-        });
+
         Ok(QueueDescription {
             members: u32::try_from(record.members.len()).unwrap_or(u32::MAX),
-            settings: settings.collect(),
-            topics: topics.collect(),
+            settings: describe_settings(shares.settings(&group)),
+            topics,
             group,
         })
     }
+
+    /// Asks the leaders until each has applied the group's latest start or reset, or the time for that is over.
+    async fn current_progress(
+        &self,
+        state: &State,
+        subscribed: &[(&Topic, &Subscription)],
+    ) -> BTreeMap<SharePartitionKey, QueueProgress> {
+        let mut awaited_numbers = BTreeMap::new();
+        for (topic, subscription) in subscribed {
+            for partition in &topic.partitions {
+                let key = SharePartitionKey::new(partition.replica_set.raft_group, subscription.id);
+                let (number, _) = subscription.start_of(partition.index);
+                awaited_numbers.insert(key, number);
+            }
+        }
+
+        let mut found = BTreeMap::new();
+        let deadline = self.core.env.clock.now() + BEGIN_TIMEOUT;
+        loop {
+            let keys = awaited_numbers.keys().copied().collect();
+            for (key, reply) in self.ask_leaders(state, keys).await {
+                if awaited_numbers
+                    .get(&key)
+                    .is_none_or(|&awaited| reply.number >= awaited)
+                {
+                    awaited_numbers.remove(&key);
+                    found.insert(key, reply.progress);
+                }
+            }
+
+            if awaited_numbers.is_empty() || self.core.env.clock.now() >= deadline {
+                return found;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// Every setting, with the group's own value or the default.
+fn describe_settings(settings: &ShareSettings) -> Vec<QueueSetting> {
+    let overrides = settings.overrides();
+
+    SHARE_SETTINGS
+        .iter()
+        .map(|setting| {
+            let own_value = overrides.get(setting.key);
+            QueueSetting {
+                name: setting.key.to_owned(),
+                value: own_value.map_or(setting.default, String::as_str).to_owned(),
+                is_default: own_value.is_none(),
+            }
+        })
+        .collect()
 }

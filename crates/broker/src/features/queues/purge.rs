@@ -1,4 +1,4 @@
-//! Purges a share partition on its leader (ADR 93).
+//! Purges a share partition on its leader (ADR 106).
 //!
 //! Invariant: the client chooses the last offset, so a repeated request takes no record that has arrived since.
 
@@ -19,16 +19,17 @@ impl Queues {
             return Err(Error::UnknownGroup);
         }
 
-        let Some(Source { led, id, number }) = self.writable(&request.group, request.key).await?
+        let Some(Source { leader, id, number }) =
+            self.writable(&request.group, request.key).await?
         else {
             return Err(Error::invalid_request("the queue does not read this topic"));
         };
-        if led.load(self, id, &request.group) < Some(number) {
+        if leader.load(self, id, &request.group) < Some(number) {
             return Err(Error::Busy);
         }
 
-        let before = request.before.min(led.partition.log().high_watermark());
-        let decided = led.decide(self, id, |delivery, _, _| delivery.purge(before));
+        let before = request.before.min(leader.partition.log().high_watermark());
+        let decided = leader.decide(self, id, |delivery, _, _| delivery.purge(before));
         let (count, commit) = decided.ok_or(Error::Busy)?;
 
         commit.wait().await?;

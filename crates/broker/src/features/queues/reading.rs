@@ -29,10 +29,11 @@ fn is_light(batch: &StampedBatch) -> bool {
 }
 
 fn record_count(batch: &StampedBatch) -> i64 {
-    match batch.header() {
-        header if header.is_control() => 0,
-        header => header.record_count.into(),
+    let header = batch.header();
+    if header.is_control() {
+        return 0;
     }
+    header.record_count.into()
 }
 
 /// Whether compaction has removed some records of the batch, but not all.
@@ -45,10 +46,11 @@ fn acquired_in(acquired: &[Acquired], batch: &StampedBatch) -> impl Iterator<Ite
     let start = batch.base_offset();
     let end = batch.next_offset();
 
-    let from_first = acquired[acquired.partition_point(|it| it.offsets.end <= start)..].iter();
-    from_first
-        .take_while(move |it| it.offsets.start < end)
-        .map(move |it| it.offsets.start.max(start)..it.offsets.end.min(end))
+    let first_index = acquired.partition_point(|range| range.offsets.end <= start);
+    acquired[first_index..]
+        .iter()
+        .take_while(move |range| range.offsets.start < end)
+        .map(move |range| range.offsets.start.max(start)..range.offsets.end.min(end))
 }
 
 /// Keeps the many light batches of one read from occupying the task's thread.
@@ -86,7 +88,9 @@ impl Queues {
             if is_sparse(batch) {
                 work.add(batch).await;
                 if let Some(decoded) = Box::pin(self.decode(group, batch)).await? {
-                    decoded.offsets().for_each(|it| add(it..it + 1));
+                    for offset in decoded.offsets() {
+                        add(offset..offset + 1);
+                    }
                     continue;
                 }
             }
@@ -113,7 +117,7 @@ impl Queues {
         let mut work = InlineWork::default();
         for batch in batches {
             let count: i64 = acquired_in(acquired, batch)
-                .map(|it| it.end - it.start)
+                .map(|offsets| offsets.end - offsets.start)
                 .sum();
             if 2 * count >= record_count(batch) {
                 continue;
@@ -137,6 +141,7 @@ impl Queues {
         Ok(())
     }
 
+    /// Builds a batch of only the wanted records, from the cached decoding of `batch`.
     async fn cached_part(
         &self,
         group: RaftGroupId,
@@ -148,7 +153,9 @@ impl Queues {
         };
 
         // Only retries return to a batch whose last record is delivered, so an empty queue leaves little in the cache.
-        if wanted.last().map(|it| it.end) > decoded.offsets().next_back() {
+        let wanted_end = wanted.last().map(|offsets| offsets.end);
+        let last_offset = decoded.offsets().next_back();
+        if wanted_end > last_offset {
             self.decoded.lock().remove(BatchKey::new(group, batch));
         }
 
@@ -186,10 +193,13 @@ impl Queues {
     }
 }
 
+/// Builds a batch of only the wanted records, without the cache.
 fn light_part(batch: &StampedBatch, wanted: &[Range<Offset>]) -> Option<StampedBatch> {
     let is_wanted = |offset| {
-        let first = wanted.get(wanted.partition_point(|it| it.end <= offset));
-        first.is_some_and(|it| it.contains(&offset))
+        let index = wanted.partition_point(|offsets| offsets.end <= offset);
+        wanted
+            .get(index)
+            .is_some_and(|offsets| offsets.contains(&offset))
     };
-    retain_records(batch, &LIMITS, |it| is_wanted(it.offset)).ok()?
+    retain_records(batch, &LIMITS, |record| is_wanted(record.offset)).ok()?
 }

@@ -35,14 +35,21 @@ struct Relayed {
     topics: Option<BTreeSet<TopicName>>,
 }
 
-/// The member's epoch, its assignment and the heartbeat interval.
-type Outcome = Result<(i32, Option<BTreeSet<TopicIdPartition>>, u32), MemberRefusal>;
+#[derive(Serialize, Deserialize)]
+struct RelayedReply {
+    member_epoch: i32,
+    assignment: Option<BTreeSet<TopicIdPartition>>,
+    interval_ms: u32,
+}
+
+type Outcome = Result<RelayedReply, MemberRefusal>;
 
 fn payload(value: &impl Serialize) -> Result<Payload, Error> {
-    let bytes = Some(versioned::encode(value)).filter(|it| it.len() <= RELAYED_BYTES_MAX);
-    bytes
-        .map(|it| Payload(it.into()))
-        .ok_or(Error::NotCoordinator(None))
+    let bytes = versioned::encode(value);
+    if bytes.len() > RELAYED_BYTES_MAX {
+        return Err(Error::NotCoordinator(None));
+    }
+    Ok(Payload(bytes.into()))
 }
 
 impl Queues {
@@ -57,43 +64,43 @@ impl Queues {
         &self,
         coordinator: NodeId,
         group: GroupName,
-        beat: Heartbeat,
+        heartbeat: Heartbeat,
     ) -> Result<(HeartbeatReply, u32), Error> {
         let request = ClusterRequest::ShareHeartbeat(payload(&Relayed {
             group,
-            member_id: beat.member_id,
-            member_epoch: beat.member_epoch,
-            client_id: beat.client.client_id,
-            client_host: beat.client.client_host,
-            rack: beat.rack,
-            topics: beat.topics,
+            member_id: heartbeat.member_id,
+            member_epoch: heartbeat.member_epoch,
+            client_id: heartbeat.client.client_id,
+            client_host: heartbeat.client.client_host,
+            rack: heartbeat.rack,
+            topics: heartbeat.topics,
         })?);
+
         let reply = self
             .core
             .raft
             .cluster_call(coordinator, request, RELAY_TIMEOUT)
             .await;
-        let Ok(ClusterReply::ShareHeartbeat(reply)) = reply else {
+        let Ok(ClusterReply::ShareHeartbeat(Payload(bytes))) = reply else {
             return Err(Error::NotCoordinator(None));
         };
-        let outcome = versioned::decode::<Outcome, RELAYED_BYTES_MAX>(&reply.0);
-        let (member_epoch, assignment, interval_ms) = outcome
-            .map_err(|_| Error::Internal)?
-            .map_err(Error::Group)?;
-        Ok((
-            HeartbeatReply {
-                member_epoch,
-                assignment,
-            },
-            interval_ms,
-        ))
+
+        let outcome =
+            versioned::decode::<Outcome, RELAYED_BYTES_MAX>(&bytes).map_err(|_| Error::Internal)?;
+        let relayed = outcome.map_err(Error::Group)?;
+        let reply = HeartbeatReply {
+            member_epoch: relayed.member_epoch,
+            assignment: relayed.assignment,
+        };
+        Ok((reply, relayed.interval_ms))
     }
 
     /// Serves a relayed heartbeat, which its sender has authorized.
     pub(crate) async fn serve_relayed(&self, request: &Payload) -> Result<Payload, Error> {
         let relayed = versioned::decode::<Relayed, RELAYED_BYTES_MAX>(&request.0);
         let relayed = relayed.map_err(|_| Error::InvalidRequest(None))?;
-        let beat = Heartbeat {
+
+        let heartbeat = Heartbeat {
             member_id: relayed.member_id,
             member_epoch: relayed.member_epoch,
             client: Client {
@@ -105,8 +112,13 @@ impl Queues {
             topics: relayed.topics,
             is_assignable: true,
         };
-        let outcome: Outcome = match self.heartbeat(relayed.group, beat).await {
-            Ok((reply, interval_ms)) => Ok((reply.member_epoch, reply.assignment, interval_ms)),
+
+        let outcome: Outcome = match self.heartbeat(relayed.group, heartbeat).await {
+            Ok((reply, interval_ms)) => Ok(RelayedReply {
+                member_epoch: reply.member_epoch,
+                assignment: reply.assignment,
+                interval_ms,
+            }),
             Err(Error::Group(refusal)) => Err(refusal),
             Err(Error::OverBudget(_)) => Err(MemberRefusal::GroupFull),
             Err(error) => return Err(error),

@@ -33,8 +33,9 @@ impl Queues {
         offsets: &[Offset],
     ) -> Result<Vec<Offset>, Error> {
         let records = self.locate(group, key, offsets).await?;
-        self.commit_reopening(&records.source, |it, rules| {
-            it.reopen(&records.existing, rules)
+
+        self.commit_reopening(&records.source, |delivery, rules| {
+            delivery.reopen(&records.existing, rules)
         })
         .await?;
         Ok(records.gone)
@@ -48,22 +49,33 @@ impl Queues {
         if self.core.metadata.state().level() < Level::CONSISTENT_BACKUPS {
             return Err(ShareError::RedriveBelowLevel.into());
         }
-        let last_letter = request.letters.iter().map(|it| it.letter_offset).max();
+
+        let last_letter = request
+            .letters
+            .iter()
+            .map(|letter| letter.letter_offset)
+            .max()
+            .ok_or_else(|| Error::invalid_request("the redrive has no dead letters"))?;
         let position = RedrivePosition {
             letters: request.letters_key,
             pass: request.pass,
-            last_letter: last_letter
-                .ok_or_else(|| Error::invalid_request("the redrive has no dead letters"))?,
+            last_letter,
         };
 
-        let offsets: Vec<_> = request.letters.iter().map(|it| it.record_offset).collect();
+        let offsets: Vec<_> = request
+            .letters
+            .iter()
+            .map(|letter| letter.record_offset)
+            .collect();
         let records = self.locate(&request.group, request.key, &offsets).await?;
 
         let mut repeated = 0;
         let redrive = |delivery: &mut Delivery, rules: &Rules| {
             let mut offsets = BTreeSet::new();
-            let letters = request.letters.iter();
-            for letter in letters.filter(|it| records.existing.contains(&it.record_offset)) {
+            for letter in &request.letters {
+                if !records.existing.contains(&letter.record_offset) {
+                    continue;
+                }
                 if delivery.is_redriven(position.letters, position.pass, letter.letter_offset) {
                     repeated += 1;
                 } else {
@@ -86,24 +98,26 @@ impl Queues {
         reopen: impl FnOnce(&mut Delivery, &Rules) -> Result<Vec<Step>, ReopenRefusal>,
     ) -> Result<(), Error> {
         // A reset that is about to begin would undo the reopening.
-        if source.led.reading(source.id, source.number).is_none() {
+        if source.leader.read_lock(source.id, source.number).is_none() {
             return Err(Error::Busy);
         }
 
-        let decided = source
-            .led
-            .decide(self, source.id, |it, rules, _| match reopen(it, rules) {
-                Ok(steps) => (None, steps),
-                Err(refusal) => (Some(refusal), Vec::new()),
-            });
+        let decided = source.leader.decide(self, source.id, |delivery, rules, _| {
+            match reopen(delivery, rules) {
+                Ok(steps) => (Ok(()), steps),
+                Err(refusal) => (Err(refusal), Vec::new()),
+            }
+        });
+        let (reopened, commit) = decided.ok_or(Error::Busy)?;
 
-        match decided {
-            Some((None, commit)) => commit.wait().await,
-            Some((Some(ReopenRefusal::Full), _)) => Err(ShareError::Full.into()),
-            Some((Some(ReopenRefusal::Settling), _)) | None => Err(Error::Busy),
+        match reopened {
+            Ok(()) => commit.wait().await,
+            Err(ReopenRefusal::Full) => Err(ShareError::Full.into()),
+            Err(ReopenRefusal::Settling) => Err(Error::Busy),
         }
     }
 
+    /// Finds the share partition, and sorts the offsets by whether their records still exist.
     async fn locate(
         self: &Arc<Self>,
         group: &GroupName,
@@ -115,6 +129,7 @@ impl Queues {
                 "one request reopens at most {REOPENED_MAX} records"
             )));
         }
+
         let source = self.writable(group, key).await?;
         let source =
             source.ok_or_else(|| Error::invalid_request("the queue does not read this topic"))?;
@@ -129,6 +144,7 @@ impl Queues {
                 gone.push(offset);
             }
         }
+
         Ok(Located {
             source,
             existing,
@@ -136,26 +152,29 @@ impl Queues {
         })
     }
 
+    /// Whether the log still has a record at `offset`. `last_read` saves a read if the previous call has covered it.
     async fn has_record(
         &self,
         source: &Source,
         offset: Offset,
         last_read: &mut Option<Read>,
     ) -> Result<bool, Error> {
-        let partition = &source.led.partition;
+        let partition = &source.leader.partition;
         if !(partition.log_start_offset()..partition.log().high_watermark()).contains(&offset) {
             return Ok(false);
         }
+
         // Only compaction and repairs remove records from the middle of a log.
-        if offset >= partition.compaction_marks().before && partition.history(source.led.epoch) == 0
+        if offset >= partition.compaction_marks().before
+            && partition.history(source.leader.epoch) == 0
         {
             return Ok(true);
         }
 
-        if last_read
+        let is_covered = last_read
             .as_ref()
-            .is_none_or(|it| !it.covered.contains(&offset))
-        {
+            .is_some_and(|read| read.covered.contains(&offset));
+        if !is_covered {
             let read = self.fetching.read_range(
                 partition,
                 offset..offset + 1,
@@ -169,7 +188,7 @@ impl Queues {
             );
         }
 
-        let mut present = last_read.iter().flat_map(|it| &it.present);
-        Ok(present.any(|it| it.contains(&offset)))
+        let mut present = last_read.iter().flat_map(|read| &read.present);
+        Ok(present.any(|offsets| offsets.contains(&offset)))
     }
 }

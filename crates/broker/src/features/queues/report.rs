@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use floe_metadata::State;
 use floe_model::{GroupName, TopicName};
 use floe_queue::{Acquired, Now};
 use floe_rpc::FindingReport;
@@ -19,6 +20,8 @@ use self::backlog::Backlogs;
 use self::losses::{Loss, Losses};
 use super::Queues;
 use super::assignment::ASSIGNED_PARTITIONS_MAX;
+use super::leader::{LeaderState, SharePartitionSummary};
+use super::progress::SharePartitionKey;
 use super::sessions::SESSIONS_MAX;
 use crate::report::budget::{Budget, BudgetUsage};
 use crate::report::gauges::{Scrape, family};
@@ -67,11 +70,12 @@ pub(super) struct Counters {
 
 impl Counters {
     pub(super) fn note_deliveries(&self, acquired: &[Acquired]) {
-        for one in acquired {
-            let count = (one.offsets.end - one.offsets.start).unsigned_abs();
+        for range in acquired {
+            let count = (range.offsets.end - range.offsets.start).unsigned_abs();
             self.deliveries.inc_by(count);
-            self.redeliveries
-                .inc_by(count * u64::from(one.delivery > 1));
+            if range.delivery > 1 {
+                self.redeliveries.inc_by(count);
+            }
         }
     }
 
@@ -98,35 +102,36 @@ struct Labels {
 
 pub(super) fn add_metrics(queues: &Queues, scrape: &mut Scrape<'_>) {
     let counters = &queues.counters;
-    for (name, help, counter) in [
-        (
-            "share_deliveries",
-            "Records that this node locked for share consumers",
-            &counters.deliveries,
-        ),
-        (
-            "share_redeliveries",
-            "Deliveries to share consumers that followed a failed one",
-            &counters.redeliveries,
-        ),
-        (
-            "share_dead_letters",
-            "Dead letters that were written for this node's partitions",
-            &counters.dead_letters,
-        ),
-        (
-            "share_discarded_records",
-            "Records that a share group gave up without a dead letter",
-            &counters.discarded.total,
-        ),
-        (
-            "share_removed_records",
-            "Offsets that were deleted before a share group had finished them",
-            &counters.removed.total,
-        ),
-    ] {
+    let mut add = |name: &str, help: &str, counter: &Counter| {
         scrape.registry.register(name, help, counter.clone());
-    }
+    };
+
+    add(
+        "share_deliveries",
+        "Records that this node locked for share consumers",
+        &counters.deliveries,
+    );
+    add(
+        "share_redeliveries",
+        "Deliveries to share consumers that followed a failed one",
+        &counters.redeliveries,
+    );
+    add(
+        "share_dead_letters",
+        "Dead letters that were written for this node's partitions",
+        &counters.dead_letters,
+    );
+    add(
+        "share_discarded_records",
+        "Records that a share group gave up without a dead letter",
+        &counters.discarded.total,
+    );
+    add(
+        "share_removed_records",
+        "Offsets that were deleted before a share group had finished them",
+        &counters.removed.total,
+    );
+
     add_gauges(queues, scrape);
 }
 
@@ -145,16 +150,20 @@ fn totals(queues: &Queues) -> BTreeMap<Labels, Totals> {
     let state = queues.core.metadata.state();
     let mut all = BTreeMap::<Labels, Totals>::new();
 
-    for led in queues.all_led().iter().filter(|it| it.is_current()) {
-        let partition = &led.partition;
+    for leader in &queues.leader_states() {
+        if !leader.is_current() {
+            continue;
+        }
+
+        let partition = &leader.partition;
         let end = partition.log().high_watermark();
-        for (id, group, counts) in led.shares() {
+        for SharePartitionSummary { id, group, counts } in leader.share_partitions() {
             let lag = partition
                 .state()
                 .lock()
                 .shares
                 .get(id)
-                .map_or(0, |it| it.lag(end));
+                .map_or(0, |stored| stored.lag(end));
             let delay_ms = state.shares().settings(&group).delay_ms;
             let labels = Labels {
                 group: group.into(),
@@ -168,7 +177,8 @@ fn totals(queues: &Queues) -> BTreeMap<Labels, Totals> {
             totals.dead += counts.dead;
 
             if lag > 0 {
-                let oldest = queues.counters.backlogs.oldest((partition.group(), id));
+                let key = SharePartitionKey::new(partition.group(), id);
+                let oldest = queues.counters.backlogs.oldest(key);
                 let due_for_ms = oldest.age_ms.saturating_sub(delay_ms.into());
                 totals.oldest_age_ms = totals.oldest_age_ms.max(due_for_ms);
                 totals.expiring_partitions += u64::from(oldest.is_expiring);
@@ -186,43 +196,46 @@ fn add_gauges(queues: &Queues, scrape: &mut Scrape<'_>) {
 
     let mut add = |name: &str, help: &str, value: fn(&Totals) -> u64| {
         let shown = all.iter().take(SERIES_MAX);
-        let values = shown.map(|(labels, it)| (labels.clone(), value(it).cast_signed()));
+        let values = shown.map(|(labels, totals)| (labels.clone(), value(totals).cast_signed()));
         scrape.registry.register(name, help, family(values));
     };
+
     add(
         "share_lag_records",
         "Unfinished offsets of a share group in the partitions that this node leads",
-        |it| it.lag,
+        |totals| totals.lag,
     );
     add(
         "share_locked_records",
         "Records that consumers of a share group hold",
-        |it| it.locked,
+        |totals| totals.locked,
     );
     add(
         "share_waiting_records",
         "Records of a share group that wait for a retry",
-        |it| it.waiting,
+        |totals| totals.waiting,
     );
     add(
         "share_dead_records",
         "Records of a share group whose dead letters have not been written yet",
-        |it| it.dead,
+        |totals| totals.dead,
     );
     add(
         "share_oldest_record_age_seconds",
         "Age of the first unfinished record of a share group, without its delivery delay",
-        |it| it.oldest_age_ms / 1000,
+        |totals| totals.oldest_age_ms / 1000,
     );
     add(
         "share_expiring_partitions",
         "Partitions in which retention will soon delete unfinished records of a share group",
-        |it| it.expiring_partitions,
+        |totals| totals.expiring_partitions,
     );
 }
 
 pub(super) fn budgets(queues: &Queues) -> Vec<BudgetUsage> {
-    let (core, sessions) = (&queues.core, &queues.sessions);
+    let core = &queues.core;
+    let sessions = &queues.sessions;
+
     vec![
         STATE.usage(
             core.state_budgets.share_bytes(),
@@ -240,44 +253,18 @@ pub(super) fn budgets(queues: &Queues) -> Vec<BudgetUsage> {
 }
 
 pub(super) fn findings(queues: &Queues) -> Vec<FindingReport> {
-    let (core, state) = (&queues.core, queues.core.metadata.state());
-    let (node, mut blocked, mut full) = (Some(core.config.node_id), None, None);
-    for led in queues.all_led().iter().filter(|it| it.is_current()) {
-        let place = || format!("{}-{}", led.partition.topic, led.partition.key.partition);
-        for (id, group, counts) in led.shares() {
-            let failure = led.dead_letter_failures.lock().get(&id).cloned();
-            if let Some((cause, _)) =
-                failure.filter(|it| core.env.clock.now() >= it.1 + DEAD_LETTERS_FAILING_MIN)
-            {
-                let what = format!(
-                    "the queue '{group}' cannot write the dead letters of {}: {cause}",
-                    place()
-                );
-                let advice = format!(
-                    "delivery stops at {} dead records; correct the topic, or the queue's errors.deadletterqueue.topic.name",
-                    super::DEAD_MAX
-                );
-                blocked.get_or_insert(
-                    Message::new(what, advice)
-                        .command("floe queue list")
-                        .error("dead_letters_blocked", node),
-                );
-            }
-            // Locked records are about to be acknowledged, so they are no sign of trouble.
-            if counts.open - counts.locked >= queues.rules(state.shares().settings(&group)).open_max
-            {
-                let what = format!(
-                    "the queue '{group}' receives no new records of {}, because {} are unfinished",
-                    place(),
-                    counts.open
-                );
-                let advice = "find out why its consumers fail or have stopped";
-                full.get_or_insert(
-                    Message::new(what, advice)
-                        .command("floe queue list")
-                        .warning("queue_full", node),
-                );
-            }
+    let state = queues.core.metadata.state();
+
+    // Each of these findings names only the first share partition that it applies to.
+    let mut blocked = None;
+    let mut full = None;
+    for leader in &queues.leader_states() {
+        if !leader.is_current() {
+            continue;
+        }
+        for summary in leader.share_partitions() {
+            blocked = blocked.or(blocked_dead_letters(queues, leader, &summary));
+            full = full.or(full_queue(queues, &state, leader, &summary));
         }
     }
 
@@ -289,9 +276,58 @@ pub(super) fn findings(queues: &Queues) -> Vec<FindingReport> {
         .collect()
 }
 
+fn blocked_dead_letters(
+    queues: &Queues,
+    leader: &LeaderState,
+    summary: &SharePartitionSummary,
+) -> Option<FindingReport> {
+    let failure = leader
+        .dead_letter_failures
+        .lock()
+        .get(&summary.id)
+        .cloned()?;
+    if queues.core.env.clock.now() < failure.since + DEAD_LETTERS_FAILING_MIN {
+        return None;
+    }
+
+    let what = format!(
+        "the queue '{}' cannot write the dead letters of {}-{}: {}",
+        summary.group, leader.partition.topic, leader.partition.key.partition, failure.cause
+    );
+    let advice = format!(
+        "delivery stops at {} dead records; correct the topic, or the queue's errors.deadletterqueue.topic.name",
+        super::DEAD_MAX
+    );
+    let message = Message::new(what, advice).command("floe queue list");
+    Some(message.error("dead_letters_blocked", Some(queues.core.config.node_id)))
+}
+
+fn full_queue(
+    queues: &Queues,
+    state: &State,
+    leader: &LeaderState,
+    summary: &SharePartitionSummary,
+) -> Option<FindingReport> {
+    let SharePartitionSummary { group, counts, .. } = summary;
+    let rules = queues.rules(state.shares().settings(group));
+
+    // Locked records are about to be acknowledged, so they are no sign of trouble.
+    if counts.open - counts.locked < rules.open_max {
+        return None;
+    }
+
+    let what = format!(
+        "the queue '{group}' receives no new records of {}-{}, because {} are unfinished",
+        leader.partition.topic, leader.partition.key.partition, counts.open
+    );
+    let advice = "find out why its consumers fail or have stopped";
+    let message = Message::new(what, advice).command("floe queue list");
+    Some(message.warning("queue_full", Some(queues.core.config.node_id)))
+}
+
 fn expiring_records(queues: &Queues) -> Vec<FindingReport> {
     let mut expiring = totals(queues);
-    expiring.retain(|_, it| it.expiring_partitions > 0);
+    expiring.retain(|_, totals| totals.expiring_partitions > 0);
 
     let describe = |Labels { group, topic }| {
         let what = format!(
@@ -335,30 +371,30 @@ fn lost_records(queues: &Queues) -> Vec<FindingReport> {
     found
 }
 
+/// Reports the first queue whose dead letters lack their records because of the ACLs.
 fn withheld_copies(queues: &Queues) -> Option<FindingReport> {
     let state = queues.core.metadata.state();
-    let is_withheld = |(group, topic): &(GroupName, TopicName)| {
-        let settings = state.shares().settings(group);
-        settings.copies_records
-            && settings.dead_letter_topic.is_some()
-            && !state.may_copy_to_dead_letters(group, topic)
-    };
-    let of_partition = |led: std::sync::Arc<super::led::Led>| {
-        led.shares()
-            .into_iter()
-            .map(move |it| (it.1, led.partition.topic.clone()))
-    };
-    let (group, topic) = queues
-        .all_led()
-        .into_iter()
-        .flat_map(of_partition)
-        .find(is_withheld)?;
+
+    for leader in queues.leader_states() {
+        let topic = &leader.partition.topic;
+        for SharePartitionSummary { group, .. } in leader.share_partitions() {
+            let settings = state.shares().settings(&group);
+            let wants_copies = settings.copies_records && settings.dead_letter_topic.is_some();
+            if wants_copies && !state.may_copy_to_dead_letters(&group, topic) {
+                return Some(withheld_copies_finding(queues, &group, topic));
+            }
+        }
+    }
+    None
+}
+
+fn withheld_copies_finding(queues: &Queues, group: &GroupName, topic: &TopicName) -> FindingReport {
     let what = format!(
         "the dead letters of the queue '{group}' omit the records of the topic '{topic}', because the user who has configured them may not read it"
     );
     let advice = "check who may read the dead-letter topic, and set errors.deadletterqueue.topic.name again as a user who may read the records";
-    Some(Message::new(what, advice).warning(
+    Message::new(what, advice).warning(
         "dead_letters_without_records",
         Some(queues.core.config.node_id),
-    ))
+    )
 }

@@ -19,9 +19,15 @@ use crate::metadata::METADATA_TIMEOUT;
 
 pub(super) const SESSIONS_MAX: usize = 10_000;
 
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct MemberKey {
+    group: GroupName,
+    id: MemberId,
+}
+
 #[derive(Default)]
 pub(super) struct Sessions {
-    members: Mutex<BTreeMap<(GroupName, MemberId), Weak<Member>>>,
+    members: Mutex<BTreeMap<MemberKey, Weak<Member>>>,
     pub(super) count: AtomicUsize,
     last_holder: AtomicU64,
 }
@@ -39,20 +45,37 @@ pub(super) struct Member {
 }
 
 impl Member {
+    fn new(queues: &Arc<Queues>, key: MemberKey) -> Arc<Self> {
+        let number = queues.sessions.last_holder.fetch_add(1, Ordering::Relaxed);
+        Arc::new(Self {
+            queues: Arc::downgrade(queues),
+            group: key.group,
+            id: key.id,
+            holder: Holder(number),
+            partitions: Mutex::default(),
+            turn: AtomicUsize::new(number as usize),
+        })
+    }
+
+    /// Counts a failed delivery for each record that the member holds.
     fn release_all(&self, queues: &Arc<Queues>) {
         let partitions = std::mem::take(&mut *self.partitions.lock());
-        // A node that stops has caused the disconnect, so the deliveries have not failed.
-        for group in partitions
-            .iter()
-            .filter(|_| !queues.core.draining.is_cancelled())
-        {
-            let Some(led) = queues.led.lock().get(group).cloned() else {
+
+        for group in partitions {
+            // A node that stops has caused the disconnect, so the deliveries have not failed.
+            if queues.core.draining.is_cancelled() {
+                return;
+            }
+            let Some(leader) = queues.find_leader_state(group) else {
                 continue;
             };
-            for (id, ..) in led.shares().into_iter().filter(|it| it.1 == self.group) {
-                drop(led.decide(queues, id, |it, rules, now| {
-                    ((), it.release_all(self.holder, rules, now))
-                }));
+
+            for summary in leader.share_partitions() {
+                if summary.group == self.group {
+                    drop(leader.change(queues, summary.id, |delivery, rules, now| {
+                        delivery.release_all(self.holder, rules, now)
+                    }));
+                }
             }
         }
     }
@@ -64,11 +87,17 @@ impl Drop for Member {
             return;
         };
         self.release_all(&queues);
-        let (mut members, key) = (
-            queues.sessions.members.lock(),
-            (self.group.clone(), self.id.clone()),
-        );
-        if members.get(&key).is_some_and(|it| it.strong_count() == 0) {
+
+        // A new session of the same member may have taken the entry already.
+        let key = MemberKey {
+            group: self.group.clone(),
+            id: self.id.clone(),
+        };
+        let mut members = queues.sessions.members.lock();
+        if members
+            .get(&key)
+            .is_some_and(|member| member.strong_count() == 0)
+        {
             members.remove(&key);
         }
     }
@@ -132,7 +161,7 @@ impl ShareSession {
 
         // The old assignment ends first, so that it does not count against the new one.
         let mut current = self.assignment.lock();
-        let assignment = match current.take().filter(|it| it.keys() == keys) {
+        let assignment = match current.take().filter(|old| old.keys() == keys) {
             Some(unchanged) => unchanged,
             None => self.assignment_of(keys)?,
         };
@@ -177,6 +206,7 @@ impl std::fmt::Debug for ShareSession {
 }
 
 impl Queues {
+    /// Returns an error for each of the partitions that the metadata does not have.
     pub(crate) async fn unknown_partitions(
         &self,
         keys: &[TopicIdPartition],
@@ -186,6 +216,7 @@ impl Queues {
             return BTreeMap::new();
         }
 
+        // This node's metadata may be behind. Unless the controller confirms it, the client should try again.
         let mut error = Error::UnknownTopicOrPartition;
         match Box::pin(self.core.confirmed_metadata()).await {
             Ok(confirmed) => state = confirmed,
@@ -204,27 +235,21 @@ impl Queues {
         self.core.check_serving()?;
         self.check_level().await?;
         self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
-        let (sessions, key) = (&self.sessions, (group, id));
+
+        let sessions = &self.sessions;
         let mut members = sessions.members.lock();
         if sessions.count.load(Ordering::Relaxed) >= SESSIONS_MAX {
             return Err(ShareError::TooManySessions.into());
         }
         sessions.count.fetch_add(1, Ordering::Relaxed);
-        let member = members
-            .get(&key)
-            .and_then(Weak::upgrade)
-            .unwrap_or_else(|| {
-                let number = sessions.last_holder.fetch_add(1, Ordering::Relaxed);
-                Arc::new(Member {
-                    queues: Arc::downgrade(self),
-                    group: key.0.clone(),
-                    id: key.1.clone(),
-                    holder: Holder(number),
-                    partitions: Mutex::default(),
-                    turn: AtomicUsize::new(number as usize),
-                })
-            });
+
+        let key = MemberKey { group, id };
+        let member = match members.get(&key).and_then(Weak::upgrade) {
+            Some(member) => member,
+            None => Member::new(self, key.clone()),
+        };
         members.insert(key, Arc::downgrade(&member));
+
         Ok(ShareSession {
             member,
             assignment: Mutex::default(),

@@ -11,7 +11,7 @@ use floe_metadata::{PartitionStart, State};
 use floe_model::{Offset, TopicIdPartition};
 
 use super::Queues;
-use super::progress::Share;
+use super::progress::SharePartitionKey;
 
 /// The first unfinished offset of a share partition, and the number that it has begun with.
 #[derive(Clone, Copy)]
@@ -20,43 +20,41 @@ pub(crate) struct NumberedStart {
     offset: Offset,
 }
 
-pub(crate) type ShareStarts = BTreeMap<Share, NumberedStart>;
+pub(crate) type ShareStarts = BTreeMap<SharePartitionKey, NumberedStart>;
 
 impl Queues {
     /// The start offsets of the share partitions whose leaders respond.
     pub(crate) async fn share_starts(&self, state: &State) -> ShareStarts {
-        let shares = configured_starts(state).into_keys().collect();
-        let found = Box::pin(self.ask_leaders(state, shares)).await;
+        let keys = configured_starts(state).into_keys().collect();
+        let replies = Box::pin(self.ask_leaders(state, keys)).await;
 
-        found
-            .into_iter()
-            .map(|(share, (number, progress))| {
-                (
-                    share,
-                    NumberedStart {
-                        number,
-                        offset: progress.start_offset,
-                    },
-                )
-            })
-            .collect()
+        let mut starts = ShareStarts::new();
+        for (key, reply) in replies {
+            let start = NumberedStart {
+                number: reply.number,
+                offset: reply.progress.start_offset,
+            };
+            starts.insert(key, start);
+        }
+        starts
     }
 }
 
 /// Every share partition, with the offset at which the metadata starts it, if it names one.
-fn configured_starts(state: &State) -> BTreeMap<Share, Option<NumberedStart>> {
+fn configured_starts(state: &State) -> BTreeMap<SharePartitionKey, Option<NumberedStart>> {
     let mut starts = BTreeMap::new();
 
     for topic in state.shares().topics().filter_map(|id| state.topic(&id)) {
         for (_, subscription) in state.shares().of_topic(&topic.topic_id) {
             for partition in &topic.partitions {
-                let start = match subscription.start_of(partition.index) {
-                    (number, PartitionStart::Offset(offset)) => {
-                        Some(NumberedStart { number, offset })
-                    }
-                    (_, PartitionStart::Time(_) | PartitionStart::End) => None,
+                let (number, start) = subscription.start_of(partition.index);
+                let start = match start {
+                    PartitionStart::Offset(offset) => Some(NumberedStart { number, offset }),
+                    PartitionStart::Time(_) | PartitionStart::End => None,
                 };
-                starts.insert((partition.replica_set.raft_group, subscription.id), start);
+
+                let key = SharePartitionKey::new(partition.replica_set.raft_group, subscription.id);
+                starts.insert(key, start);
             }
         }
     }
@@ -66,10 +64,9 @@ fn configured_starts(state: &State) -> BTreeMap<Share, Option<NumberedStart>> {
 
 /// Reads back what [`with_share_starts`] has stored.
 pub(crate) fn saved_share_starts(state: &State) -> ShareStarts {
-    let starts = configured_starts(state).into_iter();
-
-    starts
-        .filter_map(|(share, start)| Some((share, start?)))
+    configured_starts(state)
+        .into_iter()
+        .filter_map(|(key, start)| Some((key, start?)))
         .collect()
 }
 
@@ -81,7 +78,8 @@ pub(crate) fn with_share_starts(state: Arc<State>, starts: &ShareStarts) -> Arc<
 
     let mut copy = State::clone(&state);
     copy.note_share_starts(|key: TopicIdPartition, id| {
-        let start = starts.get(&(state.partition(&key)?.replica_set.raft_group, id))?;
+        let raft_group = state.partition(&key)?.replica_set.raft_group;
+        let start = starts.get(&SharePartitionKey::new(raft_group, id))?;
         Some((start.number, start.offset))
     });
     Arc::new(copy)

@@ -8,12 +8,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::{PartitionStart, Subscription};
+use floe_metadata::{PartitionStart, State, Subscription};
 use floe_model::{Offset, RaftGroupId};
 use futures::stream::{self, StreamExt as _};
 
 use super::Queues;
-use super::led::Led;
+use super::leader::LeaderState;
 use crate::error::Error;
 use crate::features::fetch::Isolation;
 use crate::features::list_offsets::{ListOffset, OffsetSought};
@@ -26,30 +26,40 @@ const NEW_FOR_MS: i64 = 60_000;
 /// Schedules the partitions that a change of the share groups may concern. Runs until the future is dropped.
 pub(super) async fn follow_metadata(queues: Arc<Queues>) {
     let mut metadata = queues.core.metadata.clone();
-    let (mut state, mut known) = (metadata.seen(), None);
+    let mut state = metadata.seen();
+    let mut known = None;
+
     loop {
         let shares = state.shares();
-        if !shares.is_unused()
-            && known
-                .as_ref()
-                .is_none_or(|known| !Arc::ptr_eq(known, shares))
-        {
-            for partition in queues.core.partitions.all() {
-                let is_subscribed = shares.of_topic(&partition.key.topic_id).next().is_some();
-                if partition.serving_epoch().is_ok()
-                    && (is_subscribed || !partition.state().lock().shares.is_empty())
-                {
-                    queues.changed.now(partition.group());
-                }
-            }
-            queues
-                .all_led()
-                .iter()
-                .for_each(|led| queues.changed.now(led.partition.group()));
+        let is_changed = known
+            .as_ref()
+            .is_none_or(|known| !Arc::ptr_eq(known, shares));
+        if is_changed && !shares.is_unused() {
+            schedule_partitions(&queues, &state);
             known = Some(Arc::clone(shares));
         }
+
         drop(state);
         state = metadata.changed().await;
+    }
+}
+
+/// Schedules every partition that this node leads and that has, or should have, state of share groups.
+fn schedule_partitions(queues: &Queues, state: &State) {
+    let shares = state.shares();
+    for partition in queues.core.partitions.all() {
+        if partition.serving_epoch().is_err() {
+            continue;
+        }
+
+        let is_subscribed = shares.of_topic(&partition.key.topic_id).next().is_some();
+        if is_subscribed || !partition.state().lock().shares.is_empty() {
+            queues.changed.now(partition.group());
+        }
+    }
+
+    for leader in &queues.leader_states() {
+        queues.changed.now(leader.partition.group());
     }
 }
 
@@ -58,87 +68,103 @@ pub(super) async fn run(queues: Arc<Queues>) {
     let queues = &queues;
     loop {
         let now_ms = queues.now().monotonic_ms;
-        let visits = stream::iter(queues.changed.take_due(now_ms));
-        let visit = |group| async move {
+        let due = queues.changed.take_due(now_ms);
+        let visit_or_retry = |group| async move {
             if let Err(error) = Box::pin(visit(queues, group)).await {
                 tracing::debug!(%group, %error, "cannot start a share group yet");
                 queues.changed.at(group, now_ms + RETRY_MS);
             }
         };
-        visits
-            .for_each_concurrent(CONCURRENT_PARTITIONS, visit)
+        stream::iter(due)
+            .for_each_concurrent(CONCURRENT_PARTITIONS, visit_or_retry)
             .await;
+
         let now_ms = queues.now().monotonic_ms;
         queues.changed.wait(now_ms, Duration::from_secs(3600)).await;
     }
 }
 
+/// Drops the deleted subscriptions of one partition, and begins those that are new or were reset.
 async fn visit(queues: &Arc<Queues>, group: RaftGroupId) -> Result<(), Error> {
     let partition = queues.core.partitions.by_group(group);
-    let is_over = |led: &Arc<Led>| partition.is_none() || !led.is_current();
-    {
-        let mut all = queues.led.lock();
-        if all.get(&group).is_some_and(is_over) {
-            all.remove(&group);
-        }
-    }
-    let Some(led) = partition.and_then(|partition| queues.led(&partition).ok()) else {
+    remove_if_ended(queues, group, partition.is_none());
+    let Some(leader) = partition.and_then(|partition| queues.leader_state(&partition).ok()) else {
         return Ok(());
     };
-    let (state, key) = (queues.core.metadata.state(), led.partition.key);
+
+    let state = queues.core.metadata.state();
+    let key = leader.partition.key;
     let shares = state.shares();
-    led.drop_deleted(queues, |id| shares.is_deleted(&key.topic_id, id));
+    leader.drop_deleted(queues, |id| shares.is_deleted(&key.topic_id, id));
+
     for (name, subscription) in shares.of_topic(&key.topic_id) {
         let (number, _) = subscription.start_of(key.partition);
-        if led.load(queues, subscription.id, name) < Some(number) {
-            let at = start_offset(
-                queues,
-                &led,
-                subscription,
-                shares.settings(name).reads_committed,
-            )
-            .await?;
-            led.begin(queues, subscription.id, name, (number, at));
+        if leader.load(queues, subscription.id, name) < Some(number) {
+            let reads_committed = shares.settings(name).reads_committed;
+            let at = start_offset(queues, &leader, subscription, reads_committed).await?;
+            leader.begin(queues, subscription.id, name, number, at);
         }
     }
-    led.tick(queues);
-    let mut all = queues.led.lock();
-    // A request that still uses this value could take locks that its replacement would not know of.
-    if led.is_unused()
-        && Arc::strong_count(&led) == 2
-        && all.get(&group).is_some_and(|it| Arc::ptr_eq(it, &led))
-    {
-        all.remove(&group);
-    }
+
+    leader.tick(queues);
+    remove_if_unused(queues, group, &leader);
     Ok(())
 }
 
+/// Removes the leader's state, and with it the locks, if the replica is closed or the epoch has ended.
+fn remove_if_ended(queues: &Queues, group: RaftGroupId, is_closed: bool) {
+    let mut leaders = queues.leaders.lock();
+    let Some(leader) = leaders.get(&group) else {
+        return;
+    };
+
+    if is_closed || !leader.is_current() {
+        leaders.remove(&group);
+    }
+}
+
+fn remove_if_unused(queues: &Queues, group: RaftGroupId, leader: &Arc<LeaderState>) {
+    let mut leaders = queues.leaders.lock();
+    let is_registered = leaders
+        .get(&group)
+        .is_some_and(|known| Arc::ptr_eq(known, leader));
+
+    // Only the map and the caller may refer to it. A request could take locks that the replacement would not know of.
+    if is_registered && leader.is_unused() && Arc::strong_count(leader) == 2 {
+        leaders.remove(&group);
+    }
+}
+
+/// Resolves the start of a subscription to an offset of the leader's partition.
 async fn start_offset(
     queues: &Queues,
-    led: &Led,
+    leader: &LeaderState,
     subscription: &Subscription,
     reads_committed: bool,
 ) -> Result<Offset, Error> {
-    let partition = &led.partition;
-    let end = match reads_committed {
-        true => partition.last_stable_offset(),
-        false => partition.log().high_watermark(),
+    let partition = &leader.partition;
+    let end = if reads_committed {
+        partition.last_stable_offset()
+    } else {
+        partition.log().high_watermark()
     };
-    let is_lost =
-        partition.history(led.epoch) > 0 && queues.now().wall_ms > subscription.at_ms + NEW_FOR_MS;
-    Ok(match subscription.start_of(partition.key.partition).1 {
-        PartitionStart::Offset(offset) => offset,
-        PartitionStart::End if is_lost => Offset::ZERO,
-        PartitionStart::End => end,
+    let was_repaired = partition.history(leader.epoch) > 0;
+    let is_state_lost = was_repaired && queues.now().wall_ms > subscription.at_ms + NEW_FOR_MS;
+
+    let (_, start) = subscription.start_of(partition.key.partition);
+    match start {
+        PartitionStart::Offset(offset) => Ok(offset),
+        PartitionStart::End if is_state_lost => Ok(Offset::ZERO),
+        PartitionStart::End => Ok(end),
         PartitionStart::Time(at_ms) => {
             let request = ListOffset {
                 key: partition.key,
-                current_epoch: Some(led.epoch),
+                current_epoch: Some(leader.epoch),
                 sought: OffsetSought::Timestamp(at_ms),
                 isolation: Isolation::ReadUncommitted,
             };
             let found = queues.offset_lookup.list_offset(request).await?;
-            found.map_or(end, |found| found.offset)
+            Ok(found.map_or(end, |found| found.offset))
         }
-    })
+    }
 }

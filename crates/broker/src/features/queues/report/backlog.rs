@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - Only the share partitions that this node led at the last survey, and that had a lag, have a sample.
-//! - A queue that stands still causes at most one read per partition and [`REREAD_MS`], once it has a record.
+//! - A stalled queue causes at most one read per partition and [`REREAD_MS`], once it has a record.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use crate::features::list_offsets::search::first_record;
 use crate::features::queues::Queues;
-use crate::features::queues::progress::Share;
+use crate::features::queues::progress::SharePartitionKey;
 use crate::features::retention::forecast::is_expiring_by_object;
 use crate::partition::Partition;
 
@@ -43,7 +43,7 @@ struct Lookup {
 }
 
 impl Lookup {
-    fn answers(&self, offsets: &Range<Offset>, now_ms: i64) -> bool {
+    fn is_valid_for(&self, offsets: &Range<Offset>, now_ms: i64) -> bool {
         now_ms < self.valid_until_ms
             && self.offsets.start == offsets.start
             && (self.first.is_some() || self.offsets.end == offsets.end)
@@ -58,15 +58,19 @@ struct Sample {
 
 /// The results of the last survey.
 #[derive(Default)]
-pub(super) struct Backlogs(Mutex<BTreeMap<Share, Sample>>);
+pub(super) struct Backlogs {
+    samples: Mutex<BTreeMap<SharePartitionKey, Sample>>,
+}
 
 impl Backlogs {
-    pub(super) fn oldest(&self, share: Share) -> Oldest {
-        self.0
-            .lock()
-            .get(&share)
-            .map(|it| it.oldest)
+    pub(super) fn oldest(&self, key: SharePartitionKey) -> Oldest {
+        self.get(key)
+            .map(|sample| sample.oldest)
             .unwrap_or_default()
+    }
+
+    fn get(&self, key: SharePartitionKey) -> Option<Sample> {
+        self.samples.lock().get(&key).cloned()
     }
 }
 
@@ -77,21 +81,22 @@ pub(crate) async fn run(queues: Arc<Queues>) {
         tokio::time::sleep(interval).await;
 
         let mut samples = BTreeMap::new();
-        let groups: Vec<_> = queues.led.lock().keys().copied().collect();
+        let groups: Vec<_> = queues.leaders.lock().keys().copied().collect();
         for group in groups {
             let Some(partition) = queues.core.partitions.by_group(group) else {
                 continue;
             };
+
             let ids: Vec<_> = partition.state().lock().shares.ids().collect();
             for id in ids {
                 tokio::task::consume_budget().await;
                 if let Some(sample) = Box::pin(sample(&queues, &partition, id)).await {
-                    samples.insert((group, id), sample);
+                    samples.insert(SharePartitionKey::new(group, id), sample);
                 }
             }
         }
 
-        *queues.counters.backlogs.0.lock() = samples;
+        *queues.counters.backlogs.samples.lock() = samples;
     }
 }
 
@@ -103,15 +108,9 @@ async fn sample(queues: &Queues, partition: &Partition, id: SubscriptionId) -> O
     }
 
     let now = queues.now();
-    let known = queues
-        .counters
-        .backlogs
-        .0
-        .lock()
-        .get(&(partition.group(), id))
-        .cloned();
-    let lookup = match known {
-        Some(known) if known.lookup.answers(&offsets, now.monotonic_ms) => known.lookup,
+    let key = SharePartitionKey::new(partition.group(), id);
+    let lookup = match queues.counters.backlogs.get(key) {
+        Some(known) if known.lookup.is_valid_for(&offsets, now.monotonic_ms) => known.lookup,
         // Other findings report a partition that cannot be read.
         Some(_) | None => Lookup {
             first: first_record(&queues.core, partition, start).await.ok()?,

@@ -33,7 +33,7 @@ pub(crate) async fn run(queues: Arc<Queues>) {
         }
 
         let mut expiring = BTreeSet::new();
-        for (queue, partition) in led_partitions(core) {
+        for (queue, partition) in dead_letter_partitions(core) {
             tokio::task::consume_budget().await;
             if expiring.len() < NAMED_MAX && Box::pin(is_at_risk(core, &queue, &partition)).await {
                 expiring.insert((queue, partition.topic.clone()));
@@ -45,27 +45,33 @@ pub(crate) async fn run(queues: Arc<Queues>) {
 }
 
 /// The dead-letter partitions that this node leads, once for each of their queues.
-fn led_partitions(core: &Core) -> Vec<(GroupName, Arc<Partition>)> {
+fn dead_letter_partitions(core: &Core) -> Vec<(GroupName, Arc<Partition>)> {
     let state = core.metadata.state();
-    let mut led = Vec::new();
+    let mut partitions = Vec::new();
 
-    for queue in state.shares().names().filter(|it| state.is_share_group(it)) {
+    for queue in state
+        .shares()
+        .names()
+        .filter(|name| state.is_share_group(name))
+    {
         let name = state.shares().settings(queue).dead_letter_topic.as_ref();
-        let Some(topic) = name.and_then(|it| state.topic_named(it)) else {
+        let Some(topic) = name.and_then(|name| state.topic_named(name)) else {
             continue;
         };
 
-        for group in topic.partitions.iter().map(|it| it.replica_set.raft_group) {
+        for assigned in &topic.partitions {
+            let group = assigned.replica_set.raft_group;
             if let Some(partition) = core.partitions.by_group(group)
                 && partition.serving_epoch().is_ok()
             {
-                led.push((queue.clone(), partition));
+                partitions.push((queue.clone(), partition));
             }
         }
     }
-    led
+    partitions
 }
 
+/// Whether retention will soon delete the first dead letter that the queue has not redriven.
 async fn is_at_risk(core: &Core, queue: &GroupName, partition: &Partition) -> bool {
     if !is_expiring_by_object(core, partition, partition.log_start_offset()).await {
         return false;

@@ -35,11 +35,11 @@ impl Losses {
         self.total.inc_by(count);
 
         let mut recent = self.recent.lock();
-        recent.retain(|it| now.monotonic_ms < it.shown_until_ms);
+        recent.retain(|loss| now.monotonic_ms < loss.shown_until_ms);
         let known = recent
             .iter()
-            .position(|it| it.group == *group && it.topic == *topic);
-        let earlier = known.map_or(0, |place| recent.remove(place).count);
+            .position(|loss| loss.group == *group && loss.topic == *topic);
+        let earlier = known.map_or(0, |index| recent.remove(index).count);
 
         let loss = Loss {
             group: group.clone(),
@@ -54,7 +54,9 @@ impl Losses {
     /// The recent losses of the queues that still exist.
     pub(super) fn recent(&self, state: &State, now: Now) -> Vec<Loss> {
         let mut recent = self.recent.lock().clone();
-        recent.retain(|it| now.monotonic_ms < it.shown_until_ms && state.is_share_group(&it.group));
+        recent.retain(|loss| {
+            now.monotonic_ms < loss.shown_until_ms && state.is_share_group(&loss.group)
+        });
         recent
     }
 }
