@@ -11,9 +11,9 @@ use floe_rpc::{
     QueueRecords,
 };
 
-use super::fetches::Planned;
+use super::fetches::PlannedFetch;
 use super::listing::Listing;
-use super::locks::{Errand, Grant};
+use super::locks::{Grant, LockOperation};
 use crate::connection::Connections;
 use crate::error::Cause;
 use crate::routing::{ATTEMPT_TIMEOUT, Call};
@@ -24,12 +24,13 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_millis(100);
 const FETCH_BYTES_MAX: u32 = 4 << 20;
 
-/// A node's answers to errands, in their order.
+/// A node's answers to operations, in their order.
 pub(super) struct Answers(Result<Vec<Result<(), Failure>>, Error>);
 
 impl Answers {
     pub(super) fn get(&self, index: usize) -> Result<(), Error> {
-        match self.0.as_ref().map_err(Error::clone)?.get(index) {
+        let results = self.0.as_ref().map_err(Error::clone)?;
+        match results.get(index) {
             Some(Ok(())) => Ok(()),
             Some(Err(failure)) => Err(Error::refused(failure, None)),
             None => Err(Cause::Answer.into()),
@@ -40,7 +41,7 @@ impl Answers {
 pub(super) struct Claimed {
     pub(super) grant: Grant,
     pub(super) answers: Answers,
-    pub(super) has_claims: bool,
+    pub(super) supports_claims: bool,
 }
 
 pub(super) struct Fetched {
@@ -50,8 +51,13 @@ pub(super) struct Fetched {
 
 impl Fetched {
     pub(super) fn has_retries(&self) -> bool {
-        let parts = self.records.iter().flat_map(|it| &it.parts);
-        parts
+        let Ok(records) = &self.records else {
+            return false;
+        };
+
+        records
+            .parts
+            .iter()
             .filter_map(|(_, part)| part.as_ref().ok())
             .flat_map(|part| &part.locked)
             .any(|(_, delivery)| *delivery > 1)
@@ -84,7 +90,7 @@ impl Leaders {
 
     pub(super) async fn fetch(
         &self,
-        planned: Planned,
+        planned: PlannedFetch,
         listing: &mut Listing<PeerIdentity>,
     ) -> Fetched {
         let mut request = QueueFetch {
@@ -94,7 +100,7 @@ impl Leaders {
             bytes_max: FETCH_BYTES_MAX,
             wait_ms_max: planned.wait.as_millis() as u32,
         };
-        let Planned {
+        let PlannedFetch {
             addr, partitions, ..
         } = planned;
         let send = |request, timeout| {
@@ -106,7 +112,9 @@ impl Leaders {
         let records = if let Some(connection) = &grant.connection {
             let process = connection.server().clone();
             listing
-                .fetch(process, request, partitions, |it| send(it, CALL_TIMEOUT))
+                .fetch(process, request, partitions, |request| {
+                    send(request, CALL_TIMEOUT)
+                })
                 .await
         } else {
             *listing = Listing::default();
@@ -116,17 +124,23 @@ impl Leaders {
         Fetched { grant, records }
     }
 
-    pub(super) async fn acknowledge(&self, addr: &str, errands: &[Errand]) -> Answers {
-        let outcome = |it: &Errand| (it.place.key, it.place.offset, it.outcome.clone());
+    pub(super) async fn acknowledge(&self, addr: &str, operations: &[LockOperation]) -> Answers {
+        let outcome = |operation: &LockOperation| {
+            (
+                operation.record_id.key,
+                operation.record_id.offset,
+                operation.outcome.clone(),
+            )
+        };
         let request = QueueAcknowledge {
             member: self.member.clone(),
-            outcomes: errands.iter().map(outcome).collect(),
+            outcomes: operations.iter().map(outcome).collect(),
         };
 
         let ask =
             |call: Call| async move { call.api.queue_acknowledge(call.context, request).await };
         let answers = Answers(self.connections.ask(addr, CALL_TIMEOUT, false, ask).await);
-        self.learn_leaders(errands, &answers);
+        self.learn_leaders(operations, &answers);
         answers
     }
 
@@ -144,48 +158,56 @@ impl Leaders {
         Ok(claimed.deliveries_max)
     }
 
-    pub(super) async fn claim(&self, addr: &str, errands: &[Errand]) -> Claimed {
+    pub(super) async fn claim(&self, addr: &str, operations: &[LockOperation]) -> Claimed {
         let probed = self.deliveries_max(addr, ATTEMPT_TIMEOUT).await;
-        let has_claims = probed.is_ok();
+        let supports_claims = probed.is_ok();
         let grant = self.connect(addr).await;
 
         let answers = match probed {
-            Ok(_) => self.send_claim(addr, errands).await,
+            Ok(_) => self.send_claim(addr, operations).await,
             // A renewal shows whether the lock has survived.
-            Err(error) if error.is_unsupported() => self.acknowledge(addr, errands).await,
+            Err(error) if error.is_unsupported() => self.acknowledge(addr, operations).await,
             Err(error) => Answers(Err(error)),
         };
         Claimed {
             grant,
             answers,
-            has_claims,
+            supports_claims,
         }
     }
 
-    async fn send_claim(&self, addr: &str, errands: &[Errand]) -> Answers {
-        let job = |it: &Errand| ClaimedJob {
-            key: it.place.key,
-            offset: it.place.offset,
-            delivery: it.delivery,
+    async fn send_claim(&self, addr: &str, operations: &[LockOperation]) -> Answers {
+        let job = |operation: &LockOperation| ClaimedJob {
+            key: operation.record_id.key,
+            offset: operation.record_id.offset,
+            delivery: operation.delivery,
         };
         let request = QueueClaim {
             member: self.member.clone(),
-            jobs: errands.iter().map(job).collect(),
+            jobs: operations.iter().map(job).collect(),
         };
 
         let ask = |call: Call| async move { call.api.queue_claim(call.context, request).await };
         let claimed = self.connections.ask(addr, CALL_TIMEOUT, false, ask).await;
-        let answers = Answers(claimed.map(|it| it.results));
-        self.learn_leaders(errands, &answers);
+        let answers = Answers(claimed.map(|reply| reply.results));
+        self.learn_leaders(operations, &answers);
         answers
     }
 
-    fn learn_leaders(&self, errands: &[Errand], answers: &Answers) {
-        for (errand, answer) in errands.iter().zip(answers.0.iter().flatten()) {
+    /// Updates the cached metadata with the leaders that refusals name.
+    fn learn_leaders(&self, operations: &[LockOperation], answers: &Answers) {
+        let Answers(Ok(results)) = answers else {
+            return;
+        };
+
+        for (operation, answer) in operations.iter().zip(results) {
             if let Err(failure) = answer
                 && let Some(hint) = &failure.leader
             {
-                self.client.core.layouts.learn(errand.place.key, hint);
+                self.client
+                    .core
+                    .layouts
+                    .learn(operation.record_id.key, hint);
             }
         }
     }

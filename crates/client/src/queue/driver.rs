@@ -5,37 +5,41 @@
 //!   So a slow job keeps no other records from other consumers.
 //! - While a record's last delivery waits or runs, it fetches nothing, and gives back what still arrives.
 
+mod receiving;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::{ErrorCode, GroupName, Offset, TopicName};
-use floe_rpc::{JobOutcome, PartitionKey, PeerIdentity, QueueHeartbeat, QueueMember, QueuePart};
+use floe_model::{ErrorCode, GroupName, TopicName, timeouts};
+use floe_rpc::{JobOutcome, PeerIdentity, QueueHeartbeat, QueueMember};
 use futures::StreamExt as _;
-use futures::future::{BoxFuture, OptionFuture};
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::calls::{Answers, CALL_TIMEOUT, Claimed, Fetched, Leaders};
-use super::fetches::{Fetches, Planned};
+use super::fetches::{Fetches, PlannedFetch};
 use super::isolation::Isolation;
 use super::job::Unseen;
 use super::listing::Listing;
-use super::locks::{Errand, Grant, Locks, Place};
+use super::locks::{LockOperation, Locks};
 use super::routes::Routes;
 use super::{Job, Options};
-use crate::consumer::records_of;
-use crate::error::Cause;
 use crate::routing::{ATTEMPT_TIMEOUT, Call, Coordinator, is_final};
-use crate::{Client, Error, ErrorKind, Message};
+use crate::{Client, Error, ErrorKind};
 
 /// The interval at which renewals and other deadlines are checked, and the pause after a failed fetch.
 const TICK: Duration = Duration::from_millis(100);
+/// The pause after a failed heartbeat.
+const HEARTBEAT_RETRY_MS: u32 = 1_000;
+/// A fetched record that the application has not taken after this time goes back to the queue.
 const UNSEEN_FOR_MAX: Duration = Duration::from_secs(1);
 /// Fetched records wait for the delivery limit without being renewed, so this is below the shortest lock.
 const LIMIT_TIMEOUT: Duration = Duration::from_millis(500);
+const _: () = assert!(LIMIT_TIMEOUT.as_millis() < timeouts::RECORD_LOCK_MIN.as_millis());
 /// A node refuses a request with more outcomes or claims.
-const ERRANDS_MAX: usize = 10_000;
+const OPERATIONS_MAX: usize = 10_000;
 /// Added partitions are noticed at this interval.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Topics that were added to the queue are noticed at this interval.
@@ -53,9 +57,9 @@ pub(super) enum Command {
 enum Event {
     /// With the queue's delivery limit, if it was asked for.
     Fetched(Fetched, Option<u16>),
-    Acknowledged(Vec<Errand>, Answers),
-    Claimed(Vec<Errand>, Claimed),
-    Beaten(Result<u32, Error>),
+    Acknowledged(Vec<LockOperation>, Answers),
+    Claimed(Vec<LockOperation>, Claimed),
+    Heartbeat(Result<u32, Error>),
     /// With the queue's topics, if they were asked for.
     Refreshed(Result<(), Error>, Option<Vec<TopicName>>),
 }
@@ -75,16 +79,20 @@ pub(super) struct Driver {
     /// By the address of a node. Each is locked by the one fetch that is in progress there.
     listings: BTreeMap<String, Arc<Mutex<Listing<PeerIdentity>>>>,
     locks: Locks,
+    /// The locked records that the application has not taken yet, oldest first.
     unseen: VecDeque<Unseen>,
     unseen_for: Duration,
     /// A last delivery that waits for the other jobs to end.
-    solitary: Option<Unseen>,
+    last_delivery: Option<Unseen>,
     isolation: Isolation,
+    /// The application's request for its next job.
     waiting: Option<Reply<Job>>,
+    /// An error that the application receives instead of its next job.
     failure: Option<Error>,
+    /// The number of acknowledgement requests in progress.
     acknowledging: usize,
     /// When the next heartbeat is due, or `None` while one is in progress.
-    beat_at: Option<Duration>,
+    heartbeat_at: Option<Duration>,
     /// When the last metadata refresh ended, or `None` while one is in progress.
     refreshed_at: Option<Duration>,
     is_layout_suspect: bool,
@@ -116,12 +124,12 @@ impl Driver {
             locks: Locks::new(options.renew_for),
             unseen: VecDeque::new(),
             unseen_for: UNSEEN_FOR_MAX,
-            solitary: None,
+            last_delivery: None,
             isolation: Isolation::new(options.isolate_for),
             waiting: None,
             failure: None,
             acknowledging: 0,
-            beat_at: None,
+            heartbeat_at: None,
             is_layout_suspect: false,
             is_closing: false,
         };
@@ -129,7 +137,7 @@ impl Driver {
         let interval_ms = driver
             .heartbeat(Some(driver.topics.clone()), timeout)
             .await?;
-        driver.handle(Event::Beaten(Ok(interval_ms)));
+        driver.handle_event(Event::Heartbeat(Ok(interval_ms)));
         Ok(driver)
     }
 
@@ -138,30 +146,44 @@ impl Driver {
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
-        while !(self.is_closing && self.locks.ending() == 0 && self.fetches.is_idle()) {
+        while !self.is_done() {
             tokio::select! {
                 biased;
-                _ = tick.tick() => self.keep_deadlines(),
-                Some(event) = self.calls.next() => self.handle(event),
-                _ = commands.recv_many(&mut received, self.in_flight + 2) => received.drain(..).for_each(|it| self.obey(it)),
+                _ = tick.tick() => self.on_tick(),
+                Some(event) = self.calls.next() => self.handle_event(event),
+                _ = commands.recv_many(&mut received, self.in_flight + 2) => {
+                    for command in received.drain(..) {
+                        self.handle_command(command);
+                    }
+                }
             }
 
             let now = self.now();
             self.give_back_unwanted(now);
             self.deliver(now);
-            self.send_errands();
+            self.send_operations();
             self.fetch(self.room());
         }
 
+        self.leave().await;
+    }
+
+    /// Whether the consumer is closing, and no outcome or fetch is in progress any more.
+    fn is_done(&self) -> bool {
+        self.is_closing && self.locks.pending_outcomes() == 0 && self.fetches.is_idle()
+    }
+
+    async fn leave(&mut self) {
         // A heartbeat in progress could join again after the departure.
-        let beating = async {
-            while self.beat_at.is_none()
+        let heartbeat_ended = async {
+            while self.heartbeat_at.is_none()
                 && let Some(event) = self.calls.next().await
             {
-                self.handle(event);
+                self.handle_event(event);
             }
         };
-        drop(tokio::time::timeout(ATTEMPT_TIMEOUT, beating).await);
+        drop(tokio::time::timeout(ATTEMPT_TIMEOUT, heartbeat_ended).await);
+
         drop(self.heartbeat(None, ATTEMPT_TIMEOUT).await);
     }
 
@@ -169,12 +191,14 @@ impl Driver {
         self.client.core.env.clock.now()
     }
 
+    /// Sends a heartbeat, which leaves the group if `topics` is `None`. Returns the heartbeat interval in milliseconds.
     fn heartbeat(
         &self,
         topics: Option<Vec<TopicName>>,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<u32, Error>> {
-        let (client, coordinator) = (self.client.clone(), Arc::clone(&self.coordinator));
+        let client = self.client.clone();
+        let coordinator = Arc::clone(&self.coordinator);
         let request = QueueHeartbeat {
             member: self.leaders.member.clone(),
             topics,
@@ -183,31 +207,35 @@ impl Driver {
             let request = request.clone();
             async move { call.api.queue_heartbeat(call.context, request).await }
         };
+
         Box::pin(async move { client.ask_coordinator(&coordinator, timeout, ask).await })
     }
 
-    fn obey(&mut self, command: Command) {
+    fn handle_command(&mut self, command: Command) {
         match command {
             Command::Next(reply) => self.waiting = Some(reply),
             Command::Finish(id, outcome, reply) => {
                 self.locks.finish(id, outcome, reply, self.now())
             }
-            Command::Close => (self.is_closing, self.waiting) = (true, None),
+            Command::Close => {
+                self.is_closing = true;
+                self.waiting = None;
+            }
         }
     }
 
     fn is_isolating(&self) -> bool {
-        self.solitary.is_some() || self.isolation.is_running()
+        self.last_delivery.is_some() || self.isolation.is_running()
     }
 
+    /// Returns the records that the application will not take soon, so that other consumers can have them.
     fn give_back_unwanted(&mut self, now: Duration) {
-        if self
-            .isolation
-            .end_if_over(|id| self.locks.contains(id), now)
-        {
+        let is_locked = |id| self.locks.contains(id);
+        if self.isolation.end_if_over(is_locked, now) {
             self.fetches.hurry(now);
         }
 
+        // The newest records go back if there are too many.
         let wants_none = self.is_closing || self.is_isolating();
         while (wants_none || self.locks.undecided() > self.in_flight)
             && let Some(record) = self.unseen.pop_back()
@@ -215,6 +243,7 @@ impl Driver {
             self.locks.finish(record.id, JobOutcome::Return, None, now);
         }
 
+        // The oldest go back if they have waited too long or lost their locks.
         while let Some(record) = self.unseen.front()
             && (now >= record.fetched_at + self.unseen_for || record.lost.is_cancelled())
         {
@@ -222,16 +251,18 @@ impl Driver {
             self.unseen.pop_front();
         }
 
+        // A last delivery may wait longer, as long as the application wants a job and has room for it.
         let has_taker = self.waiting.is_some() && self.locks.undecided() <= self.in_flight;
-        let is_unwanted = |it: &mut Unseen| {
-            let is_stale = !has_taker && now >= it.fetched_at + self.unseen_for;
-            self.is_closing || is_stale || it.lost.is_cancelled()
+        let is_unwanted = |record: &mut Unseen| {
+            let is_stale = !has_taker && now >= record.fetched_at + self.unseen_for;
+            self.is_closing || is_stale || record.lost.is_cancelled()
         };
-        if let Some(record) = self.solitary.take_if(is_unwanted) {
+        if let Some(record) = self.last_delivery.take_if(is_unwanted) {
             self.locks.finish(record.id, JobOutcome::Return, None, now);
         }
     }
 
+    /// Answers the application's request with an error or a job, if there is one.
     fn deliver(&mut self, now: Duration) {
         let Some(reply) = self.waiting.take() else {
             return;
@@ -246,8 +277,9 @@ impl Driver {
         }
     }
 
+    /// Takes the record for the next job. A last delivery first waits for the consumer's other jobs to end.
     fn next_record(&mut self, now: Duration) -> Option<Unseen> {
-        let Some(record) = &self.solitary else {
+        let Some(record) = &self.last_delivery else {
             return self.unseen.pop_front();
         };
 
@@ -255,7 +287,7 @@ impl Driver {
         let is_alone = self.locks.count_after(self.isolation.outlasted_id) == 1
             && !self.fetches.expects_response(now);
         let has_room = self.locks.undecided() <= self.in_flight;
-        let has_waited = now >= record.fetched_at + self.isolation.patience();
+        let has_waited = now >= record.fetched_at + self.isolation.drain_timeout();
         if !(has_room && (is_alone || has_waited)) {
             return None;
         }
@@ -264,7 +296,7 @@ impl Driver {
             self.isolation.outlasted_id = record.id;
         }
         self.isolation.begin(record.id, now);
-        self.solitary.take()
+        self.last_delivery.take()
     }
 
     fn review_locks(&mut self, now: Duration) {
@@ -273,70 +305,86 @@ impl Driver {
         let review = self.locks.review(leader_of, now);
 
         self.is_layout_suspect |= review.is_layout_suspect;
-        if !self.is_closing || self.locks.ending() > 0 {
+        if !self.is_closing || self.locks.pending_outcomes() > 0 {
             self.fetch(review.refetches);
         }
     }
 
-    fn keep_deadlines(&mut self) {
+    fn on_tick(&mut self) {
         let now = self.now();
         self.give_back_unwanted(now);
         self.review_locks(now);
-
-        if self
-            .beat_at
-            .take_if(|at| now >= *at && !self.is_closing)
-            .is_some()
-        {
-            let beat = self.heartbeat(Some(self.topics.clone()), CALL_TIMEOUT);
-            self.calls
-                .push(Box::pin(async move { Event::Beaten(beat.await) }));
-        }
-
+        self.heartbeat_if_due(now);
         self.refresh_if_due(now);
     }
 
-    fn refresh_if_due(&mut self, now: Duration) {
-        let is_suspect = self.is_layout_suspect || self.fetches.has_late(now);
-        if self
-            .refreshed_at
-            .take_if(|at| is_suspect || now >= *at + REFRESH_INTERVAL)
-            .is_some()
-        {
-            self.is_layout_suspect = false;
-            let (client, topics) = (self.client.clone(), self.topics.clone());
-            if is_suspect {
-                client.core.want_second_opinion();
-            }
-            let is_due = self.topics_due_at.is_some_and(|at| now >= at);
-            let queue = is_due.then(|| self.leaders.member.group.clone());
-            self.topics_due_at = is_due.then(|| now + TOPICS_INTERVAL).or(self.topics_due_at);
-            self.calls.push(Box::pin(async move {
-                let described = OptionFuture::from(queue.map(|it| topics_of(&client, it))).await;
-                let described = described.and_then(Result::ok).filter(|it| !it.is_empty());
-                let outcome = refresh(&client, described.as_ref().unwrap_or(&topics)).await;
-                Event::Refreshed(outcome, described)
-            }));
+    fn heartbeat_if_due(&mut self, now: Duration) {
+        let is_due = self.heartbeat_at.is_some_and(|at| now >= at);
+        if !is_due || self.is_closing {
+            return;
         }
+
+        self.heartbeat_at = None;
+        let heartbeat = self.heartbeat(Some(self.topics.clone()), CALL_TIMEOUT);
+        self.calls
+            .push(Box::pin(async move { Event::Heartbeat(heartbeat.await) }));
     }
 
-    fn send_errands(&mut self) {
+    /// Refreshes the metadata periodically, and at once if a leader may have changed.
+    fn refresh_if_due(&mut self, now: Duration) {
+        let Some(refreshed_at) = self.refreshed_at else {
+            return;
+        };
+        let is_suspect = self.is_layout_suspect || self.fetches.has_late(now);
+        if !is_suspect && now < refreshed_at + REFRESH_INTERVAL {
+            return;
+        }
+
+        self.refreshed_at = None;
+        self.is_layout_suspect = false;
+        if is_suspect {
+            self.client.core.want_second_opinion();
+        }
+
+        let mut queue_to_describe = None;
+        if self.topics_due_at.is_some_and(|at| now >= at) {
+            self.topics_due_at = Some(now + TOPICS_INTERVAL);
+            queue_to_describe = Some(self.leaders.member.group.clone());
+        }
+
+        let client = self.client.clone();
+        let known_topics = self.topics.clone();
+        self.calls.push(Box::pin(async move {
+            let mut new_topics = None;
+            if let Some(queue) = queue_to_describe
+                && let Ok(topics) = topics_of(&client, queue).await
+                && !topics.is_empty()
+            {
+                new_topics = Some(topics);
+            }
+
+            let outcome = refresh(&client, new_topics.as_ref().unwrap_or(&known_topics)).await;
+            Event::Refreshed(outcome, new_topics)
+        }));
+    }
+
+    fn send_operations(&mut self) {
         let outbox = self.locks.take_outbox();
 
-        for (addr, errands) in requests_of(outbox.acknowledgements) {
+        for (addr, operations) in requests_of(outbox.acknowledgements) {
             let leaders = Arc::clone(&self.leaders);
             self.acknowledging += 1;
             self.calls.push(Box::pin(async move {
-                let answers = leaders.acknowledge(&addr, &errands).await;
-                Event::Acknowledged(errands, answers)
+                let answers = leaders.acknowledge(&addr, &operations).await;
+                Event::Acknowledged(operations, answers)
             }));
         }
 
-        for (addr, errands) in requests_of(outbox.claims) {
+        for (addr, operations) in requests_of(outbox.claims) {
             let leaders = Arc::clone(&self.leaders);
             self.calls.push(Box::pin(async move {
-                let claimed = leaders.claim(&addr, &errands).await;
-                Event::Claimed(errands, claimed)
+                let claimed = leaders.claim(&addr, &operations).await;
+                Event::Claimed(operations, claimed)
             }));
         }
     }
@@ -352,28 +400,29 @@ impl Driver {
         self.in_flight.saturating_sub(self.locks.undecided())
     }
 
+    /// Starts fetches for `room` records, which are divided among the leaders.
     fn fetch(&mut self, room: usize) {
         if room == 0 {
             return;
         }
 
         let layouts = &self.client.core.layouts;
-        let mut led = BTreeMap::new();
+        let mut by_leader = BTreeMap::new();
         for (leader, keys) in self.routes.by_leader(layouts, &self.topics) {
             match leader.and_then(|node| layouts.addr(node)) {
-                Some(addr) => drop(led.insert(addr, Arc::clone(keys))),
+                Some(addr) => drop(by_leader.insert(addr, Arc::clone(keys))),
                 None => self.is_layout_suspect = true,
             }
         }
 
         self.listings
-            .retain(|addr, _| led.contains_key(addr) || layouts.addrs().contains(addr));
-        for planned in self.fetches.plan(led, room, self.now()) {
+            .retain(|addr, _| by_leader.contains_key(addr) || layouts.addrs().contains(addr));
+        for planned in self.fetches.plan(by_leader, room, self.now()) {
             self.start_fetch(planned);
         }
     }
 
-    fn start_fetch(&mut self, planned: Planned) {
+    fn start_fetch(&mut self, planned: PlannedFetch) {
         let leaders = Arc::clone(&self.leaders);
         let listing = Arc::clone(self.listings.entry(planned.addr.clone()).or_default());
         let needs_limit = self.isolation.needs_limit(self.now());
@@ -390,33 +439,40 @@ impl Driver {
         }));
     }
 
-    fn handle(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         let now = self.now();
         match event {
-            Event::Acknowledged(errands, answers) => {
+            Event::Acknowledged(operations, answers) => {
                 self.acknowledging -= 1;
-                for (index, errand) in errands.iter().enumerate() {
-                    self.locks.acknowledged(errand, answers.get(index));
+                for (index, operation) in operations.iter().enumerate() {
+                    self.locks.acknowledged(operation, answers.get(index));
                 }
             }
-            Event::Claimed(errands, claimed) => {
-                for (index, errand) in errands.iter().enumerate() {
+            Event::Claimed(operations, claimed) => {
+                for (index, operation) in operations.iter().enumerate() {
                     let result = claimed.answers.get(index).map(|()| &claimed.grant);
-                    self.locks.claimed(errand, result, claimed.has_claims, now);
+                    self.locks
+                        .claimed(operation, result, claimed.supports_claims, now);
                 }
             }
-            Event::Beaten(outcome) => {
-                self.beat_at = Some(
-                    now + Duration::from_millis(outcome.as_ref().map_or(1_000, |&it| it.into())),
-                );
-                outcome.err().into_iter().for_each(|error| self.note(error));
+            Event::Heartbeat(outcome) => {
+                let interval_ms = outcome.as_ref().copied().unwrap_or(HEARTBEAT_RETRY_MS);
+                self.heartbeat_at = Some(now + Duration::from_millis(interval_ms.into()));
+                if let Err(error) = outcome {
+                    self.note_error(error);
+                }
             }
             Event::Refreshed(outcome, topics) => {
                 if let Some(topics) = topics {
                     self.topics = topics;
                 }
                 self.refreshed_at = Some(now);
-                self.failure = self.failure.take().or(outcome.err().filter(is_final));
+                if let Err(error) = outcome
+                    && is_final(&error)
+                    && self.failure.is_none()
+                {
+                    self.failure = Some(error);
+                }
 
                 // After a crash, a claim races with the fetches of other consumers.
                 self.review_locks(now);
@@ -430,131 +486,31 @@ impl Driver {
         }
     }
 
-    fn receive(&mut self, Fetched { grant, records }: Fetched, now: Duration) {
-        let records = match records {
-            Ok(records) => records,
-            Err(error) => {
-                self.note(error);
-                return self.fetches.ended(&grant.addr, 0, now + TICK);
-            }
-        };
-
-        let lock_duration = Duration::from_millis(records.lock_ms.into());
-        self.locks.set_lock_duration(lock_duration);
-        self.unseen_for = UNSEEN_FOR_MAX.min(lock_duration / 3);
-
-        let held = self.locks.undecided();
-        let mut pause = Duration::ZERO;
-        for (key, part) in records.parts {
-            match part {
-                Ok(part) => self.hold(key, part, &grant, now),
-                Err(failure) => {
-                    let hint = failure.leader.as_ref();
-                    if !hint.is_some_and(|it| self.client.core.layouts.learn(key, it)) {
-                        self.note(Error::refused(&failure, None));
-                        pause = TICK;
-                    }
-                }
-            }
-        }
-
-        let count = self.locks.undecided() - held;
-        let paused_until = if count == 0 { now + pause } else { now };
-        self.fetches.ended(&grant.addr, count, paused_until);
-    }
-
-    fn note(&mut self, error: Error) {
+    /// Schedules a metadata refresh, and keeps the error for the application unless a retry can help.
+    fn note_error(&mut self, error: Error) {
         tracing::debug!(%error, "a request of a queue consumer has failed");
         self.is_layout_suspect = true;
+
         // The refresh finds out whether a topic is really gone, or a node has left the cluster.
         let is_stale = error.code() == Some(ErrorCode::UnknownTopicOrPartition);
         if is_final(&error) && !is_stale {
             self.failure = Some(error);
         }
     }
-
-    fn hold(&mut self, key: PartitionKey, part: QueuePart, grant: &Grant, now: Duration) {
-        let mut layouts = self
-            .topics
-            .iter()
-            .filter_map(|topic| self.client.core.layouts.topic(topic));
-        let Some(topic) = layouts
-            .find(|it| it.topic_id == key.topic_id)
-            .map(|it| Arc::new(it.topic.clone()))
-        else {
-            return;
-        };
-        for batch in part.batches {
-            let decoded = batch
-                .into_batch()
-                .and_then(|batch| Ok((batch.leader_epoch(), records_of(&batch)?)));
-            let (leader_epoch, records) = match decoded {
-                Ok(decoded) => decoded,
-                // The locks of these records expire, so they become dead letters in the end.
-                Err(source) => {
-                    let offset = part.locked.first().map_or(Offset::ZERO, |it| it.0.start);
-                    self.failure = Some(
-                        Error::from(Cause::Corrupt { offset, source })
-                            .in_partition(&topic, key.partition),
-                    );
-                    continue;
-                }
-            };
-            for (offset, record) in records {
-                let locked = part
-                    .locked
-                    .get(part.locked.partition_point(|it| it.0.end <= offset));
-                let Some(&(_, deliveries)) = locked.filter(|it| it.0.contains(&offset)) else {
-                    continue;
-                };
-                let place = Place { key, offset };
-                let Some((id, lost)) = self.locks.fetched(place, deliveries, grant, now) else {
-                    continue;
-                };
-
-                let message = Message {
-                    topic: Arc::clone(&topic),
-                    partition: key.partition,
-                    offset,
-                    leader_epoch,
-                    timestamp_ms: record.timestamp_ms,
-                    key: record.key,
-                    value: record.value,
-                    headers: record.headers,
-                };
-                self.enqueue(Unseen {
-                    id,
-                    message,
-                    deliveries,
-                    fetched_at: now,
-                    lost,
-                });
-            }
-        }
-    }
-
-    fn enqueue(&mut self, record: Unseen) {
-        if !self.isolation.applies_to(record.deliveries) {
-            self.unseen.push_back(record);
-        } else if self.is_isolating() {
-            self.locks
-                .finish(record.id, JobOutcome::Return, None, record.fetched_at);
-        } else {
-            self.solitary = Some(record);
-        }
-    }
 }
 
-/// Divides the errands for each node into requests.
-fn requests_of(by_node: BTreeMap<Arc<str>, Vec<Errand>>) -> Vec<(Arc<str>, Vec<Errand>)> {
+/// Divides the operations for each node into requests.
+fn requests_of(
+    by_node: BTreeMap<Arc<str>, Vec<LockOperation>>,
+) -> Vec<(Arc<str>, Vec<LockOperation>)> {
     let mut requests = Vec::new();
 
-    for (addr, mut errands) in by_node {
-        while errands.len() > ERRANDS_MAX {
-            let last = errands.split_off(errands.len() - ERRANDS_MAX);
+    for (addr, mut operations) in by_node {
+        while operations.len() > OPERATIONS_MAX {
+            let last = operations.split_off(operations.len() - OPERATIONS_MAX);
             requests.push((Arc::clone(&addr), last));
         }
-        requests.push((addr, errands));
+        requests.push((addr, operations));
     }
 
     requests
@@ -566,12 +522,15 @@ pub(super) async fn topics_of(client: &Client, queue: GroupName) -> Result<Vec<T
     Ok(queue.topics.into_iter().map(|topic| topic.name).collect())
 }
 
+/// Refreshes the metadata of the topics, and finds out why the response lacks any of them.
 async fn refresh(client: &Client, topics: &[TopicName]) -> Result<(), Error> {
     let answer = client.refresh(topics, false, ATTEMPT_TIMEOUT).await?;
-    for topic in topics
-        .iter()
-        .filter(|topic| answer.topics.iter().all(|it| it.name != **topic))
-    {
+
+    for topic in topics {
+        if answer.topics.iter().any(|found| found.name == *topic) {
+            continue;
+        }
+
         match client.fresh_layout_of(topic, false, CALL_TIMEOUT).await {
             // The queue reads a deleted topic again once it is re-created.
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),

@@ -26,15 +26,37 @@ pub(super) struct Fetches {
 
 #[derive(Default)]
 struct Leader {
-    /// The start of the fetch in progress, and the records that it has asked for.
-    asked: Option<(Duration, usize)>,
+    in_progress: Option<InProgress>,
     has_backlog: bool,
     paused_until: Duration,
     last_turn: u64,
 }
 
+/// A fetch that has not been answered yet.
+#[derive(Clone, Copy)]
+struct InProgress {
+    started_at: Duration,
+    records_max: usize,
+}
+
+impl InProgress {
+    fn is_late(self, now: Duration) -> bool {
+        now > self.started_at + 2 * WAIT
+    }
+}
+
+impl Leader {
+    /// How many records of the room its fetch reserves. A leader that does not respond must not keep them from the others.
+    fn reserved(&self, now: Duration) -> usize {
+        match self.in_progress {
+            Some(fetch) if self.has_backlog && now < fetch.started_at + WAIT => fetch.records_max,
+            Some(_) | None => 0,
+        }
+    }
+}
+
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Planned {
+pub(super) struct PlannedFetch {
     pub(super) addr: String,
     pub(super) partitions: Arc<[PartitionKey]>,
     pub(super) records_max: usize,
@@ -42,75 +64,97 @@ pub(super) struct Planned {
 }
 
 impl Fetches {
+    /// Divides `room` among the leaders, which are given by their addresses, and returns the fetches to start now.
     pub(super) fn plan(
         &mut self,
-        led: BTreeMap<String, Arc<[PartitionKey]>>,
+        by_leader: BTreeMap<String, Arc<[PartitionKey]>>,
         room: usize,
         now: Duration,
-    ) -> Vec<Planned> {
+    ) -> Vec<PlannedFetch> {
         self.leaders
-            .retain(|addr, it| it.asked.is_some() || led.contains_key(addr));
-        // A leader that does not respond must not keep the room from the others.
-        let reserved = |it: &Leader| {
-            it.asked
-                .filter(|asked| it.has_backlog && now < asked.0 + WAIT)
-                .map(|asked| asked.1)
+            .retain(|addr, leader| leader.in_progress.is_some() || by_leader.contains_key(addr));
+
+        let reserved = self
+            .leaders
+            .values()
+            .map(|leader| leader.reserved(now))
+            .sum();
+        let mut free = room.saturating_sub(reserved);
+        let backlog_count = self
+            .leaders
+            .values()
+            .filter(|leader| leader.has_backlog)
+            .count();
+        let records_per_backlog = room.div_ceil(backlog_count.max(1));
+        let records_per_poll = room.div_ceil(by_leader.len().max(1));
+        let poll_wait = if now < self.hurried_until {
+            HURRIED_WAIT
+        } else {
+            WAIT
         };
-        let mut free = room.saturating_sub(self.leaders.values().filter_map(reserved).sum());
-        let (share, mut planned) = (room.div_ceil(led.len().max(1)), Vec::new());
-        let backlog_share = room.div_ceil(
-            self.leaders
-                .values()
-                .filter(|it| it.has_backlog)
-                .count()
-                .max(1),
-        );
-        let mut led = Vec::from_iter(led);
-        led.sort_by_key(|(addr, _)| self.leaders.get(addr).map(|it| it.last_turn));
-        for (addr, partitions) in led {
+
+        // The leader that has waited longest for its turn comes first.
+        let mut in_turn = Vec::from_iter(by_leader);
+        in_turn.sort_by_key(|(addr, _)| self.leaders.get(addr).map(|leader| leader.last_turn));
+
+        let mut planned = Vec::new();
+        for (addr, partitions) in in_turn {
             let leader = self.leaders.entry(addr.clone()).or_default();
-            let (records_max, wait) = match leader.has_backlog {
-                true => (backlog_share.min(free), Duration::ZERO),
-                false if now < self.hurried_until => (share, HURRIED_WAIT),
-                false => (share, WAIT),
-            };
-            if leader.asked.is_none() && leader.paused_until <= now && records_max > 0 {
-                free -= if leader.has_backlog { records_max } else { 0 };
-                self.turn += 1;
-                (leader.asked, leader.last_turn) = (Some((now, records_max)), self.turn);
-                planned.push(Planned {
-                    addr,
-                    partitions,
-                    records_max,
-                    wait,
-                });
+            if leader.in_progress.is_some() || now < leader.paused_until {
+                continue;
             }
+
+            let mut fetch = PlannedFetch {
+                addr,
+                partitions,
+                records_max: records_per_poll,
+                wait: poll_wait,
+            };
+            if leader.has_backlog {
+                fetch.records_max = records_per_backlog.min(free);
+                fetch.wait = Duration::ZERO;
+                free -= fetch.records_max;
+            }
+            if fetch.records_max == 0 {
+                continue;
+            }
+
+            self.turn += 1;
+            leader.last_turn = self.turn;
+            leader.in_progress = Some(InProgress {
+                started_at: now,
+                records_max: fetch.records_max,
+            });
+            planned.push(fetch);
         }
         planned
     }
 
+    /// Notes that a leader's fetch has returned this many records.
     pub(super) fn ended(&mut self, addr: &str, records: usize, paused_until: Duration) {
-        if let Some(leader) = self.leaders.get_mut(addr) {
-            leader.has_backlog = leader
-                .asked
-                .take()
-                .is_some_and(|(_, asked)| records >= asked);
-            leader.paused_until = paused_until;
-        }
+        let Some(leader) = self.leaders.get_mut(addr) else {
+            return;
+        };
+
+        let fetch = leader.in_progress.take();
+        leader.has_backlog = fetch.is_some_and(|fetch| records >= fetch.records_max);
+        leader.paused_until = paused_until;
+    }
+
+    fn in_progress(&self) -> impl Iterator<Item = InProgress> {
+        self.leaders
+            .values()
+            .filter_map(|leader| leader.in_progress)
     }
 
     /// Whether a leader is so late that it may have been replaced.
     pub(super) fn has_late(&self, now: Duration) -> bool {
-        self.leaders
-            .values()
-            .filter_map(|it| it.asked)
-            .any(|(since, _)| now > since + 2 * WAIT)
+        self.in_progress().any(|fetch| fetch.is_late(now))
     }
 
     /// Whether a fetch is in progress at a leader that is not late.
     pub(super) fn expects_response(&self, now: Duration) -> bool {
-        let mut asked = self.leaders.values().filter_map(|it| it.asked);
-        asked.any(|(since, _)| now <= since + 2 * WAIT)
+        self.in_progress().any(|fetch| !fetch.is_late(now))
     }
 
     /// Shortens the next long polls. Last deliveries often come in a series, and each waits for all fetches to end.
@@ -119,7 +163,7 @@ impl Fetches {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.leaders.values().all(|it| it.asked.is_none())
+        self.in_progress().next().is_none()
     }
 }
 
@@ -128,9 +172,9 @@ mod tests {
     use super::*;
 
     fn plan(fetches: &mut Fetches, room: usize, now: Duration) -> Vec<(String, usize)> {
-        let led = ["a", "b", "c"].map(|addr| (addr.to_owned(), Arc::default()));
+        let by_leader = ["a", "b", "c"].map(|addr| (addr.to_owned(), Arc::default()));
         fetches
-            .plan(led.into(), room, now)
+            .plan(by_leader.into(), room, now)
             .into_iter()
             .map(|it| (it.addr, it.records_max))
             .collect()

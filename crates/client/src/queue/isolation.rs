@@ -9,13 +9,13 @@
 use std::time::Duration;
 
 /// How long a last delivery waits for the consumer's other jobs.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// A delivery limit of this age is requested again when a retry arrives.
 const LIMIT_FRESH_FOR: Duration = Duration::from_secs(1);
 /// The default limit, which is assumed if the leaders' release does not report it.
 const USUAL_DELIVERIES_MAX: u16 = 5;
 
-struct Alone {
+struct IsolatedJob {
     id: u64,
     until: Duration,
 }
@@ -24,7 +24,7 @@ pub(super) struct Isolation {
     alone_for: Duration,
     deliveries_max: Option<u16>,
     limit_fresh_until: Duration,
-    running: Option<Alone>,
+    running: Option<IsolatedJob>,
     /// The locks up to this one have outlasted a wait, so no later one waits for them.
     pub(super) outlasted_id: u64,
 }
@@ -58,18 +58,18 @@ impl Isolation {
     }
 
     /// How long a last delivery waits before it starts beside other jobs.
-    pub(super) fn patience(&self) -> Duration {
-        DRAIN_PATIENCE.min(self.alone_for)
+    pub(super) fn drain_timeout(&self) -> Duration {
+        DRAIN_TIMEOUT.min(self.alone_for)
     }
 
     pub(super) fn begin(&mut self, id: u64, now: Duration) {
         let until = now.saturating_add(self.alone_for);
-        self.running = Some(Alone { id, until });
+        self.running = Some(IsolatedJob { id, until });
     }
 
     /// Ends the isolation if its job's outcome is stored, or its time is over. Returns whether it has ended now.
     pub(super) fn end_if_over(&mut self, is_locked: impl Fn(u64) -> bool, now: Duration) -> bool {
-        let is_over = |it: &mut Alone| now >= it.until || !is_locked(it.id);
+        let is_over = |job: &mut IsolatedJob| now >= job.until || !is_locked(job.id);
         self.running.take_if(is_over).is_some()
     }
 

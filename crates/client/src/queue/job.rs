@@ -51,6 +51,7 @@ impl Job {
         }
     }
 
+    /// Marks the job as handed to the application. From then on, dropping it counts as a failed delivery.
     pub(super) fn seen(mut self) -> Self {
         self.when_dropped = Some(JobOutcome::Retry(None));
         self
@@ -119,10 +120,9 @@ impl Job {
     async fn finish(mut self, outcome: JobOutcome) -> Result<(), Error> {
         let (reply, done) = oneshot::channel();
         self.when_dropped = None;
-        drop(
-            self.commands
-                .try_send(Command::Finish(self.id, outcome, Some(reply))),
-        );
+        let command = Command::Finish(self.id, outcome, Some(reply));
+        drop(self.commands.try_send(command));
+
         let finished = done.await.unwrap_or_else(|_| Err(Cause::Closed.into()));
         finished.map_err(|error| error.in_partition(&self.message.topic, self.message.partition))
     }
@@ -131,10 +131,8 @@ impl Job {
 impl Drop for Job {
     fn drop(&mut self) {
         if let Some(outcome) = self.when_dropped.take() {
-            drop(
-                self.commands
-                    .try_send(Command::Finish(self.id, outcome, None)),
-            );
+            let command = Command::Finish(self.id, outcome, None);
+            drop(self.commands.try_send(command));
         }
     }
 }

@@ -37,7 +37,9 @@ impl<P: PartialEq> Listing<P> {
         partitions: Arc<[PartitionKey]>,
         send: impl Fn(QueueFetch) -> F,
     ) -> Result<QueueRecords, Error> {
+        // After an error, it is unknown what the node remembers.
         let remembered = self.remembered.take();
+
         if self.process.as_ref() != Some(&process) {
             let probe = QueueFetch {
                 records_max: 0,
@@ -46,7 +48,7 @@ impl<P: PartialEq> Listing<P> {
             };
             self.can_remember = send(probe).await? == QueueRecords::LIST_AGAIN;
             self.process = Some(process);
-        } else if remembered.is_some_and(|it| Arc::ptr_eq(&it, &partitions)) {
+        } else if remembered.is_some_and(|list| Arc::ptr_eq(&list, &partitions)) {
             let records = send(request.clone()).await?;
             if records != QueueRecords::LIST_AGAIN {
                 self.remembered = Some(partitions);
@@ -56,7 +58,9 @@ impl<P: PartialEq> Listing<P> {
 
         request.partitions = partitions.to_vec();
         let records = send(request).await?;
-        self.remembered = self.can_remember.then_some(partitions);
+        if self.can_remember {
+            self.remembered = Some(partitions);
+        }
         Ok(records)
     }
 }

@@ -108,13 +108,17 @@ impl QueueBuilder {
             }
             .into());
         }
+
         let group = group_name(group)?;
         let mut topics = topics
             .into_iter()
             .map(topic_name)
             .collect::<Result<Vec<_>, _>>()?;
-        let topics_due_at = topics.is_empty().then(|| client.core.env.clock.now());
+
+        // A consumer that names no topics follows those of the queue.
+        let mut topics_due_at = None;
         if topics.is_empty() {
+            topics_due_at = Some(client.core.env.clock.now());
             topics = driver::topics_of(&client, group.clone()).await?;
         }
         if topics.is_empty() {
@@ -124,14 +128,17 @@ impl QueueBuilder {
             }
             .into());
         }
+
         for topic in &topics {
             client.fresh_layout_of(topic, false, BUILD_TIMEOUT).await?;
         }
+
         let member = QueueMember {
             group,
             member_id: client.new_member_id(),
         };
         let spawn = client.core.env.spawn.clone();
+
         // Each job sends one command, and the consumer a request for a job and one to close.
         let (commands, received) = mpsc::channel(options.in_flight + 2);
         let mut driver = Driver::join(
@@ -144,6 +151,7 @@ impl QueueBuilder {
         )
         .await?;
         driver.topics_due_at = topics_due_at;
+
         let task = AbortOnDropHandle::new(spawn.task(driver.run(received)));
         Ok(QueueConsumer {
             commands,
@@ -202,8 +210,13 @@ impl Stream for QueueConsumer {
             requested
         });
 
-        let job = ready!(Pin::new(requested).poll(cx)).ok();
+        let reply = ready!(Pin::new(requested).poll(cx));
         consumer.requested = None;
-        Poll::Ready(job.map(|job| job.map(Job::seen)))
+
+        match reply {
+            Ok(job) => Poll::Ready(Some(job.map(Job::seen))),
+            // The consumer's task has ended.
+            Err(_) => Poll::Ready(None),
+        }
     }
 }

@@ -22,8 +22,12 @@ impl Routes {
         cache: &Layouts,
         topics: &[TopicName],
     ) -> &BTreeMap<Option<NodeId>, Arc<[PartitionKey]>> {
-        let mut layouts: Vec<_> = topics.iter().filter_map(|it| cache.topic(it)).collect();
+        let mut layouts: Vec<_> = topics
+            .iter()
+            .filter_map(|topic| cache.topic(topic))
+            .collect();
         layouts.sort_unstable_by_key(|layout| layout.topic_id);
+
         let known = self.layouts.iter().map(Arc::as_ptr);
         if known.eq(layouts.iter().map(Arc::as_ptr)) {
             return &self.by_leader;

@@ -21,7 +21,7 @@ use crate::{Error, ErrorKind, PieceReader, Start};
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const READ_BYTES: usize = 1 << 20;
 /// A leader reopens at most this many records in one request.
-const PAGE_LETTERS: usize = 1_000;
+const BATCH_LETTERS_MAX: usize = 1_000;
 
 /// Why the dead letters of a queue cannot be read. Each text is the queue's name.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -61,8 +61,8 @@ struct Span {
     pass: Option<u64>,
 }
 
-/// The letters of one queue within a span.
-struct Page {
+/// The dead letters of one queue that a single read has returned, and the offsets that it has covered.
+struct LetterBatch {
     span: Span,
     letters: Vec<DeadLetter>,
 }
@@ -184,14 +184,14 @@ impl DeadLetters {
     /// `NotFound`, `Corrupt`, `Unavailable`. `OutOfRange` if retention has overtaken the reading.
     pub async fn try_next(&mut self) -> Result<Option<DeadLetter>, Error> {
         while self.buffered.is_empty()
-            && let Some(page) = self.next_page().await?
+            && let Some(batch) = self.next_batch().await?
         {
-            self.buffered = page.letters.into();
+            self.buffered = batch.letters.into();
         }
         Ok(self.buffered.pop_front())
     }
 
-    async fn next_page(&mut self) -> Result<Option<Page>, Error> {
+    async fn next_batch(&mut self) -> Result<Option<LetterBatch>, Error> {
         let Some(unread) = self.unread.iter_mut().find(|it| !it.offsets.is_empty()) else {
             return Ok(None);
         };
@@ -202,14 +202,14 @@ impl DeadLetters {
             .read(&unread.target, start, READ_BYTES, self.admin.timeout);
         let piece = Box::pin(reading).await?;
 
-        let first_omitted = piece.messages.get(PAGE_LETTERS);
+        let first_omitted = piece.messages.get(BATCH_LETTERS_MAX);
         let end = first_omitted.map_or(piece.next_offset, |it| it.offset);
         let end = end.min(unread.offsets.end);
         unread.offsets.start = end;
 
         let messages = piece.messages.into_iter().filter(|it| it.offset < end);
         let letters = messages.filter_map(|it| DeadLetter::of(self.queue.group.as_str(), it));
-        Ok(Some(Page {
+        Ok(Some(LetterBatch {
             span: Span {
                 offsets: start..end,
                 ..unread.clone()

@@ -1,8 +1,8 @@
-//! Delivers the records of a queue's dead letters again, one page of letters at a time.
+//! Delivers the records of a queue's dead letters again, one batch of letters at a time.
 //!
 //! Invariants:
 //! - The stored position passes a dead letter only after its record has been reopened, republished or skipped.
-//! - Reopening can be repeated and republishing cannot, so a page's copies are produced after its last wait.
+//! - Reopening can be repeated and republishing cannot, so a batch's copies are produced after its last wait.
 //! - A dead letter can only lead to a topic that the queue reads, because anyone with Write on the topic can forge one.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use floe_model::{ErrorCode, Offset, PartitionIndex, TopicId, TopicName};
 use floe_rpc::{PartitionKey, QueueRedriven, RedrivenLetter};
 
 use super::reopening::Reopening;
-use super::{DeadLetter, DeadLetterError, DeadLetters, Page, Span, position_group};
+use super::{DeadLetter, DeadLetterError, DeadLetters, LetterBatch, Span, position_group};
 use crate::{Admin, Error, Producer, Record, Start};
 
 /// A request to redrive the dead letters of a queue. Returned by [`Admin::redrive`].
@@ -63,7 +63,7 @@ struct Source {
     producer: Option<Producer>,
 }
 
-/// What remains to be done for a page.
+/// What remains to be done for a batch.
 struct Work {
     span: Span,
     /// The next one is last.
@@ -204,8 +204,8 @@ impl Redrive {
     /// the position was reset meanwhile.
     pub async fn step(&mut self) -> Result<RedriveStep, Error> {
         if self.work.is_none() {
-            let page = self.letters.next_page().await?;
-            self.work = page.map(|it| self.plan(it));
+            let batch = self.letters.next_batch().await?;
+            self.work = batch.map(|it| self.plan(it));
         }
 
         let mut outcome = Box::pin(self.reopen()).await;
@@ -234,10 +234,10 @@ impl Redrive {
         Ok(RedriveStep::Advanced)
     }
 
-    fn plan(&self, page: Page) -> Work {
+    fn plan(&self, batch: LetterBatch) -> Work {
         let mut reopenings = BTreeMap::new();
         let mut work = Work {
-            span: page.span,
+            span: batch.span,
             reopenings: Vec::new(),
             letters: Vec::new(),
             gone: BTreeSet::new(),
@@ -247,7 +247,7 @@ impl Redrive {
         // A leader of an older release can reopen a part of a request that it refuses.
         let sends_singly = work.span.pass.is_none() && !self.request.is_dry_run;
 
-        for letter in page.letters {
+        for letter in batch.letters {
             let letter_offset = letter.message.offset;
             if let Some(source) = self.source_of_original(&letter) {
                 let key = PartitionKey {
@@ -292,7 +292,7 @@ impl Redrive {
             && letter.copy().is_some()
     }
 
-    /// Reopens the originals of the page. Returns `false` if a partition has no room for them.
+    /// Reopens the originals of the batch. Returns `false` if a partition has no room for them.
     async fn reopen(&mut self) -> Result<bool, Error> {
         let Some(work) = &mut self.work else {
             return Ok(true);
@@ -354,7 +354,7 @@ impl Redrive {
         Ok(true)
     }
 
-    /// Republishes or skips the page's records that are gone. After an error, those that remain begin with the failed one.
+    /// Republishes or skips the batch's records that are gone. After an error, those that remain begin with the failed one.
     async fn republish(&mut self) -> Result<(), Error> {
         let Some(work) = &mut self.work else {
             return Ok(());

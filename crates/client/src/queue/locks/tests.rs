@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use super::*;
 
 const HOUR: Duration = Duration::from_secs(3600);
-const PLACE: Place = Place {
+const RECORD_ID: RecordId = RecordId {
     key: PartitionKey {
         topic_id: TopicId([1; 16]),
         partition: PartitionIndex(0),
@@ -37,7 +37,7 @@ impl Running {
     fn start() -> Self {
         let now = Duration::ZERO;
         let mut locks = Locks::new(3 * HOUR);
-        let (id, lost) = locks.fetched(PLACE, 1, &grant("a"), now).unwrap();
+        let (id, lost) = locks.fetched(RECORD_ID, 1, &grant("a"), now).unwrap();
         Self {
             locks,
             id,
@@ -57,7 +57,7 @@ impl Running {
         done
     }
 
-    fn acknowledgement(&mut self, addr: &str) -> Option<Errand> {
+    fn acknowledgement(&mut self, addr: &str) -> Option<LockOperation> {
         self.locks
             .take_outbox()
             .acknowledgements
@@ -65,15 +65,16 @@ impl Running {
             .pop()
     }
 
-    fn move_to_b(&mut self, answer: Result<&Grant, Error>, has_claims: bool) {
+    fn move_to_b(&mut self, answer: Result<&Grant, Error>, supports_claims: bool) {
         self.review(LATE_AFTER, "b");
         let claims = self.locks.take_outbox().claims.remove("b").unwrap();
-        self.locks.claimed(&claims[0], answer, has_claims, self.now);
+        self.locks
+            .claimed(&claims[0], answer, supports_claims, self.now);
     }
 
     fn is_new_job_from(&mut self, addr: &str) -> bool {
         self.locks
-            .fetched(PLACE, 2, &grant(addr), self.now)
+            .fetched(RECORD_ID, 2, &grant(addr), self.now)
             .is_some()
     }
 }
@@ -108,7 +109,7 @@ fn an_outcome_that_a_hanging_leader_does_not_answer_goes_to_its_successor() {
 
     job.locks.acknowledged(&repeated, Ok(()));
     done.try_recv().unwrap().unwrap();
-    assert!(job.locks.all.is_empty() && job.locks.by_place.is_empty());
+    assert!(job.locks.all.is_empty() && job.locks.by_record.is_empty());
 }
 
 #[test]
@@ -134,7 +135,7 @@ fn an_outcome_gives_up_on_a_partition_without_a_leader() {
     job.move_to_b(Err(Error::code_error(ErrorCode::ShuttingDown)), true);
     let mut done = job.finish(JobOutcome::Accept);
 
-    job.review(OUTCOME_PATIENCE, "b");
+    job.review(OUTCOME_TIMEOUT, "b");
     let error = done.try_recv().unwrap().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
 }
@@ -149,7 +150,7 @@ fn with_an_older_leader_the_job_continues_only_if_a_fetch_returns_its_record() {
         if is_fetched {
             assert!(!job.is_new_job_from("b"));
         }
-        assert_eq!(job.review(REFETCH_PATIENCE, "b").refetches, 0);
+        assert_eq!(job.review(REFETCH_TIMEOUT, "b").refetches, 0);
         assert_eq!(job.lost.is_cancelled(), !is_fetched);
     }
 }
@@ -164,7 +165,10 @@ fn a_retry_that_overtakes_the_answer_to_its_release_is_a_new_job() {
 
         job.locks.acknowledged(&release, answer.clone());
         assert_eq!(done.try_recv().unwrap().is_ok(), answer.is_ok());
-        assert_eq!((job.locks.undecided(), job.locks.ending()), (1, 0));
+        assert_eq!(
+            (job.locks.undecided(), job.locks.pending_outcomes()),
+            (1, 0)
+        );
         assert!(!job.is_new_job_from("a"));
     }
 }
