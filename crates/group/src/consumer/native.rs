@@ -15,7 +15,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::limits::GROUP_MEMBERS_MAX;
-use floe_model::{FencingToken, Generation, MemberId, MemberRecord, TopicIdPartition, TopicName};
+use floe_model::{
+    FencingToken, Generation, MemberId, MemberRecord, TopicIdPartition, TopicName, timeouts,
+};
 use serde::{Deserialize, Serialize};
 
 use super::group::ConsumerGroup;
@@ -32,7 +34,8 @@ const GATHER_MS: u64 = 200;
 const PREPARE_MS: u64 = 500;
 /// The number of heartbeats per session timeout, subject to the bounds of `HEARTBEAT_INTERVAL_MS`.
 const HEARTBEATS_PER_SESSION: u32 = 10;
-const HEARTBEAT_INTERVAL_MS: std::ops::RangeInclusive<u32> = 50..=500;
+const HEARTBEAT_INTERVAL_MS: std::ops::RangeInclusive<u32> =
+    50..=timeouts::GROUP_HEARTBEAT_MAX.as_millis() as u32;
 /// The maximum size of an encoded subscription, enough for thousands of topics with maximum-length
 /// names.
 const SUBSCRIPTION_BYTES_MAX: usize = 1 << 20;
