@@ -4,6 +4,7 @@
 //! - A record decodes completely or not at all.
 //! - The cache is bounded. It never becomes stale, because an id never means two schemas and unknown ids are not cached.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use serde_json::Value as Json;
 
 use super::registry::ask;
 use super::resolution::{Fault, Resolver};
-use super::{CodecError, Part};
+use super::{CodecError, Part, unions};
 use crate::{Admin, Header};
 
 const CACHED_SCHEMAS_MAX: usize = 1000;
@@ -32,11 +33,14 @@ const GUID_VERSION: u8 = 1;
 /// Confluent's serializers write such a value without its length.
 const RAW_BYTES: &str = "a value of the schema \"bytes\" is not encoded as Avro";
 
-pub(super) struct Avro {
+pub(super) struct Avro<T> {
     admin: Admin,
     schema: Schema,
     /// The schema without its defaults.
     layout: String,
+    has_union_of_records: bool,
+    /// A pointer, so that the decoding of other formats does not require `T: Serialize`.
+    write: fn(&Schema, &T) -> Result<Vec<u8>, Fault>,
     writers: Mutex<BTreeMap<SchemaKey, Arc<Writer>>>,
 }
 
@@ -51,8 +55,11 @@ enum Writer {
     Unusable(String),
 }
 
-impl Avro {
-    pub(super) fn new(admin: Admin, text: &str) -> Result<Self, CodecError> {
+impl<T> Avro<T> {
+    pub(super) fn new(admin: Admin, text: &str) -> Result<Self, CodecError>
+    where
+        T: Serialize,
+    {
         let invalid = |reason: Fault| {
             RegistryErrorKind::InvalidSchema.because(format!("invalid Avro schema: {reason}"))
         };
@@ -63,25 +70,27 @@ impl Avro {
 
         Ok(Self {
             admin,
+            has_union_of_records: unions::has_union_of_records(&schema),
             schema,
+            write: write::<T>,
             layout: without_defaults(text).map_err(invalid)?,
             writers: Mutex::default(),
         })
     }
 
-    pub(super) fn encode<T: Serialize>(&self, value: &T) -> Result<Vec<u8>, CodecError> {
-        let writer = GenericDatumWriter::builder(&self.schema).build();
-        writer
-            .and_then(|it| it.write_ser_to_vec(value))
-            .map_err(CodecError::bad_record)
+    pub(super) fn encode(&self, value: &T) -> Result<Vec<u8>, CodecError> {
+        (self.write)(&self.schema, value).map_err(CodecError::bad_record)
     }
 
-    pub(super) async fn decode<T: DeserializeOwned>(
+    pub(super) async fn decode(
         &self,
         bytes: &[u8],
         headers: &[Header],
         part: Part,
-    ) -> Result<T, CodecError> {
+    ) -> Result<T, CodecError>
+    where
+        T: DeserializeOwned,
+    {
         let (key, payload) = match (guid_in(headers, part), unframe(bytes)) {
             (Some(guid), _) => (SchemaKey::Guid(guid), bytes),
             (None, Some((id, payload))) => (SchemaKey::Id(id), payload),
@@ -91,17 +100,25 @@ impl Avro {
         };
 
         let writer = self.writer(key).await?;
-        let decoded = match &*writer {
-            Writer::Own => self.read(payload),
-            Writer::Other { root, imports } => self
-                .convert(root, imports, payload)
-                .and_then(|it| self.read(&it)),
+        let converted = match &*writer {
+            Writer::Own => Ok(Cow::Borrowed(payload)),
+            Writer::Other { root, imports } => self.convert(root, imports, payload).map(Cow::Owned),
             Writer::Unusable(reason) => Err(format!("its schema is unusable: {reason}").into()),
         };
-        decoded.map_err(CodecError::bad_record)
+        let payload = converted.map_err(CodecError::bad_record)?;
+
+        let value = self.read(&payload).map_err(CodecError::bad_record)?;
+        if self.has_union_of_records {
+            // Only writing compares the names of variants with those of their branches.
+            (self.write)(&self.schema, &value).map_err(CodecError::union_mismatch)?;
+        }
+        Ok(value)
     }
 
-    fn read<T: DeserializeOwned>(&self, mut payload: &[u8]) -> Result<T, Fault> {
+    fn read(&self, mut payload: &[u8]) -> Result<T, Fault>
+    where
+        T: DeserializeOwned,
+    {
         let reader = GenericDatumReader::builder(&self.schema).build()?;
         let value = reader.read_deser(&mut payload)?;
         check_end(payload)?;
@@ -201,6 +218,11 @@ impl Avro {
             imports,
         })
     }
+}
+
+fn write<T: Serialize>(schema: &Schema, value: &T) -> Result<Vec<u8>, Fault> {
+    let writer = GenericDatumWriter::builder(schema).build()?;
+    Ok(writer.write_ser_to_vec(value)?)
 }
 
 fn is_raw(schema: &Schema) -> bool {

@@ -1,6 +1,7 @@
 //! The error of a codec.
 //!
-//! Invariant: an unavailable registry or a denial never counts as a bad record, because applications skip those.
+//! Invariant: a missing schema, an unavailable registry or a denial never counts as a bad record,
+//! because applications skip those.
 
 use std::fmt::Display;
 
@@ -15,10 +16,13 @@ pub enum CodecError {
     /// This one key or value cannot be converted. The text has the reason, and the position of a consumed record.
     #[error("{0}")]
     BadRecord(String),
-    /// The record names a schema that the registry does not have. This counts as a bad record, but a mirrored one
-    /// decodes once its schema has been imported.
+    /// The record names a schema that the registry does not have. It may be garbage, or a mirrored record that decodes
+    /// once its schema has been imported.
     #[error("{0}")]
     UnknownSchema(String),
+    /// The Rust type would read one branch of an Avro union as another.
+    #[error("{0}")]
+    UnionMismatch(String),
     /// The subject or the schema is invalid, or the registry has refused it.
     #[error(transparent)]
     Schema(#[from] RegistryError),
@@ -32,14 +36,14 @@ impl CodecError {
     /// do not skip or commit it.
     #[must_use]
     pub fn is_bad_record(&self) -> bool {
-        matches!(self, Self::BadRecord(_) | Self::UnknownSchema(_))
+        matches!(self, Self::BadRecord(_))
     }
 
     /// Returns whether the same call may succeed later without any intervention.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {
-            Self::BadRecord(_) | Self::UnknownSchema(_) => false,
+            Self::BadRecord(_) | Self::UnknownSchema(_) | Self::UnionMismatch(_) => false,
             Self::Schema(error) => matches!(
                 error.kind,
                 RegistryErrorKind::Outdated | RegistryErrorKind::ParsersUnavailable
@@ -52,8 +56,17 @@ impl CodecError {
         Self::BadRecord(reason.to_string())
     }
 
+    #[cfg(feature = "avro")]
+    pub(super) fn union_mismatch(reason: impl Display) -> Self {
+        Self::UnionMismatch(format!(
+            "give the variants of each enum the names and the order of its union's branches: {reason}"
+        ))
+    }
+
     pub(super) fn in_message(mut self, message: &Message, part: &str) -> Self {
-        if let Self::BadRecord(reason) | Self::UnknownSchema(reason) = &mut self {
+        if let Self::BadRecord(reason) | Self::UnknownSchema(reason) | Self::UnionMismatch(reason) =
+            &mut self
+        {
             *reason = format!(
                 "topic '{}' partition {} offset {}: cannot decode the {part}: {reason}",
                 message.topic, message.partition, message.offset

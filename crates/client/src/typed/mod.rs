@@ -28,9 +28,12 @@
 #[cfg(feature = "avro")]
 mod avro;
 mod error;
+mod finite;
 mod registry;
 #[cfg(feature = "avro")]
 mod resolution;
+#[cfg(feature = "avro")]
+mod unions;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -49,17 +52,15 @@ use crate::{Client, Message, Record};
 ///
 /// It caches what it gets from the schema registry, and its clones share that cache.
 pub struct Codec<T> {
-    format: Format,
+    format: Arc<Format<T>>,
     registration: Option<Arc<Registration>>,
     registers: bool,
-    value: PhantomData<fn(T) -> T>,
 }
 
-#[derive(Clone)]
-enum Format {
-    Json,
+enum Format<T> {
+    Json(PhantomData<fn(&T)>),
     #[cfg(feature = "avro")]
-    Avro(Arc<avro::Avro>),
+    Avro(Box<avro::Avro<T>>),
 }
 
 #[derive(Clone, Copy)]
@@ -72,7 +73,7 @@ impl<T> Codec<T> {
     /// Writes plain JSON, and reads JSON with or without a schema id. It never contacts the registry.
     #[must_use]
     pub fn json() -> Self {
-        Self::new(Format::Json, None)
+        Self::new(Format::Json(PhantomData), None)
     }
 
     /// Like [`Codec::json`], but writes the id of a JSON schema, as Confluent's deserializers require. The subject is
@@ -82,30 +83,33 @@ impl<T> Codec<T> {
     /// The subject is invalid.
     pub fn json_schema(client: &Client, subject: &str, schema: &str) -> Result<Self, CodecError> {
         let registration = Registration::new(client, subject, SchemaType::Json, schema)?;
-        Ok(Self::new(Format::Json, Some(registration)))
+        Ok(Self::new(Format::Json(PhantomData), Some(registration)))
     }
 
     /// Writes Avro with this schema, and reads records of every schema that resolves to it. The subject is usually
     /// `TOPIC-value`.
     ///
     /// Types are mapped as in the crate `apache-avro`. In particular, a struct has the name of its record, which
-    /// `#[serde(rename)]` can give it. The enum for a union must list its variants in the order of the branches.
+    /// `#[serde(rename)]` can give it. The enum for a union must list its variants in the order of the branches,
+    /// or decoding fails. That check is why `T` must implement `Serialize` even in a consumer.
     ///
     /// # Errors
     /// The subject or the schema is invalid.
     #[cfg(feature = "avro")]
-    pub fn avro(client: &Client, subject: &str, schema: &str) -> Result<Self, CodecError> {
+    pub fn avro(client: &Client, subject: &str, schema: &str) -> Result<Self, CodecError>
+    where
+        T: Serialize,
+    {
         let registration = Registration::new(client, subject, SchemaType::Avro, schema)?;
         let avro = avro::Avro::new(client.admin(), schema)?;
-        Ok(Self::new(Format::Avro(Arc::new(avro)), Some(registration)))
+        Ok(Self::new(Format::Avro(Box::new(avro)), Some(registration)))
     }
 
-    fn new(format: Format, registration: Option<Registration>) -> Self {
+    fn new(format: Format<T>, registration: Option<Registration>) -> Self {
         Self {
-            format,
+            format: Arc::new(format),
             registration: registration.map(Arc::new),
             registers: true,
-            value: PhantomData,
         }
     }
 
@@ -130,10 +134,14 @@ impl<T: Serialize> Codec<T> {
     /// Returns the bytes of a key or value.
     ///
     /// # Errors
-    /// The value does not match the schema, or the registry refuses the schema or is unavailable.
+    /// The value does not match the schema, JSON cannot represent it (NaN), or the registry refuses the schema or is
+    /// unavailable.
     pub async fn encode(&self, value: &T) -> Result<Bytes, CodecError> {
-        let payload = match &self.format {
-            Format::Json => serde_json::to_vec(value).map_err(CodecError::bad_record)?,
+        let payload = match &*self.format {
+            Format::Json(_) => {
+                finite::check(value).map_err(CodecError::bad_record)?;
+                serde_json::to_vec(value).map_err(CodecError::bad_record)?
+            }
             #[cfg(feature = "avro")]
             Format::Avro(avro) => avro.encode(value)?,
         };
@@ -174,8 +182,8 @@ impl<T: DeserializeOwned> Codec<T> {
         };
         let bytes = bytes.ok_or_else(|| CodecError::bad_record("it is null"))?;
 
-        match &self.format {
-            Format::Json => {
+        match &*self.format {
+            Format::Json(_) => {
                 // JSON never starts with a zero byte.
                 let payload = unframe(bytes).map_or(bytes, |(_, payload)| payload);
                 serde_json::from_slice(payload).map_err(CodecError::bad_record)
@@ -189,7 +197,7 @@ impl<T: DeserializeOwned> Codec<T> {
 impl<T> Clone for Codec<T> {
     fn clone(&self) -> Self {
         Self {
-            format: self.format.clone(),
+            format: Arc::clone(&self.format),
             registration: self.registration.clone(),
             ..*self
         }

@@ -88,7 +88,7 @@ async fn a_bad_record_fails_alone_and_known_schemas_need_no_registry() {
     for codec in [&avro, &json, &Codec::json()] {
         let good = codec.encode(&order()).await.unwrap();
         let mut bad = Vec::from_iter((0..good.len()).map(|end| good[..end].to_vec()));
-        bad.extend([[&good[..], b"x"].concat(), frame(SchemaId(99), b"x")]);
+        bad.push([&good[..], b"x"].concat());
 
         for bytes in bad {
             let error = codec.decode(&message(bytes)).await.unwrap_err();
@@ -103,6 +103,12 @@ async fn a_bad_record_fails_alone_and_known_schemas_need_no_registry() {
         assert!(codec.decode_key(&good).await.unwrap_err().is_bad_record());
         assert_eq!(codec.decode(&good).await.unwrap(), order());
     }
+
+    // A mirror may still import this schema.
+    let unknown = message(frame(SchemaId(99), b"x"));
+    let error = avro.decode(&unknown).await.unwrap_err();
+    assert!(matches!(error, CodecError::UnknownSchema(_)) && !error.is_bad_record());
+    assert!(json.decode(&unknown).await.unwrap_err().is_bad_record());
 
     let of_json = message(json.encode(&order()).await.unwrap());
     assert!(avro.decode(&of_json).await.unwrap_err().is_bad_record());
@@ -123,12 +129,12 @@ async fn a_bad_record_fails_alone_and_known_schemas_need_no_registry() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_of_other_schemas_keep_their_meaning_or_fail() {
-    #[derive(Debug, PartialEq, Deserialize)]
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
     enum Event {
         Paid { a: i64 },
         Part { a: i64 },
     }
-    #[derive(Deserialize)]
+    #[derive(Serialize, Deserialize)]
     struct Whole {
         part: Event,
     }
@@ -177,6 +183,74 @@ async fn records_of_other_schemas_keep_their_meaning_or_fail() {
         assert!(error.to_string().contains("cannot be read as"), "{error}");
     }
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_enum_in_another_order_than_its_union_is_an_error() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Event {
+        Refunded { cents: i64 },
+        Paid { cents: i64 },
+        Closed,
+        Opened,
+        Tipped { cents: i64 },
+    }
+
+    let cluster = cluster(1).await;
+    let api = Api::of(&cluster, 1).await;
+    let client = client_of(&cluster).await;
+
+    let payment = |name: &str| json!({ "type": "record", "name": name, "fields": [{ "name": "cents", "type": "long" }] });
+    let empty = |name: &str| json!({ "type": "record", "name": name, "fields": [] });
+    let branches = [
+        payment("Paid"),
+        payment("Refunded"),
+        empty("Opened"),
+        empty("Closed"),
+        payment("Tipped"),
+    ];
+    let schema = json!({ "type": "array", "items": branches });
+    let codec = Codec::<Vec<Event>>::avro(&client, "t-value", &schema.to_string()).unwrap();
+
+    let paid: &[u8] = &[2, 0, 14, 0];
+    let opened: &[u8] = &[2, 4, 0];
+    for payload in [paid, opened] {
+        let written = api.written("t-value", &schema, payload).await;
+        let error = codec.decode(&written).await.unwrap_err();
+        assert!(
+            matches!(error, CodecError::UnionMismatch(_)) && !error.is_bad_record(),
+            "{error}"
+        );
+    }
+
+    let tipped = api.written("t-value", &schema, &[2, 8, 14, 0]).await;
+    assert_eq!(
+        codec.decode(&tipped).await.unwrap(),
+        [Event::Tipped { cents: 7 }]
+    );
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn json_refuses_the_numbers_that_it_would_write_as_null() {
+    #[derive(Serialize)]
+    struct Trip {
+        speeds: BTreeMap<u8, Vec<Option<f32>>>,
+    }
+
+    let trip = |speed: f32| Trip {
+        speeds: BTreeMap::from([(1, vec![None, Some(speed)])]),
+    };
+    let codec = Codec::json();
+
+    assert_eq!(
+        codec.encode(&trip(1.5)).await.unwrap(),
+        r#"{"speeds":{"1":[null,1.5]}}"#
+    );
+    for speed in [f32::NAN, f32::INFINITY, f32::NEG_INFINITY] {
+        let error = codec.encode(&trip(speed)).await.unwrap_err();
+        assert!(error.to_string().contains("cannot represent"), "{error}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
