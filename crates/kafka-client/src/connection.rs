@@ -195,7 +195,7 @@ fn tls_failure(addr: &str, error: &TlsError) -> Error {
 
     let mut cause = error.to_string();
     if can_be_pinned {
-        cause.push_str("; to pin this certificate, append it to the file that ca names");
+        cause.push_str("; to pin this certificate, append it to the file that ca names, which also trusts it as an issuer");
     }
     Error::Tls {
         addr: addr.to_owned(),

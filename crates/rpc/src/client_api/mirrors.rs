@@ -254,7 +254,7 @@ pub enum MirrorCall {
     Standby(StandbyCall),
 }
 
-/// A request of the controller that keeps the positions of applications equal to those at the source.
+/// A request about the positions, queues and schemas that a mirror copies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StandbyCall {
     /// Asks a leader for the log start offsets of partitions.
@@ -283,6 +283,8 @@ pub enum StandbyCall {
         /// The partitions in which the source has an offset.
         kept: BTreeSet<PartitionKey>,
     },
+    /// Asks the controller for a schema that records of these topics may need, and that is not copied.
+    MissingSchema(MirrorName, BTreeSet<TopicName>),
 }
 
 /// The response to a [`MirrorCall`].
@@ -300,6 +302,8 @@ pub enum MirrorReply {
     LogStarts(Vec<(PartitionKey, Offset)>),
     /// To any other [`StandbyCall`].
     Done,
+    /// To `MissingSchema`: what is missing, if anything.
+    MissingSchema(Option<String>),
 }
 
 /// What the controller knows of a source.

@@ -120,6 +120,11 @@ impl Mirroring {
                 let starts = led.map(|it| (it.partition.key, it.partition.log_start_offset()));
                 return Ok(MirrorReply::LogStarts(starts.collect()));
             }
+            StandbyCall::MissingSchema(name, topics) => {
+                return Ok(MirrorReply::MissingSchema(
+                    self.missing_schema_here(&name, &topics),
+                ));
+            }
             StandbyCall::Trim(starts) => self.trim_here(starts).await?,
             StandbyCall::CreateQueue(group) => {
                 self.edit_queue(group, vec![ShareEdit::Create]).await?
@@ -330,6 +335,22 @@ impl Mirroring {
         {
             Ok(MirrorReply::Notes(notes)) => notes,
             Ok(_) | Err(_) => MirrorNotes::default(),
+        }
+    }
+
+    /// Asks the controller for a schema that records of `topics` may need, and that is not copied.
+    pub(super) async fn missing_schema(
+        &self,
+        name: &MirrorName,
+        topics: &[&Topic],
+    ) -> Result<Option<String>, Error> {
+        let controller = self.core.controller.leader().ok_or(Error::Timeout)?;
+        let names = topics.iter().map(|topic| topic.name.clone()).collect();
+        let call = MirrorCall::Standby(StandbyCall::MissingSchema(name.clone(), names));
+
+        match self.call(controller, call, READ_TIMEOUT).await? {
+            MirrorReply::MissingSchema(missing) => Ok(missing),
+            _ => Err(Error::Internal),
         }
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_metadata::{State, Topic, TopicPhase};
-use floe_model::{MirrorName, Offset};
+use floe_model::{Level, MirrorName, Offset};
 use floe_rpc::MirrorProgress;
 
 use super::Mirroring;
@@ -18,6 +18,8 @@ use crate::error::Error;
 
 /// How long the mirror may take to reach the offsets that the source had at the request.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
+/// How long the controller may take to copy missing schemas, as it must just after `floe mirror add`.
+const SCHEMAS_TIME: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(100);
 /// Kafka's default `transaction.timeout.ms`. An older transaction may never end.
 const TRANSACTION_AGE_MS: u32 = 60_000;
@@ -68,6 +70,10 @@ impl Mirroring {
             return Err(refusal(&[obstacle]));
         }
 
+        if state.level() >= Level::CONSISTENT_BACKUPS {
+            Box::pin(self.await_schemas(name, &topics)).await?;
+        }
+
         let ends = link.ends(state, &layout, |id| ids.contains(id)).await;
         let mut gone = Vec::new();
         for topic in &topics {
@@ -85,6 +91,25 @@ impl Mirroring {
         }
 
         self.await_ends(&ends, timeout_ms).await
+    }
+
+    /// Fails if the source's file names a registry, and a schema that the topics may need is not copied from it.
+    async fn await_schemas(&self, name: &MirrorName, topics: &[&Topic]) -> Result<(), Error> {
+        if matches!(self.source_registry(name).await, Ok(None)) {
+            return Ok(());
+        }
+
+        let clock = &self.core.env.clock;
+        let deadline = clock.now() + SCHEMAS_TIME;
+        while let Some(missing) = self.missing_schema(name, topics).await? {
+            if clock.now() >= deadline {
+                return Err(refusal(&[format!(
+                    "schemas are missing ({missing}); to promote without them, remove the registry from the source's file"
+                )]));
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
     }
 
     async fn await_ends(&self, ends: &SourceEnds, timeout_ms: u32) -> Result<(), Error> {

@@ -1,6 +1,6 @@
 //! Tells the operator which queues and schemas a failover would lack, and keeps their ids from being used again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_kafka_client::Layout;
@@ -30,6 +30,28 @@ const REGISTRY_PATIENCE: Duration = Duration::from_secs(4);
 pub(super) struct StandbyProblems {
     pub(super) queues: Vec<String>,
     pub(super) schemas: Vec<String>,
+    /// `None` until the controller has tried to read the source's registry.
+    pub(super) missing_schemas: Option<Vec<MissingSchema>>,
+}
+
+/// A schema of the source whose id may not resolve in this cluster.
+pub(super) struct MissingSchema {
+    /// `None` if any subject may be affected.
+    pub(super) subject: Option<String>,
+    pub(super) reason: String,
+}
+
+impl MissingSchema {
+    /// Only a subject that is named after another topic is taken to be unrelated.
+    fn may_concern(&self, topics: &BTreeSet<TopicName>) -> bool {
+        if let Some(subject) = &self.subject
+            && let Some((topic, "key" | "value")) = subject.rsplit_once('-')
+            && let Ok(topic) = TopicName::new(topic)
+        {
+            return topics.contains(&topic);
+        }
+        true
+    }
 }
 
 fn listed(problems: &[String], kind: &str) -> Vec<String> {
@@ -75,6 +97,24 @@ impl Mirroring {
             }
         }
         all
+    }
+
+    /// The controller's answer to [`Self::missing_schema`].
+    pub(super) fn missing_schema_here(
+        &self,
+        name: &MirrorName,
+        topics: &BTreeSet<TopicName>,
+    ) -> Option<String> {
+        let problems = self.standby_problems.lock();
+        let Some(missing) = problems
+            .get(name)
+            .and_then(|problems| problems.missing_schemas.as_ref())
+        else {
+            return Some("the controller has not read the source's registry yet".to_owned());
+        };
+
+        let first = missing.iter().find(|schema| schema.may_concern(topics))?;
+        Some(shortened(&first.reason))
     }
 
     pub(super) async fn source_registry(

@@ -160,6 +160,8 @@ async fn a_gap_at_the_end_of_a_log_is_skipped() {
     relay.mirror_into(&new).await;
     new.reaches_offset(3).await;
     assert_eq!(new.verify().await, MirrorVerification::Equal(1));
+    new.reaches("no need to verify", |it| !it.needs_verification)
+        .await;
     assert_eq!(new.fail_over().await, 3);
     old.stop(new).await;
 }
@@ -231,5 +233,34 @@ async fn converted_records_are_compared_however_the_source_divides_them() {
         new.verify().await,
         MirrorVerification::Different(Offset(4), _)
     ));
+    old.stop(new).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_that_looked_like_a_final_gap_prevent_a_promotion() {
+    let (old, new) = Site::pair(1, &[]).await;
+    old.write(&["a"]).await;
+
+    let is_hiding = Arc::new(AtomicBool::new(true));
+    let hides = Arc::clone(&is_hiding);
+    let relay = Relay::changing(&old, move |request, response| {
+        if hides.load(Relaxed) && offset_of(request) > 0 {
+            set_records(response, Vec::new());
+        }
+    })
+    .await;
+    relay.mirror_into(&new).await;
+    new.reaches_offset(1).await;
+
+    old.write(&["b"]).await;
+    new.reaches_offset(2).await;
+    new.refuses_to_promote("verify must succeed").await;
+
+    is_hiding.store(false, Relaxed);
+    let result = new.verify().await;
+    assert!(
+        matches!(result, MirrorVerification::Different(Offset(1), _)),
+        "{result:?}"
+    );
     old.stop(new).await;
 }

@@ -388,6 +388,19 @@ impl Site {
         .unwrap();
     }
 
+    /// Asks for a promotion, which must not begin.
+    async fn refuses_to_promote(&self, reason: &str) {
+        let promotion = MirrorAction::Promote {
+            topics: topics(),
+            idle_ms: 100,
+            timeout_ms: 25_000,
+        };
+        let refusal = self.change(promotion).await.unwrap_err();
+
+        assert!(refusal.contains(reason), "{refusal}");
+        assert_eq!(self.status().await.phase, MirrorPhase::Mirroring);
+    }
+
     async fn cutover(&self) -> i64 {
         eventually("the cutover", async || {
             self.status().await.cutover.is_some()

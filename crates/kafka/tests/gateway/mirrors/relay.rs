@@ -1,13 +1,18 @@
 //! A relay in front of a source with one broker. It changes the responses to fetches, to behave as other brokers do.
 
 use bytes::Bytes;
-use floe_kafka_codec::messages::{FetchRequest, FetchResponse, MetadataRequest};
+use floe_kafka_codec::messages::{
+    DescribeConfigsRequest, FetchRequest, FetchResponse, MetadataRequest,
+};
 use floe_kafka_codec::{ApiKey, Message as _, Request, RequestHeader};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use super::*;
+
+/// A changing relay denies DescribeConfigs on the group of this name.
+pub(super) const RESTRICTED_QUEUE: &str = "restricted";
 
 type Change = dyn Fn(&FetchRequest, &mut FetchResponse) + Send + Sync;
 
@@ -78,6 +83,15 @@ async fn forward(
             (Some(ApiKey::Fetch), Some(change)) => {
                 let request = FetchRequest::decode(&body, header.api_version).unwrap();
                 response = changed::<FetchRequest>(&header, &response, |it| change(&request, it));
+            }
+            (Some(ApiKey::DescribeConfigs), Some(_)) => {
+                response = changed::<DescribeConfigsRequest>(&header, &response, |it| {
+                    for result in &mut it.results {
+                        if result.resource_name == RESTRICTED_QUEUE {
+                            result.error_code = KafkaError::GROUP_AUTHORIZATION_FAILED;
+                        }
+                    }
+                });
             }
             _ => {}
         }

@@ -269,3 +269,24 @@ async fn conflicts_are_reported_and_overwrite_nothing() {
     .await;
     old.stop(new).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_needs_the_schemas_of_its_own_topics() {
+    let (old, new, model) = with_registry().await;
+    assert_eq!(new.register("local").await, 1);
+    model.add("orders-value", 1, &[]);
+    model.add("other-value", 1, &[]);
+    new.add(Vec::new()).await.unwrap();
+    new.status_says("'orders-value' conflicts").await;
+    new.refuses_to_promote("schemas are missing (version 1 of 'orders-value'")
+        .await;
+
+    model.edit("orders-value", |it| {
+        it.versions[0].id = SchemaId(2);
+        it.versions[0].schema = schema("source 2", &[]);
+    });
+    new.receives_schema(2).await;
+    new.begin_promotion(100, 25_000).await;
+    assert_eq!(new.cutover().await, 0);
+    old.stop(new).await;
+}

@@ -2,6 +2,7 @@
 
 use floe_model::GroupName;
 
+use super::relay::{RESTRICTED_QUEUE, Relay};
 use super::*;
 
 const QUEUE: &str = "mailer";
@@ -110,13 +111,7 @@ async fn a_queue_follows_until_a_worker_joins_it_and_then_follows_back() {
     old.add(Vec::new()).await.unwrap();
 
     old.status_says("while it has members").await;
-    let promotion = MirrorAction::Promote {
-        topics: topics(),
-        idle_ms: 100,
-        timeout_ms: 25_000,
-    };
-    let refusal = old.change(promotion).await.unwrap_err();
-    assert!(refusal.contains("while it has members"), "{refusal}");
+    old.refuses_to_promote("while it has members").await;
     former.close().await;
     old.queue_reaches(3).await;
     old.stop(new).await;
@@ -250,5 +245,33 @@ async fn an_offset_beyond_the_end_is_lowered_and_deleted_groups_lose_their_copie
         (new.committed().await, new.queue_start().await),
         (Some(1), Some(1))
     );
+    old.stop(new).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_queue_without_settings_prevents_a_promotion_until_it_is_configured() {
+    let (old, new) = Site::pair(1, &[]).await;
+    old.write(&["a"]).await;
+    old.admin()
+        .alter_queue(RESTRICTED_QUEUE)
+        .create()
+        .topic(TOPIC)
+        .send()
+        .await
+        .unwrap();
+
+    let relay = Relay::changing(&old, |_, _| {}).await;
+    relay.mirror_into(&new).await;
+    new.status_says("follows without its settings").await;
+    new.refuses_to_promote("would discard failed jobs").await;
+
+    new.admin()
+        .alter_queue(RESTRICTED_QUEUE)
+        .config(LIMIT, "7")
+        .send()
+        .await
+        .unwrap();
+    new.begin_promotion(100, 25_000).await;
+    assert_eq!(new.cutover().await, 1);
     old.stop(new).await;
 }

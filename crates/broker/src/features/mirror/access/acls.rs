@@ -127,8 +127,8 @@ impl AclDifferences {
             source
                 .resources
                 .extend(own.map(|it| (it.kind, it.name.clone())));
-            found.keep_closed(source.resources, &mut wanted);
         }
+        found.keep_closed(source.resources, &mut wanted);
 
         for acl in present.union(&wanted) {
             let is_own = copied.is_from(acl, source_cluster);
@@ -152,7 +152,7 @@ impl AclDifferences {
         found
     }
 
-    /// Gives each resource at least one ACL, because this cluster admits everybody to one that has none.
+    /// Gives each resource at least one ACL, because `--without-rules allow` opens one that has none, also if it is set later.
     fn keep_closed(
         &mut self,
         mut resources: BTreeSet<(ResourceKind, NamePattern)>,
@@ -172,7 +172,7 @@ impl AclDifferences {
                 host: AclHost::Any,
             };
             self.warnings.push(format!(
-                "without an ACL, the {} would be open to all users, so it gets one for '{PLACEHOLDER}'",
+                "without an ACL, the {} would be open to all users under --without-rules allow, so it gets one for '{PLACEHOLDER}'",
                 pattern(&placeholder)
             ));
             wanted.insert(placeholder);

@@ -150,17 +150,7 @@ impl AclDifferences {
 
     /// Names the principals to whom only this cluster allows something.
     pub(super) fn local_grants(&self) -> Option<String> {
-        let grants = self
-            .local
-            .iter()
-            .filter(|it| it.permission == Permission::Allow);
-        let users =
-            BTreeSet::from_iter(grants.map(|it| it.user.as_ref().map_or("*", UserName::as_str)));
-        if users.is_empty() {
-            return None;
-        }
-
-        let users = listed(users.iter().map(|it| format!("'{it}'")));
+        let users = allowed_users(&self.local)?;
         Some(format!(
             "when the source's ACLs were last read, only this cluster had some that allow {users}"
         ))
@@ -190,6 +180,32 @@ impl AclDifferences {
             .map(move |acl| sentence("added", "add", acl));
         revoked.chain(denied)
     }
+}
+
+/// Names the principals whom copied ACLs admit. While the source cannot be read, it may have revoked any of them.
+pub(super) fn unconfirmed_grants(state: &State, source_cluster: &str) -> Option<String> {
+    let source_cluster = shortened(source_cluster);
+    let mut copied = Vec::from_iter(state.access().acls());
+    copied.retain(|acl| state.copied_acls().is_from(acl, &source_cluster));
+
+    let users = allowed_users(&copied)?;
+    Some(format!(
+        "the copied ACLs that allow {users} cannot be compared, and stay in force even if the source has revoked them:  floe acl list"
+    ))
+}
+
+/// Lists the principals of the allow ACLs, if there are any.
+fn allowed_users(acls: &[Acl]) -> Option<String> {
+    let users: BTreeSet<_> = acls
+        .iter()
+        .filter(|acl| acl.permission == Permission::Allow)
+        .map(|acl| acl.user.as_ref().map_or("*", UserName::as_str))
+        .collect();
+    if users.is_empty() {
+        return None;
+    }
+
+    Some(listed(users.iter().map(|user| format!("'{user}'"))))
 }
 
 fn compare_users(access: &Access, users: &[String], comparison: &mut AccessComparison) {

@@ -212,3 +212,30 @@ fn no_step_of_a_copy_admits_a_user_whom_the_source_has_always_denied() {
         }
     }
 }
+
+#[test]
+fn a_resource_with_only_skipped_acls_stays_closed_when_the_default_changes() {
+    let mut standby = Standby::new();
+    standby.copy("east", &[unusable(allow("ann", "pay"))]);
+    standby.alter(AccessEdit::SetWithoutRules { is_allowed: true });
+
+    assert!(standby.admits("eve", "news"));
+    assert!(!standby.admits("eve", "pay"));
+}
+
+#[test]
+fn the_metadata_alone_names_the_grants_that_a_lost_source_may_have_revoked() {
+    let mut standby = Standby::new();
+    standby.alter(AclEdit::Add(allow("local", "pay")));
+    standby.copy(
+        "east",
+        &[allow("ann", "pay"), deny("eve", "pay")].map(SourceAcl::Valid),
+    );
+
+    let warning = unconfirmed_grants(&standby.0, "east").unwrap();
+    assert!(
+        warning.contains("allow 'ann' cannot be compared"),
+        "{warning}"
+    );
+    assert_eq!(unconfirmed_grants(&standby.0, "west"), None);
+}

@@ -10,7 +10,7 @@ use floe_model::{GroupName, Level, MirrorName};
 use floe_rpc::MirrorOutcome;
 
 use super::barrier::Positions;
-use super::queues::{Queue, read_settings};
+use super::queues::Queue;
 use super::view::View;
 use crate::error::Error;
 use crate::features::mirror::Mirroring;
@@ -118,29 +118,7 @@ async fn copy_queue(view: &View<'_>, found: SourceGroup) -> Result<MirrorOutcome
         return Ok(MirrorOutcome::NotYet(obstacle));
     }
 
-    let mut remarks = Vec::new();
-    let settings = read_settings(
-        &view.link,
-        &view.state,
-        &queue.name,
-        &queue.at_source,
-        &mut remarks,
-    )
-    .await;
-    if settings.is_none()
-        && view
-            .state
-            .shares()
-            .settings(&queue.name)
-            .overrides()
-            .is_empty()
-    {
-        return Err(Error::invalid_request(format!(
-            "the queue would discard failed jobs, because it {}; correct that, or configure the queue in this cluster",
-            remarks.join(", and ")
-        )));
-    }
-
+    let settings = queue.final_settings(view).await?;
     queue.store(view, &queue.starts, settings).await?;
     Ok(copied(&queue.starts))
 }

@@ -96,6 +96,36 @@ impl Queue {
             .any(|(key, start)| self.local_start(state, key) != Some(*start))
     }
 
+    /// Reads the settings with which workers will use the queue here. Without any, it would have no dead-letter topic.
+    pub(super) async fn final_settings(&self, view: &View<'_>) -> Result<Option<Settings>, Error> {
+        let mut remarks = Vec::new();
+        let settings = read_settings(
+            &view.link,
+            &view.state,
+            &self.name,
+            &self.at_source,
+            &mut remarks,
+        )
+        .await;
+
+        if let Some(refusal) = remarks
+            .iter()
+            .find(|remark| remark.contains(DEAD_LETTER_TOPIC))
+        {
+            let why = format!("the queue would discard failed jobs, because it {refusal}");
+            return Err(Error::invalid_request(why));
+        }
+
+        let local = view.state.shares().settings(&self.name);
+        if settings.is_none() && local.overrides().is_empty() {
+            return Err(Error::invalid_request(format!(
+                "the queue would discard failed jobs, because it {}; correct that, or configure the queue in this cluster",
+                remarks.join(", and ")
+            )));
+        }
+        Ok(settings)
+    }
+
     /// Creates the queue if necessary, subscribes it to its topics, and stores `starts` and `settings`.
     pub(super) async fn store(
         &self,
@@ -202,11 +232,27 @@ pub(in crate::features::mirror) async fn read_settings(
     }
 }
 
+/// Whether these are the settings of Floe 0.1.0, whose ACLs can overrule [`DEAD_LETTER_CONTENT`] without a sign of it.
+/// Kafka has neither of the two keys, and later releases of Floe have both.
+fn hides_denials(all: &BTreeMap<String, SourceSetting>) -> bool {
+    all.contains_key("share.retry.backoff.ms") && !all.contains_key("share.delivery.delay.ms")
+}
+
 fn wanted(mut all: BTreeMap<String, SourceSetting>, remarks: &mut Vec<String>) -> Settings {
     if all.remove(DEAD_LETTER_CONTENT_DENIED).is_some() {
         all.remove(DEAD_LETTER_CONTENT);
         remarks.push(format!(
             "does not keep {DEAD_LETTER_CONTENT}, because the source's ACLs overrule it"
+        ));
+    }
+
+    let copies_content = all
+        .get(DEAD_LETTER_CONTENT)
+        .is_some_and(|setting| setting.value.eq_ignore_ascii_case("true"));
+    if copies_content && hides_denials(&all) {
+        all.remove(DEAD_LETTER_CONTENT);
+        remarks.push(format!(
+            "does not keep {DEAD_LETTER_CONTENT}, because Floe 0.1.0 does not report whether ACLs overrule it; upgrade the source, or set it after the cutover"
         ));
     }
 
@@ -253,28 +299,44 @@ fn has_former_members(state: &State, name: &GroupName) -> bool {
     may_follow && state.is_queue_used_here(name)
 }
 
-/// Why a promotion of `topics` would now make a queue repeat all that it has done at the source.
+/// Creates the queues of `topics` with their settings. Returns why one of them could not continue after a promotion.
 pub(in crate::features::mirror) async fn promotion_obstacle(
     mirroring: &Mirroring,
     name: &MirrorName,
     topics: &BTreeSet<TopicId>,
 ) -> Result<Option<String>, Error> {
-    let view = View::take(mirroring, name).await?;
+    let mut view = View::take(mirroring, name).await?;
+    view.promoted = Some(topics);
+    let groups = view.groups().await?;
 
-    for group in view.groups().await? {
-        if group.is_queue()
-            && let Ok(queue) = GroupName::new(group.name.clone())
-            && has_former_members(&view.state, &queue)
-            && view
-                .state
-                .shares()
-                .topics_of(&queue)
-                .any(|id| topics.contains(&id))
-        {
-            return Ok(Some(format!("the queue {:?} {FORMER_MEMBERS}", group.name)));
+    for (group, read) in read_all(&view, &groups).await {
+        let prepared = match read {
+            Ok(queue) => Box::pin(prepare_promotion(&view, &queue)).await,
+            Err(error) => Err(error.into()),
+        };
+        if let Err(error) = prepared {
+            return Ok(Some(format!(
+                "the queue {group:?} is not ready: {}; to leave it behind, exclude it with floe mirror add --groups",
+                reason(&error)
+            )));
         }
     }
     Ok(None)
+}
+
+async fn prepare_promotion(view: &View<'_>, queue: &Queue) -> Result<(), Error> {
+    if queue.starts.is_empty() {
+        return Ok(());
+    }
+    if has_former_members(&view.state, &queue.name) {
+        return Err(Error::invalid_request(format!("it {FORMER_MEMBERS}")));
+    }
+    if view.state.is_queue_used_here(&queue.name) {
+        return Ok(());
+    }
+
+    let settings = queue.final_settings(view).await?;
+    queue.store(view, &Positions::new(), settings).await
 }
 
 /// Reads the queues among `groups`, by name.
@@ -338,7 +400,9 @@ pub(super) async fn advance(
 
         // Settings no longer follow after a promotion.
         let mut settings = None;
-        if view.promoted.is_some() || !view.state.is_share_group(&queue.name) {
+        if view.promoted.is_some() && !queue.starts.is_empty() {
+            settings = queue.final_settings(view).await?;
+        } else if !view.state.is_share_group(&queue.name) {
             settings = read_settings(
                 &view.link,
                 &view.state,
@@ -350,7 +414,7 @@ pub(super) async fn advance(
         }
 
         match queue.store(view, &starts, settings).await {
-            Err(error) if error.is_retriable() => return Err(error),
+            Err(error) if error.is_retriable() || view.promoted.is_some() => return Err(error),
             Err(error) => {
                 tracing::debug!(queue = queue.name.as_str(), %error, "failed to copy a queue")
             }
@@ -432,7 +496,10 @@ async fn follow(
         if has_former_members(state, &queue.name) {
             remarks.push(FORMER_MEMBERS.to_owned());
         } else if is_standby && queue.differs_from(state) {
-            remarks.push("is not copied, because it is used in this cluster; delete it here to let it follow".to_owned());
+            remarks.push(
+                "is not copied, because it is used in this cluster; delete it here to let it follow"
+                    .to_owned(),
+            );
         }
         return Ok(());
     }
@@ -457,6 +524,32 @@ async fn follow(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dead_letters_have_no_content_if_the_source_may_withhold_it_silently() {
+        let keeps_content = |keys: &[&str]| {
+            let setting = |key: &&str| {
+                let value = "true".to_owned();
+                (
+                    (*key).to_owned(),
+                    SourceSetting {
+                        value,
+                        is_own: true,
+                    },
+                )
+            };
+            wanted(keys.iter().map(setting).collect(), &mut Vec::new())
+                .contains_key(DEAD_LETTER_CONTENT)
+        };
+        let current = Vec::from_iter(floe_metadata::SHARE_SETTINGS.iter().map(|it| it.key));
+
+        assert!(keeps_content(&current));
+        assert!(keeps_content(&[DEAD_LETTER_CONTENT]));
+        assert!(!keeps_content(&[
+            DEAD_LETTER_CONTENT,
+            "share.retry.backoff.ms"
+        ]));
+    }
 
     #[test]
     fn other_defaults_are_copied_and_dead_letters_reveal_no_more_than_at_the_source() {

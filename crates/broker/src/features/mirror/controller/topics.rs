@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_kafka_client::Layout;
-use floe_metadata::{MirrorEdit, State, Topic, TopicPhase};
+use floe_metadata::{MirrorEdit, State, Topic};
 use floe_model::{Level, MirrorName, TopicName, selects_topic};
 use floe_rpc::{MirrorOutcome, SourceProblem, SourceReport};
 
 use crate::error::Error;
 use crate::features::mirror::Mirroring;
-use crate::features::mirror::access::SourceAcls;
+use crate::features::mirror::access::{SourceAcls, unconfirmed_grants};
 use crate::features::mirror::addition::{Namesake, namesake};
 use crate::features::mirror::link::Link;
 use crate::features::mirror::peers::reason;
@@ -99,36 +99,36 @@ impl AclWatch {
             self.source = Some(source);
             is_current = true;
         }
-        let Some(source) = &self.source else {
-            return;
-        };
 
-        let found = mirroring.compare_acls(&state, source);
-        let missing = found.missing.len() + found.withheld.len();
-        mirroring.note(name, |it| it.missing_acls = missing.try_into().ok());
+        self.problems.clear();
+        if let Some(source) = &self.source {
+            let found = mirroring.compare_acls(&state, source);
+            let missing = found.missing.len() + found.withheld.len();
+            mirroring.note(name, |notes| notes.missing_acls = missing.try_into().ok());
+
+            self.problems = limited(found.changes(name, is_current));
+            // Local ACLs are no fault, but a failover should name them when `floe mirror acls` no longer can.
+            if !is_current {
+                self.problems.extend(found.local_grants());
+            }
+        }
+        if !is_current && let Some(mirror) = state.mirrors().get(name) {
+            self.problems
+                .extend(unconfirmed_grants(&state, &mirror.source_cluster));
+        }
 
         // After a complete cutover, the source revokes ACLs to keep the moved applications out.
-        let mut phases = state.mirrored_topics(name).map(|it| &it.1.phase).peekable();
-        let has_moved = phases.peek().is_some()
-            && phases.all(|it| {
-                matches!(
-                    it,
-                    TopicPhase::Promoted {
-                        is_forced: false,
-                        ..
-                    }
-                )
-            });
-        if has_moved {
-            return self.problems.clear();
-        }
-
-        self.problems = limited(found.changes(name, is_current));
-        // Local ACLs are no fault, but a failover should name them when `floe mirror acls` no longer can.
-        if !is_current {
-            self.problems.extend(found.local_grants());
+        if is_cut_over(&state, name) {
+            self.problems.clear();
         }
     }
+}
+
+/// Whether the mirror has topics, and all of them were promoted without a failover.
+fn is_cut_over(state: &State, name: &MirrorName) -> bool {
+    let mut topics = state.mirrored_topics(name).peekable();
+    topics.peek().is_some()
+        && topics.all(|(_, record)| record.is_promoted() && !record.has_failed_over())
 }
 
 impl Mirroring {

@@ -215,11 +215,14 @@ impl Copier<'_> {
         {
             mirrored.commit(MirrorStep::Skipped(skipped)).await?;
         }
-        if copied.has_holes
-            && start > Some(Offset::ZERO)
-            && !own.needs_verification
-            && self.is_older_than_tombstones(at_ms)
-        {
+        let may_lack_tombstones =
+            copied.has_holes && start > Some(Offset::ZERO) && self.is_older_than_tombstones(at_ms);
+        // No response proves a final gap, so the source is read there again before a promotion.
+        if source.is_gap {
+            let mut gap_end = mirrored.gap_end.lock().await;
+            *gap_end = copied.end;
+            mirrored.commit(MirrorStep::NeedsVerification(true)).await?;
+        } else if may_lack_tombstones && !own.needs_verification {
             mirrored.commit(MirrorStep::NeedsVerification(true)).await?;
         }
         for (epoch, batches) in copied.runs {
@@ -352,6 +355,7 @@ async fn fetch(
         start: fetched.start,
         stable: fetched.stable,
         end: fetched.end,
+        is_gap: fetched.is_gap,
         ..Fetched::default()
     };
     let memory = (!fetched.records.is_empty()).then_some(memory);

@@ -48,6 +48,8 @@ pub(super) struct Mirrored {
     live: Mutex<MirrorProgress>,
     /// Since when nothing can be copied, by the monotonic clock.
     pub(super) failing_since: Mutex<Option<Duration>>,
+    /// The end of the latest final gap that was skipped. It is locked while the need for a verification changes because of it.
+    gap_end: tokio::sync::Mutex<Offset>,
     /// Cancelled when the epoch or the generation is over.
     over: CancellationToken,
 }
@@ -218,6 +220,7 @@ fn visit(mirroring: &Arc<Mirroring>, state: &State, group: RaftGroupId) {
             since_ms: core.clock.wall_ms(),
             live: Mutex::default(),
             failing_since: Mutex::default(),
+            gap_end: tokio::sync::Mutex::default(),
             over: CancellationToken::new(),
         })
     });

@@ -124,7 +124,11 @@ async fn verify(mirroring: &Mirroring, mirrored: &Mirrored) -> Result<MirrorVeri
     let is_current = before
         .source_end
         .is_some_and(|it| it <= mirrored.progress().end);
-    let is_needed = !is_equal || before.needs_verification && !is_current;
+    // A gap that was skipped meanwhile has not been read again.
+    let gap_end = mirrored.gap_end.lock().await;
+    let is_conclusive = is_current && *gap_end <= before.end;
+
+    let is_needed = !is_equal || (before.needs_verification && !is_conclusive);
     if is_needed != before.needs_verification && !before.has_ended {
         mirrored
             .commit(MirrorStep::NeedsVerification(is_needed))

@@ -15,9 +15,12 @@ use tokio::sync::Mutex;
 
 use self::subject::{Attempt, Pass};
 use crate::features::mirror::Mirroring;
+use crate::features::mirror::standby::MissingSchema;
 
 /// How many subjects without a known change a pass reads.
 const SUBJECTS_IN_TURN: usize = 20;
+/// How many subjects a pass also reads because their last read has failed.
+const RETRIES_MAX: usize = 5;
 /// How many ids above the highest known one a pass tries at most, and after how many unknown ones it stops.
 const PROBES_MAX: u32 = 100;
 const MISSES_MAX: u32 = 3;
@@ -25,6 +28,8 @@ const MISSES_MAX: u32 = 3;
 /// What is known of the source's registry.
 #[derive(Default)]
 struct Known {
+    /// The problems of names that are no valid subjects, or `None` until the subjects have been listed.
+    invalid_names: Option<Vec<String>>,
     subjects: BTreeMap<Subject, KnownSubject>,
     global_level: Option<Compatibility>,
     highest_id: u32,
@@ -38,6 +43,8 @@ struct KnownSubject {
     /// Its compatibility level when both sides last agreed.
     level: Option<Compatibility>,
     problems: Vec<String>,
+    /// Whether its latest read has reached all versions.
+    is_read: bool,
     /// When it was last read, or `None` if it is known to have changed since.
     turn: Option<u64>,
 }
@@ -67,14 +74,45 @@ impl Known {
                 Err(why) => problems.push(format!("the schemas of {name:?} are not copied: {why}")),
             }
         }
+
+        self.invalid_names = Some(problems.clone());
         problems
+    }
+
+    /// The schemas whose ids may not resolve here, or `None` until the subjects have been listed.
+    fn missing(&self) -> Option<Vec<MissingSchema>> {
+        let mut missing = Vec::new();
+        for reason in self.invalid_names.clone()? {
+            missing.push(MissingSchema {
+                subject: None,
+                reason,
+            });
+        }
+
+        for (subject, known) in &self.subjects {
+            let reason = match known.versions.values().find_map(Attempt::refusal) {
+                Some(refusal) => refusal.clone(),
+                None if known.is_read && known.turn.is_some() => continue,
+                None => format!("the subject '{subject}' is not copied yet"),
+            };
+            missing.push(MissingSchema {
+                subject: Some(subject.to_string()),
+                reason,
+            });
+        }
+        Some(missing)
     }
 
     /// The subjects to read next, beginning with those that have changed.
     fn due(&self) -> Vec<Subject> {
         let mut all: Vec<_> = self.subjects.iter().collect();
         all.sort_by_key(|(_, it)| it.turn);
-        all.truncate(self.changed_count() + SUBJECTS_IN_TURN);
+
+        // A failed read prevents a promotion, so it does not wait for its turn.
+        let later = all.split_off(all.len().min(self.changed_count() + SUBJECTS_IN_TURN));
+        let failed = later.into_iter().filter(|(_, known)| !known.is_read);
+        all.extend(failed.take(RETRIES_MAX));
+
         all.into_iter()
             .map(|(subject, _)| subject.clone())
             .collect()
@@ -99,6 +137,14 @@ impl SchemaCopier {
         let mut known = self.0.lock().await;
         let outcome = Box::pin(pass(mirroring, name, &mut known)).await;
 
+        let missing = match &outcome {
+            Ok(_) => known.missing(),
+            Err(reason) => Some(vec![MissingSchema {
+                subject: None,
+                reason: reason.clone(),
+            }]),
+        };
+
         let mut problems =
             outcome.unwrap_or_else(|why| vec![format!("new schemas are not copied: {why}")]);
         let waiting = known.changed_count();
@@ -110,7 +156,11 @@ impl SchemaCopier {
         for subject in known.subjects.values() {
             problems.extend_from_slice(&subject.problems);
         }
-        mirroring.note_standby(name, |it| it.schemas = problems);
+
+        mirroring.note_standby(name, |noted| {
+            noted.schemas = problems;
+            noted.missing_schemas = missing;
+        });
     }
 }
 
@@ -147,6 +197,7 @@ async fn pass(
         let turn = pass.known.turn;
         let known = pass.known.subject(&subject);
         known.turn = Some(turn);
+        known.is_read = outcome.is_ok();
         known.problems = outcome.unwrap_or_else(|why| {
             vec![format!("the schemas of '{subject}' are not copied: {why}")]
         });

@@ -35,6 +35,13 @@ pub(super) struct Attempt {
     local: Weak<Schemas>,
 }
 
+impl Attempt {
+    /// Why the version is not copied.
+    pub(super) fn refusal(&self) -> Option<&String> {
+        self.placed.as_ref().err()
+    }
+}
+
 /// A version of the source.
 #[derive(Clone, Copy)]
 struct Wanted<'a> {
