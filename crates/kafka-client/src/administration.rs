@@ -35,6 +35,7 @@ impl Source {
             what: "the list of brokers".to_owned(),
             code: KafkaError::LEADER_NOT_AVAILABLE,
         });
+
         for addr in &layout.brokers {
             outcome = self.call(addr, versions.clone(), request).await;
             if outcome.is_ok() {
@@ -64,19 +65,18 @@ impl Source {
                 resources: topics.iter().map(resource).collect(),
                 ..DescribeConfigsRequest::default()
             };
+
             for result in self.ask_any(layout, 1..=4, &request).await?.results {
                 let name = result.resource_name;
                 let checked = Error::check(result.error_code, "the settings of a topic", || {
                     format!("DescribeConfigs on the topic '{name}'")
                 });
-                let settings = result.configs.into_iter().filter_map(|it| {
-                    Some((
-                        it.name,
-                        SourceSetting {
-                            value: it.value?,
-                            is_own: it.config_source == OF_TOPIC,
-                        },
-                    ))
+                let settings = result.configs.into_iter().filter_map(|config| {
+                    let setting = SourceSetting {
+                        value: config.value?,
+                        is_own: config.config_source == OF_TOPIC,
+                    };
+                    Some((config.name, setting))
                 });
                 found.insert(name, checked.map(|()| settings.collect()));
             }
@@ -89,7 +89,7 @@ impl Source {
     /// # Errors
     /// One of the brokers has not responded.
     pub async fn sizes(&self, layout: &Layout) -> Result<BTreeMap<String, u64>, Error> {
-        let (mut largest, mut sizes) = (BTreeMap::<_, u64>::new(), BTreeMap::new());
+        let mut largest = BTreeMap::<_, u64>::new();
         for addr in &layout.brokers {
             let response = self
                 .call(addr, 1..=4, &DescribeLogDirsRequest { topics: None })
@@ -97,20 +97,27 @@ impl Source {
             Error::check(response.error_code, "the sizes of topics", || {
                 "Describe on the cluster".to_owned()
             })?;
-            for topic in response.results.into_iter().flat_map(|it| it.topics) {
-                for it in topic.partitions {
+
+            for topic in response
+                .results
+                .into_iter()
+                .flat_map(|directory| directory.topics)
+            {
+                for partition in topic.partitions {
                     let size = largest
-                        .entry((topic.name.clone(), it.partition_index))
+                        .entry((topic.name.clone(), partition.partition_index))
                         .or_default();
-                    *size = u64::try_from(it.partition_size).unwrap_or(0).max(*size);
+                    *size = u64::try_from(partition.partition_size)
+                        .unwrap_or(0)
+                        .max(*size);
                 }
             }
         }
+
+        let mut sizes = BTreeMap::<_, u64>::new();
         for ((topic, _), size) in largest {
-            sizes
-                .entry(topic)
-                .and_modify(|sum: &mut u64| *sum = sum.saturating_add(size))
-                .or_insert(size);
+            let sum = sizes.entry(topic).or_default();
+            *sum = sum.saturating_add(size);
         }
         Ok(sizes)
     }

@@ -27,11 +27,20 @@ const LIMITS: Limits = Limits {
 const LENGTH_END: usize = 12;
 const MAGIC_AT: usize = 16;
 
+/// Consecutive batches of one leader epoch of the source.
+#[derive(Clone, Debug)]
+pub struct EpochRun {
+    /// The epoch.
+    pub epoch: LeaderEpoch,
+    /// Its batches. A skip batch counts toward the epoch of the batch that proved it.
+    pub batches: Vec<StampedBatch>,
+}
+
 /// The batches of one response.
 #[derive(Clone, Debug, Default)]
 pub struct Copied {
-    /// The batches of each leader epoch of the source. A skip batch counts toward the epoch of the batch that proved it.
-    pub runs: Vec<(LeaderEpoch, Vec<StampedBatch>)>,
+    /// The batches, by their leader epochs at the source.
+    pub runs: Vec<EpochRun>,
     /// The offset after the last batch.
     pub end: Offset,
     /// Whether compaction has removed records among them.
@@ -41,16 +50,28 @@ pub struct Copied {
 }
 
 impl Copied {
+    /// The offset of the first batch.
+    #[must_use]
+    pub fn start(&self) -> Option<Offset> {
+        let batch = self.runs.first()?.batches.first()?;
+        Some(batch.base_offset())
+    }
+
+    /// Adds skip batches up to `skipped_until`, and then `batch`.
     fn push(&mut self, epoch: LeaderEpoch, skipped_until: Offset, batch: Option<StampedBatch>) {
-        if self.runs.last().is_none_or(|it| it.0 != epoch) {
-            self.runs.push((epoch, Vec::new()));
+        if self.runs.last().is_none_or(|run| run.epoch != epoch) {
+            self.runs.push(EpochRun {
+                epoch,
+                batches: Vec::new(),
+            });
         }
+
         let skipped = skip_batches(self.end..skipped_until);
         self.end = batch
             .as_ref()
             .map_or(skipped_until, StampedBatch::next_offset);
-        if let Some((_, batches)) = self.runs.last_mut() {
-            batches.extend(skipped.into_iter().chain(batch));
+        if let Some(run) = self.runs.last_mut() {
+            run.batches.extend(skipped.into_iter().chain(batch));
         }
     }
 
@@ -89,6 +110,7 @@ impl Copied {
         Ok(())
     }
 
+    /// Adds the committed records of a batch from offset `from` on, and skips its other offsets.
     fn add_batch(
         &mut self,
         batch: StampedBatch,
@@ -101,6 +123,7 @@ impl Copied {
         if next <= self.end.max(from) {
             return Ok(());
         }
+
         self.has_holes |= base > self.end.max(from) || i64::from(header.record_count) < next - base;
 
         let kept = if is_aborted || header.is_control() || header.record_count == 0 {
@@ -109,7 +132,7 @@ impl Copied {
             return Err(BatchFault::Overlap(base));
         } else if base < from {
             // The source's log starts inside this batch.
-            retain_records(&batch, &LIMITS, |it| it.offset >= from)
+            retain_records(&batch, &LIMITS, |record| record.offset >= from)
                 .map_err(|_| BatchFault::Corrupt(base))?
         } else {
             Some(batch)
@@ -150,6 +173,7 @@ impl Copied {
         for batch in converter.finish() {
             self.add_batch(batch, false, offsets.start)?;
         }
+
         // The next fetch would otherwise return the same wrapper, if its offset is beyond its last record.
         if reached > offsets.start {
             self.add_gap(reached)?;
@@ -177,7 +201,10 @@ impl Aborts {
 
     /// Moves past a batch, and returns whether it was aborted.
     fn advance(&mut self, batch: &StampedBatch) -> bool {
-        while let Some((_, producer)) = self.pending.pop_if(|it| it.0 < batch.next_offset()) {
+        while let Some((_, producer)) = self
+            .pending
+            .pop_if(|(first, _)| *first < batch.next_offset())
+        {
             self.open.insert(producer);
         }
 
@@ -197,10 +224,12 @@ pub fn copy_committed(fetched: &Fetched, end: Offset, from: Offset) -> Copied {
         end,
         ..Copied::default()
     };
-    copied.fault = match from > OFFSET_MAX {
-        true => Some(BatchFault::OffsetTooHigh(from)),
-        false => copied.add_all(fetched, from).err(),
+    copied.fault = if from > OFFSET_MAX {
+        Some(BatchFault::OffsetTooHigh(from))
+    } else {
+        copied.add_all(fetched, from).err()
     };
+
     // In a log with records, the start may lie inside a batch, whose earlier offsets must stay free.
     if copied.fault.is_none() && copied.end < from && fetched.end == from {
         copied.push(NO_EPOCH, from, None);
@@ -243,6 +272,7 @@ impl Frame {
         let Some(&magic) = rest.get(MAGIC_AT) else {
             return Ok(None);
         };
+
         let mut fields = rest;
         let offset = Offset(fields.get_i64());
         let size_bytes = LENGTH_END + fields.get_u32() as usize;
@@ -253,13 +283,15 @@ impl Frame {
         if offset > OFFSET_MAX {
             return Err(BatchFault::OffsetTooHigh(offset));
         }
+        if size_bytes > rest.len() {
+            return Ok(None);
+        }
 
-        let frame = Self {
+        Ok(Some(Self {
             offset,
             size_bytes,
             is_old_format: magic < 2,
-        };
-        Ok((size_bytes <= rest.len()).then_some(frame))
+        }))
     }
 }
 
@@ -268,7 +300,7 @@ fn checked(encoded: Bytes) -> Option<StampedBatch> {
     let is_valid = batch.base_offset() >= Offset::ZERO
         && batch.crc_is_valid()
         && batch.header().compression().is_ok();
-    is_valid.then_some(batch)
+    if is_valid { Some(batch) } else { None }
 }
 
 fn is_abort_marker(batch: &StampedBatch) -> bool {
@@ -278,9 +310,10 @@ fn is_abort_marker(batch: &StampedBatch) -> bool {
         ..LIMITS
     };
 
+    // The key has a version and a type, of two bytes each. Type 0 is an abort.
     let marker = records(batch, &limits).ok().and_then(|mut all| all.pop());
     marker
-        .and_then(|it| it.1.key)
+        .and_then(|(_, record)| record.key)
         .is_some_and(|key| key.get(2..4) == Some(&[0, 0]))
 }
 
@@ -335,7 +368,7 @@ mod tests {
             Offset(end),
             Vec::new(),
         );
-        for batch in copied.runs.iter().flat_map(|it| &it.1) {
+        for batch in copied.runs.iter().flat_map(|run| &run.batches) {
             assert_eq!(
                 std::mem::replace(&mut next, batch.next_offset()),
                 batch.base_offset()

@@ -38,6 +38,7 @@ impl Connection {
         if !endpoint.allows(addr) {
             return Err(Error::HostNotAllowed(addr.escape_debug().to_string()));
         }
+
         let connect = async {
             let stream = env
                 .net
@@ -56,6 +57,7 @@ impl Connection {
         let stream = timeout(CONNECT_TIMEOUT, connect)
             .await
             .map_err(|_| timed_out(addr))??;
+
         let mut connection = Self {
             addr: addr.to_owned(),
             stream,
@@ -64,6 +66,7 @@ impl Connection {
             mechanism: endpoint.login.as_ref().map(Login::mechanism_name),
             renew_at: Duration::MAX,
         };
+
         let supported = connection
             .exchange(0, &ApiVersionsRequest::default())
             .await
@@ -78,8 +81,9 @@ impl Connection {
         connection.versions = supported
             .api_keys
             .iter()
-            .map(|it| (it.api_key, it.min_version..=it.max_version))
+            .map(|api| (api.api_key, api.min_version..=api.max_version))
             .collect();
+
         if let Some(login) = &endpoint.login {
             Box::pin(login.perform(env, &mut connection)).await?;
         }
@@ -107,7 +111,7 @@ impl Connection {
 
         wanted
             .clone()
-            .rfind(|it| offered.contains(it))
+            .rfind(|version| offered.contains(version))
             .ok_or_else(|| {
                 Error::Unsupported(format!(
                     "{api:?} in versions {} to {}, but only in {} to {}",
@@ -138,7 +142,8 @@ impl Connection {
         self.last_id = self.last_id.wrapping_add(1) & i32::MAX;
         let frame = request
             .to_frame(version, self.last_id, Some(CLIENT_ID))
-            .map_err(|it| self.malformed(&it))?;
+            .map_err(|error| self.malformed(&error))?;
+
         let sending = async {
             self.stream.write_all(&frame.to_bytes()).await?;
             self.stream.flush().await?;
@@ -147,6 +152,7 @@ impl Connection {
         let outcome = timeout(limit, sending)
             .await
             .map_err(|_| timed_out(&self.addr))?;
+
         match outcome.map_err(|error| lost(&self.addr, &error))? as usize {
             size_bytes @ ..=RESPONSE_BYTES_MAX => Ok(size_bytes),
             size_bytes => Err(Error::TooLarge(size_bytes)),
@@ -170,12 +176,13 @@ impl Connection {
                 });
             }
         }
+
         let (header, response) = R::decode_response(&frame.into_inner().into(), version)
-            .map_err(|it| self.malformed(&it))?;
-        match header.correlation_id == self.last_id {
-            true => Ok(response),
-            false => Err(self.malformed(&"the response belongs to another request")),
+            .map_err(|error| self.malformed(&error))?;
+        if header.correlation_id != self.last_id {
+            return Err(self.malformed(&"the response belongs to another request"));
         }
+        Ok(response)
     }
 
     fn malformed(&self, cause: &dyn std::fmt::Display) -> Error {

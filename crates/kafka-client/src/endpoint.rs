@@ -30,18 +30,23 @@ pub struct Endpoint {
 }
 
 fn host_of(addr: &str) -> String {
-    let host = addr.rsplit_once(':').map_or(addr, |it| it.0);
+    let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
     host.trim_matches(['[', ']']).to_ascii_lowercase()
 }
 
 impl Endpoint {
     pub(crate) fn allows(&self, addr: &str) -> bool {
-        let (host, patterns) = (
-            host_of(addr),
-            self.allowed_hosts.iter().map(|it| it.to_ascii_lowercase()),
-        );
-        self.bootstrap.iter().any(|it| host_of(it) == host)
-            || matches_any(&patterns.collect::<Vec<_>>(), &host)
+        let host = host_of(addr);
+        if self.bootstrap.iter().any(|known| host_of(known) == host) {
+            return true;
+        }
+
+        let patterns: Vec<_> = self
+            .allowed_hosts
+            .iter()
+            .map(|pattern| pattern.to_ascii_lowercase())
+            .collect();
+        matches_any(&patterns, &host)
     }
 
     /// How connections are protected, for people.

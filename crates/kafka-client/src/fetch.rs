@@ -101,7 +101,9 @@ impl Source {
         options: FetchOptions,
         reserve: Reserve<'_>,
     ) -> Result<FetchedPartitions, Error> {
-        let has_ids = wanted.iter().all(|it| it.0.topic_id.is_some());
+        let has_ids = wanted
+            .iter()
+            .all(|(partition, _)| partition.topic_id.is_some());
         let route = Route {
             addr,
             purpose: options.purpose,
@@ -153,7 +155,9 @@ impl Source {
     ) -> Result<(), Error> {
         let mut unconfirmed = BTreeMap::new();
         for ((partition, _), result) in wanted.iter().zip(&*results) {
-            let is_idle = result.as_ref().is_ok_and(|it| it.records.is_empty());
+            let is_idle = result
+                .as_ref()
+                .is_ok_and(|fetched| fetched.records.is_empty());
             if !is_idle && let Some(id) = partition.topic_id {
                 unconfirmed.insert(partition.topic.to_string(), id);
             }
@@ -192,16 +196,16 @@ impl Source {
 }
 
 fn request(wanted: &[(SourcePartition, Offset)], options: FetchOptions) -> FetchRequest {
-    let partition = |it: &SourcePartition, offset: &Offset| FetchPartition {
-        partition: it.index,
-        current_leader_epoch: it.leader.epoch.0,
+    let partition = |source: &SourcePartition, offset: &Offset| FetchPartition {
+        partition: source.index,
+        current_leader_epoch: source.leader.epoch.0,
         fetch_offset: offset.0,
         partition_max_bytes: clamped(options.partition_bytes),
         ..FetchPartition::default()
     };
-    let topics = by_topic(wanted, partition, |it, partitions| FetchTopic {
-        topic: it.topic.to_string(),
-        topic_id: it.topic_id.unwrap_or(NO_ID),
+    let topics = by_topic(wanted, partition, |source, partitions| FetchTopic {
+        topic: source.topic.to_string(),
+        topic_id: source.topic_id.unwrap_or(NO_ID),
         partitions,
     });
 
@@ -227,7 +231,7 @@ fn results(request: &FetchRequest, response: FetchResponse) -> ByPartition<Fetch
     let names: BTreeMap<_, _> = request
         .topics
         .iter()
-        .map(|it| (it.topic_id, &it.topic))
+        .map(|topic| (topic.topic_id, &topic.topic))
         .collect();
 
     let mut found = BTreeMap::new();
@@ -259,14 +263,21 @@ fn fetched(topic: &str, response: FetchPartitionResponse) -> Result<Fetched, Par
     };
     let aborted = response.aborted_transactions.into_iter().flatten();
     // A decoded response has its records in one slice.
-    let records = response.records.and_then(|it| it.slices().first().cloned());
+    let records = response
+        .records
+        .and_then(|records| records.slices().first().cloned());
 
     Ok(Fetched {
         start: Offset(response.log_start_offset.max(0)),
         stable: Offset(stable),
         end: Offset(response.high_watermark),
         aborted: aborted
-            .map(|it| (Offset(it.first_offset), ProducerId(it.producer_id)))
+            .map(|aborted| {
+                (
+                    Offset(aborted.first_offset),
+                    ProducerId(aborted.producer_id),
+                )
+            })
             .collect(),
         records: records.unwrap_or_default(),
         ..Fetched::default()

@@ -58,13 +58,14 @@ impl Source {
         Error::check(response.error_code, "the list of groups", || {
             "Describe on the groups".to_owned()
         })?;
-        let groups = response.groups.into_iter().map(|it| SourceGroup {
-            name: it.group_id,
-            other_type: [it.group_type, it.protocol_type]
-                .map(|it| it.to_ascii_lowercase())
+
+        let groups = response.groups.into_iter().map(|listed| SourceGroup {
+            name: listed.group_id,
+            other_type: [listed.group_type, listed.protocol_type]
+                .map(|kind| kind.to_ascii_lowercase())
                 .into_iter()
-                .find(|it| !["", "classic", "consumer"].contains(&it.as_str())),
-            state: it.group_state,
+                .find(|kind| !["", "classic", "consumer"].contains(&kind.as_str())),
+            state: listed.group_state,
             coordinator: Arc::clone(addr),
         });
         Ok(groups.collect())
@@ -82,11 +83,7 @@ impl Source {
         };
         let found = self.ask_any(layout, 0..=3, &request).await?;
 
-        let addr = if found.host.contains(':') {
-            format!("[{}]:{}", found.host, found.port)
-        } else {
-            format!("{}:{}", found.host, found.port)
-        };
+        let addr = crate::layout::address(&found.host, found.port);
         let group = SourceGroup {
             name: name.to_owned(),
             other_type: None,
@@ -106,15 +103,17 @@ impl Source {
         if !group.state.is_empty() {
             return Ok(group.state != "Empty");
         }
+
         let request = DescribeGroupsRequest {
             groups: vec![group.name.clone()],
             ..DescribeGroupsRequest::default()
         };
         let described = self.call(&group.coordinator, 0..=5, &request).await?.groups;
-        described
-            .iter()
-            .try_for_each(|it| check(it.error_code, group))?;
-        Ok(described.iter().any(|it| !it.members.is_empty()))
+
+        for found in &described {
+            check(found.error_code, group)?;
+        }
+        Ok(described.iter().any(|found| !found.members.is_empty()))
     }
 
     /// Reads a group's offsets. With `is_stable`, an offset that a transaction is about to change has no value.
@@ -132,26 +131,27 @@ impl Source {
             require_stable: is_stable,
             ..OffsetFetchRequest::default()
         };
-        let (response, mut offsets) = (
-            self.call(&group.coordinator, 7..=7, &request).await?,
-            Vec::new(),
-        );
+        let response = self.call(&group.coordinator, 7..=7, &request).await?;
         if response.error_code == KafkaError::GROUP_ID_NOT_FOUND {
-            return Ok(offsets);
+            return Ok(Vec::new());
         }
         check(response.error_code, group)?;
+
+        let mut offsets = Vec::new();
         for topic in response.topics {
-            for it in topic.partitions {
-                let committed = match it.error_code {
+            for partition in topic.partitions {
+                let committed = match partition.error_code {
                     KafkaError::UNSTABLE_OFFSET_COMMIT => None,
-                    KafkaError::NONE if it.committed_offset < 0 => continue,
-                    code => check(code, group).map(|()| {
-                        Some((Offset(it.committed_offset), it.metadata.unwrap_or_default()))
-                    })?,
+                    KafkaError::NONE if partition.committed_offset < 0 => continue,
+                    code => {
+                        check(code, group)?;
+                        let metadata = partition.metadata.unwrap_or_default();
+                        Some((Offset(partition.committed_offset), metadata))
+                    }
                 };
                 offsets.push(SourceOffset {
                     topic: topic.name.clone(),
-                    index: it.partition_index,
+                    index: partition.partition_index,
                     committed,
                 });
             }

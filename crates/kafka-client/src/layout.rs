@@ -100,7 +100,7 @@ impl Source {
 
     async fn discover(&self, last: &mut Option<Success>) -> Result<Arc<Layout>, Error> {
         let endpoint = self.endpoint().await?;
-        last.take_if(|it| it.bootstrap != endpoint.bootstrap);
+        last.take_if(|last| last.bootstrap != endpoint.bootstrap);
 
         let is_doubted = self.discovery.is_doubted.swap(false, Ordering::Relaxed);
         let addrs = candidates(&endpoint, last.as_ref(), is_doubted);
@@ -160,8 +160,8 @@ impl Source {
             let cause = "it has not joined its cluster yet".to_owned();
             return Err(Error::Unreachable { addr, cause });
         }
-        if last.is_some_and(|it| {
-            it.layout.cluster_id != layout.cluster_id && !it.bootstrap.contains(&addr)
+        if last.is_some_and(|last| {
+            last.layout.cluster_id != layout.cluster_id && !last.bootstrap.contains(&addr)
         }) {
             let cause = "this address now belongs to another cluster".to_owned();
             return Err(Error::Unreachable { addr, cause });
@@ -184,16 +184,17 @@ fn candidates(endpoint: &Endpoint, last: Option<&Success>, is_doubted: bool) -> 
         }
     }
 
-    if let Some(place) = addrs.iter().position(|it| *it == last.responder) {
+    if let Some(place) = addrs.iter().position(|addr| *addr == last.responder) {
         addrs.rotate_left(place + usize::from(is_doubted));
     }
     addrs
 }
 
 pub(crate) fn address(host: &str, port: i32) -> String {
-    match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }
 

@@ -21,7 +21,7 @@ mod source;
 
 pub use access::{ClusterPermissions, DefaultAccess, SourceAcl, SourceQuota};
 pub use administration::SourceSetting;
-pub use committed::{Copied, copy_committed};
+pub use committed::{Copied, EpochRun, copy_committed};
 pub use connection::CLIENT_ID;
 pub use endpoint::{Endpoint, Sources};
 pub use error::{BatchFault, Error, PartitionError};

@@ -71,14 +71,18 @@ pub(crate) fn by_topic<'a, A, P, T>(
     partition: impl Fn(&SourcePartition, &A) -> P,
     topic: impl Fn(&SourcePartition, Vec<P>) -> T,
 ) -> Vec<T> {
-    let (mut places, mut topics) = (BTreeMap::new(), Vec::<(&'a SourcePartition, Vec<P>)>::new());
-    for (one, argument) in wanted {
-        let place = *places.entry(&one.topic).or_insert(topics.len());
-        if place == topics.len() {
-            topics.push((one, Vec::new()));
+    let mut positions = BTreeMap::new();
+    let mut topics = Vec::<(&'a SourcePartition, Vec<P>)>::new();
+
+    for (source, argument) in wanted {
+        let position = *positions.entry(&source.topic).or_insert(topics.len());
+        if position == topics.len() {
+            topics.push((source, Vec::new()));
         }
-        topics[place].1.push(partition(one, argument));
+        let (_, partitions) = &mut topics[position];
+        partitions.push(partition(source, argument));
     }
+
     topics
         .into_iter()
         .map(|(first, all)| topic(first, all))
@@ -91,9 +95,9 @@ pub(crate) fn in_order<A, T>(
 ) -> Vec<Result<T, PartitionError>> {
     let results = wanted
         .iter()
-        .map(|(it, _)| found.remove(&(it.topic.to_string(), it.index)));
+        .map(|(partition, _)| found.remove(&(partition.topic.to_string(), partition.index)));
     results
-        .map(|it| it.unwrap_or(Err(PartitionError::NoLeader)))
+        .map(|result| result.unwrap_or(Err(PartitionError::NoLeader)))
         .collect()
 }
 
@@ -107,13 +111,13 @@ impl Source {
         addr: &str,
         wanted: &[(SourcePartition, Bound)],
     ) -> Result<Vec<Result<Offset, PartitionError>>, Error> {
-        let partition = |it: &SourcePartition, bound: &Bound| ListOffsetsPartition {
-            partition_index: it.index,
-            current_leader_epoch: it.leader.epoch.0,
+        let partition = |source: &SourcePartition, bound: &Bound| ListOffsetsPartition {
+            partition_index: source.index,
+            current_leader_epoch: source.leader.epoch.0,
             timestamp: bound.timestamp(),
         };
-        let topics = by_topic(wanted, partition, |it, partitions| ListOffsetsTopic {
-            name: it.topic.to_string(),
+        let topics = by_topic(wanted, partition, |source, partitions| ListOffsetsTopic {
+            name: source.topic.to_string(),
             partitions,
         });
         let request = ListOffsetsRequest {
@@ -121,17 +125,15 @@ impl Source {
             topics,
             ..ListOffsetsRequest::default()
         };
-        let versions = match wanted.iter().any(|it| it.1 == Bound::LocalStart) {
-            true => 8..=8,
-            false => 4..=7,
-        };
+        let has_local_start = wanted.iter().any(|(_, bound)| *bound == Bound::LocalStart);
+        let versions = if has_local_start { 8..=8 } else { 4..=7 };
 
         let mut found = BTreeMap::new();
         for topic in self.call(addr, versions, &request).await?.topics {
-            for it in topic.partitions {
-                let offset =
-                    PartitionError::check(it.error_code, &topic.name).map(|()| Offset(it.offset));
-                found.insert((topic.name.clone(), it.partition_index), offset);
+            for partition in topic.partitions {
+                let offset = PartitionError::check(partition.error_code, &topic.name)
+                    .map(|()| Offset(partition.offset));
+                found.insert((topic.name.clone(), partition.partition_index), offset);
             }
         }
 
@@ -168,27 +170,32 @@ impl Source {
         addr: &str,
         wanted: &[(SourcePartition, LeaderEpoch)],
     ) -> Result<Vec<Result<(LeaderEpoch, Offset), PartitionError>>, Error> {
-        let partition = |it: &SourcePartition, epoch: &LeaderEpoch| OffsetForLeaderPartition {
-            partition: it.index,
-            current_leader_epoch: it.leader.epoch.0,
+        let partition = |source: &SourcePartition, epoch: &LeaderEpoch| OffsetForLeaderPartition {
+            partition: source.index,
+            current_leader_epoch: source.leader.epoch.0,
             leader_epoch: epoch.0,
         };
-        let topics = by_topic(wanted, partition, |it, partitions| OffsetForLeaderTopic {
-            topic: it.topic.to_string(),
-            partitions,
+        let topics = by_topic(wanted, partition, |source, partitions| {
+            OffsetForLeaderTopic {
+                topic: source.topic.to_string(),
+                partitions,
+            }
         });
-        let (request, mut found) = (
-            OffsetForLeaderEpochRequest {
-                replica_id: CONSUMER,
-                topics,
-            },
-            BTreeMap::new(),
-        );
+        let request = OffsetForLeaderEpochRequest {
+            replica_id: CONSUMER,
+            topics,
+        };
+
+        let mut found = BTreeMap::new();
         for topic in self.call(addr, 3..=4, &request).await?.topics {
-            for it in topic.partitions {
-                let end = PartitionError::check(it.error_code, &topic.topic)
-                    .map(|()| (LeaderEpoch(it.leader_epoch), Offset(it.end_offset)));
-                found.insert((topic.topic.clone(), it.partition), end);
+            for partition in topic.partitions {
+                let end = PartitionError::check(partition.error_code, &topic.topic).map(|()| {
+                    (
+                        LeaderEpoch(partition.leader_epoch),
+                        Offset(partition.end_offset),
+                    )
+                });
+                found.insert((topic.topic.clone(), partition.partition), end);
             }
         }
         Ok(in_order(wanted, found))

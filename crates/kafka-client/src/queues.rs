@@ -51,13 +51,16 @@ impl Source {
             }
 
             for topic in described.topics {
-                starts.extend(topic.partitions.iter().map(|it| QueueStart {
-                    topic: topic.topic_name.clone(),
-                    index: it.partition_index,
-                    is_drained: it.error_code == KafkaError::NONE
-                        && it.start_offset >= 0
-                        && it.lag == 0,
-                    offset: check(it.error_code, group).map(|()| Offset(it.start_offset.max(0))),
+                starts.extend(topic.partitions.iter().map(|partition| {
+                    QueueStart {
+                        topic: topic.topic_name.clone(),
+                        index: partition.partition_index,
+                        is_drained: partition.error_code == KafkaError::NONE
+                            && partition.start_offset >= 0
+                            && partition.lag == 0,
+                        offset: check(partition.error_code, group)
+                            .map(|()| Offset(partition.start_offset.max(0))),
+                    }
                 }));
             }
         }
@@ -89,10 +92,10 @@ impl Source {
                 format!("DescribeConfigs on the group {:?}", group.name)
             })?;
 
-            for it in result.configs {
-                let is_own = it.config_source == OF_GROUP;
-                if let Some(value) = it.value {
-                    settings.insert(it.name, SourceSetting { value, is_own });
+            for config in result.configs {
+                let is_own = config.config_source == OF_GROUP;
+                if let Some(value) = config.value {
+                    settings.insert(config.name, SourceSetting { value, is_own });
                 }
             }
         }

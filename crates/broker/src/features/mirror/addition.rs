@@ -42,7 +42,10 @@ impl Addition {
         }
         mirror.topics.extend(self.topics.iter().cloned());
 
-        let only_excludes = self.topics.iter().all(|it| excluded_by(it).is_some());
+        let only_excludes = self
+            .topics
+            .iter()
+            .all(|pattern| excluded_by(pattern).is_some());
         if known.is_none() && only_excludes && !self.topics.is_empty() {
             return Err(Error::invalid_request(
                 "exclusions alone select no topic; add the pattern *",
@@ -52,7 +55,7 @@ impl Addition {
         if let Some(groups) = &self.groups {
             mirror.groups = BTreeSet::from_iter(groups.iter().cloned());
         }
-        mirror.rate = self.rate.or(mirror.rate).filter(|it| *it > 0);
+        mirror.rate = self.rate.or(mirror.rate).filter(|rate| *rate > 0);
         Ok(mirror)
     }
 }
@@ -74,7 +77,7 @@ fn still_mirrored(state: &State, name: &MirrorName, mirror: &Mirror) -> Vec<Sour
 }
 
 /// What a local topic of the same name means for a topic of the source.
-pub(super) enum Namesake {
+pub(super) enum LocalTopic {
     None,
     /// It belongs to this mirror.
     Mirrored(TopicId),
@@ -83,20 +86,22 @@ pub(super) enum Namesake {
     Unrelated(TopicId),
 }
 
-pub(super) fn namesake(state: &State, name: &MirrorName, candidate: &Candidate) -> Namesake {
-    let Some(id) = state.topic_named(&candidate.name).map(|it| it.topic_id) else {
-        return Namesake::None;
+pub(super) fn local_topic(state: &State, name: &MirrorName, candidate: &Candidate) -> LocalTopic {
+    let Some(id) = state
+        .topic_named(&candidate.name)
+        .map(|topic| topic.topic_id)
+    else {
+        return LocalTopic::None;
     };
-    match state.mirrors().topic(&id) {
-        Some(record) if record.mirror.as_ref() == Some(name) => Namesake::Mirrored(id),
-        _ if candidate
-            .origin
-            .as_ref()
-            .is_some_and(|it| it.topic_id == id) =>
-        {
-            Namesake::Origin(id)
-        }
-        _ => Namesake::Unrelated(id),
+
+    let record = state.mirrors().topic(&id);
+    let origin = candidate.origin.as_ref();
+    if record.is_some_and(|record| record.mirror.as_ref() == Some(name)) {
+        LocalTopic::Mirrored(id)
+    } else if origin.is_some_and(|origin| origin.topic_id == id) {
+        LocalTopic::Origin(id)
+    } else {
+        LocalTopic::Unrelated(id)
     }
 }
 
@@ -111,7 +116,7 @@ impl Mirroring {
         let layout = link.layout(&state, Duration::ZERO).await?;
         if state
             .formation()
-            .is_some_and(|it| it.cluster_id.to_string() == layout.cluster_id)
+            .is_some_and(|formation| formation.cluster_id.to_string() == layout.cluster_id)
         {
             return Err(Error::invalid_request(format!(
                 "the source '{name}' is this cluster"
@@ -121,7 +126,9 @@ impl Mirroring {
         let mirror = addition.applied_to(state.mirrors().get(name), &layout.cluster_id)?;
         let groups = Vec::from_iter(mirror.groups.iter().cloned());
         let mut topics = Vec::from_iter(mirror.topics.iter().cloned());
-        topics.retain(|it| excluded_by(it).is_some() || addition.topics.contains(it));
+        // Only the topics that this request selects are examined and created.
+        topics
+            .retain(|pattern| excluded_by(pattern).is_some() || addition.topics.contains(pattern));
 
         let patterns = Patterns {
             topics: &topics,
@@ -132,15 +139,16 @@ impl Mirroring {
         let mut report = found.report;
 
         // Records can be copied while the problems of groups and schemas are being solved.
-        let blocks =
-            |it: &SourceProblem| it.is_blocking && it.kind != "group" && it.kind != "schema";
-        if let Some(blocker) = report.problems.iter().find(|it| blocks(it)) {
+        let blocks = |problem: &SourceProblem| {
+            problem.is_blocking && problem.kind != "group" && problem.kind != "schema"
+        };
+        if let Some(blocker) = report.problems.iter().find(|problem| blocks(problem)) {
             return Err(Error::invalid_request(blocker.text.clone()));
         }
         if let Some(topic) = addition
             .replace
             .iter()
-            .find(|it| !report.topics.contains(it))
+            .find(|topic| !report.topics.contains(topic))
         {
             return Err(Error::invalid_request(format!(
                 "the topic '{topic}' cannot be replaced, because it is not among the selected topics of the source"
@@ -150,22 +158,16 @@ impl Mirroring {
             .problems
             .extend(still_mirrored(&state, name, &mirror));
 
-        let mut commands = vec![Vec::new()];
+        let mut commands = Vec::new();
         for part in candidates.chunks(TOPICS_PER_COMMAND) {
             let mut edits = Vec::new();
             for candidate in part {
-                edits.extend(
-                    self.edits_for(
-                        &state,
-                        name,
-                        candidate,
-                        addition.replace.contains(&candidate.name),
-                    )
-                    .await?,
-                );
+                let replaces = addition.replace.contains(&candidate.name);
+                edits.extend(self.edits_for(&state, name, candidate, replaces).await?);
             }
             commands.push(edits);
         }
+
         self.define(&state, name, mirror, commands).await?;
         Ok(report)
     }
@@ -182,18 +184,22 @@ impl Mirroring {
         let known = state
             .mirrors()
             .get(name)
-            .map(|it| it.topics.clone())
+            .map(|mirror| mirror.topics.clone())
             .unwrap_or_default();
-        commands[0].push(MirrorEdit::Define(Mirror {
+        let with_former_patterns = Mirror {
             topics: known,
             ..mirror.clone()
-        }));
+        };
+        commands.insert(0, vec![MirrorEdit::Define(with_former_patterns)]);
         commands.push(vec![MirrorEdit::Define(mirror)]);
+
+        // A trial on a copy keeps a refusal or an exceeded budget from leaving only some of the topics.
         let mut copy = State::clone(state);
         for edits in &commands {
             floe_metadata::apply(&mut copy, self.command(name, edits.clone()))?;
         }
         drop(self.core.controller.admission.admit_change(state, &copy)?);
+
         for edits in commands {
             self.edit(name, edits).await?;
         }
@@ -211,14 +217,16 @@ impl Mirroring {
     pub(super) async fn at_level(&self) -> Result<std::sync::Arc<State>, Error> {
         self.core.await_automatic_level(Level::MIRRORS).await;
         let state = self.core.confirmed_metadata().await?;
-        match state.level() >= Level::MIRRORS {
-            true => Ok(state),
-            false => Err(Error::invalid_request(
+
+        if state.level() < Level::MIRRORS {
+            return Err(Error::invalid_request(
                 "mirrors require feature level 15; upgrade all nodes, and run floe cluster upgrade",
-            )),
+            ));
         }
+        Ok(state)
     }
 
+    /// The edits that make a local topic follow the candidate. With `replaces`, one that exists is deleted first.
     async fn edits_for(
         &self,
         state: &State,
@@ -226,28 +234,29 @@ impl Mirroring {
         candidate: &Candidate,
         replaces: bool,
     ) -> Result<Vec<MirrorEdit>, Error> {
-        Ok(match namesake(state, name, candidate) {
-            Namesake::None => vec![self.creation(candidate).await?],
-            Namesake::Mirrored(id) | Namesake::Origin(id) | Namesake::Unrelated(id) if replaces => {
+        let topic = &candidate.name;
+
+        Ok(match local_topic(state, name, candidate) {
+            LocalTopic::None => vec![self.creation(candidate).await?],
+            LocalTopic::Mirrored(id) | LocalTopic::Origin(id) | LocalTopic::Unrelated(id)
+                if replaces =>
+            {
                 vec![MirrorEdit::DeleteTopic(id), self.creation(candidate).await?]
             }
-            Namesake::Mirrored(id)
-                if state
-                    .mirrors()
-                    .topic(&id)
-                    .is_some_and(|it| it.is_promoted()) =>
-            {
-                let topic = &candidate.name;
-                return Err(Error::invalid_request(format!(
-                    "the topic '{topic}' has left this mirror; to let it follow the source again, run floe mirror delete {name} first"
-                )));
+            LocalTopic::Mirrored(id) => {
+                let record = state.mirrors().topic(&id);
+                if record.is_some_and(|record| record.is_promoted()) {
+                    return Err(Error::invalid_request(format!(
+                        "the topic '{topic}' has left this mirror; to let it follow the source again, run floe mirror delete {name} first"
+                    )));
+                }
+                Vec::new()
             }
-            Namesake::Mirrored(_) => Vec::new(),
-            Namesake::Origin(topic_id) => {
+            LocalTopic::Origin(topic_id) => {
                 let at = candidate
                     .origin
                     .iter()
-                    .flat_map(|it| it.cutover.clone())
+                    .flat_map(|origin| origin.cutover.clone())
                     .collect();
                 vec![MirrorEdit::Resume {
                     topic_id,
@@ -255,8 +264,7 @@ impl Mirroring {
                     at,
                 }]
             }
-            Namesake::Unrelated(_) => {
-                let topic = &candidate.name;
+            LocalTopic::Unrelated(_) => {
                 return Err(Error::invalid_request(format!(
                     "this cluster already has a topic '{topic}'; to delete its records and copy it, add --replace {topic}, or exclude it with '!{topic}'"
                 )));
@@ -272,15 +280,14 @@ impl Mirroring {
             nodes: None,
             configs: candidate.settings.configs.clone(),
         };
-        let (topic, nodes) = match self
-            .topics
-            .creation(TopicId(self.core.env.rng.bytes16()), plan, false)
-            .await?
-        {
+
+        let topic_id = TopicId(self.core.env.rng.bytes16());
+        let (topic, nodes) = match self.topics.creation(topic_id, plan, false).await? {
             Command::CreateTopic(topic) => (topic, None),
             Command::CreateTopicAt { topic, nodes } => (topic, Some(nodes)),
             _ => return Err(Error::Internal),
         };
+
         Ok(MirrorEdit::CreateTopic {
             topic,
             nodes,

@@ -111,11 +111,21 @@ impl Mirroring {
             );
             return Err(floe_kafka_client::Error::Configuration(reason));
         };
+
         let create = || Link::new(name, sources, &self.core.env);
-        Ok(match self.core.metadata.state().mirrors().get(name) {
-            Some(_) => Arc::clone(self.links.lock().entry(name.clone()).or_insert_with(create)),
-            None => create(),
-        })
+        if self.core.metadata.state().mirrors().get(name).is_none() {
+            return Ok(create());
+        }
+
+        let mut links = self.links.lock();
+        Ok(Arc::clone(links.entry(name.clone()).or_insert_with(create)))
+    }
+
+    async fn await_any_mirror(&self) {
+        self.core
+            .metadata
+            .wait_for(|applied| applied.state.mirrors().names().next().is_some())
+            .await;
     }
 
     fn command(&self, name: &MirrorName, edits: Vec<MirrorEdit>) -> Command {
@@ -153,12 +163,16 @@ impl Feature for Mirroring {
     }
 
     fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
-        use PartitionEvent as E;
-        let matters = matches!(
+        let may_change_job = matches!(
             event,
-            E::Opened | E::Closed | E::LeadershipChanged | E::Command
+            PartitionEvent::Opened
+                | PartitionEvent::Closed
+                | PartitionEvent::LeadershipChanged
+                | PartitionEvent::Command
         );
-        if matters && self.core.metadata.state().mirrors().last_generation() > 0 {
+
+        // A cluster that has never mirrored a topic schedules nothing.
+        if may_change_job && self.core.metadata.state().mirrors().last_generation() > 0 {
             self.changed.now(group);
         }
     }

@@ -31,23 +31,28 @@ pub(super) type Progresses = BTreeMap<PartitionKey, MirrorProgress>;
 /// Offsets to copy, with their metadata.
 pub(super) type Offsets = Vec<(PartitionKey, Offset, String)>;
 
+/// A partition in a request to its leader.
+struct AskedPartition {
+    key: PartitionKey,
+    group: RaftGroupId,
+    generation: u64,
+}
+
 pub(super) fn shortened(text: &str) -> String {
     text.chars()
-        .filter(|it| !it.is_control())
+        .filter(|character| !character.is_control())
         .take(TEXT_CHARS_MAX)
         .collect()
 }
 
 /// The partitions of a topic, with their Raft groups.
 pub(super) fn partitions_of(topic: &Topic) -> impl Iterator<Item = (PartitionKey, RaftGroupId)> {
-    topic.partitions.iter().map(|it| {
-        (
-            PartitionKey {
-                topic_id: topic.topic_id,
-                partition: it.index,
-            },
-            it.replica_set.raft_group,
-        )
+    topic.partitions.iter().map(|partition| {
+        let key = PartitionKey {
+            topic_id: topic.topic_id,
+            partition: partition.index,
+        };
+        (key, partition.replica_set.raft_group)
     })
 }
 
@@ -69,55 +74,69 @@ impl Mirroring {
             }
             MirrorCall::Standby(call) => Box::pin(self.serve_standby(call)).await?,
             MirrorCall::Verify(groups, id) => {
-                groups
-                    .into_iter()
-                    .for_each(|group| self.verify_here(group, id));
+                for group in groups {
+                    self.verify_here(group, id);
+                }
                 MirrorReply::Progress(Vec::new())
             }
             MirrorCall::CopyOffsets {
                 group,
                 read_at_ms,
                 offsets,
-            } => {
-                let state = self.core.confirmed_metadata().await?;
-                let commit = |(partition, offset, metadata): (PartitionKey, _, _)| {
-                    let committed = CommittedOffset {
-                        offset,
-                        leader_epoch: None,
-                        metadata,
-                    };
-                    // Only a resumed topic has commits from before its mirror, so a wrong clock cannot affect the others.
-                    let topic = state.mirrors().topic(&partition.topic_id)?;
-                    let since_ms = topic
-                        .resume_at
-                        .as_ref()
-                        .map_or(i64::MIN, |_| topic.since_ms);
-                    Some((
-                        OffsetCommit {
-                            partition,
-                            committed,
-                            token: None,
-                        },
-                        since_ms,
-                    ))
-                };
-                let offsets = offsets.into_iter().filter_map(commit).collect();
-                MirrorReply::Copied(match state.is_share_group(&group) {
-                    true => Some(false),
-                    false => match self.groups.copy_offsets(group, read_at_ms, offsets).await {
-                        Err(error) if error.code() == ErrorCode::GroupNotEmpty => None,
-                        outcome => Some(outcome?),
-                    },
-                })
-            }
+            } => MirrorReply::Copied(self.store_offsets_here(group, read_at_ms, offsets).await?),
         })
+    }
+
+    /// The coordinator's part of [`Self::store_offsets`], with the same result.
+    async fn store_offsets_here(
+        &self,
+        group: GroupName,
+        read_at_ms: i64,
+        offsets: Offsets,
+    ) -> Result<Option<bool>, Error> {
+        let state = self.core.confirmed_metadata().await?;
+        if state.is_share_group(&group) {
+            return Ok(Some(false));
+        }
+
+        let mut commits = Vec::new();
+        for (partition, offset, metadata) in offsets {
+            let Some(topic) = state.mirrors().topic(&partition.topic_id) else {
+                continue;
+            };
+
+            // Only a resumed topic has commits from before its mirror, so a wrong clock cannot affect the others.
+            let since_ms = if topic.resume_at.is_some() {
+                topic.since_ms
+            } else {
+                i64::MIN
+            };
+            let committed = CommittedOffset {
+                offset,
+                leader_epoch: None,
+                metadata,
+            };
+            let commit = OffsetCommit {
+                partition,
+                committed,
+                token: None,
+            };
+            commits.push((commit, since_ms));
+        }
+
+        match self.groups.copy_offsets(group, read_at_ms, commits).await {
+            Ok(has_all) => Ok(Some(has_all)),
+            Err(error) if error.code() == ErrorCode::GroupNotEmpty => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     async fn serve_standby(&self, call: StandbyCall) -> Result<MirrorReply, Error> {
         match call {
             StandbyCall::LogStarts(groups) => {
-                let led = groups.into_iter().filter_map(|it| self.mirrored(it));
-                let starts = led.map(|it| (it.partition.key, it.partition.log_start_offset()));
+                let leaders = groups.into_iter().filter_map(|group| self.mirrored(group));
+                let starts = leaders
+                    .map(|leader| (leader.partition.key, leader.partition.log_start_offset()));
                 return Ok(MirrorReply::LogStarts(starts.collect()));
             }
             StandbyCall::MissingSchema(name, topics) => {
@@ -219,7 +238,9 @@ impl Mirroring {
         let mut by_node = BTreeMap::<_, Vec<_>>::new();
         for (key, start) in starts {
             if let Some(record) = state.mirrors().topic(&key.topic_id)
-                && let Some(group) = state.partition(key).map(|it| it.replica_set.raft_group)
+                && let Some(group) = state
+                    .partition(key)
+                    .map(|partition| partition.replica_set.raft_group)
                 && let Some((node, _)) = self.core.leader_of(state, group)
             {
                 by_node
@@ -236,10 +257,11 @@ impl Mirroring {
                 sent.push(self.call(node, call, WRITE_TIMEOUT));
             }
         }
+
         join_all(sent)
             .await
             .into_iter()
-            .try_for_each(|it| it.map(drop))
+            .try_for_each(|reply| reply.map(drop))
     }
 
     async fn call(
@@ -248,12 +270,8 @@ impl Mirroring {
         call: MirrorCall,
         timeout: Duration,
     ) -> Result<MirrorReply, Error> {
-        match self
-            .core
-            .raft
-            .cluster_call(node, ClusterRequest::Mirror(call), timeout)
-            .await
-        {
+        let request = ClusterRequest::Mirror(call);
+        match self.core.raft.cluster_call(node, request, timeout).await {
             Ok(ClusterReply::Mirror(reply)) => Ok(reply),
             Err(floe_raft::CallError::Failed { failure, .. }) => Err(Error::FromPeer(failure)),
             Ok(_) | Err(_) => Err(Error::Timeout),
@@ -269,38 +287,37 @@ impl Mirroring {
     ) -> Progresses {
         let mut by_node = BTreeMap::<_, Vec<_>>::new();
         for topic in topics {
-            let generation = state
-                .mirrors()
-                .topic(&topic.topic_id)
-                .map_or(0, |it| it.generation);
+            let record = state.mirrors().topic(&topic.topic_id);
+            let generation = record.map_or(0, |record| record.generation);
             for (key, group) in partitions_of(topic) {
                 if let Some((node, _)) = self.core.leader_of(state, group) {
-                    by_node
-                        .entry(node)
-                        .or_default()
-                        .push((key, (group, generation)));
+                    by_node.entry(node).or_default().push(AskedPartition {
+                        key,
+                        group,
+                        generation,
+                    });
                 }
             }
         }
-        let mut asked = Vec::new();
-        for (node, all) in &by_node {
-            for part in all.chunks(PARTITIONS_MAX) {
-                let reply = self.call(
-                    *node,
-                    call(part.iter().map(|it| it.1).collect()),
-                    READ_TIMEOUT,
-                );
-                asked.push(async move { (part, reply.await) });
+
+        let mut requests = Vec::new();
+        for (node, partitions) in &by_node {
+            for part in partitions.chunks(PARTITIONS_MAX) {
+                let wanted = part.iter().map(|asked| (asked.group, asked.generation));
+                let reply = self.call(*node, call(wanted.collect()), READ_TIMEOUT);
+                requests.push(async move { (part, reply.await) });
             }
         }
+
         let mut found = Progresses::new();
-        for (part, reply) in join_all(asked).await {
-            if let Ok(MirrorReply::Progress(all)) = reply {
-                found.extend(
-                    part.iter()
-                        .zip(all)
-                        .filter_map(|(wanted, it)| Some((wanted.0, it?))),
-                );
+        for (part, reply) in join_all(requests).await {
+            let Ok(MirrorReply::Progress(reported)) = reply else {
+                continue;
+            };
+            for (asked, progress) in part.iter().zip(reported) {
+                if let Some(progress) = progress {
+                    found.insert(asked.key, progress);
+                }
             }
         }
         found
@@ -313,14 +330,17 @@ impl Mirroring {
 
     /// The progress of all partitions of a mirror.
     pub(super) async fn progress_of(&self, state: &State, name: &MirrorName) -> Progresses {
-        let topics: Vec<_> = state.mirrored_topics(name).map(|it| it.0).collect();
+        let topics: Vec<_> = state
+            .mirrored_topics(name)
+            .map(|(topic, _)| topic)
+            .collect();
         self.progress(state, &topics).await
     }
 
     /// A leader that misses this request reports no verification, so that the client repeats it.
     pub(super) async fn begin_verification(&self, state: &State, topics: &[&Topic], id: u64) {
         let call = |wanted: Vec<(RaftGroupId, u64)>| {
-            MirrorCall::Verify(wanted.into_iter().map(|it| it.0).collect(), id)
+            MirrorCall::Verify(wanted.into_iter().map(|(group, _)| group).collect(), id)
         };
         self.ask_leaders(state, topics.iter().copied(), call).await;
     }
@@ -329,10 +349,9 @@ impl Mirroring {
         let Some(node) = self.core.controller.leader() else {
             return MirrorNotes::default();
         };
-        match self
-            .call(node, MirrorCall::Notes(name.clone()), READ_TIMEOUT)
-            .await
-        {
+
+        let call = MirrorCall::Notes(name.clone());
+        match self.call(node, call, READ_TIMEOUT).await {
             Ok(MirrorReply::Notes(notes)) => notes,
             Ok(_) | Err(_) => MirrorNotes::default(),
         }
@@ -361,7 +380,9 @@ impl Mirroring {
         read_at_ms: i64,
         offsets: &Offsets,
     ) -> Result<Option<bool>, Error> {
-        let (coordinator, mut has_all) = (RaftGroupId::offsets(offsets_partition_of(group)), true);
+        let coordinator = RaftGroupId::offsets(offsets_partition_of(group));
+        let mut has_all = true;
+
         for part in offsets.chunks(OFFSETS_MAX) {
             let (node, _) = self
                 .core
@@ -372,6 +393,7 @@ impl Mirroring {
                 read_at_ms,
                 offsets: part.to_vec(),
             };
+
             match self.call(node, call, WRITE_TIMEOUT).await? {
                 MirrorReply::Copied(Some(has_part)) => has_all &= has_part,
                 MirrorReply::Copied(None) => return Ok(None),

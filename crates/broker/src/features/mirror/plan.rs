@@ -41,7 +41,7 @@ pub(super) fn problem(kind: &str, is_blocking: bool, text: impl AsRef<str>) -> S
 /// The first few items, and the number of the others.
 pub(super) fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
     let mut items = items.into_iter();
-    let first = items.by_ref().take(LISTED_MAX).map(|it| it.to_string());
+    let first = items.by_ref().take(LISTED_MAX).map(|item| item.to_string());
     let first = Vec::from_iter(first).join(", ");
 
     match items.count() {
@@ -80,6 +80,7 @@ impl Link {
         age_max: Duration,
     ) -> Result<Arc<Layout>, Error> {
         let layout = self.source.layout(age_max).await?;
+
         match state.mirrors().get(&self.name) {
             Some(mirror) if mirror.source_cluster != layout.cluster_id => {
                 Err(Error::invalid_request(format!(
@@ -91,6 +92,7 @@ impl Link {
         }
     }
 
+    /// Reads the settings of the source's topics that `is_wanted` selects.
     pub(super) async fn candidates(
         &self,
         state: &State,
@@ -100,7 +102,7 @@ impl Link {
         let names: Vec<_> = layout
             .topics
             .keys()
-            .filter(|it| is_wanted(it))
+            .filter(|name| is_wanted(name))
             .cloned()
             .collect();
         let mut settings = self.source.settings(layout, &names).await?;
@@ -120,14 +122,18 @@ impl Link {
                 None => Err(format!("the source has not described the topic '{name}'")),
             };
 
-            let blocker = found.as_ref().err().map(|it| problem("source", true, it));
+            let blocker = found
+                .as_ref()
+                .err()
+                .map(|reason| problem("source", true, reason));
             let mut found = found.unwrap_or_default();
             let origin = found.remove(Origin::SETTING);
+
             Some(Candidate {
                 source_id: topic.id,
                 partitions: u32::try_from(topic.leaders.len()).unwrap_or(u32::MAX),
                 settings: Settings::new(state, &name, found),
-                origin: origin.and_then(|it| Origin::parse(&it.value)),
+                origin: origin.and_then(|setting| Origin::parse(&setting.value)),
                 blocker,
                 name,
             })
@@ -143,36 +149,37 @@ impl Link {
         bound: Bound,
     ) -> Vec<(SourcePartition, Result<Offset, PartitionError>)> {
         let mut by_broker = BTreeMap::<_, Vec<_>>::new();
-        for (name, topic) in topics
-            .into_iter()
-            .filter_map(|it| layout.topics.get_key_value(it))
-        {
-            for (index, leader) in (0..)
-                .zip(&topic.leaders)
-                .filter_map(|(index, it)| Some((index, it.clone()?)))
-            {
+        for name in topics {
+            let Some(topic) = layout.topics.get(name) else {
+                continue;
+            };
+            for (index, leader) in (0..).zip(&topic.leaders) {
+                let Some(leader) = leader.clone() else {
+                    continue;
+                };
+                let wanted = by_broker.entry(Arc::clone(&leader.addr)).or_default();
                 let partition = SourcePartition {
                     topic: name.clone(),
                     topic_id: topic.id,
                     index,
                     leader,
                 };
-                by_broker
-                    .entry(Arc::clone(&partition.leader.addr))
-                    .or_default()
-                    .push((partition, bound));
+                wanted.push((partition, bound));
             }
         }
-        let asked = join_all(
+
+        let responses = join_all(
             by_broker
                 .iter()
                 .map(|(addr, wanted)| self.source.bounds(addr, wanted)),
         )
         .await;
+
         let mut found = Vec::new();
-        for (wanted, response) in by_broker.into_values().zip(asked) {
+        for (wanted, response) in by_broker.into_values().zip(responses) {
             let results = response.unwrap_or_else(|error| vec![Err(error.into()); wanted.len()]);
-            found.extend(wanted.into_iter().map(|it| it.0).zip(results));
+            let partitions = wanted.into_iter().map(|(partition, _)| partition);
+            found.extend(partitions.zip(results));
         }
         found
     }
@@ -185,24 +192,22 @@ impl Link {
         layout: &Layout,
         is_wanted: impl Fn(&TopicId) -> bool,
     ) -> SourceEnds {
-        let (mut ids, mut ends) = (BTreeMap::new(), SourceEnds::new());
-        for (topic, record) in state
-            .mirrored_topics(&self.name)
-            .filter(|it| is_wanted(&it.0.topic_id))
-        {
-            if let Some(found) = layout
-                .topics
-                .get(&topic.name)
-                .filter(|it| record.source_id.is_none_or(|id| it.id == Some(id)))
+        let mut ids = BTreeMap::new();
+        let mut ends = SourceEnds::new();
+        for (topic, record) in state.mirrored_topics(&self.name) {
+            if is_wanted(&topic.topic_id)
+                && let Some(found) = layout.topics.get(&topic.name)
+                && record.source_id.is_none_or(|id| found.id == Some(id))
             {
                 ids.insert(topic.name.clone(), topic.topic_id);
                 ends.insert(topic.topic_id, vec![None; found.leaders.len()]);
             }
         }
+
         for (partition, end) in self.bounds(layout, ids.keys(), Bound::End).await {
-            let of_topic = ids.get(&partition.topic).and_then(|id| ends.get_mut(id));
-            if let Some(slot) =
-                of_topic.and_then(|it| it.get_mut(partition.index.unsigned_abs() as usize))
+            if let Some(id) = ids.get(&partition.topic)
+                && let Some(topic_ends) = ends.get_mut(id)
+                && let Some(slot) = topic_ends.get_mut(partition.index.unsigned_abs() as usize)
             {
                 *slot = end.ok();
             }
@@ -217,10 +222,11 @@ pub(super) type SourceEnds = BTreeMap<TopicId, Vec<Option<Offset>>>;
 pub(super) fn each_end(ends: &SourceEnds) -> impl Iterator<Item = (PartitionKey, Option<Offset>)> {
     ends.iter().flat_map(|(&topic_id, all)| {
         (0..).zip(all).map(move |(index, end)| {
+            let partition = floe_model::PartitionIndex(index);
             (
                 PartitionKey {
                     topic_id,
-                    partition: floe_model::PartitionIndex(index),
+                    partition,
                 },
                 *end,
             )
@@ -229,12 +235,8 @@ pub(super) fn each_end(ends: &SourceEnds) -> impl Iterator<Item = (PartitionKey,
 }
 
 /// A partition as people name it.
-pub(super) fn place(state: &State, key: PartitionKey) -> String {
-    format!(
-        "{}/{}",
-        state
-            .topic(&key.topic_id)
-            .map_or("?", |it| it.name.as_str()),
-        key.partition
-    )
+pub(super) fn partition_name(state: &State, key: PartitionKey) -> String {
+    let topic = state.topic(&key.topic_id);
+    let name = topic.map_or("?", |topic| topic.name.as_str());
+    format!("{name}/{}", key.partition)
 }

@@ -7,17 +7,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_metadata::{State, Topic, TopicPhase};
-use floe_model::{Level, MirrorName, Offset};
+use floe_model::{Level, MirrorName, Offset, timeouts};
 use floe_rpc::MirrorProgress;
 
 use super::Mirroring;
 use super::check::groups;
 use super::controller::queues;
-use super::plan::{SourceEnds, each_end, listed, place};
+use super::plan::{SourceEnds, each_end, listed, partition_name};
 use crate::error::Error;
 
 /// How long the mirror may take to reach the offsets that the source had at the request.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
+const _: () = assert!(CATCH_UP_TIME.as_millis() < timeouts::CLIENT_MIRROR_ATTEMPT.as_millis());
 /// How long the controller may take to copy missing schemas, as it must just after `floe mirror add`.
 const SCHEMAS_TIME: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(100);
@@ -51,7 +52,7 @@ impl Mirroring {
         let mut topics = topics.to_vec();
         topics.retain(|topic| {
             let record = state.mirrors().topic(&topic.topic_id);
-            record.is_some_and(|it| matches!(it.phase, TopicPhase::Mirroring { .. }))
+            record.is_some_and(|record| matches!(record.phase, TopicPhase::Mirroring { .. }))
         });
         if topics.is_empty() {
             return Ok(());
@@ -60,12 +61,16 @@ impl Mirroring {
         let link = self.link(name)?;
         let layout = link.layout(state, Duration::ZERO).await?;
         let mirror = state.mirrors().get(name);
-        let patterns = Vec::from_iter(mirror.iter().flat_map(|it| it.groups.iter().cloned()));
+        let patterns = Vec::from_iter(
+            mirror
+                .iter()
+                .flat_map(|mirror| mirror.groups.iter().cloned()),
+        );
         if let Some(denial) = groups::read(&link, &layout, &patterns).await?.denial {
             return Err(refusal(&[denial]));
         }
 
-        let ids: BTreeSet<_> = topics.iter().map(|it| it.topic_id).collect();
+        let ids: BTreeSet<_> = topics.iter().map(|topic| topic.topic_id).collect();
         if let Some(obstacle) = Box::pin(queues::promotion_obstacle(self, name, &ids)).await? {
             return Err(refusal(&[obstacle]));
         }
@@ -112,6 +117,7 @@ impl Mirroring {
         Ok(())
     }
 
+    /// Waits until no partition has an obstacle, and fails at once for one that needs an operator.
     async fn await_ends(&self, ends: &SourceEnds, timeout_ms: u32) -> Result<(), Error> {
         let clock = &self.core.env.clock;
         let deadline = clock.now() + CATCH_UP_TIME.min(Duration::from_millis(timeout_ms.into()));
@@ -127,11 +133,17 @@ impl Mirroring {
             let mut passing = Vec::new();
             for (key, end) in each_end(ends) {
                 let found = progress.get(&key);
-                let since_ms = state.mirrors().topic(&key.topic_id).map(|it| it.since_ms);
-                let complete_at_ms = found.and_then(|it| it.complete_at_ms).or(since_ms);
-                let at = |why: &str| format!("{} {why}", place(&state, key));
+                let since_ms = state
+                    .mirrors()
+                    .topic(&key.topic_id)
+                    .map(|record| record.since_ms);
+                let complete_at_ms = found
+                    .and_then(|progress| progress.complete_at_ms)
+                    .or(since_ms);
+                let is_long_behind = complete_at_ms < Some(hung_before_ms);
+                let at = |why: &str| format!("{} {why}", partition_name(&state, key));
 
-                match obstacle(found, end, complete_at_ms < Some(hung_before_ms)) {
+                match obstacle(found, end, is_long_behind) {
                     Some(Obstacle::Lasting(why)) => lasting.push(at(&why)),
                     Some(Obstacle::Passing(why)) => passing.push(at(&why)),
                     None => {}

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use floe_metadata::{MirrorEdit, MirroredTopic, Promotion, State, Topic, TopicPhase};
+use floe_metadata::{Mirror, MirrorEdit, MirroredTopic, Promotion, State, Topic, TopicPhase};
 use floe_model::{MirrorName, TopicName};
 use floe_rpc::{MirrorAction, MirrorNotes, MirrorOutcome, MirrorPhase, MirrorStatus, MirrorTopic};
 
@@ -23,10 +23,11 @@ impl Mirroring {
                 "there is no mirror '{name}'"
             )));
         }
+
         let named = |topics: &[TopicName]| {
             topics
                 .iter()
-                .map(|it| own_topic(&state, &name, it))
+                .map(|topic| own_topic(&state, &name, topic))
                 .collect::<Result<Vec<_>, _>>()
         };
         let edits = match action {
@@ -66,9 +67,11 @@ impl Mirroring {
             MirrorAction::Delete => vec![MirrorEdit::Delete],
             MirrorAction::Refresh => return Box::pin(self.refresh(&name)).await,
         };
+
         self.edit(&name, edits).await.map(|()| MirrorOutcome::Done)
     }
 
+    /// Returns the edits that begin a promotion, if the topics are ready for it.
     async fn promotion(
         &self,
         state: &State,
@@ -91,49 +94,52 @@ impl Mirroring {
             idle_ms,
             timeout_ms,
         };
-        let begin = |it: &&Topic| MirrorEdit::BeginPromotion(it.topic_id, promotion);
+        let begin = |topic: &&Topic| MirrorEdit::BeginPromotion(topic.topic_id, promotion);
         Ok(topics.iter().map(begin).collect())
     }
 
     pub(crate) async fn status(&self) -> Result<Vec<MirrorStatus>, Error> {
         self.core.check_serving_metadata()?;
+
         // Without a controller, the local metadata must do.
-        let state = self
-            .core
-            .confirmed_metadata()
-            .await
-            .unwrap_or_else(|_| self.core.metadata.state());
-        let mut all = Vec::new();
-        for (name, mirror) in state
-            .mirrors()
-            .names()
-            .filter_map(|it| Some((it, state.mirrors().get(it)?)))
-            .collect::<Vec<_>>()
-        {
-            let (progress, notes) =
-                tokio::join!(self.progress_of(&state, name), self.controller_notes(name));
-            let mut topics: Vec<_> = state
-                .mirrored_topics(name)
-                .map(|(topic, record)| describe(topic, record, &progress, &notes))
-                .collect();
-            topics.sort_by(|one, other| one.name.cmp(&other.name));
-            all.push(MirrorStatus {
-                name: name.clone(),
-                topic_patterns: mirror.topics.iter().cloned().collect(),
-                group_patterns: mirror.groups.iter().cloned().collect(),
-                rate: mirror.rate,
-                at_ms: self.core.clock.wall_ms(),
-                offsets_read_at_ms: notes.offsets_read_at_ms,
-                missing_acls: notes.missing_acls,
-                problems: notes
-                    .problems
-                    .into_iter()
-                    .chain(notes.offsets_problem)
-                    .collect(),
-                topics,
-            });
+        let confirmed = self.core.confirmed_metadata().await;
+        let state = confirmed.unwrap_or_else(|_| self.core.metadata.state());
+
+        let names: Vec<_> = state.mirrors().names().collect();
+        let mut statuses = Vec::new();
+        for name in names {
+            if let Some(mirror) = state.mirrors().get(name) {
+                statuses.push(self.status_of(&state, name, mirror).await);
+            }
         }
-        Ok(all)
+        Ok(statuses)
+    }
+
+    /// Combines the metadata with what the leaders and the controller report.
+    async fn status_of(&self, state: &State, name: &MirrorName, mirror: &Mirror) -> MirrorStatus {
+        let (progress, notes) =
+            tokio::join!(self.progress_of(state, name), self.controller_notes(name));
+
+        let mut topics: Vec<_> = state
+            .mirrored_topics(name)
+            .map(|(topic, record)| describe(topic, record, &progress, &notes))
+            .collect();
+        topics.sort_by(|one, other| one.name.cmp(&other.name));
+
+        let mut problems = notes.problems;
+        problems.extend(notes.offsets_problem);
+
+        MirrorStatus {
+            name: name.clone(),
+            topic_patterns: mirror.topics.iter().cloned().collect(),
+            group_patterns: mirror.groups.iter().cloned().collect(),
+            rate: mirror.rate,
+            at_ms: self.core.clock.wall_ms(),
+            offsets_read_at_ms: notes.offsets_read_at_ms,
+            missing_acls: notes.missing_acls,
+            problems,
+            topics,
+        }
     }
 }
 
@@ -142,15 +148,16 @@ fn own_topic<'a>(
     mirror: &MirrorName,
     name: &TopicName,
 ) -> Result<&'a Topic, Error> {
-    let is_own = |topic: &&Topic| {
-        state
-            .mirrors()
-            .topic(&topic.topic_id)
-            .is_some_and(|it| it.mirror.as_ref() == Some(mirror))
-    };
-    state.topic_named(name).filter(is_own).ok_or_else(|| {
-        Error::invalid_request(format!("the mirror '{mirror}' has no topic '{name}'"))
-    })
+    if let Some(topic) = state.topic_named(name)
+        && let Some(record) = state.mirrors().topic(&topic.topic_id)
+        && record.mirror.as_ref() == Some(mirror)
+    {
+        return Ok(topic);
+    }
+
+    Err(Error::invalid_request(format!(
+        "the mirror '{mirror}' has no topic '{name}'"
+    )))
 }
 
 fn describe(
@@ -165,6 +172,8 @@ fn describe(
         .take(count)
         .map(|(key, _)| progress.get(&key).cloned())
         .collect();
+
+    // The controller and the leaders read the source's ends at different times, so the higher one counts.
     let mut source_ends = notes
         .source_ends
         .get(&topic.topic_id)
@@ -172,20 +181,24 @@ fn describe(
         .unwrap_or_default();
     source_ends.resize(source_ends.len().max(partitions.len()), None);
     for (end, of_leader) in source_ends.iter_mut().zip(&partitions) {
-        *end = (*end).max(of_leader.as_ref().and_then(|it| it.source_end));
+        *end = (*end).max(of_leader.as_ref().and_then(|progress| progress.source_end));
     }
-    let (phase, failed_promotion) = match &record.phase {
-        TopicPhase::Mirroring { failed_promotion } => {
-            (MirrorPhase::Mirroring, failed_promotion.clone())
-        }
-        TopicPhase::Promoting(_) => (MirrorPhase::Promoting, None),
+
+    let phase = match record.phase {
+        TopicPhase::Mirroring { .. } => MirrorPhase::Mirroring,
+        TopicPhase::Promoting(_) => MirrorPhase::Promoting,
         TopicPhase::Promoted {
             is_forced: false, ..
-        } => (MirrorPhase::Promoted, None),
+        } => MirrorPhase::Promoted,
         TopicPhase::Promoted {
             is_forced: true, ..
-        } => (MirrorPhase::FailedOver, None),
+        } => MirrorPhase::FailedOver,
     };
+    let failed_promotion = match &record.phase {
+        TopicPhase::Mirroring { failed_promotion } => failed_promotion.clone(),
+        TopicPhase::Promoting(_) | TopicPhase::Promoted { .. } => None,
+    };
+
     MirrorTopic {
         name: topic.name.clone(),
         phase,

@@ -44,7 +44,7 @@ pub(super) struct Settings {
 fn is_on(found: &Found, key: &str) -> bool {
     found
         .get(key)
-        .is_some_and(|it| it.value.trim().eq_ignore_ascii_case("true"))
+        .is_some_and(|setting| setting.value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// The value with which a setting deletes nothing, if it is one that deletes records.
@@ -67,7 +67,7 @@ fn split_timestamp_difference(found: &mut Found) {
         "message.timestamp.before.max.ms",
         "message.timestamp.after.max.ms",
     ] {
-        if found.get(key).is_none_or(|it| it.value == FOREVER) {
+        if found.get(key).is_none_or(|limit| limit.value == FOREVER) {
             found.insert(key.to_owned(), difference.clone());
         }
     }
@@ -97,7 +97,7 @@ impl Settings {
             settings.copy_validation(state, topic, part, &mut found);
         }
 
-        for (key, left) in found.into_iter().filter(|it| it.1.is_own) {
+        for (key, left) in found.into_iter().filter(|(_, left)| left.is_own) {
             let fate = match setting(&key) {
                 None => "which Floe does not support",
                 Some(known) if known.effect == Effect::Honoured => "which is not copied",
@@ -118,58 +118,70 @@ impl Settings {
         self.unfollowed.push(text);
     }
 
+    /// Copies a setting, or the closest value that Floe accepts.
     fn copy(&mut self, topic: &TopicName, key: &str, value: &str) {
         let Some(row) = setting(key) else {
             return;
         };
-        let unusable = || {
-            let pair = shortened(&format!("{key}={value}"));
-            format!("the topic '{topic}' cannot keep {pair}")
-        };
 
-        let copied = match (row.canonical(value), keeping_all(key)) {
-            (Ok(value), _) => value,
+        let copied = match row.canonical(value) {
+            Ok(canonical) => Some(canonical),
+            Err(error) => self.substitute(topic, key, value, &error),
+        };
+        if let Some(copied) = copied {
+            self.configs.insert(key.to_owned(), copied);
+        } else {
+            self.resets.push(key.to_owned());
+        }
+    }
+
+    /// Chooses what replaces a refused value, and reports it. `None` stands for this cluster's default.
+    fn substitute(
+        &mut self,
+        topic: &TopicName,
+        key: &str,
+        value: &str,
+        error: &ConfigError,
+    ) -> Option<String> {
+        let pair = shortened(&format!("{key}={value}"));
+        let unusable = format!("the topic '{topic}' cannot keep {pair}");
+
+        if let Some(unlimited) = keeping_all(key) {
             // Kafka and Redpanda read any negative limit as none.
-            (Err(ConfigError::OutOfRange { value: ..0, .. }), Some(all)) => all.to_owned(),
-            (Err(_), Some(all)) => {
+            if !matches!(error, ConfigError::OutOfRange { value: ..0, .. }) {
                 self.warn_in_status(format!(
-                    "{}, and gets {all:?}, which deletes nothing",
-                    unusable()
+                    "{unusable}, and gets {unlimited:?}, which deletes nothing"
                 ));
-                all.to_owned()
             }
-            (
-                Err(ConfigError::OutOfRange {
-                    value: 0.., max, ..
-                }),
-                None,
-            ) if key == MAX_MESSAGE_BYTES => {
+            return Some(unlimited.to_owned());
+        }
+
+        match *error {
+            ConfigError::OutOfRange {
+                value: 0.., max, ..
+            } if key == MAX_MESSAGE_BYTES => {
                 let text = format!(
                     "the topic '{topic}' allows batches of {value} bytes, and one above 16 MiB would stop its mirror"
                 );
                 self.problems.push(problem("batch", false, text));
                 self.allows_large_batches = true;
-                max.to_string()
+                Some(max.to_string())
             }
-            (
-                Err(ConfigError::OutOfRange {
-                    value: number @ 1..,
-                    min,
-                    max,
-                    ..
-                }),
-                None,
-            ) => {
+            ConfigError::OutOfRange {
+                value: number @ 1..,
+                min,
+                max,
+                ..
+            } => {
                 let nearest = number.clamp(min, max);
-                self.warn(&format!("{}, and gets {nearest}", unusable()));
-                nearest.to_string()
+                self.warn(&format!("{unusable}, and gets {nearest}"));
+                Some(nearest.to_string())
             }
-            (Err(_), None) => {
-                self.warn(&format!("{}, and gets this cluster's default", unusable()));
-                return self.resets.push(key.to_owned());
+            _ => {
+                self.warn(&format!("{unusable}, and gets this cluster's default"));
+                None
             }
-        };
-        self.configs.insert(key.to_owned(), copied);
+        }
     }
 
     /// Copies the validation of keys or values, unless it would make the promoted topic refuse every record.
@@ -184,14 +196,16 @@ impl Settings {
             return;
         }
         if !validates {
-            return self.resets.extend([switch, strategy]);
+            self.resets.extend([switch, strategy]);
+            return;
         }
 
         let mut wanted = BTreeMap::from([(switch.clone(), "true".to_owned())]);
-        wanted.extend(named_strategy.map(|it| (strategy, it.value)));
+        wanted.extend(named_strategy.map(|setting| (strategy, setting.value)));
         let obstacle = match TopicConfig::new(wanted.clone(), 1, state.level()) {
             Ok(config) if has_subject(state, topic, part, &config) => {
-                return self.configs.extend(wanted);
+                self.configs.extend(wanted);
+                return;
             }
             Ok(_) => "until this cluster's registry has a subject for it",
             Err(_) if state.level() < Level::CONSISTENT_BACKUPS => "below feature level 17",

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use floe_kafka_client::Layout;
+use floe_kafka_client::{Layout, SourceGroup};
 use floe_metadata::{Command, MirrorEdit, SchemaEdit, State, Topic};
-use floe_model::{GroupName, Level, MirrorName, TopicName, selects};
+use floe_model::{GroupName, Level, MirrorName, TopicName, selects, timeouts};
 use floe_rpc::{MirrorNotes, SourceProblem};
 
 use super::Mirroring;
-use super::controller::queues;
+use super::controller::queue_settings;
 use super::link::Link;
 use super::peers::shortened;
 use super::plan::problem;
@@ -24,6 +24,7 @@ const PROBLEM_CHARS_MAX: usize = 500;
 const QUEUES_EXAMINED_MAX: usize = 50;
 /// A hanging registry must not make a check or an addition time out.
 const REGISTRY_PATIENCE: Duration = Duration::from_secs(4);
+const _: () = assert!(REGISTRY_PATIENCE.as_millis() < timeouts::CLIENT_MIRROR_ATTEMPT.as_millis());
 
 /// What the controller's latest passes could not copy.
 #[derive(Default)]
@@ -56,7 +57,7 @@ impl MissingSchema {
 
 fn listed(problems: &[String], kind: &str) -> Vec<String> {
     let printable = |text: &String| -> String {
-        let characters = text.chars().filter(|it| !it.is_control());
+        let characters = text.chars().filter(|character| !character.is_control());
         characters.take(PROBLEM_CHARS_MAX).collect()
     };
 
@@ -76,12 +77,8 @@ impl Mirroring {
         name: &MirrorName,
         change: impl FnOnce(&mut StandbyProblems),
     ) {
-        change(
-            self.standby_problems
-                .lock()
-                .entry(name.clone())
-                .or_default(),
-        );
+        let mut problems = self.standby_problems.lock();
+        change(problems.entry(name.clone()).or_default());
     }
 
     /// The controller's notes, with the problems of queues and schemas.
@@ -154,10 +151,10 @@ impl Mirroring {
         // Skipping for each topic would use up the ids. At a lower level, the first registration skips them.
         let is_first = !state
             .mirrored_topics(name)
-            .any(|(_, it)| it.has_failed_over());
+            .any(|(_, record)| record.has_failed_over());
         let following = state
             .mirrored_topics(name)
-            .filter(|(_, it)| !it.is_promoted())
+            .filter(|(_, record)| !record.is_promoted())
             .count();
         let is_last = (1..=topics.len()).contains(&following);
 
@@ -169,7 +166,7 @@ impl Mirroring {
 
         Ok(topics
             .iter()
-            .map(|it| MirrorEdit::Promote(it.topic_id, None))
+            .map(|topic| MirrorEdit::Promote(topic.topic_id, None))
             .collect())
     }
 
@@ -231,7 +228,7 @@ async fn examine_queues(
             )];
         }
     };
-    all.retain(|it| it.is_queue() && selects(patterns, &it.name));
+    all.retain(|group| group.is_queue() && selects(patterns, &group.name));
 
     let mut problems = Vec::new();
     if all.len() > QUEUES_EXAMINED_MAX {
@@ -243,39 +240,55 @@ async fn examine_queues(
         all.truncate(QUEUES_EXAMINED_MAX);
     }
 
-    let is_selected = |name: &str| topics.iter().any(|it| it.as_str() == name);
-    for queue in all {
-        let about = |is_blocking: bool, text: &str| {
-            problem(
-                "group",
-                is_blocking,
-                format!("the queue {:?} {text}", shortened(&queue.name)),
-            )
-        };
-
-        let obstacle = match (
-            link.source.queue_starts(&queue).await,
-            GroupName::new(queue.name.clone()),
-        ) {
-            (Ok(starts), _) if !starts.iter().any(|it| is_selected(&it.topic)) => continue,
-            (Err(error), _) => error.to_string(),
-            (_, Err(_)) => "Floe does not accept its name".to_owned(),
-            _ if state.level() < Level::CONSISTENT_BACKUPS => {
-                format!("that requires feature level {}", Level::CONSISTENT_BACKUPS)
-            }
-            (Ok(_), Ok(name)) => {
-                let mut remarks = Vec::new();
-                queues::read_settings(link, state, &name, &queue, &mut remarks).await;
-                if state.is_queue_used_here(&name) {
-                    remarks.push(
-                        "is used in this cluster, so it follows only in a failback".to_owned(),
-                    );
+    for queue in &all {
+        let name = shortened(&queue.name);
+        match examine_queue(link, state, topics, queue).await {
+            Ok(remarks) => {
+                for remark in remarks {
+                    problems.push(problem(
+                        "group",
+                        false,
+                        format!("the queue {name:?} {remark}"),
+                    ));
                 }
-                problems.extend(remarks.iter().map(|it| about(false, it)));
-                continue;
             }
-        };
-        problems.push(about(true, &format!("is not copied: {obstacle}")));
+            Err(obstacle) => {
+                let text = format!("the queue {name:?} is not copied: {obstacle}");
+                problems.push(problem("group", true, text));
+            }
+        }
     }
     problems
+}
+
+/// Returns how the copy of a queue would differ from it, or fails with the reason why there can be no copy.
+async fn examine_queue(
+    link: &Link,
+    state: &State,
+    topics: &[TopicName],
+    queue: &SourceGroup,
+) -> Result<Vec<String>, String> {
+    let starts = link.source.queue_starts(queue).await;
+    let starts = starts.map_err(|error| error.to_string())?;
+    let is_selected = |name: &str| topics.iter().any(|topic| topic.as_str() == name);
+    if !starts.iter().any(|start| is_selected(&start.topic)) {
+        return Ok(Vec::new());
+    }
+
+    let Ok(name) = GroupName::new(queue.name.clone()) else {
+        return Err("Floe does not accept its name".to_owned());
+    };
+    if state.level() < Level::CONSISTENT_BACKUPS {
+        return Err(format!(
+            "that requires feature level {}",
+            Level::CONSISTENT_BACKUPS
+        ));
+    }
+
+    let mut remarks = Vec::new();
+    queue_settings::read_settings(link, state, &name, queue, &mut remarks).await;
+    if state.is_queue_used_here(&name) {
+        remarks.push("is used in this cluster, so it follows only in a failback".to_owned());
+    }
+    Ok(remarks)
 }

@@ -113,41 +113,53 @@ impl AclDifferences {
         for acl in source.usable {
             // An administrator who has added the ACL has decided that it is safe.
             let is_local = present.contains(&acl) && !copied.contains(&acl);
-            if !is_local && source.lost_denials.iter().any(|it| restricts(it, &acl)) {
+            if !is_local
+                && source
+                    .lost_denials
+                    .iter()
+                    .any(|denial| restricts(denial, &acl))
+            {
                 found.withheld.push(acl);
             } else {
                 wanted.insert(acl);
             }
         }
 
+        // A revocation must not leave a resource without ACLs, and so open it.
         if state.access().allows_without_rules() {
             let own = present
                 .iter()
-                .filter(|it| copied.is_from(it, source_cluster));
+                .filter(|acl| copied.is_from(acl, source_cluster));
             source
                 .resources
-                .extend(own.map(|it| (it.kind, it.name.clone())));
+                .extend(own.map(|acl| (acl.kind, acl.name.clone())));
         }
         found.keep_closed(source.resources, &mut wanted);
 
         for acl in present.union(&wanted) {
             let is_own = copied.is_from(acl, source_cluster);
-            let list = match wanted.contains(acl) {
-                true if !present.contains(acl) => &mut found.missing,
-                true if !is_own && copied.contains(acl) => &mut found.shared,
-                true => continue,
-                false if is_own => &mut found.revoked,
-                false => &mut found.local,
-            };
-            list.push(acl.clone());
+            if !wanted.contains(acl) {
+                if is_own {
+                    found.revoked.push(acl.clone());
+                } else {
+                    found.local.push(acl.clone());
+                }
+            } else if !present.contains(acl) {
+                found.missing.push(acl.clone());
+            } else if !is_own && copied.contains(acl) {
+                found.shared.push(acl.clone());
+            }
         }
 
-        if present.iter().any(|it| copied.is_from(it, source_cluster)) {
+        if present
+            .iter()
+            .any(|acl| copied.is_from(acl, source_cluster))
+        {
             let placeholder = UserName::new(PLACEHOLDER).ok();
             found.new_denials.clone_from(&found.missing);
             found
                 .new_denials
-                .retain(|it| it.permission == Permission::Deny && it.user != placeholder);
+                .retain(|acl| acl.permission == Permission::Deny && acl.user != placeholder);
         }
         found
     }
@@ -185,12 +197,15 @@ impl AclDifferences {
 
         for permission in [Permission::Deny, Permission::Allow] {
             let added = self.missing.iter().chain(&self.shared);
-            let added = added.filter(|it| it.permission == permission);
+            let added = added.filter(|acl| acl.permission == permission);
             edits.extend(added.cloned().map(AclEdit::Add));
         }
 
         for permission in [Permission::Allow, Permission::Deny] {
-            let removed = self.revoked.iter().filter(|it| it.permission == permission);
+            let removed = self
+                .revoked
+                .iter()
+                .filter(|acl| acl.permission == permission);
             edits.extend(removed.cloned().map(AclEdit::Remove));
         }
         edits

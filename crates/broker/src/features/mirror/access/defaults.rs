@@ -22,12 +22,13 @@ pub(super) struct Uncovered {
 
 type Patterns = BTreeSet<(ResourceKind, NamePattern)>;
 
+/// Whether one of the patterns matches the resource.
 fn covers(patterns: &Patterns, kind: ResourceKind, name: &str) -> bool {
     let prefixes = (1..=name.len()).filter_map(|end| name.get(..end));
 
     [NamePattern::Any, NamePattern::Exactly(name.to_owned())]
         .into_iter()
-        .chain(prefixes.map(|it| NamePattern::Prefix(it.to_owned())))
+        .chain(prefixes.map(|prefix| NamePattern::Prefix(prefix.to_owned())))
         .any(|pattern| patterns.contains(&(kind, pattern)))
 }
 
@@ -40,21 +41,21 @@ impl Uncovered {
     ) -> Self {
         let of_source = source.acls.iter().flatten().filter_map(|acl| match acl {
             SourceAcl::Valid(acl) => Some((acl.kind, acl.name.clone())),
-            SourceAcl::Refused { scope, .. } => scope.clone().map(|it| (it.kind, it.name)),
+            SourceAcl::Refused { scope, .. } => scope.clone().map(|scope| (scope.kind, scope.name)),
         });
         let mut patterns = Patterns::from_iter(of_source);
         let has_visible_topic = topics
             .iter()
-            .any(|it| !covers(&patterns, ResourceKind::Topic, it.as_str()));
+            .any(|topic| !covers(&patterns, ResourceKind::Topic, topic.as_str()));
 
         // The ACLs of a monitoring user cover everything, but admit no application.
-        let admitting = access.acls().filter(|it| {
+        let admitting = access.acls().filter(|acl| {
             matches!(
-                it.operation,
+                acl.operation,
                 None | Some(Operation::Read | Operation::Write)
             )
         });
-        patterns.extend(admitting.map(|it| (it.kind, it.name)));
+        patterns.extend(admitting.map(|acl| (acl.kind, acl.name)));
 
         let mut names = Vec::new();
         for topic in topics {
@@ -90,6 +91,7 @@ async fn default_access(link: &Link, layout: &Layout, uncovered: &Uncovered) -> 
     read.unwrap_or(DefaultAccess::Unknown)
 }
 
+/// Reports it if one cluster admits everybody to a resource without ACLs, and the other may not.
 pub(super) async fn compare(
     link: &Link,
     layout: &Layout,
@@ -105,12 +107,14 @@ pub(super) async fn compare(
     };
 
     if access.allows_without_rules() {
-        let text = "this cluster admits every user to a resource without ACLs, and the source is not known to:  floe access set --without-rules deny";
-        let differs = matches!(
+        if !matches!(
             at_source,
             Some(DefaultAccess::Denied | DefaultAccess::Unknown)
-        );
-        return differs.then(|| problem("acl", false, text));
+        ) {
+            return None;
+        }
+        let text = "this cluster admits every user to a resource without ACLs, and the source is not known to:  floe access set --without-rules deny";
+        return Some(problem("acl", false, text));
     }
 
     let cause = match at_source {
@@ -126,9 +130,10 @@ pub(super) async fn compare(
         None if is_secured && has_uncovered => "has no ACLs",
         Some(DefaultAccess::Denied | DefaultAccess::Unknown) | None => return None,
     };
-    let denied = match has_uncovered {
-        true => listed(&uncovered.names),
-        false => "any resource without ACLs".to_owned(),
+    let denied = if has_uncovered {
+        listed(&uncovered.names)
+    } else {
+        "any resource without ACLs".to_owned()
     };
 
     let is_likely = matches!(
@@ -138,9 +143,6 @@ pub(super) async fn compare(
     let text = format!(
         "the source {cause}, and a closed Floe cluster denies access to {denied}; add ACLs, or if the source admits everybody there:  floe access set --without-rules allow"
     );
-    Some(problem(
-        "acl",
-        is_likely && is_secured && has_uncovered,
-        text,
-    ))
+    let is_blocking = is_likely && is_secured && has_uncovered;
+    Some(problem("acl", is_blocking, text))
 }

@@ -110,7 +110,8 @@ impl Mirroring {
             Ok(source) => source,
             Err(error) => {
                 let text = format!("the ACLs cannot be read: {error}");
-                return report.problems.push(problem("acl", true, text));
+                report.problems.push(problem("acl", true, text));
+                return;
             }
         };
 
@@ -164,9 +165,10 @@ impl AclDifferences {
     ) -> impl Iterator<Item = String> {
         let sentence = move |verb: &str, command: &str, acl: &Acl| {
             let change = format!("the source has {verb} {}", describe(acl));
-            match is_source_readable {
-                true => format!("{change}:  floe mirror acls {name} --apply"),
-                false => format!("{change}; do the same here with floe acl {command}"),
+            if is_source_readable {
+                format!("{change}:  floe mirror acls {name} --apply")
+            } else {
+                format!("{change}; do the same here with floe acl {command}")
             }
         };
 
@@ -233,7 +235,7 @@ fn compare_principals(access: &Access, source: &SourceAcls, comparison: &mut Acc
             && access.user(user).is_none()
             && comparison.missing_users.binary_search(user).is_err()
         {
-            if user.as_str().bytes().all(|it| it.is_ascii_digit()) {
+            if user.as_str().bytes().all(|byte| byte.is_ascii_digit()) {
                 numeric.insert(user);
             }
             if acl.permission == Permission::Allow {

@@ -21,7 +21,8 @@ pub(super) async fn measure_topics(
         Ok(sizes) => sizes,
         Err(error) => {
             let text = format!("the size of the topics is unknown: {error}");
-            return report.problems.push(problem("disk", false, text));
+            report.problems.push(problem("disk", false, text));
+            return;
         }
     };
 
@@ -55,7 +56,7 @@ pub(super) fn compare_with_disks(core: &Core, state: &State, report: &mut Source
     }
 
     let replicas = state.nodes().count().min(3) as u64;
-    report.needed_bytes = report.size_bytes.map(|it| it.saturating_mul(replicas));
+    report.needed_bytes = report.size_bytes.map(|size| size.saturating_mul(replicas));
 
     if let Some(needed_bytes) = report.needed_bytes
         && needed_bytes > report.free_bytes
@@ -87,6 +88,7 @@ pub(super) async fn apply_quota(
         }),
         SourceQuota::Unsupported(_) => None,
     });
+    // With the source's quotas in an `Access`, Floe's own lookup finds the one that applies.
     let at_source = Access::default()
         .edited(Vec::from_iter(edits), [0; 32])
         .unwrap_or_default();

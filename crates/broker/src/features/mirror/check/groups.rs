@@ -33,7 +33,7 @@ pub(in crate::features::mirror) async fn read(
     patterns: &[String],
 ) -> Result<Groups, Error> {
     let mut all = link.source.groups(layout).await?;
-    all.retain(|it| selects(patterns, &it.name));
+    all.retain(|group| selects(patterns, &group.name));
 
     let mut groups = Groups::default();
     let mut copied = Vec::new();
@@ -58,9 +58,12 @@ pub(in crate::features::mirror) async fn read(
         .map(read_one)
         .buffered(CONCURRENT_GROUPS);
     let mut responses = pin!(responses.take_until(tokio::time::sleep(READ_TIME)));
+
     while let Some((name, outcome)) = responses.next().await {
         match outcome {
-            Ok(offsets) => drop(groups.offsets.insert(name, offsets)),
+            Ok(offsets) => {
+                groups.offsets.insert(name, offsets);
+            }
             Err(error @ Error::Denied(_)) => {
                 groups.denial = Some(format!(
                     "{error}; grant that, or select other groups with --groups"
@@ -79,17 +82,20 @@ impl Groups {
     pub(super) fn compare(&mut self, ends: &[(SourcePartition, Offset)]) {
         let ends = ends
             .iter()
-            .map(|(it, end)| ((it.topic.as_str(), it.index), *end));
+            .map(|(partition, end)| ((partition.topic.as_str(), partition.index), *end));
         let ends = BTreeMap::from_iter(ends);
 
         for (name, offsets) in &self.offsets {
             let mut beyond = Vec::new();
-            for it in offsets {
-                if let Some((offset, _)) = &it.committed
-                    && let Some(end) = ends.get(&(it.topic.as_str(), it.index))
+            for position in offsets {
+                if let Some((offset, _)) = &position.committed
+                    && let Some(end) = ends.get(&(position.topic.as_str(), position.index))
                     && offset > end
                 {
-                    beyond.push(format!("{}/{} ({offset} of {end})", it.topic, it.index));
+                    beyond.push(format!(
+                        "{}/{} ({offset} of {end})",
+                        position.topic, position.index
+                    ));
                 }
             }
 

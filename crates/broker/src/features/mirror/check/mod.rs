@@ -15,7 +15,7 @@ use floe_rpc::{SourceProblem, SourceReport};
 
 use self::sample::Sample;
 use super::Mirroring;
-use super::addition::{Namesake, namesake};
+use super::addition::{LocalTopic, local_topic};
 use super::link::Link;
 use super::peers::shortened;
 use super::plan::{Candidate, listed, omissions, problem};
@@ -84,15 +84,18 @@ impl Mirroring {
         patterns: Patterns<'_>,
     ) -> Result<Examination, Error> {
         let candidates = link
-            .candidates(state, layout, |it| {
-                selects_topic(patterns.topics, it.as_str())
+            .candidates(state, layout, |topic| {
+                selects_topic(patterns.topics, topic.as_str())
             })
             .await?;
         let mut groups = groups::read(link, layout, patterns.groups).await?;
         let mut report = SourceReport {
             brokers: u32::try_from(layout.brokers.len()).unwrap_or(u32::MAX),
             protection: link.source.endpoint().await?.protection(),
-            topics: candidates.iter().map(|it| it.name.clone()).collect(),
+            topics: candidates
+                .iter()
+                .map(|candidate| candidate.name.clone())
+                .collect(),
             groups: u32::try_from(groups.names.len()).unwrap_or(u32::MAX),
             problems: examine_patterns(state, layout, patterns),
             ..SourceReport::default()
@@ -102,7 +105,10 @@ impl Mirroring {
             report.problems.extend(candidate.blocker.clone());
             report.problems.extend(candidate.settings.problems.clone());
         }
-        if candidates.iter().any(|it| it.source_id.is_none()) {
+        if candidates
+            .iter()
+            .any(|candidate| candidate.source_id.is_none())
+        {
             let text =
                 "the source has no topic ids, so a topic that is created again may go unnoticed";
             report.problems.push(problem("source", false, text));
@@ -120,7 +126,7 @@ impl Mirroring {
         report.problems.extend(groups.problems);
         report
             .problems
-            .extend(groups.denial.map(|it| problem("source", true, it)));
+            .extend(groups.denial.map(|denial| problem("source", true, denial)));
 
         let of_standby = self.examine_standby(link, state, layout, &report.topics, patterns.groups);
         report.problems.extend(Box::pin(of_standby).await);
@@ -141,13 +147,15 @@ impl Mirroring {
         report: &mut SourceReport,
     ) -> Result<Vec<(SourcePartition, Offset)>, floe_kafka_client::Error> {
         let mut leaderless = Vec::new();
-        for (name, topic) in report
-            .topics
-            .iter()
-            .filter_map(|it| layout.topics.get_key_value(it))
-        {
-            let missing = topic.leaders.iter().enumerate().filter(|it| it.1.is_none());
-            leaderless.extend(missing.map(|(index, _)| format!("{name}/{index}")));
+        for name in &report.topics {
+            let Some(topic) = layout.topics.get(name) else {
+                continue;
+            };
+            for (index, leader) in topic.leaders.iter().enumerate() {
+                if leader.is_none() {
+                    leaderless.push(format!("{name}/{index}"));
+                }
+            }
         }
 
         let mut ends = Vec::new();
@@ -163,9 +171,10 @@ impl Mirroring {
             report.problems.push(problem("unchecked", false, text));
         }
 
-        for part in ends.chunk_by(|one, other| one.0.leader.addr == other.0.leader.addr) {
-            let addr = &part[0].0.leader.addr;
-            for outcome in link.fetch(self, addr, part).await? {
+        // The ends are in the order of their brokers.
+        for part in ends.chunk_by(|(one, _), (other, _)| one.leader.addr == other.leader.addr) {
+            let (first, _) = &part[0];
+            for outcome in link.fetch(self, &first.leader.addr, part).await? {
                 if let Err(PartitionError::Failed(error)) = outcome {
                     return Err(error);
                 }
@@ -203,23 +212,30 @@ fn examine_patterns(state: &State, layout: &Layout, patterns: Patterns<'_>) -> V
 
     // An older controller would ignore the exclusion.
     let mut all = patterns.topics.iter().chain(patterns.groups);
-    if state.level() < Level::CONSISTENT_BACKUPS && all.any(|it| excluded_by(it).is_some()) {
+    if state.level() < Level::CONSISTENT_BACKUPS
+        && all.any(|pattern| excluded_by(pattern).is_some())
+    {
         let text = "a pattern with ! requires feature level 17";
         problems.push(problem("source", true, text));
     }
 
     for pattern in patterns.topics {
         let mut names = layout.topics.keys();
-        if excluded_by(pattern).is_some() || names.any(|it| selects_topic([pattern], it.as_str())) {
+        if excluded_by(pattern).is_some()
+            || names.any(|topic| selects_topic([pattern], topic.as_str()))
+        {
             continue;
         }
 
         let name = shortened(pattern);
-        let text = match layout.internal.iter().any(|it| it.as_str() == pattern) {
-            true => format!(
-                "the topic {name:?} is internal to the source's brokers, and cannot be copied"
-            ),
-            false => format!("the source has no topic {name:?} that its user may describe"),
+        let is_internal = layout
+            .internal
+            .iter()
+            .any(|topic| topic.as_str() == pattern);
+        let text = if is_internal {
+            format!("the topic {name:?} is internal to the source's brokers, and cannot be copied")
+        } else {
+            format!("the source has no topic {name:?} that its user may describe")
         };
         problems.push(problem("topic", !pattern.contains('*'), text));
     }
@@ -236,7 +252,10 @@ fn examine_names(
 
     for candidate in candidates {
         let name = candidate.name.as_str();
-        if matches!(namesake(state, mirror, candidate), Namesake::Unrelated(_)) {
+        if matches!(
+            local_topic(state, mirror, candidate),
+            LocalTopic::Unrelated(_)
+        ) {
             let text = format!("this cluster already has a topic '{name}'");
             problems.push(problem("topic", true, text));
         }

@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use floe_kafka_client::{BatchFault, Bound, Error, Layout, PartitionError, SourcePartition};
-use floe_model::{Offset, TopicName};
+use floe_model::{Offset, TopicName, timeouts};
 use floe_record::StampedBatch;
 use floe_rpc::SourceReport;
 use futures::stream::{self, StreamExt as _};
@@ -20,6 +20,7 @@ use crate::features::mirror::link::{Link, Received};
 use crate::features::mirror::plan::{Candidate, listed, problem};
 
 const FIRST_BATCHES_TIME: Duration = Duration::from_secs(15);
+const _: () = assert!(FIRST_BATCHES_TIME.as_millis() < timeouts::CLIENT_MIRROR_ATTEMPT.as_millis());
 const SAMPLE_TIME: Duration = Duration::from_secs(3);
 const SAMPLE_BYTES: u64 = 256 << 20;
 /// Less than this measures mostly the latency.
@@ -43,12 +44,17 @@ impl Cursor {
         self.next < self.log.end && self.fault.is_none() && !self.is_stalled
     }
 
+    /// Moves past a response. The cursor stays stalled unless that has later offsets.
     async fn advance(&mut self, mirroring: &Mirroring, received: Result<Received, PartitionError>) {
         self.is_stalled = true;
         if let Err(PartitionError::Failed(Error::TooLarge(_))) = received {
             self.fault = Some(BatchFault::TooLarge(self.next));
         }
-        let Ok((fetched, _memory)) = received else {
+        let Ok(Received {
+            fetched,
+            memory: _memory,
+        }) = received
+        else {
             return;
         };
 
@@ -57,8 +63,8 @@ impl Cursor {
             return;
         };
 
-        let batches = copied.runs.iter().flat_map(|run| &run.1);
-        let with_records = batches.filter(|it| it.header().record_count > 0);
+        let batches = copied.runs.iter().flat_map(|run| &run.batches);
+        let with_records = batches.filter(|batch| batch.header().record_count > 0);
         self.read_bytes += with_records.map(StampedBatch::size_bytes).sum::<usize>() as u64;
         self.fault = copied.fault;
         self.is_stalled = copied.end <= self.next;
@@ -85,7 +91,7 @@ impl Cursor {
         self.advance(mirroring, received).await;
     }
 
-    fn place(&self) -> String {
+    fn partition_name(&self) -> String {
         format!("{}/{}", self.partition.topic, self.partition.index)
     }
 }
@@ -104,7 +110,7 @@ impl Sample {
         candidates: &[Candidate],
         ends: Vec<(SourcePartition, Offset)>,
     ) -> Self {
-        let topics = Vec::from_iter(candidates.iter().map(|it| it.name.clone()));
+        let topics = Vec::from_iter(candidates.iter().map(|candidate| candidate.name.clone()));
         let mut starts = BTreeMap::new();
         for (partition, start) in link.bounds(layout, &topics, Bound::Start).await {
             starts.insert(
@@ -129,7 +135,7 @@ impl Sample {
         }
         cursors.retain(Cursor::has_more);
         // If time runs out, every topic has had a turn.
-        cursors.sort_by_key(|it| it.partition.index);
+        cursors.sort_by_key(|cursor| cursor.partition.index);
 
         let mut sample = Self {
             cursors,
@@ -170,15 +176,16 @@ impl Sample {
             }
         }
         self.cursors
-            .sort_by_key(|it| !urgent.contains(&it.partition.topic));
+            .sort_by_key(|cursor| !urgent.contains(&cursor.partition.topic));
 
         let clock = &mirroring.core.env.clock;
         let began = clock.now();
-        let mut turns = VecDeque::from_iter(self.cursors.iter_mut().filter(|it| it.has_more()));
+        let mut turns =
+            VecDeque::from_iter(self.cursors.iter_mut().filter(|cursor| cursor.has_more()));
         let mut bytes = 0;
         while bytes < SAMPLE_BYTES && !turns.is_empty() {
             let mut round = Vec::from_iter(turns.drain(..turns.len().min(CONCURRENT_READS)));
-            let bytes_before: u64 = round.iter().map(|it| it.read_bytes).sum();
+            let bytes_before: u64 = round.iter().map(|cursor| cursor.read_bytes).sum();
 
             let mut reads = Vec::new();
             for cursor in &mut round {
@@ -187,8 +194,8 @@ impl Sample {
             let left = (began + SAMPLE_TIME).saturating_sub(clock.now());
             let outcome = tokio::time::timeout(left, futures::future::join_all(reads)).await;
 
-            bytes += round.iter().map(|it| it.read_bytes).sum::<u64>() - bytes_before;
-            turns.extend(round.into_iter().filter(|it| it.has_more()));
+            bytes += round.iter().map(|cursor| cursor.read_bytes).sum::<u64>() - bytes_before;
+            turns.extend(round.into_iter().filter(|cursor| cursor.has_more()));
             if outcome.is_err() {
                 break;
             }
@@ -209,7 +216,7 @@ impl Sample {
         for cursor in self
             .cursors
             .iter()
-            .filter(|it| it.partition.topic == *topic)
+            .filter(|cursor| cursor.partition.topic == *topic)
         {
             read_bytes += cursor.read_bytes as f64;
             read_offsets += (cursor.next - cursor.log.start) as f64;
@@ -231,12 +238,12 @@ impl Sample {
             }
 
             if let Some(fault) = cursor.fault {
-                let text = format!("{}: {fault}", cursor.place());
+                let text = format!("{}: {fault}", cursor.partition_name());
                 report.problems.push(problem("batch", true, text));
             } else if cursor.next == cursor.log.start {
-                unread.push(cursor.place());
+                unread.push(cursor.partition_name());
             } else if cursor.next < cursor.log.end {
-                partial.push(cursor.place());
+                partial.push(cursor.partition_name());
             }
         }
 

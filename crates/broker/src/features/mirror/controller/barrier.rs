@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use floe_kafka_client::Layout;
 use floe_metadata::State;
-use floe_model::Offset;
+use floe_model::{Backoff, Offset};
 use floe_rpc::PartitionKey;
 
 use super::topics::next_new_topic;
 use super::view::View;
 use crate::error::Error;
 use crate::features::mirror::peers::Progresses;
-use crate::features::mirror::plan::{SourceEnds, each_end, place};
+use crate::features::mirror::plan::{SourceEnds, each_end, partition_name};
 
 const POLL_MIN: Duration = Duration::from_millis(20);
 /// A source that loses records may never reach its former ends again, so they are read again after this many polls.
@@ -26,11 +26,10 @@ pub(super) type Positions = BTreeMap<PartitionKey, Offset>;
 
 /// Returns the highest position that may be copied for each partition. Stopped partitions have none.
 pub(super) async fn await_records(view: &View<'_>) -> Result<Positions, Error> {
-    let View {
-        mirroring, link, ..
-    } = view;
+    let mirroring = view.mirroring;
+    let link = &view.link;
     let metadata = &mirroring.core.metadata;
-    let mut pause = POLL_MIN;
+    let mut backoff = Backoff::new(POLL_MIN, longest_poll(view));
 
     loop {
         // The output may be in a topic or a partition that is newer than the view.
@@ -38,7 +37,7 @@ pub(super) async fn await_records(view: &View<'_>) -> Result<Positions, Error> {
         while view.promoted.is_none()
             && let Some(topic) = Box::pin(next_new_topic(link, &metadata.state(), &layout)).await?
         {
-            wait_for(view, topic.as_str(), &mut pause).await;
+            wait_for(view, topic.as_str(), &mut backoff).await;
         }
 
         let mut state = metadata.state();
@@ -49,7 +48,7 @@ pub(super) async fn await_records(view: &View<'_>) -> Result<Positions, Error> {
         let mut progress = before.clone();
         let mut polls = 0;
         while let Some(key) = first_awaited(&state, &ends, &progress)? {
-            wait_for(view, &place(&state, key), &mut pause).await;
+            wait_for(view, &partition_name(&state, key), &mut backoff).await;
             polls += 1;
             if polls == POLLS_PER_READ {
                 polls = 0;
@@ -65,14 +64,15 @@ pub(super) async fn await_records(view: &View<'_>) -> Result<Positions, Error> {
                 "a failover has ended the wait for the records",
             ));
         }
+
         let Some(key) = first_skipped(&ends, &before, &progress) else {
             return Ok(limits(&ends, &progress));
         };
         let what = format!(
             "{}, which the source may delete before they are copied",
-            place(&state, key)
+            partition_name(&state, key)
         );
-        wait_for(view, &what, &mut pause).await;
+        wait_for(view, &what, &mut backoff).await;
     }
 }
 
@@ -89,6 +89,7 @@ fn check_described(view: &View<'_>, state: &State, layout: &Layout) -> Result<()
     Ok(())
 }
 
+/// Reads the source's ends again, and takes those that have moved back.
 async fn lower_ends(view: &View<'_>, state: &State, ends: &mut SourceEnds) {
     let Ok(layout) = view.link.layout(state, Duration::ZERO).await else {
         return;
@@ -96,28 +97,36 @@ async fn lower_ends(view: &View<'_>, state: &State, ends: &mut SourceEnds) {
 
     for (id, current) in view.link.ends(state, &layout, |id| view.includes(id)).await {
         for (end, current) in ends.get_mut(&id).into_iter().flatten().zip(current) {
-            *end = current.or(*end).min(*end);
+            if current.is_some() && current < *end {
+                *end = current;
+            }
         }
     }
 }
 
-async fn wait_for(view: &View<'_>, what: &str, pause: &mut Duration) {
-    let longest = view.mirroring.core.config.mirror.interval / 5;
-    if *pause >= longest {
-        view.mirroring.note(&view.link.name, |it| {
-            it.offsets_problem = Some(format!("group offsets wait for the records of {what}"));
+fn longest_poll(view: &View<'_>) -> Duration {
+    view.mirroring.core.config.mirror.interval / 5
+}
+
+/// Backs off. Once the pause has reached its maximum, the status names `what` is awaited.
+async fn wait_for(view: &View<'_>, what: &str, backoff: &mut Backoff) {
+    if backoff.delay() >= longest_poll(view) {
+        view.mirroring.note(&view.link.name, |notes| {
+            notes.offsets_problem = Some(format!("group offsets wait for the records of {what}"));
         });
     }
 
-    tokio::time::sleep(*pause).await;
-    *pause = longest.min(*pause * 2);
+    tokio::time::sleep(backoff.next_delay()).await;
 }
 
 fn failovers(view: &View<'_>, state: &State) -> usize {
     let topics = state.mirrored_topics(&view.link.name);
-    topics.filter(|(_, it)| it.has_failed_over()).count()
+    topics
+        .filter(|(_, record)| record.has_failed_over())
+        .count()
 }
 
+/// The first partition that still follows the source, and has not reached its end.
 fn first_awaited(
     state: &State,
     ends: &SourceEnds,
@@ -127,18 +136,18 @@ fn first_awaited(
 
     for (key, end) in each_end(ends) {
         let record = state.mirrors().topic(&key.topic_id);
-        if record.is_none_or(|it| it.is_promoted()) {
+        if record.is_none_or(|record| record.is_promoted()) {
             continue;
         }
 
         match (progress.get(&key), end) {
-            (Some(it), _) if it.has_ended || it.is_stopped => {}
-            (Some(it), Some(end)) if it.end >= end => {}
+            (Some(copy), _) if copy.has_ended || copy.is_stopped => {}
+            (Some(copy), Some(end)) if copy.end >= end => {}
             (_, Some(_)) => awaited = awaited.or(Some(key)),
             (_, None) => {
                 let why = format!(
                     "{} has no reachable leader at the source",
-                    place(state, key)
+                    partition_name(state, key)
                 );
                 return Err(Error::invalid_request(why));
             }
@@ -155,25 +164,35 @@ fn first_skipped(
     after: &Progresses,
 ) -> Option<PartitionKey> {
     let has_skipped = |key: &PartitionKey| {
-        let Some(after) = after.get(key).filter(|it| it.end > Offset::ZERO) else {
+        let Some(after) = after.get(key).filter(|after| after.end > Offset::ZERO) else {
             return false;
         };
 
         // A copy that begins above offset 0 records no skipped range.
-        before.get(key).is_none_or(|it| {
-            it.skipped != after.skipped || (it.end == Offset::ZERO && !it.has_caught_up)
+        before.get(key).is_none_or(|before| {
+            before.skipped != after.skipped || (before.end == Offset::ZERO && !before.has_caught_up)
         })
     };
     each_end(ends).map(|(key, _)| key).find(has_skipped)
 }
 
+/// The highest position that may be copied for each partition: its cutover offset, or the lower of both ends.
 fn limits(ends: &SourceEnds, progress: &Progresses) -> Positions {
-    let limit = |(key, end): (PartitionKey, Option<Offset>)| match progress.get(&key)? {
-        it if it.has_ended => Some((key, it.end)),
-        it if it.is_stopped => None,
-        it => Some((key, it.end.min(end?))),
-    };
-    each_end(ends).filter_map(limit).collect()
+    let mut limits = Positions::new();
+
+    for (key, source_end) in each_end(ends) {
+        let Some(copy) = progress.get(&key) else {
+            continue;
+        };
+        if copy.has_ended {
+            limits.insert(key, copy.end);
+        } else if !copy.is_stopped
+            && let Some(source_end) = source_end
+        {
+            limits.insert(key, copy.end.min(source_end));
+        }
+    }
+    limits
 }
 
 #[cfg(test)]

@@ -87,7 +87,7 @@ async fn forget_offsets_of(view: &View<'_>, group: &GroupName) -> Result<(), Err
         topics,
         kept: offsets
             .iter()
-            .filter_map(|it| view.local_key(&it.topic, it.index))
+            .filter_map(|offset| view.local_key(&offset.topic, offset.index))
             .collect(),
     };
     view.mirroring
@@ -114,11 +114,10 @@ pub(super) async fn forget_subscriptions(view: &View<'_>, group: &GroupName) -> 
     let starts = source.queue_starts(&found).await?;
 
     let mut gone = copied_topics(view, group, &still_following(view).await?);
-    for key in starts
-        .iter()
-        .filter_map(|it| view.local_key(&it.topic, it.index))
-    {
-        gone.remove(&key.topic_id);
+    for start in &starts {
+        if let Some(key) = view.local_key(&start.topic, start.index) {
+            gone.remove(&key.topic_id);
+        }
     }
 
     if gone.len() == view.state.shares().origins_of(group).len() {

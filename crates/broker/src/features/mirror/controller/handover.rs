@@ -15,7 +15,7 @@ use super::view::View;
 use crate::error::Error;
 use crate::features::mirror::Mirroring;
 use crate::features::mirror::peers::Offsets;
-use crate::features::mirror::plan::{each_end, place};
+use crate::features::mirror::plan::{each_end, partition_name};
 
 /// An offset that was lowered to a moving end is reached only if the request waits for it.
 const ATTEMPTS: u32 = 10;
@@ -30,9 +30,9 @@ impl Mirroring {
     ) -> Result<MirrorOutcome, Error> {
         let view = View::take(self, name).await?;
         let all = view.link.source.groups(&view.layout).await?;
-        let found = all
-            .into_iter()
-            .find(|it| it.name == group.as_str() && (it.other_type.is_none() || it.is_queue()));
+        let found = all.into_iter().find(|listed| {
+            listed.name == group.as_str() && (listed.other_type.is_none() || listed.is_queue())
+        });
         let Some(found) = found else {
             return Err(Error::invalid_request(
                 "the source has no such consumer group or queue that its user may describe",
@@ -63,15 +63,15 @@ async fn copy_offsets(
     let read_at_ms = view.mirroring.core.clock.wall_ms();
     let mut offsets = Offsets::new();
     for one in view.link.source.offsets(found, true).await? {
-        match (view.local_key(&one.topic, one.index), one.committed) {
-            (Some(key), Some((offset, metadata))) => offsets.push((key, offset, metadata)),
-            (Some(_), None) => {
-                return Ok(MirrorOutcome::NotYet(
-                    "it has an open transaction at the source".to_owned(),
-                ));
-            }
-            (None, _) => {}
-        }
+        let Some(key) = view.local_key(&one.topic, one.index) else {
+            continue;
+        };
+        let Some((offset, metadata)) = one.committed else {
+            return Ok(MirrorOutcome::NotYet(
+                "it has an open transaction at the source".to_owned(),
+            ));
+        };
+        offsets.push((key, offset, metadata));
     }
 
     let mut positions: Positions = offsets
@@ -131,13 +131,15 @@ async fn reach(view: &View<'_>, positions: &mut Positions) -> Result<Option<Stri
         ));
     }
 
-    let topics: BTreeSet<_> = positions.keys().map(|it| it.topic_id).collect();
+    let topics: BTreeSet<_> = positions.keys().map(|key| key.topic_id).collect();
     let ends = view
         .link
         .ends(&view.state, &view.layout, |id| topics.contains(id))
         .await;
     for (key, end) in each_end(&ends) {
-        if let Some((position, end)) = positions.get_mut(&key).zip(end) {
+        if let Some(position) = positions.get_mut(&key)
+            && let Some(end) = end
+        {
             *position = end.min(*position);
         }
     }
@@ -158,10 +160,10 @@ async fn first_unreached(view: &View<'_>, positions: &Positions) -> Result<Optio
         .await;
 
     for (key, offset) in positions {
-        let place = place(&view.state, *key);
+        let place = partition_name(&view.state, *key);
         match progress.get(key) {
-            Some(it) if it.end >= *offset => {}
-            Some(it) if it.has_ended || it.is_stopped => {
+            Some(progress) if progress.end >= *offset => {}
+            Some(progress) if progress.has_ended || progress.is_stopped => {
                 return Err(Error::invalid_request(format!(
                     "the mirror of {place} has ended before the group's offset {offset}"
                 )));

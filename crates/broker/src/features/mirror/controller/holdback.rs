@@ -28,7 +28,7 @@ pub(super) async fn run(mirroring: &Mirroring, name: &MirrorName, copied: &Mutex
             .notes
             .lock()
             .get(name)
-            .and_then(|it| it.offsets_read_at_ms)
+            .and_then(|notes| notes.offsets_read_at_ms)
     };
 
     loop {
@@ -43,6 +43,7 @@ pub(super) async fn run(mirroring: &Mirroring, name: &MirrorName, copied: &Mutex
     }
 }
 
+/// Copies the offsets that have moved back, and gives a group the log start offset where it has no copied one.
 async fn hold_back(
     mirroring: &Mirroring,
     name: &MirrorName,
@@ -63,7 +64,7 @@ async fn hold_back(
         view.state
             .mirrors()
             .topic(id)
-            .is_some_and(|it| it.resume_at.is_none())
+            .is_some_and(|record| record.resume_at.is_none())
     });
     let starts = mirroring.log_starts(&view.state, &topics).await;
 

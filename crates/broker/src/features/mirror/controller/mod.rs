@@ -8,6 +8,7 @@ mod handover;
 mod holdback;
 mod offsets;
 mod promotion;
+pub(super) mod queue_settings;
 pub(super) mod queues;
 mod rounds;
 mod schemas;
@@ -21,7 +22,7 @@ use std::time::Duration;
 use floe_model::MirrorName;
 use floe_rpc::MirrorNotes;
 use futures::FutureExt as _;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Mirroring;
 
@@ -29,11 +30,15 @@ const ROLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs until the future is dropped.
 pub(super) async fn run(mirroring: Arc<Mirroring>) {
-    let (core, mut running) = (&mirroring.core, BTreeMap::new());
+    let core = &mirroring.core;
+    let mut running = BTreeMap::new();
+
     loop {
         let state = core.metadata.state();
         let is_wanted =
             |name: &MirrorName| core.controller.is_here() && state.mirrors().get(name).is_some();
+
+        // Dropping a mirror's guard cancels its tasks.
         running.retain(|name, _| is_wanted(name));
         mirroring
             .notes
@@ -43,34 +48,39 @@ pub(super) async fn run(mirroring: Arc<Mirroring>) {
             .standby_problems
             .lock()
             .retain(|name, _| running.contains_key(name));
-        for name in state.mirrors().names().filter(|it| is_wanted(it)) {
-            running.entry(name.clone()).or_insert_with(|| {
-                let token = CancellationToken::new();
-                mirroring
-                    .notes
-                    .lock()
-                    .insert(name.clone(), MirrorNotes::default());
-                core.spawn_until_stop(
-                    token
-                        .clone()
-                        .run_until_cancelled_owned(control(Arc::clone(&mirroring), name.clone()))
-                        .map(drop),
-                );
-                token.drop_guard()
-            });
+
+        for name in state.mirrors().names().filter(|name| is_wanted(name)) {
+            running
+                .entry(name.clone())
+                .or_insert_with(|| start(&mirroring, name));
         }
         drop(state);
+
         if running.is_empty() {
-            core.metadata
-                .wait_for(|it| it.state.mirrors().names().next().is_some())
-                .await;
+            mirroring.await_any_mirror().await;
         }
         tokio::time::sleep(ROLE_CHECK_INTERVAL).await;
     }
 }
 
+/// Starts the tasks of one mirror. They run until the guard is dropped.
+fn start(mirroring: &Arc<Mirroring>, name: &MirrorName) -> DropGuard {
+    mirroring
+        .notes
+        .lock()
+        .insert(name.clone(), MirrorNotes::default());
+
+    let token = CancellationToken::new();
+    let tasks = control(Arc::clone(mirroring), name.clone());
+    mirroring
+        .core
+        .spawn_until_stop(token.clone().run_until_cancelled_owned(tasks).map(drop));
+    token.drop_guard()
+}
+
 async fn control(mirroring: Arc<Mirroring>, name: MirrorName) {
-    let (mirroring, name) = (&*mirroring, &name);
+    let mirroring = &*mirroring;
+    let name = &name;
     let schemas = schemas::SchemaCopier::default();
     let copied = parking_lot::Mutex::default();
 
@@ -87,6 +97,8 @@ async fn control(mirroring: Arc<Mirroring>, name: MirrorName) {
 
 impl Mirroring {
     fn note(&self, name: &MirrorName, change: impl FnOnce(&mut MirrorNotes)) {
-        self.notes.lock().get_mut(name).map(change);
+        if let Some(notes) = self.notes.lock().get_mut(name) {
+            change(notes);
+        }
     }
 }

@@ -22,6 +22,7 @@ pub(super) fn obstacle(group: &SourceGroup) -> Option<String> {
         None if GroupName::new(group.name.clone()).is_err() => "Floe does not accept its name",
         _ => return None,
     };
+
     Some(format!(
         "the group {:?} is not copied: {why}",
         shortened(&group.name)
@@ -35,8 +36,8 @@ pub(super) async fn read(
 ) -> Result<(GroupOffsets, Option<Error>), Error> {
     let consumers: Vec<_> = groups
         .iter()
-        .filter(|it| it.other_type.is_none())
-        .filter_map(|it| Some((GroupName::new(it.name.clone()).ok()?, it.clone())))
+        .filter(|group| group.other_type.is_none())
+        .filter_map(|group| Some((GroupName::new(group.name.clone()).ok()?, group.clone())))
         .collect();
     let read_one = |(name, group): (GroupName, SourceGroup)| async move {
         let must_be_stable = view.promoted.is_some();
@@ -72,7 +73,10 @@ pub(super) async fn read(
         }
     }
 
-    offsets.values_mut().for_each(|it| it.sort());
+    // A round compares them with those of the previous one.
+    for of_group in offsets.values_mut() {
+        of_group.sort();
+    }
     Ok((offsets, denial))
 }
 
@@ -85,12 +89,12 @@ pub(super) async fn store(
     done: &mut GroupOffsets,
 ) -> Result<(), Error> {
     let store_one = |(group, offsets): (GroupName, Offsets)| async move {
-        let limited: Offsets = offsets
-            .iter()
-            .filter_map(|(key, offset, metadata)| {
-                Some((*key, *limits.get(key)?.min(offset), metadata.clone()))
-            })
-            .collect();
+        let mut limited = Offsets::new();
+        for (key, offset, metadata) in offsets {
+            if let Some(limit) = limits.get(&key) {
+                limited.push((key, offset.min(*limit), metadata));
+            }
+        }
 
         let stored = view
             .mirroring
@@ -104,6 +108,14 @@ pub(super) async fn store(
         .buffered(CONCURRENT_GROUPS)
         .collect()
         .await;
-    done.extend(stored.iter().flatten().flatten().cloned());
-    stored.into_iter().try_for_each(|it| it.map(drop))
+
+    // One group's failure does not make the next round repeat the others.
+    let mut first_failure = Ok(());
+    for outcome in stored {
+        match outcome {
+            Ok(stored) => done.extend(stored),
+            Err(error) => first_failure = first_failure.and(Err(error)),
+        }
+    }
+    first_failure
 }

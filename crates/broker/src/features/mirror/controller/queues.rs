@@ -7,29 +7,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_kafka_client::{Error as SourceError, QueueStart, SourceGroup, SourceSetting};
+use floe_kafka_client::{Error as SourceError, QueueStart, SourceGroup};
 use floe_metadata::{
-    Command, DEAD_LETTER_CONTENT, DEAD_LETTER_CONTENT_DENIED, DEAD_LETTER_TOPIC, PartitionStart,
-    ShareEdit, ShareOrigin, ShareSetting, State, offsets_partition_of,
+    DEAD_LETTER_TOPIC, PartitionStart, ShareEdit, ShareOrigin, State, offsets_partition_of,
 };
 use floe_model::{ErrorCode, GroupName, MirrorName, Offset, TopicId, TopicName};
 use floe_rpc::{PartitionKey, StandbyCall};
 use futures::stream::{self, StreamExt as _};
 
 use super::barrier::Positions;
+use super::queue_settings::{Settings, configuration, read_settings};
 use super::view::View;
 use super::{deletions, offsets};
 use crate::error::Error;
 use crate::features::mirror::Mirroring;
-use crate::features::mirror::link::Link;
 use crate::features::mirror::peers::reason;
 use crate::features::mirror::plan::each_end;
 
 const CONCURRENT_QUEUES: usize = 4;
 const FORMER_MEMBERS: &str = "cannot follow while it has members in this cluster; stop them, and wait until their sessions have expired";
-
-/// The settings that are not left to their defaults.
-type Settings = BTreeMap<String, String>;
 
 /// A queue of the source.
 pub(super) struct Queue {
@@ -73,7 +69,7 @@ impl Queue {
     }
 
     fn topics(&self) -> BTreeSet<TopicId> {
-        self.starts.keys().map(|it| it.topic_id).collect()
+        self.starts.keys().map(|key| key.topic_id).collect()
     }
 
     /// The offset that was last copied, or to which a client has reset the queue here.
@@ -134,7 +130,8 @@ impl Queue {
         settings: Option<Settings>,
     ) -> Result<(), Error> {
         let state = view.mirroring.core.metadata.state();
-        let settings = settings.filter(|it| it != state.shares().settings(&self.name).overrides());
+        let settings =
+            settings.filter(|settings| settings != state.shares().settings(&self.name).overrides());
 
         let mut edits = Vec::new();
         for topic_id in self.topics() {
@@ -157,38 +154,39 @@ impl Queue {
         edits.extend(settings.map(configuration));
 
         if !state.is_share_group(&self.name) {
-            let call = StandbyCall::CreateQueue(self.name.clone());
-            let created = view
-                .mirroring
-                .ask_coordinator(offsets_partition_of(&self.name), call)
-                .await;
-            if created
-                .as_ref()
-                .is_err_and(|it| it.code() == ErrorCode::UnknownGroup)
-            {
-                return Err(Error::invalid_request(
-                    "a consumer group has its name in this cluster",
-                ));
-            }
-            created?;
+            self.create(view.mirroring).await?;
         }
         view.mirroring.edit_queue(self.name.clone(), edits).await
+    }
+
+    /// Only the group's coordinator knows whether a consumer group has the name.
+    async fn create(&self, mirroring: &Mirroring) -> Result<(), Error> {
+        let index = offsets_partition_of(&self.name);
+        let call = StandbyCall::CreateQueue(self.name.clone());
+
+        match mirroring.ask_coordinator(index, call).await {
+            Ok(_) => Ok(()),
+            Err(error) if error.code() == ErrorCode::UnknownGroup => Err(Error::invalid_request(
+                "a consumer group has its name in this cluster",
+            )),
+            Err(error) => Err(error),
+        }
     }
 }
 
 /// The source's ends of the partitions that a queue has drained, where they differ from its start offsets.
 async fn ends_beyond_drained(view: &View<'_>, starts: &[QueueStart]) -> Positions {
-    let drained: Positions = starts
-        .iter()
-        .filter(|it| it.is_drained)
-        .filter_map(|it| {
-            Some((
-                view.local_key(&it.topic, it.index)?,
-                it.offset.clone().ok()?,
-            ))
-        })
-        .collect();
-    let topics: BTreeSet<_> = drained.keys().map(|it| it.topic_id).collect();
+    let mut drained = Positions::new();
+    for start in starts {
+        if start.is_drained
+            && let Some(key) = view.local_key(&start.topic, start.index)
+            && let Ok(offset) = start.offset
+        {
+            drained.insert(key, offset);
+        }
+    }
+
+    let topics: BTreeSet<_> = drained.keys().map(|key| key.topic_id).collect();
     let ends = view
         .link
         .ends(&view.state, &view.layout, |id| topics.contains(id))
@@ -196,7 +194,8 @@ async fn ends_beyond_drained(view: &View<'_>, starts: &[QueueStart]) -> Position
 
     let mut beyond = Positions::new();
     for (key, end) in each_end(&ends) {
-        if let Some((start, end)) = drained.get(&key).zip(end)
+        if let Some(start) = drained.get(&key)
+            && let Some(end) = end
             && end > *start
         {
             beyond.insert(key, end);
@@ -205,97 +204,11 @@ async fn ends_beyond_drained(view: &View<'_>, starts: &[QueueStart]) -> Position
     beyond
 }
 
-fn configuration(settings: Settings) -> ShareEdit {
-    ShareEdit::Configure {
-        replace: true,
-        values: settings
-            .into_iter()
-            .map(|(key, value)| (key, Some(value)))
-            .collect(),
-    }
-}
-
-/// The settings of a queue that this cluster accepts. The others are added to `remarks`, which continue "the queue".
-pub(in crate::features::mirror) async fn read_settings(
-    link: &Link,
-    state: &State,
-    name: &GroupName,
-    at_source: &SourceGroup,
-    remarks: &mut Vec<String>,
-) -> Option<Settings> {
-    match link.source.queue_settings(at_source).await {
-        Ok(all) => Some(accepted(state, name, wanted(all, remarks), remarks)),
-        Err(error) => {
-            remarks.push(format!("follows without its settings: {error}"));
-            None
-        }
-    }
-}
-
-/// Whether these are the settings of Floe 0.1.0, whose ACLs can overrule [`DEAD_LETTER_CONTENT`] without a sign of it.
-/// Kafka has neither of the two keys, and later releases of Floe have both.
-fn hides_denials(all: &BTreeMap<String, SourceSetting>) -> bool {
-    all.contains_key("share.retry.backoff.ms") && !all.contains_key("share.delivery.delay.ms")
-}
-
-fn wanted(mut all: BTreeMap<String, SourceSetting>, remarks: &mut Vec<String>) -> Settings {
-    if all.remove(DEAD_LETTER_CONTENT_DENIED).is_some() {
-        all.remove(DEAD_LETTER_CONTENT);
-        remarks.push(format!(
-            "does not keep {DEAD_LETTER_CONTENT}, because the source's ACLs overrule it"
-        ));
-    }
-
-    let copies_content = all
-        .get(DEAD_LETTER_CONTENT)
-        .is_some_and(|setting| setting.value.eq_ignore_ascii_case("true"));
-    if copies_content && hides_denials(&all) {
-        all.remove(DEAD_LETTER_CONTENT);
-        remarks.push(format!(
-            "does not keep {DEAD_LETTER_CONTENT}, because Floe 0.1.0 does not report whether ACLs overrule it; upgrade the source, or set it after the cutover"
-        ));
-    }
-
-    // The source's brokers may have other defaults.
-    all.retain(|key, it| {
-        it.is_own || ShareSetting::named(key).is_some_and(|known| known.default != it.value)
-    });
-    all.into_iter().map(|(key, it)| (key, it.value)).collect()
-}
-
-fn accepted(
-    state: &State,
-    name: &GroupName,
-    wanted: Settings,
-    remarks: &mut Vec<String>,
-) -> Settings {
-    let check = |settings: &Settings| {
-        let command = Command::EditShareGroup {
-            group: name.clone(),
-            edits: vec![configuration(settings.clone())],
-            at_ms: 0,
-        };
-        floe_metadata::apply(&mut state.clone(), command)
-    };
-    if check(&wanted).is_ok() {
-        return wanted;
-    }
-
-    let mut accepted = Settings::new();
-    for (key, value) in wanted {
-        accepted.insert(key.clone(), value);
-        if let Err(refusal) = check(&accepted) {
-            accepted.remove(&key);
-            remarks.push(format!("does not keep {key}: {refusal}"));
-        }
-    }
-    accepted
-}
-
 /// Whether only its members from before a failback keep a queue from following.
 fn has_former_members(state: &State, name: &GroupName) -> bool {
     let origins = state.shares().origins_of(name);
-    let may_follow = !origins.is_empty() && origins.values().all(|it| *it != ShareOrigin::Local);
+    let may_follow =
+        !origins.is_empty() && origins.values().all(|origin| *origin != ShareOrigin::Local);
     may_follow && state.is_queue_used_here(name)
 }
 
@@ -348,7 +261,11 @@ async fn read_all(
         return Vec::new();
     }
 
-    let queues: Vec<_> = groups.iter().filter(|it| it.is_queue()).cloned().collect();
+    let queues: Vec<_> = groups
+        .iter()
+        .filter(|group| group.is_queue())
+        .cloned()
+        .collect();
     let read_one =
         |group: SourceGroup| async move { (group.name.clone(), Queue::read(view, group).await) };
     stream::iter(queues)
@@ -392,11 +309,12 @@ pub(super) async fn advance(
     limits: &Positions,
 ) -> Result<(), Error> {
     for queue in queues {
-        let starts: Positions = queue
-            .starts
-            .iter()
-            .filter_map(|(key, start)| Some((*key, *limits.get(key)?.min(start))))
-            .collect();
+        let mut starts = Positions::new();
+        for (key, start) in &queue.starts {
+            if let Some(limit) = limits.get(key) {
+                starts.insert(*key, *start.min(limit));
+            }
+        }
 
         // Settings no longer follow after a promotion.
         let mut settings = None;
@@ -429,12 +347,13 @@ pub(super) async fn run(mirroring: &Mirroring, name: &MirrorName) {
     loop {
         // The rounds report an unreachable source. The last problems remain, because a failover has them too.
         if let Ok(problems) = Box::pin(follow_all(mirroring, name)).await {
-            mirroring.note_standby(name, |it| it.queues = problems);
+            mirroring.note_standby(name, |noted| noted.queues = problems);
         }
         tokio::time::sleep(mirroring.core.config.mirror.interval).await;
     }
 }
 
+/// Follows each queue once, and returns the problems for the status.
 async fn follow_all(mirroring: &Mirroring, name: &MirrorName) -> Result<Vec<String>, Error> {
     let view =
         &View::not_older_than(mirroring, name, mirroring.core.config.mirror.interval).await?;
@@ -453,13 +372,12 @@ async fn follow_all(mirroring: &Mirroring, name: &MirrorName) -> Result<Vec<Stri
             }
             Err(error) => Err(error.into()),
         };
-        remarks.extend(
-            outcome
-                .err()
-                .map(|it| format!("is not copied: {}", reason(&it))),
-        );
+        if let Err(error) = outcome {
+            remarks.push(format!("is not copied: {}", reason(&error)));
+        }
     }
 
+    // A copy may have topics that the queue no longer reads at the source.
     let local: Vec<_> = view.state.shares().names().cloned().collect();
     for group in local {
         let at_source = subscribed.remove(&group).unwrap_or_default();
@@ -475,7 +393,11 @@ async fn follow_all(mirroring: &Mirroring, name: &MirrorName) -> Result<Vec<Stri
 
     let mut problems = Vec::from_iter(groups.iter().filter_map(offsets::obstacle));
     for (group, remarks) in remarks {
-        problems.extend(remarks.iter().map(|it| format!("the queue {group:?} {it}")));
+        problems.extend(
+            remarks
+                .iter()
+                .map(|remark| format!("the queue {group:?} {remark}")),
+        );
     }
     Ok(problems)
 }
@@ -496,10 +418,7 @@ async fn follow(
         if has_former_members(state, &queue.name) {
             remarks.push(FORMER_MEMBERS.to_owned());
         } else if is_standby && queue.differs_from(state) {
-            remarks.push(
-                "is not copied, because it is used in this cluster; delete it here to let it follow"
-                    .to_owned(),
-            );
+            remarks.push("is not copied, because it is used in this cluster; delete it here to let it follow".to_owned());
         }
         return Ok(());
     }
@@ -508,8 +427,10 @@ async fn follow(
     if is_standby || !state.is_share_group(&queue.name) {
         settings = read_settings(&view.link, state, &queue.name, &queue.at_source, remarks).await;
     }
-    if let Some(topic) = settings.as_ref().and_then(|it| it.get(DEAD_LETTER_TOPIC))
-        && TopicName::new(topic.as_str()).is_ok_and(|it| state.topic_named(&it).is_none())
+    if let Some(topic) = settings
+        .as_ref()
+        .and_then(|settings| settings.get(DEAD_LETTER_TOPIC))
+        && TopicName::new(topic.as_str()).is_ok_and(|name| state.topic_named(&name).is_none())
     {
         remarks.push(format!(
             "lacks its dead-letter topic '{topic}' in this cluster"
@@ -519,64 +440,4 @@ async fn follow(
     let mut moved_back = queue.starts.clone();
     moved_back.retain(|key, start| Some(*start) < queue.local_start(state, key));
     queue.store(view, &moved_back, settings).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn dead_letters_have_no_content_if_the_source_may_withhold_it_silently() {
-        let keeps_content = |keys: &[&str]| {
-            let setting = |key: &&str| {
-                let value = "true".to_owned();
-                (
-                    (*key).to_owned(),
-                    SourceSetting {
-                        value,
-                        is_own: true,
-                    },
-                )
-            };
-            wanted(keys.iter().map(setting).collect(), &mut Vec::new())
-                .contains_key(DEAD_LETTER_CONTENT)
-        };
-        let current = Vec::from_iter(floe_metadata::SHARE_SETTINGS.iter().map(|it| it.key));
-
-        assert!(keeps_content(&current));
-        assert!(keeps_content(&[DEAD_LETTER_CONTENT]));
-        assert!(!keeps_content(&[
-            DEAD_LETTER_CONTENT,
-            "share.retry.backoff.ms"
-        ]));
-    }
-
-    #[test]
-    fn other_defaults_are_copied_and_dead_letters_reveal_no_more_than_at_the_source() {
-        let all = [
-            (DEAD_LETTER_CONTENT, "true", true),
-            (DEAD_LETTER_CONTENT_DENIED, "true", false),
-            ("consumer.session.timeout.ms", "45000", false),
-            ("share.auto.offset.reset", "latest", true),
-            ("share.delivery.count.limit", "7", false),
-            ("share.session.timeout.ms", "45000", false),
-        ]
-        .map(|(key, value, is_own)| {
-            (
-                key.to_owned(),
-                SourceSetting {
-                    value: value.to_owned(),
-                    is_own,
-                },
-            )
-        });
-
-        let mut remarks = Vec::new();
-        let keys = Vec::from_iter(wanted(all.into(), &mut remarks).into_keys());
-        assert_eq!(
-            keys,
-            ["share.auto.offset.reset", "share.delivery.count.limit"]
-        );
-        assert_eq!(remarks.len(), 1);
-    }
 }

@@ -41,8 +41,8 @@ pub(super) async fn run(mirroring: &Mirroring, name: &MirrorName, copied: &Mutex
     let mut done = Done::default();
 
     // The age of the offsets must grow even if no round ever succeeds.
-    mirroring.note(name, |it| {
-        it.offsets_tried_since_ms = Some(core.clock.wall_ms())
+    mirroring.note(name, |notes| {
+        notes.offsets_tried_since_ms = Some(core.clock.wall_ms())
     });
 
     loop {
@@ -81,6 +81,7 @@ pub(super) async fn final_round(
     Box::pin(round(mirroring, name, Some(topics), &mut Done::default())).await
 }
 
+/// Reads all positions, waits for the records that the source has by then, and stores the positions that have changed.
 async fn round(
     mirroring: &Mirroring,
     name: &MirrorName,
@@ -98,7 +99,7 @@ async fn round(
 
     let counts = deletions::count(&view, &offsets);
     done.offsets.retain(|group, _| offsets.contains_key(group));
-    offsets.retain(|group, it| done.offsets.get(group) != Some(it));
+    offsets.retain(|group, current| done.offsets.get(group) != Some(current));
 
     if !offsets.is_empty() || !queues.is_empty() || log_starts != done.log_starts {
         let limits = Box::pin(await_records(&view)).await?;
@@ -116,7 +117,10 @@ async fn round(
     }
 
     // A group that cannot be read has not held up the others.
-    denial.or(failure).map_or(Ok(()), Err)
+    match denial.or(failure) {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }
 
 /// The source's log start offsets above 0.

@@ -13,7 +13,7 @@ use floe_rpc::{MirrorOutcome, SourceProblem, SourceReport};
 use crate::error::Error;
 use crate::features::mirror::Mirroring;
 use crate::features::mirror::access::{SourceAcls, unconfirmed_grants};
-use crate::features::mirror::addition::{Namesake, namesake};
+use crate::features::mirror::addition::{LocalTopic, local_topic};
 use crate::features::mirror::link::Link;
 use crate::features::mirror::peers::reason;
 use crate::features::mirror::plan::{Candidate, omissions, problem};
@@ -58,14 +58,16 @@ pub(super) async fn follow(mirroring: &Mirroring, name: &MirrorName) {
         let has_failed = !problems.is_empty();
         acls.update(mirroring, name, is_full || has_failed).await;
 
-        problems.extend(limited(known.topics.iter().map(|it| it.text.clone())));
+        problems.extend(limited(
+            known.topics.iter().map(|problem| problem.text.clone()),
+        ));
         problems.extend(acls.problems.iter().cloned());
         problems.extend(limited(known.settings.iter().cloned()));
         for text in &mut problems {
-            let printable = text.chars().filter(|it| !it.is_control());
+            let printable = text.chars().filter(|character| !character.is_control());
             *text = printable.take(PROBLEM_CHARS_MAX).collect();
         }
-        mirroring.note(name, |it| it.problems = problems);
+        mirroring.note(name, |notes| notes.problems = problems);
 
         tokio::time::sleep(2 * mirroring.core.config.mirror.interval).await;
     }
@@ -82,6 +84,7 @@ fn limited(mut problems: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 impl AclWatch {
+    /// Compares the ACLs if that is due or the local ones have changed. It uses the last known ones of a failing source.
     async fn update(&mut self, mirroring: &Mirroring, name: &MirrorName, is_due: bool) {
         let state = mirroring.core.metadata.state();
         if !is_due && state.access().version() == self.local_version {
@@ -143,7 +146,7 @@ impl Mirroring {
             found
                 .settings
                 .iter()
-                .map(|it| problem("setting", false, it)),
+                .map(|text| problem("setting", false, text)),
         );
 
         let state = self.core.metadata.state();
@@ -172,7 +175,7 @@ impl Mirroring {
 
 fn is_selected(state: &State, name: &MirrorName, topic: &TopicName) -> bool {
     let mirror = state.mirrors().get(name);
-    mirror.is_some_and(|it| selects_topic(&it.topics, topic.as_str()))
+    mirror.is_some_and(|mirror| selects_topic(&mirror.topics, topic.as_str()))
 }
 
 fn is_to_be_added(state: &State, name: &MirrorName, topic: &TopicName) -> bool {
@@ -190,9 +193,12 @@ pub(super) async fn next_new_topic(
     };
 
     let mut candidates = link.candidates(state, layout, is_new).await?.into_iter();
-    Ok(candidates.find(|it| it.blocker.is_none()).map(|it| it.name))
+    Ok(candidates
+        .find(|candidate| candidate.blocker.is_none())
+        .map(|candidate| candidate.name))
 }
 
+/// Notes the source's high watermarks. A partition that has not responded keeps its last known one.
 async fn note_ends(mirroring: &Mirroring, link: &Link, state: &State, layout: &Layout) {
     let ends = link.ends(state, layout, |_| true).await;
 
@@ -211,6 +217,7 @@ async fn note_ends(mirroring: &Mirroring, link: &Link, state: &State, layout: &L
     });
 }
 
+/// Creates the source's new topics and partitions. With `is_full`, it also copies the settings of all other topics.
 async fn follow_once(
     mirroring: &Mirroring,
     name: &MirrorName,
@@ -261,12 +268,12 @@ async fn follow_once(
 
 /// A refresh can run beside the controller's pass, and then one of them fails to make the same change.
 fn has_all_partitions(state: &State, name: &MirrorName, candidate: &Candidate) -> bool {
-    let Namesake::Mirrored(id) = namesake(state, name, candidate) else {
+    let LocalTopic::Mirrored(id) = local_topic(state, name, candidate) else {
         return false;
     };
     state
         .topic(&id)
-        .is_some_and(|it| it.partitions.len() >= candidate.partitions as usize)
+        .is_some_and(|topic| topic.partitions.len() >= candidate.partitions as usize)
 }
 
 /// Fails if the topic or some of its partitions cannot be created.
@@ -280,23 +287,26 @@ async fn follow_topic(
     let topic_name = &candidate.name;
     unfollowed_settings.extend(candidate.settings.unfollowed.iter().cloned());
 
-    let topic_id = match (namesake(&state, name, candidate), &candidate.blocker) {
-        (Namesake::Mirrored(id), _) => id,
-        (Namesake::None, _) if !is_to_be_added(&state, name, topic_name) => return Ok(()),
-        (Namesake::None, Some(blocker)) => {
+    let topic_id = match (local_topic(&state, name, candidate), &candidate.blocker) {
+        (LocalTopic::Mirrored(id), _) => id,
+        (LocalTopic::None, _) if !is_to_be_added(&state, name, topic_name) => return Ok(()),
+        (LocalTopic::None, Some(blocker)) => {
             return Err(Error::invalid_request(blocker.text.clone()));
         }
-        (Namesake::None, None) => {
+        (LocalTopic::None, None) => {
             return try_edit(mirroring, name, mirroring.creation(candidate).await?).await;
         }
-        (Namesake::Origin(_) | Namesake::Unrelated(_), _) => {
+        (LocalTopic::Origin(_) | LocalTopic::Unrelated(_), _) => {
             return Err(Error::invalid_request(
                 "this cluster has another topic of that name",
             ));
         }
     };
 
-    let source_id = state.mirrors().topic(&topic_id).and_then(|it| it.source_id);
+    let source_id = state
+        .mirrors()
+        .topic(&topic_id)
+        .and_then(|record| record.source_id);
     let Some(topic) = state.topic(&topic_id) else {
         return Ok(());
     };
@@ -304,7 +314,12 @@ async fn follow_topic(
         return Ok(());
     }
 
-    unfollowed_settings.extend(candidate.blocker.as_ref().map(|it| it.text.clone()));
+    unfollowed_settings.extend(
+        candidate
+            .blocker
+            .as_ref()
+            .map(|blocker| blocker.text.clone()),
+    );
     unfollowed_settings.extend(follow_settings(mirroring, name, topic, candidate).await);
 
     if candidate.partitions as usize > topic.partitions.len() {
@@ -348,6 +363,7 @@ async fn follow_settings(
         return Vec::new();
     }
 
+    // One refused setting must not block the others.
     let mut refused = Vec::new();
     let mut has_policy = true;
     for (key, value) in changes {
@@ -371,9 +387,9 @@ async fn follow_settings(
 
 /// Tries the edit on a copy of the metadata first, so that a repeated refusal does not fill the log.
 async fn try_edit(mirroring: &Mirroring, name: &MirrorName, edit: MirrorEdit) -> Result<(), Error> {
-    floe_metadata::apply(
-        &mut State::clone(&mirroring.core.metadata.state()),
-        mirroring.command(name, vec![edit.clone()]),
-    )?;
+    let mut trial = State::clone(&mirroring.core.metadata.state());
+    floe_metadata::apply(&mut trial, mirroring.command(name, vec![edit.clone()]))?;
+    drop(trial);
+
     mirroring.edit(name, vec![edit]).await
 }

@@ -57,13 +57,13 @@ impl<'a> View<'a> {
 
     pub(super) fn selects_group(&self, name: &str) -> bool {
         let mirror = self.state.mirrors().get(&self.link.name);
-        mirror.is_some_and(|it| selects(&it.groups, name))
+        mirror.is_some_and(|mirror| selects(&mirror.groups, name))
     }
 
     /// The selected groups of the source, of all types.
     pub(super) async fn groups(&self) -> Result<Vec<SourceGroup>, Error> {
         let mut groups = self.link.source.groups(&self.layout).await?;
-        groups.retain(|it| self.selects_group(&it.name));
+        groups.retain(|group| self.selects_group(&group.name));
         Ok(groups)
     }
 
@@ -77,7 +77,7 @@ impl<'a> View<'a> {
             && record.source_id.is_none_or(|id| found.id == Some(id))
             && !record.has_failed_over()
             && self.includes(&topic_id);
-        is_copied.then_some(topic_id)
+        if is_copied { Some(topic_id) } else { None }
     }
 
     pub(super) fn local_key(&self, topic: &str, index: i32) -> Option<PartitionKey> {

@@ -22,14 +22,42 @@ const ONLY_HERE: &str = "the source lacks this record";
 pub(super) const ONLY_THERE: &str = "only the source has this record";
 
 /// The first offset at which the sides differ, and how.
-pub(super) type Difference = (Offset, &'static str);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Difference {
+    pub(super) offset: Offset,
+    pub(super) reason: &'static str,
+}
+
+impl Difference {
+    pub(super) fn at(offset: Offset, reason: &'static str) -> Self {
+        Self { offset, reason }
+    }
+}
+
+/// The keys whose hashes end with the same `bits` bits as `suffix`. The default has all keys.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct KeyShard {
+    suffix: u64,
+    bits: u32,
+}
+
+impl KeyShard {
+    fn contains(self, hash: u64) -> bool {
+        hash & ((1 << self.bits) - 1) == self.suffix
+    }
+
+    pub(super) fn halves(self) -> [Self; 2] {
+        let bits = self.bits + 1;
+        [self.suffix, self.suffix | 1 << self.bits].map(|suffix| Self { suffix, bits })
+    }
+}
 
 /// One pass over a partition.
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
     pub(super) is_compacted: bool,
-    /// The pass keeps track of the keys whose hash leaves the remainder `.0` when it is divided by 2^`.1`.
-    pub(super) keys: (u64, u32),
+    /// The keys that this pass keeps track of.
+    pub(super) keys: KeyShard,
     /// The records on one side that no later record has replaced so far, by the hashes of their keys.
     pub(super) pending: BTreeMap<u64, Difference>,
     pub(super) equal: u64,
@@ -51,7 +79,7 @@ impl Cursor {
 
     /// No record that remains has a lower offset.
     fn position(&self) -> Option<Offset> {
-        let decoded = self.decoded.front().map(|it| it.0);
+        let decoded = self.decoded.front().map(|(offset, _)| *offset);
         decoded.or_else(|| self.batches.front().map(StampedBatch::base_offset))
     }
 
@@ -64,20 +92,21 @@ impl Cursor {
         }
     }
 
+    /// Takes the next record if it has this offset.
     fn take(&mut self, offset: Offset) -> Result<Option<Record>, Difference> {
         if self.decoded.is_empty()
             && self.position() == Some(offset)
             && let Some(batch) = self.batches.pop_front()
         {
             self.decoded = records(&batch, &LIMITS)
-                .map_err(|_| (offset, "the batch cannot be decoded"))?
+                .map_err(|_| Difference::at(offset, "the batch cannot be decoded"))?
                 .into();
         }
 
-        if self.decoded.front().is_none_or(|it| it.0 != offset) {
+        if self.decoded.front().is_none_or(|(next, _)| *next != offset) {
             return Ok(None);
         }
-        Ok(self.decoded.pop_front().map(|it| it.1))
+        Ok(self.decoded.pop_front().map(|(_, record)| record))
     }
 }
 
@@ -96,6 +125,7 @@ impl Comparison {
         while let Some(offset) = here.position().into_iter().chain(there.position()).min()
             && offset < offsets.end
         {
+            // Equal batches need no decoding, unless one of their keys could replace a pending record.
             if let Some((one, other)) = here.whole_batch().zip(there.whole_batch())
                 && self.pending.is_empty()
                 && offset >= offsets.start
@@ -108,40 +138,43 @@ impl Comparison {
                 continue;
             }
 
-            let pair = [here.take(offset)?, there.take(offset)?];
+            let local = here.take(offset)?;
+            let source = there.take(offset)?;
             if offset >= offsets.start {
-                self.add_record(offset, pair, offset < end)?;
+                self.add_record(offset, local, source, offset < end)?;
             }
         }
         Ok(())
     }
 
+    /// Compares what both sides have at one offset. Beyond the copy, a record can only replace a pending one.
     fn add_record(
         &mut self,
         offset: Offset,
-        pair: [Option<Record>; 2],
+        here: Option<Record>,
+        there: Option<Record>,
         is_copied: bool,
     ) -> Result<(), Difference> {
-        let (record, alone) = match pair {
-            [None, None] => return Ok(()),
-            [Some(record), _] | [None, Some(record)] if !is_copied => (record, None),
-            [Some(here), Some(there)] if here != there => {
-                return Err((offset, "the records differ"));
+        let mut one_sided = None;
+        if is_copied {
+            match (&here, &there) {
+                (Some(here), Some(there)) if here == there => self.equal += 1,
+                (Some(_), Some(_)) => return Err(Difference::at(offset, "the records differ")),
+                (Some(_), None) => one_sided = Some(Difference::at(offset, ONLY_HERE)),
+                (None, Some(_)) => one_sided = Some(Difference::at(offset, ONLY_THERE)),
+                (None, None) => {}
             }
-            [Some(here), Some(_)] => (here, None),
-            [Some(here), None] => (here, Some((offset, ONLY_HERE))),
-            [None, Some(there)] => (there, Some((offset, ONLY_THERE))),
-        };
-        self.equal += u64::from(is_copied && alone.is_none());
+        }
         if !self.is_compacted {
-            return alone.map_or(Ok(()), Err);
+            return one_sided.map_or(Ok(()), Err);
         }
 
-        let (remainder, bits) = self.keys;
-        if let Some(hash) = record.key.as_deref().map(hash_of)
-            && hash & ((1 << bits) - 1) == remainder
+        // Compaction explains a missing tombstone at once, and another missing record once its key appears again.
+        if let Some(record) = here.or(there)
+            && let Some(hash) = record.key.as_deref().map(hash_of)
+            && self.keys.contains(hash)
         {
-            match alone {
+            match one_sided {
                 Some(difference) if record.value.is_some() => self.pending.insert(hash, difference),
                 Some(_) | None => self.pending.remove(&hash),
             };
@@ -158,14 +191,14 @@ fn hash_of(key: &[u8]) -> u64 {
 
 /// Whether the batches have the same bytes, apart from their producers and epochs.
 fn is_same(one: &StampedBatch, other: &StampedBatch) -> bool {
-    let fields = |it: BatchHeader| {
+    let fields = |header: BatchHeader| {
         (
-            it.base_offset,
-            it.compression().ok(),
-            it.timestamp_type(),
-            it.base_timestamp_ms,
-            it.max_timestamp_ms,
-            it.record_count,
+            header.base_offset,
+            header.compression().ok(),
+            header.timestamp_type(),
+            header.base_timestamp_ms,
+            header.max_timestamp_ms,
+            header.record_count,
         )
     };
     fields(one.header()) == fields(other.header()) && one.payload() == other.payload()
@@ -214,7 +247,7 @@ mod tests {
             .err();
         found
             .or(comparison.pending.into_values().min())
-            .map(|it| it.0.0)
+            .map(|difference| difference.offset.0)
     }
 
     #[test]

@@ -4,19 +4,20 @@
 //! - After any failure, copying resumes at the end of the log, so no position is stored.
 //! - Records are fetched only from a source leader that has confirmed the epoch and the records of the last copied batch.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_kafka_client::{BatchFault, Bound, Copied, Fetched, PartitionError};
-use floe_model::Offset;
+use floe_kafka_client::{BatchFault, Bound, Copied, EpochRun, Fetched, PartitionError};
+use floe_model::{Backoff, LeaderEpoch, Offset};
 use floe_record::StampedBatch;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::fault::Fault;
-use super::{Mirrored, tail};
+use super::{MirroredPartition, tail};
 use crate::error::Error;
 use crate::features::mirror::Mirroring;
-use crate::features::mirror::link::{Link, Seat};
+use crate::features::mirror::link::{Link, PartitionReader, Received};
 use crate::partition::MirrorStep;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -29,26 +30,33 @@ struct Chunk {
     /// The source's offsets at that time, without the records.
     source: Fetched,
     at_ms: i64,
-    /// See [`Seat::is_stalled`].
+    /// See [`PartitionReader::is_stalled`].
     is_stalled: bool,
     _memory: Option<Arc<OwnedSemaphorePermit>>,
 }
 
+/// The source's high watermark at one time.
+#[derive(Clone, Copy)]
+struct SourceEnd {
+    offset: Offset,
+    at_ms: i64,
+}
+
 struct Copier<'a> {
     mirroring: &'a Arc<Mirroring>,
-    mirrored: &'a Mirrored,
+    mirrored: &'a MirroredPartition,
     /// When the partition last had all records, or when its copy began.
     current_at_ms: i64,
-    /// An end of the source that has not been reached yet, and its time.
-    goal: Option<(Offset, i64)>,
+    /// An end of the source that has not been reached yet. Reaching it dates the copy even if that always lags.
+    goal: Option<SourceEnd>,
     trimmed_at: Option<Duration>,
-    backoff: Duration,
+    backoff: Backoff,
     /// Whether the reported stop still holds while the source fails. A topic can seem deleted because of stale metadata.
     is_stop_certain: bool,
 }
 
 /// Runs until the future is dropped.
-pub(super) async fn run(mirroring: &Arc<Mirroring>, mirrored: &Mirrored) {
+pub(super) async fn run(mirroring: &Arc<Mirroring>, mirrored: &MirroredPartition) {
     let core = &mirroring.core;
     let written_at_ms = mirrored
         .partition
@@ -56,18 +64,20 @@ pub(super) async fn run(mirroring: &Arc<Mirroring>, mirrored: &Mirrored) {
         .segments()
         .iter()
         .rev()
-        .find(|it| it.next_offset > it.base_offset)
-        .map(|it| it.last_appended_at_ms);
+        .find(|segment| segment.next_offset > segment.base_offset)
+        .map(|segment| segment.last_appended_at_ms);
     let current_at_ms = written_at_ms.unwrap_or_else(|| core.clock.wall_ms());
+
     let mut copier = Copier {
         mirroring,
         mirrored,
         current_at_ms,
         goal: None,
         trimmed_at: None,
-        backoff: BACKOFF_MIN,
+        backoff: Backoff::new(BACKOFF_MIN, Duration::MAX),
         is_stop_certain: false,
     };
+
     loop {
         let Err(fault) = copier.copy().await;
         copier.note_fault(&fault);
@@ -75,28 +85,31 @@ pub(super) async fn run(mirroring: &Arc<Mirroring>, mirrored: &Mirrored) {
             mirrored.doubt_layout(mirroring);
         }
 
-        tokio::time::sleep(copier.backoff).await;
+        tokio::time::sleep(copier.backoff.next_delay()).await;
+
         // Retrying a batch that cannot be copied downloads it again.
-        let longest = core
-            .config
-            .mirror
-            .interval
-            .mul_f32(if fault.is_stop() { 4.0 } else { 0.4 });
-        copier.backoff = longest.min(copier.backoff * 2);
+        let intervals = if fault.is_stop() { 4.0 } else { 0.4 };
+        let longest = core.config.mirror.interval.mul_f32(intervals);
+        copier.backoff.shorten_to(longest);
     }
 }
 
 impl Copier<'_> {
+    /// Checks that the source still has the end of the copy, and then copies until something fails.
     async fn copy(&mut self) -> Result<std::convert::Infallible, Fault> {
-        let (mirroring, mirrored) = (self.mirroring, self.mirrored);
+        let mirroring = self.mirroring;
+        let mirrored = self.mirrored;
+
         let mut end = self.begin().await?;
         let (link, source) = mirrored.locate(mirroring).await?;
-        let seat = link.seat(mirroring, source);
-        self.check_epoch(&link, &seat, end).await?;
-        if let Some(offset) = tail::difference(mirroring, mirrored, &seat, end).await? {
+        let reader = link.reader(mirroring, source);
+
+        self.check_epoch(&link, &reader, end).await?;
+        if let Some(offset) = tail::difference(mirroring, mirrored, &reader, end).await? {
             return Err(mirrored.diverge(offset).await);
         }
-        let mut chunk = fetch(mirroring, mirrored, &link, &seat, end, end).await?;
+
+        let mut chunk = fetch(mirroring, mirrored, &link, &reader, end, end).await?;
         loop {
             if let Some(fault) = chunk.copied.fault {
                 self.append(chunk).await?;
@@ -105,116 +118,151 @@ impl Copier<'_> {
                     _ => fault.into(),
                 });
             }
+
             end = chunk.copied.end;
-            let next = fetch(mirroring, mirrored, &link, &seat, end, end.max(chunk.from));
+            let next = fetch(
+                mirroring,
+                mirrored,
+                &link,
+                &reader,
+                end,
+                end.max(chunk.from),
+            );
+
             // A failed fetch must not cancel the append, but a failed append makes the fetch useless.
-            chunk = tokio::try_join!(biased; async { Ok(next.await) }, self.append(chunk))?.0?;
+            let (fetched, ()) =
+                tokio::try_join!(biased; async { Ok(next.await) }, self.append(chunk))?;
+            chunk = fetched?;
         }
     }
 
     /// Closes the partition to producers, and returns the end of its log.
     async fn begin(&self) -> Result<Offset, Fault> {
-        let (mirrored, partition) = (self.mirrored, &self.mirrored.partition);
+        let mirrored = self.mirrored;
+        let partition = &mirrored.partition;
         if partition.mirror_state().generation < mirrored.generation {
             mirrored.commit(MirrorStep::Begin).await?;
         }
+
         let history = partition.history(mirrored.epoch);
         if partition.mirror_state().history != history {
             mirrored.commit(MirrorStep::History(history)).await?;
         }
-        let (end, own) = (
-            partition.settled_end(mirrored.epoch)?,
-            partition.mirror_state(),
-        );
-        let resume_at = mirrored
-            .record(&self.mirroring.core.metadata.state())?
-            .resume_at;
-        let cutover = resume_at.map(|all| {
-            all.get(partition.key.partition.0 as usize)
-                .copied()
-                .unwrap_or_default()
-        });
-        match (
-            own.diverged_at,
-            cutover.filter(|_| own.source_epoch.is_none()),
-        ) {
-            (Some(offset), _) => Err(Fault::Diverged(offset)),
-            (None, Some(cutover)) if end > cutover => Err(Fault::Stranded { cutover, end }),
-            (None, Some(cutover)) if end < cutover => Err(Fault::Shortened { cutover, end }),
-            (None, Some(_)) if partition.last_stable_offset() < end => Err(Fault::Stranded {
-                cutover: partition.last_stable_offset(),
-                end,
-            }),
-            (None, _) => Ok(end),
+
+        let end = partition.settled_end(mirrored.epoch)?;
+        let own = partition.mirror_state();
+        let record = mirrored.record(&self.mirroring.core.metadata.state())?;
+        if let Some(offset) = own.diverged_at {
+            return Err(Fault::Diverged(offset));
         }
+
+        let has_copied = own.source_epoch.is_some();
+        if !has_copied && let Some(cutovers) = &record.resume_at {
+            self.check_failback(cutovers, end)?;
+        }
+        Ok(end)
+    }
+
+    /// A failback begins only in a log that ends at its cutover offset, and has no open transaction.
+    fn check_failback(&self, cutovers: &[Offset], end: Offset) -> Result<(), Fault> {
+        let partition = &self.mirrored.partition;
+        let index = partition.key.partition.0 as usize;
+        let cutover = cutovers.get(index).copied().unwrap_or_default();
+
+        if end > cutover {
+            return Err(Fault::Stranded { cutover, end });
+        }
+        if end < cutover {
+            return Err(Fault::Shortened { cutover, end });
+        }
+
+        let stable = partition.last_stable_offset();
+        if stable < end {
+            return Err(Fault::Stranded {
+                cutover: stable,
+                end,
+            });
+        }
+        Ok(())
     }
 
     /// Checks that the source still has the copied records, unless it has deleted all of them.
-    async fn check_epoch(&self, link: &Link, seat: &Seat, end: Offset) -> Result<(), Fault> {
+    async fn check_epoch(
+        &self,
+        link: &Link,
+        reader: &PartitionReader,
+        end: Offset,
+    ) -> Result<(), Fault> {
         let Some(epoch) = self.mirrored.partition.mirror_state().last_epoch(end) else {
             return Ok(());
         };
 
         // Like the Java consumer, accept a source without epochs. The comparison of the last records remains.
-        if seat.partition.leader.epoch.0 < 0 {
+        if reader.partition.leader.epoch.0 < 0 {
             return Ok(());
         }
-        let (found, found_end) = match seat.epoch_end(epoch).await {
+        let (found, found_end) = match reader.epoch_end(epoch).await {
             Err(PartitionError::Failed(floe_kafka_client::Error::Unsupported(_))) => return Ok(()),
             outcome => outcome?,
         };
 
         if (found >= epoch && found_end >= end)
-            || link.source.bound(&seat.partition, Bound::Start).await? >= end
+            || link.source.bound(&reader.partition, Bound::Start).await? >= end
         {
             return Ok(());
         }
+
         // A source that knows no later epoch is either behind its own metadata, or was rolled back as a whole.
-        if found_end < Offset::ZERO && seat.partition.leader.epoch >= epoch {
+        if found_end < Offset::ZERO && reader.partition.leader.epoch >= epoch {
             return Err(PartitionError::NoLeader.into());
         }
-        let first = self
-            .mirrored
-            .partition
-            .mirror_state()
-            .source_epoch
-            .filter(|it| it.0 == epoch && found < epoch);
-        let at = first
-            .map_or(end, |it| it.1)
-            .min(if found_end < Offset::ZERO {
-                end
-            } else {
-                found_end
-            });
-        Err(self.mirrored.diverge(at).await)
+
+        let mut lost_from = end;
+        if found < epoch
+            && let Some(start) = self.start_of(epoch)
+        {
+            lost_from = start;
+        }
+        let source_end = if found_end < Offset::ZERO {
+            end
+        } else {
+            found_end
+        };
+        Err(self.mirrored.diverge(lost_from.min(source_end)).await)
     }
 
+    /// The offset at which the copy of a source epoch begins, if that is the newest one.
+    fn start_of(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        let (newest, start) = self.mirrored.partition.mirror_state().source_epoch?;
+        if newest == epoch { Some(start) } else { None }
+    }
+
+    /// Commits a chunk. What it lacks is committed before its batches, so that a new leader knows of that too.
     async fn append(&mut self, chunk: Chunk) -> Result<(), Fault> {
-        let (mirrored, partition) = (self.mirrored, &self.mirrored.partition);
         let Chunk {
             copied,
             from,
             source,
             at_ms,
+            is_stalled,
             _memory,
-            ..
         } = chunk;
-        let (own, start) = (
-            partition.mirror_state(),
-            copied
-                .runs
-                .first()
-                .and_then(|it| it.1.first())
-                .map(StampedBatch::base_offset),
-        );
-        let skipped = start.filter(|start| *start < from).map(|start| start..from);
-        // The offsets before the first copied record were never expected.
-        if let Some(skipped) = skipped
-            .clone()
-            .filter(|it| it.start > Offset::ZERO || own.has_caught_up)
+        let mirrored = self.mirrored;
+        let own = mirrored.partition.mirror_state();
+        let start = copied.start();
+
+        // The fetch began after the end of the copy if the source had deleted the offsets in between.
+        let mut skipped = None;
+        if let Some(start) = start
+            && start < from
         {
-            mirrored.commit(MirrorStep::Skipped(skipped)).await?;
+            skipped = Some(start..from);
+            // The offsets before the first copied record were never expected.
+            if start > Offset::ZERO || own.has_caught_up {
+                mirrored.commit(MirrorStep::Skipped(start..from)).await?;
+            }
         }
+
         let may_lack_tombstones =
             copied.has_holes && start > Some(Offset::ZERO) && self.is_older_than_tombstones(at_ms);
         // No response proves a final gap, so the source is read there again before a promotion.
@@ -225,28 +273,38 @@ impl Copier<'_> {
         } else if may_lack_tombstones && !own.needs_verification {
             mirrored.commit(MirrorStep::NeedsVerification(true)).await?;
         }
-        for (epoch, batches) in copied.runs {
-            if partition
-                .mirror_state()
-                .source_epoch
-                .is_none_or(|it| it.0 != epoch)
-            {
-                mirrored.commit(MirrorStep::SourceEpoch(epoch)).await?;
-            }
-            let bytes: usize = batches.iter().map(StampedBatch::size_bytes).sum();
-            partition.append_copies(mirrored.epoch, batches).await?;
-            self.mirroring.copied_bytes.inc_by(bytes as u64);
+
+        for run in copied.runs {
+            self.append_run(run).await?;
         }
         self.trim(source.start.min(copied.end), skipped).await?;
-        let is_complete = copied.end.max(from) >= source.stable;
-        if is_complete && !own.has_caught_up {
+
+        let end = copied.end.max(from);
+        if end >= source.stable && !own.has_caught_up {
             mirrored.commit(MirrorStep::CaughtUp).await?;
         }
-        if chunk.is_stalled {
+
+        if is_stalled {
             self.note_fault(&PartitionError::NoRecords(from).into());
         } else if copied.fault.is_none() {
-            self.note_progress(copied.end.max(from), &source, at_ms);
+            self.note_progress(end, &source, at_ms);
         }
+        Ok(())
+    }
+
+    /// Appends the batches of one source epoch, after a command that marks its start if it is new.
+    async fn append_run(&self, run: EpochRun) -> Result<(), Fault> {
+        let mirrored = self.mirrored;
+        if self.start_of(run.epoch).is_none() {
+            mirrored.commit(MirrorStep::SourceEpoch(run.epoch)).await?;
+        }
+
+        let bytes: usize = run.batches.iter().map(StampedBatch::size_bytes).sum();
+        mirrored
+            .partition
+            .append_copies(mirrored.epoch, run.batches)
+            .await?;
+        self.mirroring.copied_bytes.inc_by(bytes as u64);
         Ok(())
     }
 
@@ -269,20 +327,33 @@ impl Copier<'_> {
     }
 
     fn note_progress(&mut self, end: Offset, source: &Fetched, at_ms: i64) {
-        (*self.mirrored.failing_since.lock(), self.backoff) = (None, BACKOFF_MIN);
-        let mut live = self.mirrored.live.lock();
-        (live.fault, live.is_stopped) = (None, false);
-        live.open_transaction = (source.stable..source.end)
-            .contains(&end)
-            .then_some(source.stable);
+        *self.mirrored.failing_since.lock() = None;
+        self.backoff.reset();
         if end >= source.stable {
             self.current_at_ms = at_ms;
         }
+
+        let mut live = self.mirrored.live.lock();
+        live.fault = None;
+        live.is_stopped = false;
+        live.open_transaction = if (source.stable..source.end).contains(&end) {
+            Some(source.stable)
+        } else {
+            None
+        };
+
         // Committed records can wait behind an open transaction, so only the source's end counts.
-        let mut goals = [self.goal, Some((source.end, at_ms))].into_iter().flatten();
-        let reached = goals.clone().rfind(|it| it.0 <= end);
-        live.complete_at_ms = reached.map(|it| it.1).or(live.complete_at_ms);
-        self.goal = goals.find(|it| it.0 > end);
+        if let Some(reached) = self.goal.take_if(|goal| goal.offset <= end) {
+            live.complete_at_ms = Some(reached.at_ms);
+        }
+        if source.end <= end {
+            live.complete_at_ms = Some(at_ms);
+        } else if self.goal.is_none() {
+            self.goal = Some(SourceEnd {
+                offset: source.end,
+                at_ms,
+            });
+        }
     }
 
     /// Whether the source may have written and removed a tombstone since the partition was last current.
@@ -290,18 +361,17 @@ impl Copier<'_> {
         let state = self.mirroring.core.metadata.state();
         let config = state
             .topic(&self.mirrored.partition.key.topic_id)
-            .map(|it| &it.config);
-        config.is_some_and(|it| {
-            it.requires_keys()
-                && now_ms.saturating_sub(self.current_at_ms) > it.compaction().delete_retention_ms
+            .map(|topic| &topic.config);
+
+        config.is_some_and(|config| {
+            config.requires_keys()
+                && now_ms.saturating_sub(self.current_at_ms)
+                    > config.compaction().delete_retention_ms
         })
     }
 
-    async fn trim(
-        &mut self,
-        start: Offset,
-        skipped: Option<std::ops::Range<Offset>>,
-    ) -> Result<(), Error> {
+    /// Moves the log start offset toward the source's `start`, as far as a leader may without the controller.
+    async fn trim(&mut self, start: Offset, skipped: Option<Range<Offset>>) -> Result<(), Error> {
         let own_start = self.mirrored.partition.log_start_offset();
         if let Some(skipped) = skipped
             && skipped.start <= own_start
@@ -326,19 +396,20 @@ impl Copier<'_> {
 /// Fetches at `from` for a log that will end at `end`, or at the source's log start if that is later.
 async fn fetch(
     mirroring: &Mirroring,
-    mirrored: &Mirrored,
+    mirrored: &MirroredPartition,
     link: &Link,
-    seat: &Seat,
+    reader: &PartitionReader,
     end: Offset,
     mut from: Offset,
 ) -> Result<Chunk, Fault> {
-    let (fetched, memory) = loop {
-        match seat.fetch(from).await {
+    let Received { fetched, memory } = loop {
+        match reader.fetch(from).await {
             Err(PartitionError::OutOfRange) => {
-                match link.source.bound(&seat.partition, Bound::Start).await? {
-                    start if start > from => from = start,
-                    _ => return Err(beyond_end(mirrored, link, seat, from).await?),
+                let start = link.source.bound(&reader.partition, Bound::Start).await?;
+                if start <= from {
+                    return Err(beyond_end(mirrored, link, reader, from).await?);
                 }
+                from = start;
             }
             Err(PartitionError::Failed(floe_kafka_client::Error::TooLarge(_))) => {
                 return Err(BatchFault::TooLarge(from).into());
@@ -346,11 +417,14 @@ async fn fetch(
             outcome => break outcome?,
         }
     };
+
     let at_ms = mirroring.core.clock.wall_ms();
     {
         let mut live = mirrored.live.lock();
-        (live.source_end, live.reached_at_ms) = (Some(fetched.end), Some(at_ms));
+        live.source_end = Some(fetched.end);
+        live.reached_at_ms = Some(at_ms);
     }
+
     let source = Fetched {
         start: fetched.start,
         stable: fetched.stable,
@@ -358,27 +432,36 @@ async fn fetch(
         is_gap: fetched.is_gap,
         ..Fetched::default()
     };
-    let memory = (!fetched.records.is_empty()).then_some(memory);
+
+    // An idle partition must not hold the memory of a response that it shares with others.
+    let memory = if fetched.records.is_empty() {
+        drop(memory);
+        None
+    } else {
+        Some(memory)
+    };
+
     Ok(Chunk {
         copied: mirroring.convert(fetched, end, from).await?,
         from,
         source,
         at_ms,
-        is_stalled: seat.is_stalled(),
+        is_stalled: reader.is_stalled(),
         _memory: memory,
     })
 }
 
 /// Explains why the source has refused an offset that is not below its log start.
 async fn beyond_end(
-    mirrored: &Mirrored,
+    mirrored: &MirroredPartition,
     link: &Link,
-    seat: &Seat,
+    reader: &PartitionReader,
     offset: Offset,
 ) -> Result<Fault, Fault> {
-    let source_end = link.source.bound(&seat.partition, Bound::End).await?;
+    let source_end = link.source.bound(&reader.partition, Bound::End).await?;
     if source_end >= offset {
         return Ok(PartitionError::OutOfRange.into());
     }
+
     Ok(mirrored.diverge(source_end).await)
 }

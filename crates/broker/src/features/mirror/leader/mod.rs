@@ -12,10 +12,11 @@ mod verification;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_kafka_client::SourcePartition;
+use floe_kafka_client::{PartitionError, SourcePartition};
 use floe_metadata::{MirroredTopic, State};
 use floe_model::{LeaderEpoch, Offset, RaftGroupId};
 use floe_rpc::MirrorProgress;
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -37,8 +38,43 @@ enum Goal {
     Rest,
 }
 
+/// What the metadata asks of a partition's leader.
+#[derive(Clone, Copy)]
+struct Duty {
+    goal: Goal,
+    generation: u64,
+}
+
+/// The job that a partition should have on this node.
+struct Wanted {
+    partition: Arc<Partition>,
+    epoch: LeaderEpoch,
+    duty: Duty,
+}
+
+impl Wanted {
+    /// Returns `None` unless this node leads the partition, and has a duty for it.
+    fn of(mirroring: &Mirroring, state: &State, group: RaftGroupId) -> Option<Self> {
+        let partition = mirroring.core.partitions.by_group(group)?;
+        let epoch = partition.serving_epoch().ok()?;
+        let duty = duty_of(state, &partition, &partition.mirror_state())?;
+        Some(Self {
+            partition,
+            epoch,
+            duty,
+        })
+    }
+
+    /// Whether the replica, the leader epoch and the generation are still the same.
+    fn continues(&self, old: &MirroredPartition) -> bool {
+        Arc::ptr_eq(&self.partition, &old.partition)
+            && self.epoch == old.epoch
+            && self.duty.generation == old.generation
+    }
+}
+
 /// A partition during one generation of its mirror and one leader epoch.
-pub(super) struct Mirrored {
+pub(super) struct MirroredPartition {
     pub(super) partition: Arc<Partition>,
     epoch: LeaderEpoch,
     generation: u64,
@@ -56,20 +92,22 @@ pub(super) struct Mirrored {
 
 /// The task of a partition, which ends when this value is dropped.
 pub(super) struct Job {
-    pub(super) mirrored: Arc<Mirrored>,
+    pub(super) mirrored: Arc<MirroredPartition>,
     goal: Goal,
     /// Held by the running task, and passed on to the next job.
     turn: Arc<tokio::sync::Mutex<()>>,
     _task: DropGuard,
 }
 
-impl Mirrored {
+impl MirroredPartition {
     pub(super) fn progress(&self) -> MirrorProgress {
         // The end is read first, so that it cannot include what producers have written after the cutover.
         let end = self.partition.log().high_watermark();
-        let state = Some(self.partition.mirror_state())
-            .filter(|it| it.generation == self.generation)
-            .unwrap_or_default();
+        let mut state = self.partition.mirror_state();
+        if state.generation != self.generation {
+            state = MirrorState::default();
+        }
+
         MirrorProgress {
             end: state.cutover.unwrap_or(end),
             has_ended: state.cutover.is_some(),
@@ -88,14 +126,16 @@ impl Mirrored {
 
     /// Stops the partition for good, because the source differs from this offset on.
     async fn diverge(&self, offset: Offset) -> Fault {
-        let committed = self.commit(MirrorStep::Diverged(offset)).await;
-        committed.map_or_else(Fault::Local, |()| Fault::Diverged(offset))
+        match self.commit(MirrorStep::Diverged(offset)).await {
+            Ok(()) => Fault::Diverged(offset),
+            Err(error) => Fault::Local(error),
+        }
     }
 
     fn record(&self, state: &State) -> Result<MirroredTopic, Error> {
         let record = state.mirrors().topic(&self.partition.key.topic_id);
         record
-            .filter(|it| it.generation == self.generation)
+            .filter(|record| record.generation == self.generation)
             .cloned()
             .ok_or(Error::UnknownTopicOrPartition)
     }
@@ -104,42 +144,39 @@ impl Mirrored {
     async fn locate(&self, mirroring: &Mirroring) -> Result<(Arc<Link>, SourcePartition), Fault> {
         let state = mirroring.core.metadata.state();
         let record = self.record(&state)?;
-        let mirror = record
+        let name = record
             .mirror
             .as_ref()
-            .and_then(|name| Some((name, state.mirrors().get(name)?)));
-        let (name, mirror) = mirror.ok_or(Error::UnknownTopicOrPartition)?;
+            .ok_or(Error::UnknownTopicOrPartition)?;
+        let mirror = state
+            .mirrors()
+            .get(name)
+            .ok_or(Error::UnknownTopicOrPartition)?;
+
         let link = mirroring.link(name)?;
-        let (layout, topic) = (
-            link.source.layout(LAYOUT_AGE_MAX).await?,
-            self.partition.topic.clone(),
-        );
+        let layout = link.source.layout(LAYOUT_AGE_MAX).await?;
         if layout.cluster_id != mirror.source_cluster {
             return Err(Fault::OtherCluster);
         }
+
+        let topic = self.partition.topic.clone();
         if layout.unusable.contains_key(topic.as_str()) {
-            return Err(floe_kafka_client::PartitionError::NoLeader.into());
+            return Err(PartitionError::NoLeader.into());
         }
         let found = layout.topics.get(&topic).ok_or(Fault::Deleted)?;
         if record.source_id.is_some() && found.id != record.source_id {
             return Err(Fault::Recreated);
         }
+
         let index = self.partition.key.partition.0;
-        let leader = found
-            .leaders
-            .get(index as usize)
-            .ok_or(Fault::Deleted)?
-            .clone();
-        let leader = leader.ok_or(floe_kafka_client::PartitionError::NoLeader)?;
-        Ok((
-            link,
-            SourcePartition {
-                topic,
-                topic_id: record.source_id,
-                index: index.cast_signed(),
-                leader,
-            },
-        ))
+        let leader = found.leaders.get(index as usize).ok_or(Fault::Deleted)?;
+        let partition = SourcePartition {
+            topic,
+            topic_id: record.source_id,
+            index: index.cast_signed(),
+            leader: leader.clone().ok_or(PartitionError::NoLeader)?,
+        };
+        Ok((link, partition))
     }
 
     /// See [`floe_kafka_client::Source::doubt_layout`].
@@ -152,6 +189,7 @@ impl Mirrored {
         }
     }
 
+    /// Ends the mirror once no copied batch is in flight, which opens the partition to producers.
     async fn end(&self) {
         while self.partition.settled_end(self.epoch).is_err()
             || self.commit(MirrorStep::End).await.is_err()
@@ -161,105 +199,130 @@ impl Mirrored {
     }
 }
 
-/// What a leader has to do, and in which generation.
-fn goal_of(state: &State, partition: &Partition, own: &MirrorState) -> Option<(Goal, u64)> {
+/// Compares the phase in the metadata with the partition's `own` state.
+fn duty_of(state: &State, partition: &Partition, own: &MirrorState) -> Option<Duty> {
     let mirrors = state.mirrors();
-    let Some(topic) = mirrors
-        .topic(&partition.key.topic_id)
-        .filter(|it| it.generation >= own.generation)
-    else {
-        // Unless this node's metadata is stale, a recovery has lost the generation.
-        return (own.is_active() && own.generation <= mirrors.last_generation())
-            .then_some((Goal::End, own.generation));
+    let topic = match mirrors.topic(&partition.key.topic_id) {
+        Some(topic) if topic.generation >= own.generation => topic,
+        // This node's metadata is not stale, so a recovery has lost the generation.
+        _ if own.is_active() && own.generation <= mirrors.last_generation() => {
+            return Some(Duty {
+                goal: Goal::End,
+                generation: own.generation,
+            });
+        }
+        _ => return None,
     };
+
     let has_ended =
         !own.is_active() && (own.generation == topic.generation || topic.cutover().is_some());
-    match (has_ended, topic.is_promoted()) {
-        (true, _) => topic
-            .mirror
-            .is_some()
-            .then_some((Goal::Rest, topic.generation)),
-        (false, true) => Some((Goal::End, topic.generation)),
-        (false, false) => Some((Goal::Copy, topic.generation)),
+    if has_ended && topic.mirror.is_none() {
+        return None;
     }
+
+    let goal = if has_ended {
+        Goal::Rest
+    } else if topic.is_promoted() {
+        Goal::End
+    } else {
+        Goal::Copy
+    };
+    Some(Duty {
+        goal,
+        generation: topic.generation,
+    })
 }
 
-fn visit(mirroring: &Arc<Mirroring>, state: &State, group: RaftGroupId) {
-    let (core, mut jobs) = (&mirroring.core, mirroring.jobs.lock());
-    let wanted = core.partitions.by_group(group).and_then(|partition| {
-        let (epoch, (goal, generation)) = (
-            partition.serving_epoch().ok()?,
-            goal_of(state, &partition, &partition.mirror_state())?,
-        );
-        Some((partition, epoch, goal, generation))
-    });
-    let is_same = |old: &Mirrored| {
-        wanted.as_ref().is_some_and(|it| {
-            Arc::ptr_eq(&it.0, &old.partition) && (it.1, it.3) == (old.epoch, old.generation)
-        })
-    };
-    let (mut turn, mut kept) = (Arc::default(), None);
+/// Starts, replaces or stops the job of a partition, so that it is the wanted one.
+fn reconcile(mirroring: &Arc<Mirroring>, state: &State, group: RaftGroupId) {
+    let mut jobs = mirroring.jobs.lock();
+    let wanted = Wanted::of(mirroring, state, group);
+    if let Some(wanted) = &wanted
+        && let Some(job) = jobs.get(&group)
+        && wanted.continues(&job.mirrored)
+        && wanted.duty.goal == job.goal
+    {
+        return;
+    }
+
+    // If only the goal changes, the progress and a running verification are kept.
+    let mut turn = Arc::default();
+    let mut kept = None;
     if let Some(old) = jobs.remove(&group) {
-        match is_same(&old.mirrored) {
-            true if wanted.as_ref().is_some_and(|it| it.2 == old.goal) => {
-                return drop(jobs.insert(group, old));
-            }
-            true => kept = Some(old.mirrored),
-            false => old.mirrored.over.cancel(),
+        match &wanted {
+            Some(wanted) if wanted.continues(&old.mirrored) => kept = Some(old.mirrored),
+            Some(_) | None => old.mirrored.over.cancel(),
         }
         turn = old.turn;
     }
-    let Some((partition, epoch, goal, generation)) = wanted else {
+
+    let Some(wanted) = wanted else {
         return;
     };
+    let goal = wanted.duty.goal;
     let mirrored = kept.unwrap_or_else(|| {
-        Arc::new(Mirrored {
-            partition,
-            epoch,
-            generation,
-            since_ms: core.clock.wall_ms(),
+        Arc::new(MirroredPartition {
+            partition: wanted.partition,
+            epoch: wanted.epoch,
+            generation: wanted.duty.generation,
+            since_ms: mirroring.core.clock.wall_ms(),
             live: Mutex::default(),
             failing_since: Mutex::default(),
             gap_end: tokio::sync::Mutex::default(),
             over: CancellationToken::new(),
         })
     });
-    let (token, task) = (
-        mirrored.over.child_token(),
-        (
+    jobs.insert(group, Job::start(mirroring, mirrored, goal, turn));
+}
+
+impl Job {
+    fn start(
+        mirroring: &Arc<Mirroring>,
+        mirrored: Arc<MirroredPartition>,
+        goal: Goal,
+        turn: Arc<tokio::sync::Mutex<()>>,
+    ) -> Self {
+        let token = mirrored.over.child_token();
+        let work = Self::run(
             Arc::clone(mirroring),
             Arc::clone(&mirrored),
+            goal,
             Arc::clone(&turn),
-        ),
-    );
-    let work = async move {
-        let (mirroring, mirrored, turn) = task;
+        );
+        mirroring
+            .core
+            .spawn_until_stop(token.clone().run_until_cancelled_owned(work).map(drop));
+
+        Self {
+            mirrored,
+            goal,
+            turn,
+            _task: token.drop_guard(),
+        }
+    }
+
+    async fn run(
+        mirroring: Arc<Mirroring>,
+        mirrored: Arc<MirroredPartition>,
+        goal: Goal,
+        turn: Arc<tokio::sync::Mutex<()>>,
+    ) {
         let _turn = turn.lock().await;
+
         match goal {
             Goal::Copy => Box::pin(copy::run(&mirroring, &mirrored)).await,
             Goal::End => mirrored.end().await,
             Goal::Rest => {}
         }
-    };
-    core.spawn_until_stop(futures::FutureExt::map(
-        token.clone().run_until_cancelled_owned(work),
-        drop,
-    ));
-    jobs.insert(
-        group,
-        Job {
-            mirrored,
-            goal,
-            turn,
-            _task: token.drop_guard(),
-        },
-    );
+    }
 }
 
 /// Schedules the partitions that a change of the mirrors may concern. Runs until the future is dropped.
 pub(super) async fn follow_metadata(mirroring: Arc<Mirroring>) {
     let mut metadata = mirroring.core.metadata.clone();
-    let (mut mirrors, mut known) = (Arc::clone(metadata.seen().mirrors()), Arc::default());
+    let mut mirrors = Arc::clone(metadata.seen().mirrors());
+    let mut known = Arc::default();
+
     loop {
         if mirrors.last_generation() > 0 && !Arc::ptr_eq(&known, &mirrors) {
             for partition in mirroring.core.partitions.all() {
@@ -270,11 +333,14 @@ pub(super) async fn follow_metadata(mirroring: Arc<Mirroring>) {
                 }
             }
         }
+
         mirroring
             .links
             .lock()
             .retain(|name, _| mirrors.get(name).is_some());
-        known = std::mem::replace(&mut mirrors, Arc::clone(metadata.changed().await.mirrors()));
+
+        known = mirrors;
+        mirrors = Arc::clone(metadata.changed().await.mirrors());
     }
 }
 
@@ -282,7 +348,7 @@ pub(super) async fn follow_metadata(mirroring: Arc<Mirroring>) {
 pub(super) async fn run(mirroring: Arc<Mirroring>) {
     loop {
         for group in mirroring.changed.take_due(0) {
-            visit(&mirroring, &mirroring.core.metadata.state(), group);
+            reconcile(&mirroring, &mirroring.core.metadata.state(), group);
         }
         mirroring.changed.wait(0, Duration::MAX).await;
     }
@@ -290,9 +356,12 @@ pub(super) async fn run(mirroring: Arc<Mirroring>) {
 
 impl Mirroring {
     /// The partition, if this node leads it and it has a job.
-    pub(super) fn mirrored(&self, group: RaftGroupId) -> Option<Arc<Mirrored>> {
+    pub(super) fn mirrored(&self, group: RaftGroupId) -> Option<Arc<MirroredPartition>> {
         let mirrored = Arc::clone(&self.jobs.lock().get(&group)?.mirrored);
-        (mirrored.partition.serving_epoch() == Ok(mirrored.epoch)).then_some(mirrored)
+        if mirrored.partition.serving_epoch() != Ok(mirrored.epoch) {
+            return None;
+        }
+        Some(mirrored)
     }
 
     pub(super) fn progress_here(
@@ -300,10 +369,10 @@ impl Mirroring {
         group: RaftGroupId,
         generation: u64,
     ) -> Option<MirrorProgress> {
-        Some(
-            self.mirrored(group)
-                .filter(|it| it.generation == generation)?
-                .progress(),
-        )
+        let mirrored = self.mirrored(group)?;
+        if mirrored.generation != generation {
+            return None;
+        }
+        Some(mirrored.progress())
     }
 }

@@ -6,13 +6,13 @@ use floe_kafka_client::PartitionError;
 use floe_model::Offset;
 use floe_record::StampedBatch;
 
-use super::Mirrored;
+use super::MirroredPartition;
 use super::comparison::{Comparison, ONLY_THERE};
 use super::fault::Fault;
 use super::verification::is_compacted;
 use crate::features::fetch::Isolation;
 use crate::features::mirror::Mirroring;
-use crate::features::mirror::link::{Received, Seat};
+use crate::features::mirror::link::{PartitionReader, Received};
 
 /// These limit the work if the copy ends with many offsets without records.
 const BATCHES_SEARCHED_MAX: usize = 16;
@@ -25,8 +25,8 @@ fn has_records(batch: &StampedBatch) -> bool {
 /// Returns an offset at which the source differs, in the last batch with records or between that and `end`.
 pub(super) async fn difference(
     mirroring: &Mirroring,
-    mirrored: &Mirrored,
-    seat: &Seat,
+    mirrored: &MirroredPartition,
+    reader: &PartitionReader,
     end: Offset,
 ) -> Result<Option<Offset>, Fault> {
     let (mut from, last) = last_batch(mirroring, mirrored, end).await;
@@ -40,54 +40,58 @@ pub(super) async fn difference(
         if from >= end {
             break;
         }
-        let Some(received) = next_records(seat, from, end).await? else {
+        let Some(received) = next_records(reader, from, end).await? else {
             return Ok(None);
         };
         let copied = mirroring
-            .convert(received.0.clone(), Offset::ZERO, from)
+            .convert(received.fetched.clone(), Offset::ZERO, from)
             .await?;
 
         let here = Vec::from_iter(last.clone());
         let there = copied
             .runs
             .into_iter()
-            .flat_map(|it| it.1)
+            .flat_map(|run| run.batches)
             .filter(has_records)
             .collect();
         let offsets = from.max(mirrored.partition.log_start_offset())..copied.end.min(end);
-        if let Err((offset, _)) = comparison.add(here, there, &offsets, end) {
-            return Ok(Some(offset));
+        if let Err(difference) = comparison.add(here, there, &offsets, end) {
+            return Ok(Some(difference.offset));
         }
 
         // The rest of the response is copied, so that it is not downloaded twice.
         if copied.end > end {
-            seat.put_back(received);
+            reader.put_back(received);
         }
         from = from.max(copied.end);
+    }
+
+    if from < end {
+        return Ok(None);
     }
 
     // Compaction here cannot have removed a record that no later one replaces.
     let missing = comparison
         .pending
         .into_values()
-        .filter(|it| it.1 == ONLY_THERE && it.0 >= records_end);
-    Ok(missing.map(|it| it.0).min().filter(|_| from >= end))
+        .filter(|pending| pending.reason == ONLY_THERE && pending.offset >= records_end);
+    Ok(missing.map(|difference| difference.offset).min())
 }
 
 /// Fetches until the source returns records. Returns `None` if it has none to compare.
 async fn next_records(
-    seat: &Seat,
+    reader: &PartitionReader,
     from: Offset,
     end: Offset,
 ) -> Result<Option<Received>, PartitionError> {
-    while !seat.is_stalled() {
-        let received = match seat.fetch(from).await {
+    while !reader.is_stalled() {
+        let received = match reader.fetch(from).await {
             // The source has deleted these offsets, or the next fetch finds that its log is too short.
             Err(PartitionError::OutOfRange) => return Ok(None),
             outcome => outcome?,
         };
 
-        let fetched = &received.0;
+        let fetched = &received.fetched;
         if fetched.end < end || fetched.is_gap {
             return Ok(None);
         }
@@ -104,29 +108,37 @@ async fn next_records(
 /// Searches backwards on this node's disk. Returns the offset that it has reached, and the batch there if that has records.
 async fn last_batch(
     mirroring: &Mirroring,
-    mirrored: &Mirrored,
+    mirrored: &MirroredPartition,
     mut end: Offset,
 ) -> (Offset, Option<StampedBatch>) {
     let partition = &mirrored.partition;
+
     for _ in 0..BATCHES_SEARCHED_MAX {
         if end <= partition.log_start_offset() {
             return (partition.log_start_offset(), None);
         }
+
         let last = Offset(end.0 - 1)..end;
         let read = mirroring
             .fetching
             .read_range(partition, last, 1, Isolation::HideAborted)
             .await;
-        let batch = read
-            .ok()
-            .and_then(Result::ok)
-            .and_then(|it| it.into_iter().next());
+        let Ok(Ok(batches)) = read else {
+            break;
+        };
+        let Some(batch) = batches.into_iter().next() else {
+            break;
+        };
+
         // A gap stands for records that this cluster has lost.
-        match batch.filter(|it| it.base_offset() < end && !it.is_gap()) {
-            Some(it) if has_records(&it) => return (it.base_offset(), Some(it)),
-            Some(it) => end = it.base_offset(),
-            None => break,
+        if batch.base_offset() >= end || batch.is_gap() {
+            break;
         }
+        if has_records(&batch) {
+            return (batch.base_offset(), Some(batch));
+        }
+        end = batch.base_offset();
     }
+
     (end.max(partition.log_start_offset()), None)
 }

@@ -10,7 +10,7 @@
 use floe_model::{Level, Offset, RaftGroupId};
 use futures::stream::{self, StreamExt as _};
 
-use super::Mirrored;
+use super::MirroredPartition;
 use crate::error::Error;
 use crate::features::mirror::Mirroring;
 use crate::features::retention::retained_from;
@@ -18,7 +18,7 @@ use crate::partition::Control;
 
 const CONCURRENT_PARTITIONS: usize = 64;
 
-impl Mirrored {
+impl MirroredPartition {
     pub(super) async fn trim_before(&self, start: Offset) -> Result<(), Error> {
         if start <= self.partition.log_start_offset() {
             return Ok(());

@@ -14,13 +14,13 @@ use floe_record::StampedBatch;
 use floe_rpc::{MirrorProgress, MirrorVerification};
 use futures::FutureExt as _;
 
-use super::Mirrored;
-use super::comparison::{Comparison, Difference, ONLY_THERE};
+use super::MirroredPartition;
+use super::comparison::{Comparison, Difference, KeyShard, ONLY_THERE};
 use super::fault::Fault;
 use crate::error::Error;
 use crate::features::fetch::Isolation;
 use crate::features::mirror::Mirroring;
-use crate::features::mirror::link::Link;
+use crate::features::mirror::link::{Link, Received};
 use crate::partition::MirrorStep;
 
 const READ_BYTES: usize = 1 << 20;
@@ -44,9 +44,11 @@ impl Side {
     fn add(&mut self, batches: impl IntoIterator<Item = StampedBatch>) {
         for batch in batches {
             self.next = self.next.max(batch.next_offset());
+
             let header = batch.header();
-            self.batches
-                .extend(Some(batch).filter(|_| header.record_count > 0 && !header.is_control()));
+            if header.record_count > 0 && !header.is_control() {
+                self.batches.push(batch);
+            }
         }
     }
 
@@ -54,17 +56,27 @@ impl Side {
     fn take(&mut self, offsets: &Range<Offset>) -> Vec<StampedBatch> {
         let count = self
             .batches
-            .partition_point(|it| it.base_offset() < offsets.end);
+            .partition_point(|batch| batch.base_offset() < offsets.end);
         let taken = self.batches[..count].to_vec();
 
-        self.batches.retain(|it| it.next_offset() > offsets.end);
+        self.batches
+            .retain(|batch| batch.next_offset() > offsets.end);
         taken
     }
 }
 
+enum PassOutcome {
+    /// Both sides have the same records, of which there are so many.
+    Equal(u64),
+    Different(Difference),
+    /// The pass was given up, because too many keys were pending.
+    TooManyKeys,
+}
+
+/// One read of both sides, from their start to the end of the copy.
 struct Pass<'a> {
     mirroring: &'a Mirroring,
-    mirrored: &'a Mirrored,
+    mirrored: &'a MirroredPartition,
     source: Option<(Arc<Link>, SourcePartition)>,
     /// The higher of the log start offsets, which can advance during the pass.
     start: Offset,
@@ -85,17 +97,16 @@ impl Mirroring {
         let Some(mirrored) = self.mirrored(group) else {
             return;
         };
-        if mirrored
-            .live
-            .lock()
-            .verification
-            .as_ref()
-            .is_some_and(|it| it.0 == id || it.1 == MirrorVerification::Running)
+
+        if let Some((known_id, result)) = &mirrored.live.lock().verification
+            && (*known_id == id || *result == MirrorVerification::Running)
         {
             return;
         }
         mirrored.live.lock().verification = Some((id, MirrorVerification::Running));
-        let (mirroring, over) = (Arc::clone(self), mirrored.over.clone());
+
+        let mirroring = Arc::clone(self);
+        let over = mirrored.over.clone();
         let work = async move {
             let _turn = mirroring.verifications.acquire().await;
             let result = verify(&mirroring, &mirrored)
@@ -108,22 +119,28 @@ impl Mirroring {
     }
 }
 
-pub(super) fn is_compacted(mirroring: &Mirroring, mirrored: &Mirrored) -> bool {
-    let (state, partition) = (mirroring.core.metadata.state(), &mirrored.partition);
+pub(super) fn is_compacted(mirroring: &Mirroring, mirrored: &MirroredPartition) -> bool {
+    let state = mirroring.core.metadata.state();
+    let partition = &mirrored.partition;
     let topic = state.topic(&partition.key.topic_id);
-    topic.is_some_and(|it| it.config.requires_keys())
+
+    topic.is_some_and(|topic| topic.config.requires_keys())
         || partition.compaction_marks().before > Offset::ZERO
 }
 
 /// Compares the partition with its source, and stores whether it may be promoted.
-async fn verify(mirroring: &Mirroring, mirrored: &Mirrored) -> Result<MirrorVerification, Fault> {
+async fn verify(
+    mirroring: &Mirroring,
+    mirrored: &MirroredPartition,
+) -> Result<MirrorVerification, Fault> {
     let before = mirrored.progress();
     let result = compare(mirroring, mirrored, &before).await?;
     let is_equal = matches!(result, MirrorVerification::Equal(_));
+
     // While the partition is behind, it can still miss tombstones.
     let is_current = before
         .source_end
-        .is_some_and(|it| it <= mirrored.progress().end);
+        .is_some_and(|end| end <= mirrored.progress().end);
     // A gap that was skipped meanwhile has not been read again.
     let gap_end = mirrored.gap_end.lock().await;
     let is_conclusive = is_current && *gap_end <= before.end;
@@ -134,25 +151,35 @@ async fn verify(mirroring: &Mirroring, mirrored: &Mirrored) -> Result<MirrorVeri
             .commit(MirrorStep::NeedsVerification(is_needed))
             .await?;
     }
-    Ok(match before.fault.filter(|_| before.is_stopped) {
-        _ if !is_equal || before.has_ended => result,
-        Some(why) => MirrorVerification::Failed(why),
-        None if before.has_caught_up => result,
-        None => MirrorVerification::Failed("its initial copy is not complete".to_owned()),
-    })
+
+    if !is_equal || before.has_ended {
+        return Ok(result);
+    }
+
+    // Equal records are no success if the copy has not got to the others.
+    if before.is_stopped
+        && let Some(why) = before.fault
+    {
+        return Ok(MirrorVerification::Failed(why));
+    }
+    if !before.has_caught_up {
+        return Ok(MirrorVerification::Failed(
+            "its initial copy is not complete".to_owned(),
+        ));
+    }
+    Ok(result)
 }
 
+/// Compares the records below `before.end`, in as many passes as the pending keys need.
 async fn compare(
     mirroring: &Mirroring,
-    mirrored: &Mirrored,
+    mirrored: &MirroredPartition,
     before: &MirrorProgress,
 ) -> Result<MirrorVerification, Fault> {
-    // Otherwise a lower log start offset only means that another replica of the source leads now.
+    // A lower log start offset at the source counts only if the copy is in doubt. It can also mean that another replica leads there.
     if before.needs_verification && !before.has_ended {
-        let (start, (link, source)) = (
-            mirrored.partition.log_start_offset(),
-            mirrored.locate(mirroring).await?,
-        );
+        let start = mirrored.partition.log_start_offset();
+        let (link, source) = mirrored.locate(mirroring).await?;
         let source_start = link.source.bound(&source, Bound::Start).await?;
         if source_start < start {
             return Ok(MirrorVerification::Different(
@@ -161,9 +188,11 @@ async fn compare(
             ));
         }
     }
+
     let is_compacted = is_compacted(mirroring, mirrored);
-    let (mut shares, mut equal) = (vec![(0, 0)], 0);
-    while let Some(keys @ (remainder, bits)) = shares.pop() {
+    let mut shards = vec![KeyShard::default()];
+    let mut equal = 0;
+    while let Some(keys) = shards.pop() {
         let start = mirrored.partition.log_start_offset();
         let mut pass = Pass {
             mirroring,
@@ -177,41 +206,40 @@ async fn compare(
             gap_start: None,
             failures: 0,
         };
-        match pass
-            .run(Comparison {
-                is_compacted,
-                keys,
-                ..Comparison::default()
-            })
-            .await?
-        {
-            Ok(Some(count)) => equal = count,
-            Ok(None) => shares.extend([(remainder, bits + 1), (remainder | 1 << bits, bits + 1)]),
-            Err((offset, _)) if pass.gap_start.is_some_and(|it| it <= offset) => {
-                return Err(PartitionError::NoRecords(offset).into());
+        let comparison = Comparison {
+            is_compacted,
+            keys,
+            ..Comparison::default()
+        };
+
+        match pass.run(comparison).await? {
+            PassOutcome::Equal(count) => equal = count,
+            PassOutcome::TooManyKeys => shards.extend(keys.halves()),
+            PassOutcome::Different(Difference { offset, reason }) => {
+                // A gap was only inferred from empty responses.
+                if pass.gap_start.is_some_and(|start| start <= offset) {
+                    return Err(PartitionError::NoRecords(offset).into());
+                }
+                return Ok(MirrorVerification::Different(offset, reason.to_owned()));
             }
-            Err((offset, how)) => return Ok(MirrorVerification::Different(offset, how.to_owned())),
         }
     }
     Ok(MirrorVerification::Equal(equal))
 }
 
 impl Pass<'_> {
-    /// Returns the number of equal records, or `None` if too many keys are pending.
-    async fn run(
-        &mut self,
-        mut comparison: Comparison,
-    ) -> Result<Result<Option<u64>, Difference>, Fault> {
+    async fn run(&mut self, mut comparison: Comparison) -> Result<PassOutcome, Fault> {
         let core = &self.mirroring.core;
         let mut compared = self.start;
 
         // A later record at the source can still explain a pending one.
         while compared < self.end
-            || (!comparison.pending.is_empty() && self.source_end.is_none_or(|it| compared < it))
+            || (!comparison.pending.is_empty() && self.source_end.is_none_or(|end| compared < end))
         {
             let reached = match self.advance(compared).await {
                 Err(Fault::Source(PartitionError::OutOfRange)) => {
-                    return Ok(Err((compared, "the source's log ends before this offset")));
+                    let reason = "the source's log ends before this offset";
+                    return Ok(PassOutcome::Different(Difference::at(compared, reason)));
                 }
                 outcome => outcome?,
             };
@@ -227,18 +255,24 @@ impl Pass<'_> {
                     .map(|()| comparison)
             });
             comparison = match work.await.map_err(|_| Error::ShuttingDown)? {
-                Ok(comparison) if comparison.pending.len() > PENDING_MAX => return Ok(Ok(None)),
                 Ok(comparison) => comparison,
-                Err(difference) => return Ok(Err(difference)),
+                Err(difference) => return Ok(PassOutcome::Different(difference)),
             };
+            if comparison.pending.len() > PENDING_MAX {
+                return Ok(PassOutcome::TooManyKeys);
+            }
             compared = compared.max(reached);
         }
+
         let first = comparison
             .pending
             .into_values()
-            .filter(|it| it.0 >= self.start)
+            .filter(|difference| difference.offset >= self.start)
             .min();
-        Ok(first.map_or(Ok(Some(comparison.equal)), Err))
+        Ok(match first {
+            Some(difference) => PassOutcome::Different(difference),
+            None => PassOutcome::Equal(comparison.equal),
+        })
     }
 
     /// Reads until both sides are beyond `compared`, or at their ends. Returns the offset up to which both were read.
@@ -246,13 +280,14 @@ impl Pass<'_> {
         self.failures = 0;
         loop {
             let outcome = self.read(compared).await;
-            let reached = match self.here.next >= self.end {
-                true => self.there.next,
-                false => self.here.next.min(self.there.next),
+            let reached = if self.here.next >= self.end {
+                self.there.next
+            } else {
+                self.here.next.min(self.there.next)
             };
             let is_at_end = self
                 .source_end
-                .is_some_and(|it| reached >= it.max(self.end));
+                .is_some_and(|end| reached >= end.max(self.end));
 
             let fault = match outcome {
                 Err(fault) if fault.is_stop() => return Err(fault),
@@ -272,23 +307,22 @@ impl Pass<'_> {
 
     /// Reads on each side that has nothing beyond `compared`.
     async fn read(&mut self, compared: Offset) -> Result<(), Fault> {
-        let (mirroring, partition) = (self.mirroring, &self.mirrored.partition);
+        let fetching = &self.mirroring.fetching;
+        let partition = &self.mirrored.partition;
+
         self.start = self.start.max(partition.log_start_offset());
         for side in [&mut self.here, &mut self.there] {
             side.next = side.next.max(self.start);
         }
+
         if self.there.next <= compared {
             self.read_source().await?;
         }
+
         while self.here.next <= compared.max(self.start) && self.here.next < self.end {
-            match mirroring
-                .fetching
-                .read_range(
-                    partition,
-                    self.here.next.max(self.start)..self.end,
-                    READ_BYTES,
-                    Isolation::HideAborted,
-                )
+            let offsets = self.here.next.max(self.start)..self.end;
+            match fetching
+                .read_range(partition, offsets, READ_BYTES, Isolation::HideAborted)
                 .await?
             {
                 Ok(batches) => self.here.add(batches),
@@ -298,6 +332,7 @@ impl Pass<'_> {
         Ok(())
     }
 
+    /// Fetches the source's next batches, or moves both sides past the records that it has deleted.
     async fn read_source(&mut self) -> Result<(), Fault> {
         let (link, partition) = match &self.source {
             Some(known) => known,
@@ -305,17 +340,21 @@ impl Pass<'_> {
                 .source
                 .insert(self.mirrored.locate(self.mirroring).await?),
         };
+
         let from = self.there.next;
-        let gap_end = match (self.failures + 1).is_multiple_of(ATTEMPTS_PER_EXAMINATION) {
-            true => Box::pin(link.final_gap(self.mirroring, partition, from)).await,
-            false => None,
-        };
+        let mut gap_end = None;
+        if (self.failures + 1).is_multiple_of(ATTEMPTS_PER_EXAMINATION) {
+            gap_end = Box::pin(link.final_gap(self.mirroring, partition, from)).await;
+        }
 
         let wanted = [(partition.clone(), from)];
         let mut response = link
             .fetch(self.mirroring, &partition.leader.addr, &wanted)
             .await?;
-        let (mut fetched, _memory) = match response.pop().unwrap_or(Err(PartitionError::NoLeader)) {
+        let Received {
+            mut fetched,
+            memory: _memory,
+        } = match response.pop().unwrap_or(Err(PartitionError::NoLeader)) {
             Err(PartitionError::OutOfRange) => {
                 let start = link.source.bound(partition, Bound::Start).await?;
                 if start <= from {
@@ -330,6 +369,7 @@ impl Pass<'_> {
             outcome => outcome?,
         };
 
+        // The source must have, and have decided, every offset that was copied.
         if (fetched.end..self.end).contains(&from) {
             return Err(PartitionError::OutOfRange.into());
         }
@@ -344,10 +384,12 @@ impl Pass<'_> {
         let stable = fetched.stable;
         // A log that ends at 0 has no batch that the first one could overlap.
         let copied = self.mirroring.convert(fetched, Offset::ZERO, from).await?;
-        self.there.add(copied.runs.into_iter().flat_map(|it| it.1));
+        self.there
+            .add(copied.runs.into_iter().flat_map(|run| run.batches));
         if self.there.next >= self.end {
             self.source_end.get_or_insert(stable);
         }
+
         match copied.fault {
             // The mirror has stopped at this batch too.
             Some(_) if self.there.next >= self.end => self.source_end = Some(self.there.next),

@@ -17,45 +17,38 @@ impl Link {
         partition: &SourcePartition,
         from: Offset,
     ) -> Option<Offset> {
-        let first = match self.source.bound(partition, Bound::LocalStart).await {
+        // An empty response says nothing about offsets in tiered storage.
+        let local_start = match self.source.bound(partition, Bound::LocalStart).await {
             Err(PartitionError::Failed(Error::Unsupported(_))) => {
                 self.source.bound(partition, Bound::Start).await.ok()?
             }
             local_start => local_start.ok()?,
         };
-        if first > from {
+        if local_start > from {
             return None;
         }
 
         // The newest batch is the easiest one for the source to read.
         let stable = self.empty_until(mirroring, partition, from).await?;
-        if self
-            .empty_until(mirroring, partition, Offset(stable.0 - 1))
-            .await?
-            != stable
-        {
+        let last = Offset(stable.0 - 1);
+        if self.empty_until(mirroring, partition, last).await? != stable {
             return None;
         }
 
         // The source must show that it serves this partition at all, or state that it has no record.
-        let is_serving = first < from
-            && self
-                .fetch_first(mirroring, partition, first)
-                .await
-                .ok()?
-                .0
-                .has_batch();
-        if !is_serving
-            && self
-                .source
-                .bound(partition, Bound::FirstRecord)
-                .await
-                .ok()?
-                >= Offset::ZERO
-        {
-            return None;
+        let mut is_serving = false;
+        if local_start < from {
+            let oldest = self.fetch_first(mirroring, partition, local_start).await;
+            is_serving = oldest.ok()?.fetched.has_batch();
+        }
+        if !is_serving {
+            let first_record = self.source.bound(partition, Bound::FirstRecord).await;
+            if first_record.ok()? >= Offset::ZERO {
+                return None;
+            }
         }
 
+        // The source may have recovered only just before it served the oldest batch.
         if self.empty_until(mirroring, partition, from).await? != stable {
             return None;
         }
@@ -70,9 +63,13 @@ impl Link {
         partition: &SourcePartition,
         from: Offset,
     ) -> Option<Offset> {
-        let (fetched, _) = self.fetch_first(mirroring, partition, from).await.ok()?;
+        let fetched = self
+            .fetch_first(mirroring, partition, from)
+            .await
+            .ok()?
+            .fetched;
 
         let is_empty = fetched.is_prompt && fetched.records.is_empty() && from < fetched.stable;
-        is_empty.then_some(fetched.stable)
+        if is_empty { Some(fetched.stable) } else { None }
     }
 }

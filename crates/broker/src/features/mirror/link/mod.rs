@@ -4,11 +4,11 @@
 //! - Every fetch keeps to the mirror's rate, the quota of its broker and the node's memory.
 //! - A fetch that may be below the end of a log gives the source time for a slow read.
 
+mod fetcher;
 mod gap;
-mod lane;
-mod pace;
-mod seat;
-mod turns;
+mod order;
+mod rate_limiter;
+mod reader;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,9 +23,9 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 
-use self::lane::Lane;
-use self::pace::{FETCH_BYTES, PARTITION_BYTES, Pace};
-pub(super) use self::seat::Seat;
+use self::fetcher::RequestQueue;
+use self::rate_limiter::{FETCH_BYTES, PARTITION_BYTES, RateLimiter};
+pub(super) use self::reader::PartitionReader;
 use super::Mirroring;
 
 /// Converting more than this would hold up the other tasks of the thread.
@@ -40,15 +40,20 @@ const INSPECTING: FetchOptions = FetchOptions {
 };
 
 /// The records of one partition, and the memory of the response that had them.
-pub(super) type Received = (Fetched, Arc<OwnedSemaphorePermit>);
+#[derive(Clone)]
+pub(super) struct Received {
+    pub(super) fetched: Fetched,
+    pub(super) memory: Arc<OwnedSemaphorePermit>,
+}
+
 /// The result for each partition of a fetch.
 type Results = Vec<Result<Received, PartitionError>>;
 
 pub(super) struct Link {
     pub(super) name: MirrorName,
     pub(super) source: Source,
-    lanes: Mutex<BTreeMap<Arc<str>, Arc<Lane>>>,
-    pace: Mutex<Pace>,
+    queues: Mutex<BTreeMap<Arc<str>, Arc<RequestQueue>>>,
+    limiter: Mutex<RateLimiter>,
 }
 
 impl Link {
@@ -56,8 +61,8 @@ impl Link {
         Arc::new(Self {
             name: name.clone(),
             source: Source::new(name.clone(), Arc::clone(sources), env.clone()),
-            lanes: Mutex::default(),
-            pace: Mutex::default(),
+            queues: Mutex::default(),
+            limiter: Mutex::default(),
         })
     }
 
@@ -91,6 +96,7 @@ impl Link {
         results.pop().unwrap_or(Err(PartitionError::NoLeader))
     }
 
+    /// Repeats a fetch until the source's quota admits it.
     async fn fetch_with(
         &self,
         mirroring: &Mirroring,
@@ -112,7 +118,7 @@ impl Link {
 
     /// Waits until the rate and the broker's quota allow a fetch.
     async fn pause(&self, mirroring: &Mirroring, addr: &str) {
-        let free_at = self.pace.lock().free_at(addr);
+        let free_at = self.limiter.lock().free_at(addr);
         let pause = free_at.saturating_sub(mirroring.core.env.clock.now());
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
@@ -133,8 +139,10 @@ impl Link {
             .state()
             .mirrors()
             .get(&self.name)
-            .and_then(|it| it.rate);
-        options.bytes = options.bytes.min(self.pace.lock().fetch_bytes(addr, rate));
+            .and_then(|mirror| mirror.rate);
+        options.bytes = options
+            .bytes
+            .min(self.limiter.lock().fetch_bytes(addr, rate));
         options.partition_bytes = options.partition_bytes.min(options.bytes);
 
         let response = self
@@ -145,22 +153,28 @@ impl Link {
             .await?;
 
         let now = core.env.clock.now();
-        let mut pace = self.pace.lock();
+        let mut limiter = self.limiter.lock();
         let Some(partitions) = response.partitions else {
-            pace.note_refusal(addr, response.throttle, now)?;
+            limiter.note_refusal(addr, response.throttle, now)?;
             return Ok(None);
         };
 
-        pace.note_response(addr, response.throttle, now);
+        limiter.note_response(addr, response.throttle, now);
         if let Some(rate) = rate {
-            let bytes = partitions.iter().flatten().map(|it| it.records.len()).sum();
-            pace.charge(bytes, rate, now);
+            let bytes = partitions
+                .iter()
+                .flatten()
+                .map(|fetched| fetched.records.len())
+                .sum();
+            limiter.charge(bytes, rate, now);
         }
 
         let memory = Arc::new(response.memory);
-        let results = partitions
-            .into_iter()
-            .map(|it| it.map(|fetched| (fetched, Arc::clone(&memory))));
+        let with_memory = |fetched| Received {
+            fetched,
+            memory: Arc::clone(&memory),
+        };
+        let results = partitions.into_iter().map(|result| result.map(with_memory));
         Ok(Some(results.collect()))
     }
 }
@@ -170,10 +184,9 @@ impl Link {
 pub(super) async fn learn_brokers(mirroring: Arc<Mirroring>) {
     let core = &mirroring.core;
     let interval = core.config.mirror.interval;
+
     loop {
-        core.metadata
-            .wait_for(|it| it.state.mirrors().names().next().is_some())
-            .await;
+        mirroring.await_any_mirror().await;
 
         let names = Vec::from_iter(core.metadata.state().mirrors().names().cloned());
         for name in names {

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use floe_metadata::{MirroredTopic, State};
 use floe_model::{MirrorName, NodeId, Offset};
-use floe_rpc::{FindingReport, MirrorNotes, MirrorProgress};
+use floe_rpc::{FindingReport, MirrorNotes};
 
-use super::{behind_ms, led, offsets_age_ms};
+use super::{LeaderStatus, local_leaders, offsets_age_ms};
 use crate::features::mirror::Mirroring;
-use crate::features::mirror::leader::Mirrored;
-use crate::features::mirror::plan::{each_end, place};
+use crate::features::mirror::plan::{each_end, partition_name};
 use crate::report::message::Message;
 
 /// In intervals of the mirror: how long a failure, and how long a lag, is no reason for a finding.
@@ -50,6 +49,7 @@ pub(in crate::features::mirror) fn findings(
         node: Some(mirroring.core.config.node_id),
         by_kind: BTreeMap::new(),
     };
+
     for (name, why) in &*mirroring.misconfigured.lock() {
         if state.mirrors().get(name).is_some() {
             let what = format!("cannot run on this node: {why}");
@@ -57,54 +57,61 @@ pub(in crate::features::mirror) fn findings(
             found.error("mirror_source_missing", name, &what, advice);
         }
     }
-    for (mirrored, name, record, progress) in led(mirroring, state) {
-        if !record.is_promoted() {
-            let place = place(state, mirrored.partition.key);
-            of_partition(&mut found, mirroring, (name, &place), &mirrored, &progress);
+
+    for leader in local_leaders(mirroring, state) {
+        if !leader.record.is_promoted() {
+            let place = partition_name(state, leader.mirrored.partition.key);
+            of_progress(&mut found, mirroring, &leader, &place);
+            of_missing_records(&mut found, &leader, &place);
         }
     }
+
     for (name, notes) in &mirroring.all_notes() {
         of_source(&mut found, state, name, notes);
-        let age_ms = offsets_age_ms(notes, mirroring.core.clock.wall_ms());
-        let age = Duration::from_millis(age_ms.and_then(|it| it.try_into().ok()).unwrap_or(0));
-        let is_old = age > OFFSETS_INTERVALS * mirroring.core.config.mirror.interval;
-        if let Some(why) = notes.offsets_problem.as_ref().filter(|_| is_old) {
-            let what = format!("has group offsets that are {} s old: {why}", age.as_secs());
-            let advice =
-                "correct that, because consumers would repeat these records after a failover";
-            found.warning("mirror_offsets_old", name, &what, advice);
-        }
+        of_offsets(&mut found, mirroring, name, notes);
     }
+
     found.by_kind.into_values().collect()
 }
 
-fn of_partition(
-    found: &mut Found,
-    mirroring: &Mirroring,
-    (name, place): (&MirrorName, &str),
-    mirrored: &Mirrored,
-    progress: &MirrorProgress,
-) {
-    let (core, failing_since) = (&mirroring.core, *mirrored.failing_since.lock());
+fn of_offsets(found: &mut Found, mirroring: &Mirroring, name: &MirrorName, notes: &MirrorNotes) {
+    let age_ms = offsets_age_ms(notes, mirroring.core.clock.wall_ms()).unwrap_or(0);
+    let age = Duration::from_millis(age_ms.max(0).unsigned_abs());
+
+    if age > OFFSETS_INTERVALS * mirroring.core.config.mirror.interval
+        && let Some(why) = &notes.offsets_problem
+    {
+        let what = format!("has group offsets that are {} s old: {why}", age.as_secs());
+        let advice = "correct that, because consumers would repeat these records after a failover";
+        found.warning("mirror_offsets_old", name, &what, advice);
+    }
+}
+
+/// Reports a partition that has stopped, keeps failing or lags.
+fn of_progress(found: &mut Found, mirroring: &Mirroring, leader: &LeaderStatus<'_>, place: &str) {
+    let core = &mirroring.core;
     let interval = core.config.mirror.interval;
-    let is_lasting =
-        failing_since.is_some_and(|it| core.env.clock.now() >= it + FAILURE_INTERVALS * interval);
-    let behind = Duration::from_millis(behind_ms(mirroring, mirrored, progress).unsigned_abs());
-    let has_lost_promotion =
-        progress.has_ended && mirrored.since_ms + PROMOTION_DELAY_MAX_MS < core.clock.wall_ms();
+    let name = leader.mirror;
+    let progress = &leader.progress;
+
+    let failing_since = *leader.mirrored.failing_since.lock();
+    let is_lasting = failing_since
+        .is_some_and(|since| core.env.clock.now() >= since + FAILURE_INTERVALS * interval);
+    let behind = Duration::from_millis(leader.behind_ms(core.clock.wall_ms()).unsigned_abs());
+
+    if progress.has_ended
+        && leader.mirrored.since_ms + PROMOTION_DELAY_MAX_MS < core.clock.wall_ms()
+    {
+        let what = format!("has stopped in {place}: a recovery has lost its promotion");
+        let advice = "repeat it with floe mirror failover";
+        found.error("mirror_stopped", name, &what, advice);
+        return;
+    }
+
     match &progress.fault {
-        fault if has_lost_promotion || is_lasting && progress.is_stopped => {
-            let (why, advice) = match fault.as_deref().filter(|_| !has_lost_promotion) {
-                Some(why) => (
-                    why,
-                    "fail the topic over, or copy it again with floe mirror add --replace",
-                ),
-                None => (
-                    "a recovery has lost its promotion",
-                    "repeat it with floe mirror failover",
-                ),
-            };
+        Some(why) if is_lasting && progress.is_stopped => {
             let what = format!("has stopped in {place}: {why}");
+            let advice = "fail the topic over, or copy it again with floe mirror add --replace";
             found.error("mirror_stopped", name, &what, advice);
         }
         Some(why) if is_lasting => {
@@ -119,14 +126,24 @@ fn of_partition(
         }
         Some(_) | None => {}
     }
+}
+
+fn of_missing_records(found: &mut Found, leader: &LeaderStatus<'_>, place: &str) {
+    let name = leader.mirror;
+    let progress = &leader.progress;
+
     if progress.needs_verification {
         let what = format!("may differ from its source in {place}");
         let advice = "run floe mirror verify, and if it differs, copy the topic again with floe mirror add --replace";
         found.warning("mirror_unverified", name, &what, advice);
     }
-    let start = mirrored.partition.log_start_offset();
-    if let Some(offsets) = progress.skipped.as_ref().filter(|it| it.end >= start) {
-        let (first, last) = (offsets.start, offsets.end.0 - 1);
+
+    let start = leader.mirrored.partition.log_start_offset();
+    if let Some(skipped) = &progress.skipped
+        && skipped.end >= start
+    {
+        let first = skipped.start;
+        let last = skipped.end.0 - 1;
         let what = format!(
             "has skipped the offsets {first} to {last} of {place}, which the source had deleted"
         );
@@ -142,18 +159,21 @@ fn of_source(found: &mut Found, state: &State, name: &MirrorName, notes: &Mirror
         let advice = "correct that, or delete the mirror if it is no longer needed";
         found.warning("mirror_incomplete", name, &what, advice);
     }
+
     for (key, end) in each_end(&notes.source_ends) {
-        let all = state
-            .mirrors()
-            .topic(&key.topic_id)
-            .and_then(MirroredTopic::cutover);
-        let cutover = all.map(|all| {
-            all.get(key.partition.0 as usize)
-                .copied()
-                .unwrap_or(Offset::ZERO)
-        });
-        if let Some((cutover, end)) = cutover.zip(end).filter(|(cutover, end)| end > cutover) {
-            let (last, place) = (end.0 - 1, place(state, key));
+        let record = state.mirrors().topic(&key.topic_id);
+        let Some(cutovers) = record.and_then(MirroredTopic::cutover) else {
+            continue;
+        };
+
+        // Nothing was copied of a partition that the source has added since.
+        let index = key.partition.0 as usize;
+        let cutover = cutovers.get(index).copied().unwrap_or(Offset::ZERO);
+        if let Some(end) = end
+            && end > cutover
+        {
+            let last = end.0 - 1;
+            let place = partition_name(state, key);
             let what = format!(
                 "has not copied the offsets {cutover} to {last} of {place}, which the source has beyond the cutover"
             );

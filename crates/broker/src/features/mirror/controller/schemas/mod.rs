@@ -57,7 +57,7 @@ impl Known {
     fn changed_count(&self) -> usize {
         self.subjects
             .values()
-            .filter(|it| it.turn.is_none())
+            .filter(|known| known.turn.is_none())
             .count()
     }
 
@@ -106,7 +106,7 @@ impl Known {
     /// The subjects to read next, beginning with those that have changed.
     fn due(&self) -> Vec<Subject> {
         let mut all: Vec<_> = self.subjects.iter().collect();
-        all.sort_by_key(|(_, it)| it.turn);
+        all.sort_by_key(|(_, known)| known.turn);
 
         // A failed read prevents a promotion, so it does not wait for its turn.
         let later = all.split_off(all.len().min(self.changed_count() + SUBJECTS_IN_TURN));
@@ -234,7 +234,7 @@ impl Pass<'_> {
                 return;
             }
 
-            for subject in names.iter().filter_map(|it| it.parse::<Subject>().ok()) {
+            for subject in names.iter().filter_map(|name| name.parse::<Subject>().ok()) {
                 self.known.subject(&subject).turn = None;
             }
         }

@@ -76,17 +76,17 @@ impl Pass<'_> {
     fn is_standby(&self, subject: Option<&Subject>) -> bool {
         let state = self.mirroring.core.metadata.state();
         let own = subject
-            .and_then(|it| it.as_str().rsplit_once('-'))
+            .and_then(|subject| subject.as_str().rsplit_once('-'))
             .and_then(|(name, _)| state.topic_named(&TopicName::new(name).ok()?));
 
         match own {
             Some(topic) => state
                 .mirrors()
                 .topic(&topic.topic_id)
-                .is_some_and(|it| !it.is_promoted()),
+                .is_some_and(|record| !record.is_promoted()),
             None => state
                 .mirrored_topics(self.name)
-                .any(|(_, it)| !it.is_promoted()),
+                .any(|(_, record)| !record.is_promoted()),
         }
     }
 
@@ -109,6 +109,7 @@ impl Pass<'_> {
         // The newest version comes first, so that one which needs another number takes none of the source's.
         let mut problems = Vec::new();
         for &number in all.iter().rev() {
+            // After the cutover, a deletion at the source no longer applies to a version that is already here.
             let is_deleted = !live.contains(&number)
                 && (self.local().version(subject, number).is_none()
                     || self.is_standby(Some(subject)));
@@ -129,23 +130,34 @@ impl Pass<'_> {
         }
 
         if problems.is_empty() && self.is_standby(Some(subject)) {
-            for (number, record) in self.local().versions(subject) {
-                if record.is_deleted == live.contains(&number) {
-                    let place = if record.is_deleted {
-                        "at the source"
-                    } else {
-                        "in this cluster"
-                    };
-                    problems.push(format!(
-                        "a schema conflicts: version {number} of '{subject}' is live only {place}"
-                    ));
-                }
-            }
+            problems = self.deletion_conflicts(subject, &live);
         }
         if !live.is_empty() {
             problems.extend(self.copy_level(Some(subject)).await.err());
         }
         Ok(problems)
+    }
+
+    /// Names the versions that are soft-deleted on only one side. `live` has the source's other versions.
+    fn deletion_conflicts(&self, subject: &Subject, live: &BTreeSet<u32>) -> Vec<String> {
+        let mut conflicts = Vec::new();
+
+        for (number, record) in self.local().versions(subject) {
+            let is_live_here = !record.is_deleted;
+            if is_live_here == live.contains(&number) {
+                continue;
+            }
+
+            let place = if is_live_here {
+                "in this cluster"
+            } else {
+                "at the source"
+            };
+            conflicts.push(format!(
+                "a schema conflicts: version {number} of '{subject}' is live only {place}"
+            ));
+        }
+        conflicts
     }
 
     /// After a permanent deletion, the source uses the highest version numbers again.
@@ -178,10 +190,16 @@ impl Pass<'_> {
         let holds = match attempt.placed {
             Ok(number) if number == wanted.number => local
                 .version(wanted.subject, number)
-                .is_some_and(|it| it.id == attempt.id && (it.is_deleted || !wanted.is_deleted)),
+                .is_some_and(|version| {
+                    version.id == attempt.id && (version.is_deleted || !wanted.is_deleted)
+                }),
             _ => attempt.local.ptr_eq(&Arc::downgrade(&local)),
         };
-        holds.then(|| attempt.placed.clone())
+        if holds {
+            Some(attempt.placed.clone())
+        } else {
+            None
+        }
     }
 
     fn copy_version<'a>(&'a mut self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<Placed, String>> {
@@ -224,9 +242,10 @@ impl Pass<'_> {
 
         let highest = SchemaId(id.0.saturating_add(2 * IDS_RESERVED));
         let reserved = self.change(SchemaChange::ReserveIds(highest)).await;
-        reserved.map(drop).map_err(|it| it.to_string())
+        reserved.map(drop).map_err(|failure| failure.to_string())
     }
 
+    /// Copies the versions that `content` references, and then registers it under the source's id.
     async fn import(
         &mut self,
         wanted: Wanted<'_>,
@@ -253,10 +272,10 @@ impl Pass<'_> {
 
         // Records need the id even if the number is taken.
         let present = self.local().version(wanted.subject, wanted.number);
-        let is_taken = present.is_some_and(|it| it.id != content.id);
+        let is_taken = present.is_some_and(|version| version.id != content.id);
         let import = SchemaImport {
             subject: wanted.subject.clone(),
-            version: (!is_taken).then_some(wanted.number),
+            version: if is_taken { None } else { Some(wanted.number) },
             id: content.id,
             guid: content.guid,
             schema: content.schema,
@@ -268,7 +287,7 @@ impl Pass<'_> {
         match self.change(SchemaChange::Import(import)).await {
             Ok(reply) => Ok(Ok(reply
                 .into_version()
-                .map_or(wanted.number, |it| it.version))),
+                .map_or(wanted.number, |version| version.version))),
             Err(RegistryFailure::Refused(why))
                 if !matches!(why.kind, Kind::ParsersUnavailable | Kind::Outdated) =>
             {
@@ -282,8 +301,10 @@ impl Pass<'_> {
 
     /// Copies the compatibility level of a subject, or the global one, unless it was set here.
     pub(super) async fn copy_level(&mut self, subject: Option<&Subject>) -> Result<(), String> {
-        let place =
-            subject.map_or_else(|| "the schema registry".to_owned(), |it| format!("'{it}'"));
+        let place = subject.map_or_else(
+            || "the schema registry".to_owned(),
+            |subject| format!("'{subject}'"),
+        );
         let problem =
             |why: String| format!("the compatibility level of {place} is not copied: {why}");
 
@@ -307,7 +328,7 @@ impl Pass<'_> {
             let change = SchemaChange::SetCompatibility(subject.cloned(), level);
             self.change(change)
                 .await
-                .map_err(|it| problem(it.to_string()))?;
+                .map_err(|failure| problem(failure.to_string()))?;
         }
 
         match subject {

@@ -10,7 +10,7 @@ use floe_model::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::lane::{EpochCheck, Fetch, Lane, Served};
+use super::fetcher::{EpochCheck, Fetch, RequestQueue, Served};
 use super::{Link, Received};
 use crate::features::mirror::Mirroring;
 
@@ -19,11 +19,12 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// After this many of the mirror's intervals and turns without records, the status reports it.
 const STALLED_AFTER: u32 = 6;
 
-pub(in crate::features::mirror) struct Seat {
+/// Reads one partition through the fetches that it shares with the others of its broker.
+pub(in crate::features::mirror) struct PartitionReader {
     pub(in crate::features::mirror) partition: SourcePartition,
     mirroring: Arc<Mirroring>,
     link: Arc<Link>,
-    lane: Arc<Lane>,
+    queue: Arc<RequestQueue>,
     seen: Mutex<Seen>,
 }
 
@@ -31,14 +32,14 @@ pub(in crate::features::mirror) struct Seat {
 #[derive(Default)]
 struct Seen {
     /// The connection of the first fetch, with which the partition has checked its source.
-    checked: Option<u64>,
+    checked_connection: Option<u64>,
     stable: Option<Offset>,
     unread: Option<Received>,
-    silence: Option<Silence>,
+    stall: Option<Stall>,
 }
 
-/// Turns that have returned nothing, although the log ends later. Its times are those of the monotonic clock.
-struct Silence {
+/// Fetches that have returned nothing, although the log ends later. Its times are those of the monotonic clock.
+struct Stall {
     turns: u32,
     since: Duration,
     retry_at: Duration,
@@ -47,13 +48,13 @@ struct Silence {
 }
 
 impl Link {
-    pub(in crate::features::mirror) fn seat(
+    pub(in crate::features::mirror) fn reader(
         self: &Arc<Self>,
         mirroring: &Arc<Mirroring>,
         partition: SourcePartition,
-    ) -> Seat {
-        Seat {
-            lane: self.join_lane(mirroring, &partition.leader.addr),
+    ) -> PartitionReader {
+        PartitionReader {
+            queue: self.add_reader(mirroring, &partition.leader.addr),
             partition,
             mirroring: Arc::clone(mirroring),
             link: Arc::clone(self),
@@ -62,7 +63,7 @@ impl Link {
     }
 }
 
-impl Seat {
+impl PartitionReader {
     /// Fails if the broker may have restarted since the first fetch, because it could have done so with other records.
     pub(in crate::features::mirror) async fn fetch(
         &self,
@@ -74,24 +75,24 @@ impl Seat {
         }
 
         self.back_off().await;
-        let gap_end = match self.take_examination() {
-            true => Box::pin(self.link.final_gap(&self.mirroring, &self.partition, from)).await,
-            false => None,
-        };
+        let mut gap_end = None;
+        if self.take_examination() {
+            gap_end = Box::pin(self.link.final_gap(&self.mirroring, &self.partition, from)).await;
+        }
 
         let (reply, response) = oneshot::channel();
-        let is_at_end = self.seen.lock().stable.is_some_and(|it| it <= from);
-        let wanted = (self.partition.clone(), from);
-        self.lane.send_modify(|it| {
-            it.fetches.push(Fetch {
-                wanted,
-                is_at_end,
-                reply,
-            })
-        });
+        let is_at_end = self.seen.lock().stable.is_some_and(|stable| stable <= from);
+        let fetch = Fetch {
+            partition: self.partition.clone(),
+            from,
+            is_at_end,
+            reply,
+        };
+        self.queue
+            .send_modify(|requests| requests.fetches.push(fetch));
         let mut served = response.await.unwrap_or(Err(PartitionError::NoLeader))?;
 
-        let fetched = &mut served.received.0;
+        let fetched = &mut served.received.fetched;
         fetched.is_gap = fetched.records.is_empty() && gap_end == Some(fetched.stable);
         self.note(from, &served)?;
         Ok(served.received)
@@ -108,8 +109,8 @@ impl Seat {
         let patience = STALLED_AFTER * core.config.mirror.interval;
 
         let seen = self.seen.lock();
-        seen.silence.as_ref().is_some_and(|it| {
-            it.turns >= STALLED_AFTER && core.env.clock.now() >= it.since + patience
+        seen.stall.as_ref().is_some_and(|stall| {
+            stall.turns >= STALLED_AFTER && core.env.clock.now() >= stall.since + patience
         })
     }
 
@@ -119,67 +120,72 @@ impl Seat {
         epoch: LeaderEpoch,
     ) -> Result<(LeaderEpoch, Offset), PartitionError> {
         let (reply, response) = oneshot::channel();
-        let wanted = (self.partition.clone(), epoch);
-        self.lane
-            .send_modify(|it| it.checks.push(EpochCheck { wanted, reply }));
+        let check = EpochCheck {
+            partition: self.partition.clone(),
+            epoch,
+            reply,
+        };
+        self.queue
+            .send_modify(|requests| requests.checks.push(check));
 
         response.await.unwrap_or(Err(PartitionError::NoLeader))
     }
 
     /// A fetch below the end does not wait for new records, so a partition that gets none would spin.
     async fn back_off(&self) {
-        let retry_at = self.seen.lock().silence.as_ref().map(|it| it.retry_at);
+        let retry_at = self.seen.lock().stall.as_ref().map(|stall| stall.retry_at);
         if let Some(retry_at) = retry_at {
             tokio::time::sleep(retry_at.saturating_sub(self.mirroring.core.env.clock.now())).await;
         }
     }
 
-    /// Whether an examination is due. If so, it schedules the next one.
+    /// Whether it is time to look for a final gap. If so, it schedules the next look.
     fn take_examination(&self) -> bool {
         let core = &self.mirroring.core;
         let now = core.env.clock.now();
 
-        match &mut self.seen.lock().silence {
-            Some(silence) if now >= silence.examine_at => {
-                silence.examine_at = now + core.config.mirror.interval;
+        match &mut self.seen.lock().stall {
+            Some(stall) if now >= stall.examine_at => {
+                stall.examine_at = now + core.config.mirror.interval;
                 true
             }
             Some(_) | None => false,
         }
     }
 
+    /// Refuses a response from a newer connection, and counts those that are empty below the end of the log.
     fn note(&self, from: Offset, served: &Served) -> Result<(), PartitionError> {
-        let fetched = &served.received.0;
+        let fetched = &served.received.fetched;
         let mut seen = self.seen.lock();
-        if fetched.connection > *seen.checked.get_or_insert(fetched.connection) {
+
+        let checked_connection = *seen.checked_connection.get_or_insert(fetched.connection);
+        if fetched.connection > checked_connection {
             return Err(PartitionError::Reconnected);
         }
         seen.stable = Some(fetched.stable);
 
         if fetched.has_batch() || fetched.is_gap || from >= fetched.stable {
-            seen.silence = None;
+            seen.stall = None;
         } else if served.had_turn {
             let core = &self.mirroring.core;
             let now = core.env.clock.now();
-            let silence = seen.silence.get_or_insert(Silence {
+            let stall = seen.stall.get_or_insert(Stall {
                 turns: 0,
                 since: now,
                 retry_at: now,
                 examine_at: now + core.config.mirror.interval,
             });
 
-            silence.turns = silence.turns.saturating_add(1);
-            silence.retry_at = now
-                + now
-                    .saturating_sub(silence.since)
-                    .clamp(PAUSE_MIN, PAUSE_MAX);
+            stall.turns = stall.turns.saturating_add(1);
+            let stalled_for = now.saturating_sub(stall.since);
+            stall.retry_at = now + stalled_for.clamp(PAUSE_MIN, PAUSE_MAX);
         }
         Ok(())
     }
 }
 
-impl Drop for Seat {
+impl Drop for PartitionReader {
     fn drop(&mut self) {
-        self.lane.send_modify(|it| it.seats -= 1);
+        self.queue.send_modify(|requests| requests.readers -= 1);
     }
 }

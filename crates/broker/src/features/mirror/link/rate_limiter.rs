@@ -25,7 +25,7 @@ const FETCHES_PER_SECOND: u64 = 8;
 
 /// All times are those of the monotonic clock.
 #[derive(Default)]
-pub(super) struct Pace {
+pub(super) struct RateLimiter {
     /// When the mirror's rate allows the next fetch.
     free_at: Duration,
     quotas: BTreeMap<String, Quota>,
@@ -38,9 +38,9 @@ struct Quota {
     refused_for: Duration,
 }
 
-impl Pace {
+impl RateLimiter {
     pub(super) fn free_at(&self, addr: &str) -> Duration {
-        let of_quota = self.quotas.get(addr).map(|it| it.free_at);
+        let of_quota = self.quotas.get(addr).map(|quota| quota.free_at);
         self.free_at.max(of_quota.unwrap_or_default())
     }
 
@@ -48,8 +48,9 @@ impl Pace {
         let of_quota = self
             .quotas
             .get(addr)
-            .map_or(FETCH_BYTES, |it| it.fetch_bytes);
-        let of_rate = bytes_per_s.and_then(|it| usize::try_from(it / FETCHES_PER_SECOND).ok());
+            .map_or(FETCH_BYTES, |quota| quota.fetch_bytes);
+        let of_rate = bytes_per_s.and_then(|rate| usize::try_from(rate / FETCHES_PER_SECOND).ok());
+
         of_rate.unwrap_or(FETCH_BYTES).clamp(1, of_quota)
     }
 
@@ -60,7 +61,7 @@ impl Pace {
 
     /// Floe and Redpanda return the records that exceed a quota, together with a throttle.
     pub(super) fn note_response(&mut self, addr: &str, throttle: Duration, now: Duration) {
-        self.quotas.retain(|_, it| now < it.free_at + MEMORY);
+        self.quotas.retain(|_, quota| now < quota.free_at + MEMORY);
         if !throttle.is_zero() {
             self.throttle(addr, now + throttle);
         }
@@ -111,25 +112,25 @@ mod tests {
 
     #[test]
     fn a_refusal_delays_and_shrinks_only_the_fetches_of_its_broker_and_is_forgotten() {
-        let mut pace = Pace::default();
-        pace.note_refusal("a", SECOND, SECOND).unwrap();
+        let mut limiter = RateLimiter::default();
+        limiter.note_refusal("a", SECOND, SECOND).unwrap();
 
-        assert_eq!(pace.free_at("a"), 2 * SECOND);
-        assert_eq!(pace.fetch_bytes("a", None), FETCH_BYTES / 2);
-        assert_eq!(pace.free_at("b"), Duration::ZERO);
-        assert_eq!(pace.fetch_bytes("b", None), FETCH_BYTES);
+        assert_eq!(limiter.free_at("a"), 2 * SECOND);
+        assert_eq!(limiter.fetch_bytes("a", None), FETCH_BYTES / 2);
+        assert_eq!(limiter.free_at("b"), Duration::ZERO);
+        assert_eq!(limiter.fetch_bytes("b", None), FETCH_BYTES);
 
-        pace.note_response("b", Duration::ZERO, 2 * MEMORY);
-        assert!(pace.quotas.is_empty());
+        limiter.note_response("b", Duration::ZERO, 2 * MEMORY);
+        assert!(limiter.quotas.is_empty());
     }
 
     #[test]
     fn a_quota_is_a_failure_only_while_it_admits_nothing() {
-        let mut pace = Pace::default();
-        let outcomes = [(); 3].map(|()| pace.note_refusal("a", REFUSED_MAX, SECOND).is_ok());
+        let mut limiter = RateLimiter::default();
+        let outcomes = [(); 3].map(|()| limiter.note_refusal("a", REFUSED_MAX, SECOND).is_ok());
         assert_eq!(outcomes, [true, true, false]);
 
-        pace.note_response("a", Duration::ZERO, SECOND);
-        assert!(pace.note_refusal("a", SECOND, SECOND).is_ok());
+        limiter.note_response("a", Duration::ZERO, SECOND);
+        assert!(limiter.note_refusal("a", SECOND, SECOND).is_ok());
     }
 }

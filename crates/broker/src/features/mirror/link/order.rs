@@ -15,16 +15,16 @@ const FETCHES_REMEMBERED: u64 = 1 << 16;
 
 /// What a response has for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Share {
+pub(super) enum FetchOutcome {
     Records,
     /// No records, although the log has later offsets.
-    Nothing,
+    Empty,
     /// The partition is at its end, or has failed.
     NotNeeded,
 }
 
 #[derive(Default)]
-pub(super) struct Turns {
+pub(super) struct FetchOrder {
     fetches: u64,
     topics: BTreeMap<TopicName, TopicTurns>,
 }
@@ -38,41 +38,42 @@ struct TopicTurns {
 
 /// A partition's place in the next request.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct Position {
     topic_turn: u64,
     topic: TopicName,
     partition_turn: u64,
 }
 
-impl Turns {
-    pub(super) fn place(&self, partition: &SourcePartition) -> Place {
+impl FetchOrder {
+    pub(super) fn position(&self, partition: &SourcePartition) -> Position {
         let topic = self.topics.get(&partition.topic);
-        let partition_turn = topic.and_then(|it| it.partitions.get(&partition.index));
+        let partition_turn = topic.and_then(|topic| topic.partitions.get(&partition.index));
 
-        Place {
-            topic_turn: topic.map_or(0, |it| it.last),
+        Position {
+            topic_turn: topic.map_or(0, |topic| topic.last),
             topic: partition.topic.clone(),
             partition_turn: partition_turn.copied().unwrap_or(0),
         }
     }
 
-    /// Takes the shares in the order of the request, and returns for each partition whether it has had its turn.
-    pub(super) fn record(&mut self, shares: &[(&SourcePartition, Share)]) -> Vec<bool> {
+    /// Takes the outcomes in the order of the request, and returns for each partition whether it has had its turn.
+    pub(super) fn record(&mut self, outcomes: &[(&SourcePartition, FetchOutcome)]) -> Vec<bool> {
         self.fetches += 1;
         let now = self.fetches;
         if now.is_multiple_of(FETCHES_REMEMBERED) {
             self.topics
-                .retain(|_, it| it.last + FETCHES_REMEMBERED > now);
+                .retain(|_, topic| topic.last + FETCHES_REMEMBERED > now);
         }
 
-        let mut had_turns = vec![false; shares.len()];
+        let mut had_turns = vec![false; outcomes.len()];
         let mut previous_topic = None;
-        for (&(partition, share), had_turn) in shares.iter().zip(&mut had_turns) {
-            if share == Share::NotNeeded {
+        for (&(partition, outcome), had_turn) in outcomes.iter().zip(&mut had_turns) {
+            if outcome == FetchOutcome::NotNeeded {
                 continue;
             }
 
-            *had_turn = share == Share::Records || previous_topic.is_none();
+            // The first partition with a backlog had the whole response to itself, even if it got nothing.
+            *had_turn = outcome == FetchOutcome::Records || previous_topic.is_none();
             if *had_turn {
                 let topic = self.topics.entry(partition.topic.clone()).or_default();
                 topic.partitions.insert(partition.index, now);
@@ -93,9 +94,13 @@ mod tests {
 
     use super::*;
 
-    /// Each word is a topic and a partition. `share` also learns whether no earlier partition of the fetch has a backlog.
+    /// Each word is a topic and a partition. `outcome` also learns whether no earlier partition of the fetch has a backlog.
     /// Returns the partitions that have received records in each fetch.
-    fn served(words: &str, fetches: usize, share: impl Fn(&str, bool) -> Share) -> Vec<String> {
+    fn served(
+        words: &str,
+        fetches: usize,
+        outcome: impl Fn(&str, bool) -> FetchOutcome,
+    ) -> Vec<String> {
         let partition = |word: &str| SourcePartition {
             topic: TopicName::new(&word[..1]).unwrap(),
             topic_id: None,
@@ -106,46 +111,49 @@ mod tests {
             },
         };
 
-        let mut turns = Turns::default();
+        let mut order = FetchOrder::default();
         let mut served = vec![String::new(); fetches];
         for names in &mut served {
             let mut all: Vec<_> = words.split(' ').map(|it| (it, partition(it))).collect();
-            all.sort_by_key(|it| turns.place(&it.1));
+            all.sort_by_key(|it| order.position(&it.1));
 
-            let mut shares = Vec::<(_, Share)>::new();
+            let mut outcomes = Vec::<(_, FetchOutcome)>::new();
             for (word, partition) in &all {
-                let share = share(word, shares.iter().all(|it| it.1 == Share::NotNeeded));
-                if share == Share::Records {
+                let outcome = outcome(
+                    word,
+                    outcomes.iter().all(|it| it.1 == FetchOutcome::NotNeeded),
+                );
+                if outcome == FetchOutcome::Records {
                     names.push_str(word);
                 }
-                shares.push((partition, share));
+                outcomes.push((partition, outcome));
             }
-            turns.record(&shares);
+            order.record(&outcomes);
         }
         served
     }
 
     #[test]
     fn topics_alternate_and_an_idle_partition_gives_no_advantage() {
-        let share = |word: &str, is_first| match word {
-            "a0" => Share::NotNeeded,
-            _ if is_first => Share::Records,
-            _ => Share::Nothing,
+        let outcome = |word: &str, is_first| match word {
+            "a0" => FetchOutcome::NotNeeded,
+            _ if is_first => FetchOutcome::Records,
+            _ => FetchOutcome::Empty,
         };
         assert_eq!(
-            served("a0 a1 a2 b0", 5, share),
+            served("a0 a1 a2 b0", 5, outcome),
             ["a1", "b0", "a2", "b0", "a1"]
         );
     }
 
     #[test]
     fn a_large_batch_gets_the_first_place_beside_busy_and_unreadable_partitions() {
-        let share = |word: &str, is_first: bool| match word {
-            "a0" => Share::Nothing,
-            "c1" if !is_first => Share::Nothing,
-            _ => Share::Records,
+        let outcome = |word: &str, is_first: bool| match word {
+            "a0" => FetchOutcome::Empty,
+            "c1" if !is_first => FetchOutcome::Empty,
+            _ => FetchOutcome::Records,
         };
-        let served = served("a0 b0 c0 c1 d0", 12, share);
+        let served = served("a0 b0 c0 c1 d0", 12, outcome);
         assert!(
             served.windows(4).all(|it| it.concat().contains("c1")),
             "{served:?}"

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_kafka_client::{Error, FetchOptions, PartitionError, Purpose, SourcePartition, Wait};
-use floe_model::{LeaderEpoch, Offset};
+use floe_model::{Backoff, LeaderEpoch, Offset};
 use futures::FutureExt as _;
 use tokio::sync::{oneshot, watch};
 
-use super::turns::{Share, Turns};
+use super::order::{FetchOrder, FetchOutcome};
 use super::{INSPECTING, Link, Received, Results};
 use crate::features::mirror::Mirroring;
 
@@ -24,19 +24,21 @@ const COPYING: FetchOptions = FetchOptions {
     ..INSPECTING
 };
 
-pub(super) type Lane = watch::Sender<Requests>;
+pub(super) type RequestQueue = watch::Sender<Requests>;
 type Reply<T> = oneshot::Sender<Result<T, PartitionError>>;
 
 /// The requests for one broker. Each partition has at most one.
 #[derive(Default)]
 pub(super) struct Requests {
-    pub(super) seats: usize,
+    /// The number of partitions that are copied from the broker.
+    pub(super) readers: usize,
     pub(super) fetches: Vec<Fetch>,
     pub(super) checks: Vec<EpochCheck>,
 }
 
 pub(super) struct Fetch {
-    pub(super) wanted: (SourcePartition, Offset),
+    pub(super) partition: SourcePartition,
+    pub(super) from: Offset,
     /// Whether the previous response has shown that the offset is the end of the log.
     pub(super) is_at_end: bool,
     pub(super) reply: Reply<Served>,
@@ -49,7 +51,8 @@ pub(super) struct Served {
 }
 
 pub(super) struct EpochCheck {
-    pub(super) wanted: (SourcePartition, LeaderEpoch),
+    pub(super) partition: SourcePartition,
+    pub(super) epoch: LeaderEpoch,
     pub(super) reply: Reply<(LeaderEpoch, Offset)>,
 }
 
@@ -60,55 +63,61 @@ impl Requests {
 }
 
 impl Link {
-    /// Adds a seat to the lane of a broker, and starts its task if it is the first one.
-    pub(super) fn join_lane(
+    /// Adds a reader to the queue of a broker, and starts its task if it is the first one.
+    pub(super) fn add_reader(
         self: &Arc<Self>,
         mirroring: &Arc<Mirroring>,
         addr: &Arc<str>,
-    ) -> Arc<Lane> {
-        let mut lanes = self.lanes.lock();
-        let lane = lanes.entry(Arc::clone(addr)).or_insert_with(|| {
-            let lane = Arc::new(Lane::default());
+    ) -> Arc<RequestQueue> {
+        let mut queues = self.queues.lock();
+        let queue = queues.entry(Arc::clone(addr)).or_insert_with(|| {
+            let queue = Arc::new(RequestQueue::default());
             let fetcher = Fetcher {
                 mirroring: Arc::clone(mirroring),
                 link: Arc::clone(self),
                 addr: Arc::clone(addr),
-                lane: Arc::clone(&lane),
-                turns: Turns::default(),
-                short_poll: GATHER_TIME,
+                queue: Arc::clone(&queue),
+                order: FetchOrder::default(),
+                short_poll: Backoff::new(GATHER_TIME, POLL_MAX),
             };
             mirroring.core.spawn_until_stop(fetcher.run());
-            lane
+            queue
         });
 
-        lane.send_modify(|it| it.seats += 1);
-        Arc::clone(lane)
+        queue.send_modify(|requests| requests.readers += 1);
+        Arc::clone(queue)
     }
 }
 
-/// The task of a lane.
+/// The task that serves the request queue of one broker.
 struct Fetcher {
     mirroring: Arc<Mirroring>,
     link: Arc<Link>,
     addr: Arc<str>,
-    lane: Arc<Lane>,
-    turns: Turns,
+    queue: Arc<RequestQueue>,
+    order: FetchOrder,
     /// The wait of a fetch that lacks some partitions, which a long poll would delay.
-    short_poll: Duration,
+    short_poll: Backoff,
 }
 
 impl Fetcher {
     /// Runs until the broker has no partitions left.
     async fn run(mut self) {
-        let mut changes = self.lane.subscribe();
+        let mut changes = self.queue.subscribe();
         loop {
-            drop(changes.wait_for(|it| it.count() > 0 || it.seats == 0).await);
+            drop(
+                changes
+                    .wait_for(|requests| requests.count() > 0 || requests.readers == 0)
+                    .await,
+            );
             if self.leave_if_unused() {
                 return;
             }
 
             self.link.pause(&self.mirroring, &self.addr).await;
-            let gathering = changes.wait_for(|it| it.count() >= it.seats).map(drop);
+            let gathering = changes
+                .wait_for(|requests| requests.count() >= requests.readers)
+                .map(drop);
             let has_all = tokio::time::timeout(GATHER_TIME, gathering).await.is_ok();
 
             let requests = self.take_requests();
@@ -119,25 +128,25 @@ impl Fetcher {
     }
 
     fn leave_if_unused(&self) -> bool {
-        let mut lanes = self.link.lanes.lock();
-        let is_unused = self.lane.borrow().seats == 0;
+        let mut queues = self.link.queues.lock();
+        let is_unused = self.queue.borrow().readers == 0;
         if is_unused {
-            lanes.remove(&self.addr);
+            queues.remove(&self.addr);
         }
         is_unused
     }
 
     fn take_requests(&self) -> Requests {
         let mut taken = Requests::default();
-        self.lane.send_modify(|it| {
-            taken.fetches.append(&mut it.fetches);
-            taken.checks.append(&mut it.checks);
+        self.queue.send_modify(|requests| {
+            taken.fetches.append(&mut requests.fetches);
+            taken.checks.append(&mut requests.checks);
         });
 
-        taken.fetches.retain(|it| !it.reply.is_closed());
+        taken.fetches.retain(|fetch| !fetch.reply.is_closed());
         taken
             .fetches
-            .sort_by_cached_key(|it| self.turns.place(&it.wanted.0));
+            .sort_by_cached_key(|fetch| self.order.position(&fetch.partition));
         taken
     }
 
@@ -146,7 +155,10 @@ impl Fetcher {
             return;
         }
 
-        let wanted: Vec<_> = checks.iter().map(|it| it.wanted.clone()).collect();
+        let wanted: Vec<_> = checks
+            .iter()
+            .map(|check| (check.partition.clone(), check.epoch))
+            .collect();
         let outcome = self.link.source.epoch_ends(&self.addr, &wanted).await;
         let results = outcome.unwrap_or_else(|error| vec![Err(error.into()); checks.len()]);
 
@@ -155,33 +167,41 @@ impl Fetcher {
         }
     }
 
+    /// Sends one request for all `fetches`. It may be a long poll only if `is_complete` says that no partition is left out.
     async fn fetch(&mut self, fetches: Vec<Fetch>, is_complete: bool) {
         if fetches.is_empty() {
             return;
         }
 
         let mut options = COPYING;
-        if fetches.iter().all(|it| it.is_at_end) {
+        if fetches.iter().all(|fetch| fetch.is_at_end) {
             options.wait = Wait::ForRecords(if is_complete {
                 POLL_MAX
             } else {
-                self.short_poll
+                self.short_poll.delay()
             });
         }
-        self.short_poll = if is_complete {
-            GATHER_TIME
-        } else {
-            POLL_MAX.min(self.short_poll * 2)
-        };
 
-        let wanted: Vec<_> = fetches.iter().map(|it| it.wanted.clone()).collect();
+        if is_complete {
+            self.short_poll.reset();
+        } else {
+            self.short_poll.grow();
+        }
+
+        let wanted: Vec<_> = fetches
+            .iter()
+            .map(|fetch| (fetch.partition.clone(), fetch.from))
+            .collect();
         let outcome = self
             .link
             .attempt(&self.mirroring, &self.addr, &wanted, options)
             .await;
         match outcome {
             Ok(Some(results)) => self.answer(fetches, Ok(results)),
-            Ok(None) => self.lane.send_modify(|it| it.fetches.extend(fetches)),
+            // The quota has refused the request, so the partitions join the next one.
+            Ok(None) => self
+                .queue
+                .send_modify(|requests| requests.fetches.extend(fetches)),
             Err(Error::TooLarge(_)) if fetches.len() > 1 => self.fetch_singly(fetches).await,
             Err(error) => self.answer(fetches, Err(error)),
         }
@@ -190,41 +210,41 @@ impl Fetcher {
     /// Finds out which partition has a batch that is too large.
     async fn fetch_singly(&mut self, fetches: Vec<Fetch>) {
         for fetch in fetches {
-            let wanted = std::slice::from_ref(&fetch.wanted);
+            let wanted = [(fetch.partition.clone(), fetch.from)];
             let outcome = self
                 .link
-                .fetch_with(&self.mirroring, &self.addr, wanted, COPYING)
+                .fetch_with(&self.mirroring, &self.addr, &wanted, COPYING)
                 .await;
             self.answer(vec![fetch], outcome);
         }
     }
 
+    /// Gives each partition its part of the response, and moves those that were served to the back of the order.
     fn answer(&mut self, fetches: Vec<Fetch>, outcome: Result<Results, Error>) {
         let results = outcome.unwrap_or_else(|error| vec![Err(error.into()); fetches.len()]);
 
-        let mut shares = Vec::new();
+        let mut outcomes = Vec::new();
         for (fetch, result) in fetches.iter().zip(&results) {
-            let (partition, from) = &fetch.wanted;
-            let share = match result {
-                Ok((fetched, _)) if fetched.has_batch() => Share::Records,
-                Ok((fetched, _)) if *from < fetched.stable => Share::Nothing,
-                Ok(_) | Err(_) => Share::NotNeeded,
+            let outcome = match result {
+                Ok(received) if received.fetched.has_batch() => FetchOutcome::Records,
+                Ok(received) if fetch.from < received.fetched.stable => FetchOutcome::Empty,
+                Ok(_) | Err(_) => FetchOutcome::NotNeeded,
             };
-            shares.push((partition, share));
+            outcomes.push((&fetch.partition, outcome));
         }
 
-        if shares.iter().any(|it| it.1 == Share::Records) {
-            self.short_poll = GATHER_TIME;
+        if outcomes
+            .iter()
+            .any(|(_, outcome)| *outcome == FetchOutcome::Records)
+        {
+            self.short_poll.reset();
         }
-        let had_turns = self.turns.record(&shares);
+        let had_turns = self.order.record(&outcomes);
 
         // A partition may have stopped waiting.
         for ((fetch, result), had_turn) in fetches.into_iter().zip(results).zip(had_turns) {
-            drop(
-                fetch
-                    .reply
-                    .send(result.map(|received| Served { received, had_turn })),
-            );
+            let served = result.map(|received| Served { received, had_turn });
+            drop(fetch.reply.send(served));
         }
     }
 }
