@@ -108,8 +108,9 @@ impl Mirroring {
         let deadline = clock.now() + SCHEMAS_TIME;
         while let Some(missing) = self.missing_schema(name, topics).await? {
             if clock.now() >= deadline {
+                // The advice comes first, because the protocol truncates long reasons.
                 return Err(refusal(&[format!(
-                    "schemas are missing ({missing}); to promote without them, remove the registry from the source's file"
+                    "schemas are missing (see floe mirror status, or remove the registry from the source's file): {missing}"
                 )]));
             }
             tokio::time::sleep(POLL).await;

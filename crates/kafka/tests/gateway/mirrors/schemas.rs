@@ -278,7 +278,7 @@ async fn a_promotion_needs_the_schemas_of_its_own_topics() {
     model.add("other-value", 1, &[]);
     new.add(Vec::new()).await.unwrap();
     new.status_says("'orders-value' conflicts").await;
-    new.refuses_to_promote("schemas are missing (version 1 of 'orders-value'")
+    new.refuses_to_promote("the source's file): version 1 of 'orders-value'")
         .await;
 
     model.edit("orders-value", |it| {

@@ -271,6 +271,15 @@ async fn a_queue_without_settings_prevents_a_promotion_until_it_is_configured() 
         .send()
         .await
         .unwrap();
+    new.refuses_to_promote("or set errors.deadletterqueue.topic.name here")
+        .await;
+
+    new.admin()
+        .alter_queue(RESTRICTED_QUEUE)
+        .config("errors.deadletterqueue.topic.name", "")
+        .send()
+        .await
+        .unwrap();
     new.begin_promotion(100, 25_000).await;
     assert_eq!(new.cutover().await, 1);
     old.stop(new).await;

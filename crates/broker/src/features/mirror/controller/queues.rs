@@ -112,11 +112,11 @@ impl Queue {
             return Err(Error::invalid_request(why));
         }
 
+        // An empty name counts too: with it, the operator has chosen to keep no dead letters.
         let local = view.state.shares().settings(&self.name);
-        if settings.is_none() && local.overrides().is_empty() {
+        if settings.is_none() && !local.overrides().contains_key(DEAD_LETTER_TOPIC) {
             return Err(Error::invalid_request(format!(
-                "the queue would discard failed jobs, because it {}; correct that, or configure the queue in this cluster",
-                remarks.join(", and ")
+                "without its settings, the queue would discard failed jobs; see floe mirror status, or set {DEAD_LETTER_TOPIC} here"
             )));
         }
         Ok(settings)
@@ -223,16 +223,17 @@ pub(in crate::features::mirror) async fn promotion_obstacle(
     let groups = view.groups().await?;
 
     for (group, read) in read_all(&view, &groups).await {
-        let prepared = match read {
-            Ok(queue) => Box::pin(prepare_promotion(&view, &queue)).await,
-            Err(error) => Err(error.into()),
+        let obstacle = match read {
+            Ok(queue) => match Box::pin(prepare_promotion(&view, &queue)).await {
+                Ok(()) => continue,
+                Err(error) => format!("is not ready: {}", reason(&error)),
+            },
+            Err(error) => format!(
+                "cannot be read (floe mirror add --groups can exclude it): {}",
+                reason(&error.into())
+            ),
         };
-        if let Err(error) = prepared {
-            return Ok(Some(format!(
-                "the queue {group:?} is not ready: {}; to leave it behind, exclude it with floe mirror add --groups",
-                reason(&error)
-            )));
-        }
+        return Ok(Some(format!("the queue {group:?} {obstacle}")));
     }
     Ok(None)
 }

@@ -99,20 +99,23 @@ fn of_progress(found: &mut Found, mirroring: &Mirroring, leader: &LeaderStatus<'
         .is_some_and(|since| core.env.clock.now() >= since + FAILURE_INTERVALS * interval);
     let behind = Duration::from_millis(leader.behind_ms(core.clock.wall_ms()).unsigned_abs());
 
+    let mut report_stop = |why: &str, advice: &str| {
+        let what = format!("has stopped in {place}: {why}");
+        found.error("mirror_stopped", name, &what, advice);
+    };
+
     if progress.has_ended
         && leader.mirrored.since_ms + PROMOTION_DELAY_MAX_MS < core.clock.wall_ms()
     {
-        let what = format!("has stopped in {place}: a recovery has lost its promotion");
         let advice = "repeat it with floe mirror failover";
-        found.error("mirror_stopped", name, &what, advice);
+        report_stop("a recovery has lost its promotion", advice);
         return;
     }
 
     match &progress.fault {
         Some(why) if is_lasting && progress.is_stopped => {
-            let what = format!("has stopped in {place}: {why}");
             let advice = "fail the topic over, or copy it again with floe mirror add --replace";
-            found.error("mirror_stopped", name, &what, advice);
+            report_stop(why, advice);
         }
         Some(why) if is_lasting => {
             let what = format!("cannot copy {place}: {why}");

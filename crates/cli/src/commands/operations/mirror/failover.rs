@@ -133,10 +133,6 @@ async fn report_loss(
     }
 
     problems.extend(document.problems);
-    if document.missing_acls.is_none() {
-        let text = "the ACLs could not be compared, so any that the source has revoked may still be in force:  floe acl list";
-        problems.push(text.to_owned());
-    }
     if let Some(count @ 1..) = document.missing_acls {
         problems.push(format!(
             "this cluster lacks {} of the source",
@@ -162,7 +158,7 @@ async fn report_loss(
         .chain(&document.not_copied)
         .for_each(|it| warn(it));
     say(
-        "whatever the source has received since it was reached is lost too, a transaction may be copied only in part, and the newest records may lack their schemas",
+        "whatever the source has received since it was reached is lost too, a transaction may be copied only in part, the newest records may lack their schemas, and ACLs that the source has revoked may still be in force here",
     );
 
     let age = document
