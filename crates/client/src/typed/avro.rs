@@ -11,6 +11,7 @@ use std::sync::Arc;
 use apache_avro::Schema;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, ResolvedSchema as Names};
+use apache_avro::types::Value;
 use apache_avro::writer::datum::GenericDatumWriter;
 use floe_model::schema::{
     ImportFault, RegistryErrorKind, ResolvedSchema, SchemaGuid, SchemaReference, SchemaType,
@@ -32,6 +33,8 @@ const CACHED_SCHEMAS_MAX: usize = 1000;
 const GUID_VERSION: u8 = 1;
 /// Confluent's serializers write such a value without its length.
 const RAW_BYTES: &str = "a value of the schema \"bytes\" is not encoded as Avro";
+const UNION_RULE: &str =
+    "it needs all fields, and tagged enums with the names and the order of their unions' branches";
 
 pub(super) struct Avro<T> {
     admin: Admin,
@@ -107,11 +110,40 @@ impl<T> Avro<T> {
         };
         let payload = converted.map_err(CodecError::bad_record)?;
 
-        let value = self.read(&payload).map_err(CodecError::bad_record)?;
+        let value = match self.read(&payload) {
+            Ok(value) => value,
+            Err(fault) if self.is_valid(&payload) => return Err(CodecError::type_mismatch(fault)),
+            Err(fault) => return Err(CodecError::bad_record(fault)),
+        };
+
         if self.has_union_of_records {
-            // Only writing compares the names of variants with those of their branches.
-            (self.write)(&self.schema, &value).map_err(CodecError::union_mismatch)?;
+            self.check_branches(&value, &payload)
+                .map_err(|fault| CodecError::type_mismatch(format!("{UNION_RULE}: {fault}")))?;
         }
+        Ok(value)
+    }
+
+    /// Returns whether a payload satisfies the schema, whatever the Rust type makes of it.
+    fn is_valid(&self, payload: &[u8]) -> bool {
+        self.read_generic(payload).is_ok()
+    }
+
+    /// Fails unless writing the decoded value selects the same records in unions as its payload has.
+    fn check_branches(&self, value: &T, payload: &[u8]) -> Result<(), Fault> {
+        let rewritten = (self.write)(&self.schema, value)?;
+
+        let expected = self.read_generic(payload)?;
+        let actual = self.read_generic(&rewritten)?;
+        if unions::select_other_records(&expected, &actual) {
+            return Err("the decoded value belongs to another branch".into());
+        }
+        Ok(())
+    }
+
+    fn read_generic(&self, mut payload: &[u8]) -> Result<Value, Fault> {
+        let reader = GenericDatumReader::builder(&self.schema).build()?;
+        let value = reader.read_value(&mut payload)?;
+        check_end(payload)?;
         Ok(value)
     }
 

@@ -20,9 +20,9 @@ pub enum CodecError {
     /// once its schema has been imported.
     #[error("{0}")]
     UnknownSchema(String),
-    /// The Rust type would read one branch of an Avro union as another.
+    /// The record is valid Avro, but the Rust type cannot represent it, or would read one branch of a union as another.
     #[error("{0}")]
-    UnionMismatch(String),
+    TypeMismatch(String),
     /// The subject or the schema is invalid, or the registry has refused it.
     #[error(transparent)]
     Schema(#[from] RegistryError),
@@ -43,7 +43,7 @@ impl CodecError {
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {
-            Self::BadRecord(_) | Self::UnknownSchema(_) | Self::UnionMismatch(_) => false,
+            Self::BadRecord(_) | Self::UnknownSchema(_) | Self::TypeMismatch(_) => false,
             Self::Schema(error) => matches!(
                 error.kind,
                 RegistryErrorKind::Outdated | RegistryErrorKind::ParsersUnavailable
@@ -57,14 +57,12 @@ impl CodecError {
     }
 
     #[cfg(feature = "avro")]
-    pub(super) fn union_mismatch(reason: impl Display) -> Self {
-        Self::UnionMismatch(format!(
-            "give the variants of each enum the names and the order of its union's branches: {reason}"
-        ))
+    pub(super) fn type_mismatch(reason: impl Display) -> Self {
+        Self::TypeMismatch(format!("the Rust type does not fit the schema: {reason}"))
     }
 
     pub(super) fn in_message(mut self, message: &Message, part: &str) -> Self {
-        if let Self::BadRecord(reason) | Self::UnknownSchema(reason) | Self::UnionMismatch(reason) =
+        if let Self::BadRecord(reason) | Self::UnknownSchema(reason) | Self::TypeMismatch(reason) =
             &mut self
         {
             *reason = format!(

@@ -90,8 +90,8 @@ impl<T> Codec<T> {
     /// `TOPIC-value`.
     ///
     /// Types are mapped as in the crate `apache-avro`. In particular, a struct has the name of its record, which
-    /// `#[serde(rename)]` can give it. The enum for a union must list its variants in the order of the branches,
-    /// or decoding fails. That check is why `T` must implement `Serialize` even in a consumer.
+    /// `#[serde(rename)]` can give it. The enum for a union must list its variants in the order of the branches.
+    /// If a union has several records, the codec checks their names by encoding each decoded value, which needs `Serialize`.
     ///
     /// # Errors
     /// The subject or the schema is invalid.

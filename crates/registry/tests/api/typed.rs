@@ -218,7 +218,7 @@ async fn an_enum_in_another_order_than_its_union_is_an_error() {
         let written = api.written("t-value", &schema, payload).await;
         let error = codec.decode(&written).await.unwrap_err();
         assert!(
-            matches!(error, CodecError::UnionMismatch(_)) && !error.is_bad_record(),
+            matches!(error, CodecError::TypeMismatch(_)) && !error.is_bad_record(),
             "{error}"
         );
     }
@@ -228,6 +228,46 @@ async fn an_enum_in_another_order_than_its_union_is_an_error() {
         codec.decode(&tipped).await.unwrap(),
         [Event::Tipped { cents: 7 }]
     );
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_valid_record_that_its_type_would_misread_is_not_skipped() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Paid {
+        cents: i64,
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Refunded {
+        cents: i64,
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Untagged {
+        Paid(Paid),
+        Refunded(Refunded),
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    enum Swapped {
+        Refunded(Refunded),
+        Paid(Paid),
+    }
+
+    let cluster = cluster(1).await;
+    let api = Api::of(&cluster, 1).await;
+    let client = client_of(&cluster).await;
+
+    let payment = |name: &str| json!({ "type": "record", "name": name, "fields": [{ "name": "cents", "type": "long" }] });
+    let schema = json!([payment("Paid"), payment("Refunded")]);
+    let refund = api.written("t-value", &schema, &[2, 14]).await;
+
+    let untagged = Codec::<Untagged>::avro(&client, "t-value", &schema.to_string()).unwrap();
+    let read = untagged.decode(&refund).await;
+    assert!(matches!(read, Err(CodecError::TypeMismatch(_))), "{read:?}");
+
+    let swapped = Codec::<Swapped>::avro(&client, "t-value", &schema.to_string()).unwrap();
+    let read = swapped.decode(&refund).await;
+    assert!(matches!(read, Err(CodecError::TypeMismatch(_))), "{read:?}");
     cluster.stop().await;
 }
 
