@@ -1,6 +1,6 @@
 //! Holds compaction back behind a repair, for as long as a transaction that the repair has aborted can stay open at its
 //! coordinator. The list of aborted transactions is the only evidence that such a transaction must not commit, and
-//! compaction shortens that list (ADR 62).
+//! compaction shortens that list (ADR 120).
 //!
 //! Invariant: a hold is timed from when this node first needed it, so a restart or an election can only extend it.
 
