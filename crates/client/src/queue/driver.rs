@@ -371,7 +371,7 @@ impl Driver {
     fn send_operations(&mut self) {
         let outbox = self.locks.take_outbox();
 
-        for (addr, operations) in requests_of(outbox.acknowledgements) {
+        for (addr, operations) in split_into_requests(outbox.acknowledgements) {
             let leaders = Arc::clone(&self.leaders);
             self.acknowledging += 1;
             self.calls.push(Box::pin(async move {
@@ -380,7 +380,7 @@ impl Driver {
             }));
         }
 
-        for (addr, operations) in requests_of(outbox.claims) {
+        for (addr, operations) in split_into_requests(outbox.claims) {
             let leaders = Arc::clone(&self.leaders);
             self.calls.push(Box::pin(async move {
                 let claimed = leaders.claim(&addr, &operations).await;
@@ -499,8 +499,8 @@ impl Driver {
     }
 }
 
-/// Divides the operations for each node into requests.
-fn requests_of(
+/// Divides the operations for each node into requests. They are sent concurrently, so their order does not matter.
+fn split_into_requests(
     by_node: BTreeMap<Arc<str>, Vec<LockOperation>>,
 ) -> Vec<(Arc<str>, Vec<LockOperation>)> {
     let mut requests = Vec::new();

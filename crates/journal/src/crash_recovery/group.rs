@@ -348,13 +348,13 @@ fn restore_positions(state: &mut LogState, replay: &RaftGroupReplay) {
     let recent = replay.image.state.clone();
     state.recent_state = recent.filter(|(position, _)| position.id <= state.applied.id);
 
-    restore_planned_segment(state, applied_end);
+    restore_roll_counters(state, applied_end);
     let uncommitted = state.tail.from(applied_end);
     state.uncommitted_bytes = uncommitted.map(|slot| slot.charge_bytes).sum();
 }
 
-/// Restores the size and age that decide when the active segment rolls. Applied entries count before they are written.
-fn restore_planned_segment(state: &mut LogState, applied_end: LogIndex) {
+/// Restores the size and age that decide when the active segment rolls. The size includes unwritten applied entries.
+fn restore_roll_counters(state: &mut LogState, applied_end: LogIndex) {
     let active = state.segments.list.last().filter(|last| !last.sealed);
     let unwritten_bytes: usize = state
         .tail
@@ -365,6 +365,7 @@ fn restore_planned_segment(state: &mut LogState, applied_end: LogIndex) {
     state.segments.planned_bytes =
         active.map_or(0, |active| active.len_bytes) + unwritten_bytes as u64;
 
+    // A log begins with membership entries that have no time, so the last entry's time stands in for theirs.
     let first_ms = active.map(|active| match active.first.appended_at_ms {
         ..=0 => active.end.appended_at_ms,
         appended_at_ms => appended_at_ms,

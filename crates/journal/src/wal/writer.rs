@@ -456,7 +456,8 @@ pub(super) fn write_synced(
         .file
         .write_at(bytes, at)
         .map_err(|source| IoFailure::write(path, source))?;
-    // A direct write is durable when it returns.
+
+    // Such a file was opened with `O_DIRECT | O_DSYNC`, so the write is already durable.
     if segment.direct {
         return Ok(());
     }

@@ -84,8 +84,9 @@ pub(crate) async fn run(replicas: Arc<Replicas>) {
 }
 
 /// The addresses of the other nodes. Each node has the address registered in the metadata. A node also has an
-/// alternative address if it has announced a new one, or if the configuration lists a different one.
-fn peers_of(replicas: &Replicas, state: &State) -> BTreeMap<NodeId, PeerAddr> {
+/// alternative address if it has announced a new one, or if the configuration lists a different one. Seeds and
+/// connected members that the metadata does not know are included.
+fn peer_addresses(replicas: &Replicas, state: &State) -> BTreeMap<NodeId, PeerAddr> {
     let core = &replicas.core;
     let mut peers = core.seed_peers();
 
@@ -110,7 +111,7 @@ fn peers_of(replicas: &Replicas, state: &State) -> BTreeMap<NodeId, PeerAddr> {
         peers.insert(registration.node_id, peer);
     }
 
-    // A restored disk does not know the members that joined after its snapshot, and they may be the only witnesses.
+    // A restored disk does not know the members that joined after its snapshot, and only they may know that it is outdated.
     for inbound in core.raft.inbound_peers() {
         let is_member = inbound.cluster_id.is_some() && !state.is_retired(&inbound.node_uuid);
         if is_member && !inbound.peer_addr.is_empty() {
@@ -141,7 +142,7 @@ pub(crate) fn follow_peers(replicas: &Replicas) {
 
     let state = core.metadata.state();
     if state.formation().is_some() {
-        core.raft.set_peers(peers_of(replicas, &state));
+        core.raft.set_peers(peer_addresses(replicas, &state));
         let ceiling = throttle::ceiling(&state, core.config.node_id);
         core.raft.set_recovery_limit(ceiling);
     }

@@ -55,14 +55,17 @@ fn copied(positions: &Positions) -> MirrorOutcome {
     MirrorOutcome::Copied(u32::try_from(positions.len()).unwrap_or(u32::MAX))
 }
 
+/// Stores a consumer group's offsets here, once the mirror has copied the records before them.
 async fn copy_offsets(
     view: &View<'_>,
     group: &GroupName,
-    found: &SourceGroup,
+    at_source: &SourceGroup,
 ) -> Result<MirrorOutcome, Error> {
     let read_at_ms = view.mirroring.core.clock.wall_ms();
+    let require_stable = true;
+
     let mut offsets = Offsets::new();
-    for one in view.link.source.offsets(found, true).await? {
+    for one in view.link.source.offsets(at_source, require_stable).await? {
         let Some(key) = view.local_key(&one.topic, one.index) else {
             continue;
         };
@@ -78,7 +81,7 @@ async fn copy_offsets(
         .iter()
         .map(|(key, offset, _)| (*key, *offset))
         .collect();
-    if let Some(obstacle) = reach(view, &mut positions).await? {
+    if let Some(obstacle) = clamp_and_await(view, &mut positions).await? {
         return Ok(MirrorOutcome::NotYet(obstacle));
     }
     for (key, offset, _) in &mut offsets {
@@ -114,7 +117,7 @@ async fn copy_queue(view: &View<'_>, found: SourceGroup) -> Result<MirrorOutcome
             "the queue is used in this cluster; stop and delete it here first",
         ));
     }
-    if let Some(obstacle) = reach(view, &mut queue.starts).await? {
+    if let Some(obstacle) = clamp_and_await(view, &mut queue.starts).await? {
         return Ok(MirrorOutcome::NotYet(obstacle));
     }
 
@@ -124,7 +127,10 @@ async fn copy_queue(view: &View<'_>, found: SourceGroup) -> Result<MirrorOutcome
 }
 
 /// Lowers the positions to the source's ends, as the rounds do. Returns why the mirror has not reached them yet.
-async fn reach(view: &View<'_>, positions: &mut Positions) -> Result<Option<String>, Error> {
+async fn clamp_and_await(
+    view: &View<'_>,
+    positions: &mut Positions,
+) -> Result<Option<String>, Error> {
     if positions.is_empty() {
         return Err(Error::invalid_request(
             "the group has no offsets in the topics that the mirror follows",

@@ -174,7 +174,8 @@ impl Queue {
     }
 }
 
-/// The source's ends of the partitions that a queue has drained, where they differ from its start offsets.
+/// The source's ends of the partitions that a queue has drained, where they exceed its start offsets.
+/// That happens because Kafka's start offset lacks the latest acknowledgement.
 async fn ends_beyond_drained(view: &View<'_>, starts: &[QueueStart]) -> Positions {
     let mut drained = Positions::new();
     for start in starts {

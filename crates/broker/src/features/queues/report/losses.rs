@@ -31,6 +31,7 @@ pub(super) struct Losses {
 }
 
 impl Losses {
+    /// Counts lost records. The sum of a queue and a topic grows until they have lost nothing for `SHOWN_MS`.
     pub(super) fn note(&self, group: &GroupName, topic: &TopicName, count: u64, now: Now) {
         self.total.inc_by(count);
 
