@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::time::{Duration, Instant};
 
+use floe_testkit::eventually;
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, binary};
@@ -219,7 +220,10 @@ async fn a_running_cluster_changes_over_to_tls_while_people_write_and_read() {
     let mut answer = Vec::new();
     drop(plain.read_to_end(&mut answer));
     assert_eq!(answer, b"");
-    assert!(log_of(&cluster, 1).contains("security.protocol"));
+    eventually("the hint in the log", async || {
+        log_of(&cluster, 1).contains("security.protocol")
+    })
+    .await;
 
     // Renewed while it runs.
     cert(certs.path(), &for_all);
