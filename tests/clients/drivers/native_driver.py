@@ -48,8 +48,8 @@ class Driver:
         return [json.loads(line) for line in done.stdout.splitlines()]
 
     def about(self):
-        said = subprocess.run([os.environ["FLOE_BIN"], "--version"], capture_output=True, text=True).stdout
-        return {"version": said.split()[1]}
+        # A version number would make the generated tables stale at every release.
+        return {"version": "this release"}
 
     # --- producing
 
