@@ -42,7 +42,7 @@ pub(crate) struct Signals {
     stopped: AtomicBool,
     /// Whether the leader's log contradicts an entry that this replica has applied.
     diverged: AtomicBool,
-    /// Whether an append from the leader has arrived since the last call of `take_led`.
+    /// Whether an append from the leader has arrived since the last call of `take_leader_append`.
     led: AtomicBool,
     pub(crate) restraint: Restraint,
     /// Whether the entries since the last snapshot are so large that the next one is due.
@@ -94,12 +94,12 @@ impl Signals {
         self.damaged.load(Ordering::Acquire)
     }
 
-    pub(crate) fn note_led(&self) {
+    pub(crate) fn note_leader_append(&self) {
         self.led.store(true, Ordering::Relaxed);
     }
 
     /// Whether an append from the leader has arrived since the previous call of this function.
-    pub(crate) fn take_led(&self) -> bool {
+    pub(crate) fn take_leader_append(&self) -> bool {
         self.led.swap(false, Ordering::Relaxed)
     }
 }

@@ -61,7 +61,7 @@ impl Broker {
         if let Some(partition) = self.core().partitions.get(&key) {
             return Ok(partition.active_producers());
         }
-        let (partition, _) = self.core().led(key).await?;
+        let (partition, _) = self.core().leader_replica(key).await?;
         Ok(partition.active_producers())
     }
 }

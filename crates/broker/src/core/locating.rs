@@ -58,7 +58,7 @@ impl Core {
 
     /// Returns the local replica of a partition and its leader epoch, if this node leads the partition and is ready to
     /// serve.
-    pub(crate) async fn led(
+    pub(crate) async fn leader_replica(
         &self,
         key: PartitionKey,
     ) -> Result<(Arc<Partition>, LeaderEpoch), Error> {
@@ -67,14 +67,14 @@ impl Core {
         Ok((partition, epoch))
     }
 
-    /// Like `led`, but also confirms the leadership with a majority of the replicas. If the client
+    /// Like `leader_replica`, but also confirms the leadership with a majority of the replicas. If the client
     /// sent a leader epoch in `current`, it must match the leader's.
-    pub(crate) async fn led_for_certain(
+    pub(crate) async fn confirmed_leader_replica(
         &self,
         key: PartitionKey,
         current: Option<LeaderEpoch>,
     ) -> Result<(Arc<Partition>, LeaderEpoch), Error> {
-        let (partition, epoch) = self.led(key).await?;
+        let (partition, epoch) = self.leader_replica(key).await?;
         match current {
             Some(current) if current < epoch => return Err(Error::FencedEpoch),
             Some(current) if current > epoch => return Err(Error::UnknownEpoch),
@@ -82,7 +82,7 @@ impl Core {
         }
         // The attempt after the election may have failed.
         partition.propose_due_gap(epoch);
-        if !partition.leads_for_certain(epoch).await {
+        if !partition.is_confirmed_leader(epoch).await {
             return Err(Error::NotLeader(None));
         }
         Ok((partition, epoch))

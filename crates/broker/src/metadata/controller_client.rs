@@ -96,7 +96,7 @@ impl ControllerClient {
     }
 
     /// Whether this node is the controller and can serve requests.
-    pub(crate) fn is_here(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         self.group()
             .is_some_and(|group| group.role().serving_epoch().is_some())
     }
@@ -203,7 +203,7 @@ impl ControllerClient {
     }
 
     /// Serves a proposal on the controller. Commands above the cluster's feature level or beyond a budget are refused.
-    pub(crate) async fn propose_here(&self, command: Bytes) -> Result<(LogIndex, Bytes), Error> {
+    pub(crate) async fn propose_locally(&self, command: Bytes) -> Result<(LogIndex, Bytes), Error> {
         let (request, decoded) = self.read_command(&command)?;
         let group = self.group().ok_or(Error::NotController(None))?;
         let role = group.role();
@@ -233,7 +233,7 @@ impl ControllerClient {
 
     /// Serves a read index request on the controller: returns the log index that the caller must apply before it
     /// reads.
-    pub(crate) async fn read_index_here(&self) -> Result<Option<LogIndex>, Error> {
+    pub(crate) async fn read_index_locally(&self) -> Result<Option<LogIndex>, Error> {
         let group = self.group().ok_or(Error::NotController(None))?;
         match group.read_index().await {
             Ok(()) => Ok(self.view.view().applied),
@@ -247,7 +247,7 @@ impl ControllerClient {
     pub(crate) async fn describe(&self) -> Result<MetadataGroup, Error> {
         let leader = self.leader().ok_or(Error::NotController(None))?;
         if leader == self.node_id {
-            return self.describe_here();
+            return self.describe_locally();
         }
         let request = ClusterRequest::DescribeMetadataGroup;
         match self.call(leader, request).await? {
@@ -257,7 +257,7 @@ impl ControllerClient {
     }
 
     /// Describes the metadata quorum. Only the controller serves this request.
-    pub(crate) fn describe_here(&self) -> Result<MetadataGroup, Error> {
+    pub(crate) fn describe_locally(&self) -> Result<MetadataGroup, Error> {
         let group = self.group().ok_or(Error::NotController(None))?;
         let epoch = group.role().serving_epoch();
         let epoch = epoch.ok_or_else(|| self.not_controller())?;
@@ -283,7 +283,7 @@ impl ControllerClient {
     async fn propose_once(&self, command: &Bytes) -> Result<(LogIndex, Bytes), Error> {
         let leader = self.leader().ok_or(Error::NotController(None))?;
         if leader == self.node_id {
-            return self.propose_here(command.clone()).await;
+            return self.propose_locally(command.clone()).await;
         }
         let request = ClusterRequest::ProposeMetadata {
             command: Payload(command.clone()),
@@ -297,7 +297,7 @@ impl ControllerClient {
     async fn read_index_once(&self) -> Result<Option<LogIndex>, Error> {
         let leader = self.leader().ok_or(Error::NotController(None))?;
         if leader == self.node_id {
-            return self.read_index_here().await;
+            return self.read_index_locally().await;
         }
         match self.call(leader, ClusterRequest::MetadataReadIndex).await? {
             ClusterReply::ReadIndex { index } => Ok(index),

@@ -67,7 +67,7 @@ impl ClusterHandler for PeerRequestHandler {
                     Ok(propose(&features.lifecycle, &from, command).await?)
                 }
                 ClusterRequest::MetadataReadIndex => {
-                    let index = core.controller.read_index_here().await?;
+                    let index = core.controller.read_index_locally().await?;
                     Ok(ClusterReply::ReadIndex { index })
                 }
                 ClusterRequest::TransferLeaders { moves } => {
@@ -83,7 +83,7 @@ impl ClusterHandler for PeerRequestHandler {
                     Ok(ClusterReply::NodesBehind { nodes })
                 }
                 ClusterRequest::DescribeMetadataGroup => {
-                    let group = core.controller.describe_here()?;
+                    let group = core.controller.describe_locally()?;
                     Ok(ClusterReply::MetadataGroup(group))
                 }
                 ClusterRequest::ExchangeFacts { facts } => {
@@ -102,9 +102,9 @@ impl ClusterHandler for PeerRequestHandler {
                         Err(Error::InvalidRequest(None).into())
                     }
                 },
-                ClusterRequest::ListReplicas { from } => {
-                    Ok(ClusterReply::Replicas(inventory::stored_here(core, from)))
-                }
+                ClusterRequest::ListReplicas { from } => Ok(ClusterReply::Replicas(
+                    inventory::local_inventory(core, from),
+                )),
                 ClusterRequest::LogPositions { groups } => {
                     let positions = log_positions::of_local_leaders(core, &groups);
                     Ok(ClusterReply::LogPositions(positions))
@@ -148,7 +148,7 @@ impl ClusterHandler for PeerRequestHandler {
                     Ok(ClusterReply::RedrivePosition(position))
                 }
                 ClusterRequest::InitCluster => Ok(ClusterReply::Init(
-                    Box::pin(init::init_here(&features.lifecycle)).await?,
+                    Box::pin(init::init_locally(&features.lifecycle)).await?,
                 )),
             }
         })

@@ -107,7 +107,7 @@ impl PendingAppend {
                 | Error::ProducerFenced
                 | Error::Transaction(TransactionError::InvalidState)
         );
-        if is_sequence_error && !Box::pin(self.partition.leads_for_certain(self.epoch)).await {
+        if is_sequence_error && !Box::pin(self.partition.is_confirmed_leader(self.epoch)).await {
             return Err(Error::NotLeader(None));
         }
         Err(refusal)

@@ -264,7 +264,7 @@ impl Partition {
 
     /// Confirms with a majority of the replicas that this replica is still the leader in `epoch`. A result of true
     /// implies that the replica has led without interruption since that epoch began, and has skipped any lost offsets.
-    pub(crate) async fn leads_for_certain(&self, epoch: LeaderEpoch) -> bool {
+    pub(crate) async fn is_confirmed_leader(&self, epoch: LeaderEpoch) -> bool {
         if self.is_gap_due(epoch) && !Box::pin(self.wait_for_gap(epoch)).await {
             return false;
         }

@@ -1,6 +1,6 @@
 //! Generates the tables of `docs/metrics.md` from the metrics that running nodes serve.
 //!
-//! To update the page, run `FLOE_WRITE_PAGE=1 cargo test -p floe-broker --test cluster metrics_page`.
+//! To update the page, run `FLOE_WRITE_PAGE=1 cargo test --workspace --test cluster metrics_page`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

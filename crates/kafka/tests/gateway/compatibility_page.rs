@@ -1,6 +1,6 @@
 //! The generated parts of `docs/kafka-compatibility.md` are what the broker advertises and checks.
 //!
-//! `FLOE_WRITE_PAGE=1 cargo test -p floe-kafka --test gateway compatibility_page` writes them anew.
+//! `FLOE_WRITE_PAGE=1 cargo test --workspace --test gateway compatibility_page` writes them anew.
 
 use std::path::PathBuf;
 
@@ -43,6 +43,6 @@ fn the_page_says_what_is_served_and_accepted() {
     assert!(
         written == fresh,
         "docs/kafka-compatibility.md is stale; write it with FLOE_WRITE_PAGE=1 cargo test \
-         -p floe-kafka --test gateway compatibility_page"
+         --workspace --test gateway compatibility_page"
     );
 }

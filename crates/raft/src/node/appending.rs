@@ -175,7 +175,7 @@ fn queue(
         if let Ok(answer) = &answer
             && !matches!(answer, Err(AppendError::HigherVote(_)))
         {
-            replica.signals.note_led();
+            replica.signals.note_leader_append();
         }
         match answer {
             Ok(Ok(_)) if left_out => AppendOutcome::Busy,

@@ -88,7 +88,7 @@ fn is_leading(replica: &Replica) -> bool {
 ///
 /// An only voter needs no vote request, so only this function keeps it from electing itself while it must not.
 pub(super) fn set_election_timer(core: &NodeCore, replica: &Replica) {
-    let is_leaderless = !replica.signals.take_led() && !is_leading(replica);
+    let is_leaderless = !replica.signals.take_leader_append() && !is_leading(replica);
     let is_wanted = is_leaderless && replica.may_campaign();
     // The lock is held until the end, so that a concurrent call cannot undo the effect of holding the node.
     let liveness = core.liveness.lock();

@@ -20,7 +20,7 @@ const DOUBLINGS_MAX: u32 = 4;
 
 /// The latest report of one node.
 #[derive(Clone, Debug)]
-pub(crate) struct HeardFacts {
+pub(crate) struct ReceivedFacts {
     pub(crate) facts: NodeFacts,
     /// When the report arrived, by this node's monotonic clock.
     pub(crate) heard_at: Duration,
@@ -30,7 +30,7 @@ pub(crate) struct HeardFacts {
     short_lives: u32,
 }
 
-impl HeardFacts {
+impl ReceivedFacts {
     /// Whether the node has run long enough since its last restart to lead partitions again. The required time is
     /// `probation`. For a node in a crash loop, the time doubles with each quick restart after the first.
     pub(crate) fn has_settled(&self, probation: Duration, now: Duration) -> bool {
@@ -63,7 +63,7 @@ impl HeardFacts {
 /// The latest reports of the other nodes.
 #[derive(Default)]
 pub(crate) struct PeerFacts {
-    heard: Mutex<BTreeMap<NodeId, HeardFacts>>,
+    heard: Mutex<BTreeMap<NodeId, ReceivedFacts>>,
     /// The time at which each unreachable peer became unreachable. For a peer that was never reached, the value is the
     /// time at which the local node started.
     silent_since: Mutex<BTreeMap<NodeId, Duration>>,
@@ -71,12 +71,12 @@ pub(crate) struct PeerFacts {
 
 impl PeerFacts {
     /// The latest report of every node that has sent one since this node started.
-    pub(crate) fn all(&self) -> BTreeMap<NodeId, HeardFacts> {
+    pub(crate) fn all(&self) -> BTreeMap<NodeId, ReceivedFacts> {
         self.heard.lock().clone()
     }
 
     /// The latest report of one node.
-    pub(crate) fn get(&self, node: NodeId) -> Option<HeardFacts> {
+    pub(crate) fn get(&self, node: NodeId) -> Option<ReceivedFacts> {
         self.heard.lock().get(&node).cloned()
     }
 
@@ -106,7 +106,7 @@ impl PeerFacts {
     pub(crate) fn note(&self, node: NodeId, facts: NodeFacts, now: Duration, own_wall_ms: i64) {
         let mut all = self.heard.lock();
         let before = all.get(&node);
-        let heard = HeardFacts {
+        let heard = ReceivedFacts {
             short_lives: before.map_or(0, |before| before.short_lives_with(&facts, now)),
             clock_offset_ms: facts.wall_ms.saturating_sub(own_wall_ms),
             heard_at: now,

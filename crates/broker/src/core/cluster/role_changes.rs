@@ -15,7 +15,7 @@ pub(crate) struct RoleChanges {
     /// The Raft groups in which this node has recently become the leader. The task that changes Raft memberships takes
     /// the groups out of this set.
     newly_led: Mutex<BTreeSet<RaftGroupId>>,
-    led: Notify,
+    elected: Notify,
     /// The groups whose local replica may know a newer leader than the metadata.
     unconfirmed: Mutex<BTreeSet<RaftGroupId>>,
 }
@@ -26,7 +26,7 @@ impl RoleChanges {
         self.unconfirmed.lock().insert(group);
         if is_leader {
             self.newly_led.lock().insert(group);
-            self.led.notify_one();
+            self.elected.notify_one();
         }
     }
 
@@ -36,8 +36,8 @@ impl RoleChanges {
     }
 
     /// Resolves when this node has begun to lead a group. Only one task may wait.
-    pub(crate) async fn led(&self) {
-        self.led.notified().await;
+    pub(crate) async fn elected(&self) {
+        self.elected.notified().await;
     }
 
     pub(crate) fn take_newly_led(&self) -> BTreeSet<RaftGroupId> {

@@ -134,7 +134,7 @@ impl Backups {
     /// Like [`Self::store`], if this node is responsible for writing backups.
     fn store_if_controller(&self) -> Option<BackupStore<'_>> {
         let core = &self.core;
-        if !core.controller.is_here() || core.metadata.state().level() < Level::TIERED {
+        if !core.controller.is_local() || core.metadata.state().level() < Level::TIERED {
             return None;
         }
         self.store()

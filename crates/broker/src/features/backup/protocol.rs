@@ -87,7 +87,7 @@ impl Backups {
             Request::Unreadable(_) => versioned::encode(&self.unreadable()),
             Request::Starts(files) => versioned::encode(&self.hold_starts(&files)),
             Request::Save(round, wanted) => versioned::encode(&self.save(round, wanted).await),
-            Request::BackUpNow(_) if !self.core.controller.is_here() => {
+            Request::BackUpNow(_) if !self.core.controller.is_local() => {
                 return Err(Error::NotController(None));
             }
             Request::BackUpNow(id) => versioned::encode(&self.poll_request(id)),

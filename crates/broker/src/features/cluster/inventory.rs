@@ -61,8 +61,8 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
     let (now, timings) = (core.env.clock.now(), core.config.controller);
     let condition = |node: &floe_metadata::NodeRecord| {
         let node_id = node.registration.node_id;
-        let is_here = node_id == core.config.node_id;
-        let report = match is_here {
+        let is_local = node_id == core.config.node_id;
+        let report = match is_local {
             true => Some(node_facts::own(core)),
             false => core
                 .cluster
@@ -72,7 +72,7 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
         };
         let condition = NodeCondition {
             is_reachable: report.is_some() && core.is_alive(node_id),
-            unreachable_for: match is_here {
+            unreachable_for: match is_local {
                 true => Duration::ZERO,
                 false => core.cluster.peer_facts.silence(node_id, now),
             },
@@ -142,7 +142,7 @@ pub(crate) async fn ask(core: &Core, node: NodeId) -> Option<StoredReplicas> {
 }
 
 /// Returns one page of this node's replicas, starting at the group `from`.
-pub(crate) fn stored_here(core: &Core, from: RaftGroupId) -> StoredReplicas {
+pub(crate) fn local_inventory(core: &Core, from: RaftGroupId) -> StoredReplicas {
     let mut groups = core.journal.groups();
     groups.retain(|&group| group >= from && group != RaftGroupId::METADATA);
     groups.sort();

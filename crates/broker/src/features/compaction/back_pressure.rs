@@ -110,7 +110,7 @@ impl BackPressure {
             for (Watched { partition, .. }, state) in watched.iter().map(Arc::as_ref).zip(states) {
                 match state {
                     // A pass may have become due while the replicas were asked.
-                    CleanerState::Idle if !is_due_here(compaction, partition) => {
+                    CleanerState::Idle if !is_due_locally(compaction, partition) => {
                         self.watched.lock().remove(&partition.group());
                     }
                     CleanerState::Idle | CleanerState::KeepingUp => partition.allow_produce(None),
@@ -121,7 +121,7 @@ impl BackPressure {
     }
 }
 
-fn is_due_here(compaction: &Compaction, partition: &Partition) -> bool {
+fn is_due_locally(compaction: &Compaction, partition: &Partition) -> bool {
     partition.check_elected().is_ok()
         && compaction.cleaner.state_of(partition.group()) != CleanerState::Idle
 }

@@ -12,7 +12,7 @@ impl Compaction {
         key: PartitionKey,
     ) -> Result<CompactionBounds, Error> {
         self.core.check_serving()?;
-        let (partition, _) = self.core.led(key).await?;
+        let (partition, _) = self.core.leader_replica(key).await?;
         Ok(CompactionBounds {
             compacted_before: partition.compaction_marks().before,
             last_stable_offset: partition.last_stable_offset(),

@@ -47,14 +47,14 @@ impl Feature for Controller {
 async fn run(controller: Arc<Controller>) {
     let core = &controller.core;
     loop {
-        while !core.controller.is_here() {
+        while !core.controller.is_local() {
             // Wait for this node's role in the metadata Raft group to change. The timeout is needed because a role
             // change that happened just before this call would be missed.
             drop(tokio::time::timeout(STEP_MAX, core.controller.role_changed()).await);
         }
         let mut upgrade = auto_upgrade::AutoUpgrade::default();
         let mut next_plan_at = core.env.clock.now();
-        while core.controller.is_here() {
+        while core.controller.is_local() {
             let seen = core.metadata.state().layout_version();
             tokio::time::sleep(STEP_MIN).await;
             let changed = core

@@ -339,7 +339,7 @@ async fn read_local(
     } else if part.offset > log.next_offset() {
         // A deposed leader may lack records that the new leader has, so confirm that this node still leads before
         // reporting the offset as out of range.
-        let is_leader = partition.leads_for_certain(bounds.leader_epoch).await;
+        let is_leader = partition.is_confirmed_leader(bounds.leader_epoch).await;
         let end = log.next_offset();
         if is_leader && part.offset > end {
             Err(out_of_range(part.offset, log_start_offset, end))

@@ -75,7 +75,7 @@ impl Groups {
         self.core.check_serving()?;
         let mut times = Vec::with_capacity(request.places.len());
         for (key, offset) in request.places {
-            let outcome = match self.core.led(key).await {
+            let outcome = match self.core.leader_replica(key).await {
                 Ok((partition, _)) => time_of(&self.core, &partition, offset).await,
                 Err(failure) => Err(failure),
             };

@@ -54,12 +54,12 @@ pub(super) async fn run(health: Arc<Health>) {
         // Count the lagging replicas before asking the leaders for more commit indexes. If a partition elects its
         // leader after this node became ready, the local replica thus has one check interval to catch up before the
         // node reports itself as not ready again.
-        let overdue = recovery.led_targets(core, &state);
+        let overdue = recovery.replicas_with_target_and_leader(core, &state);
         let unanswered = recovery.learn_targets(core, &state).await;
         recovery.forget_recovered(core, &state);
         let remaining = match was_ready {
             true => overdue,
-            false => unanswered + recovery.led_targets(core, &state),
+            false => unanswered + recovery.replicas_with_target_and_leader(core, &state),
         };
         publish(remaining);
         was_ready |= remaining == 0;
@@ -117,7 +117,7 @@ impl Recovery {
     }
 
     /// The number of local replicas that know the commit index they must reach, and have a leader to replicate from.
-    fn led_targets(&self, core: &Core, state: &State) -> usize {
+    fn replicas_with_target_and_leader(&self, core: &Core, state: &State) -> usize {
         let groups = self.targets.keys();
         let led = groups.filter_map(|&group| reachable_leader(core, state, group));
         led.count()

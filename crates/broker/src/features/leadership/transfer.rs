@@ -255,7 +255,7 @@ fn first_before_this(
 fn next_controller(leadership: &Leadership, state: &State, fitness: Fitness) -> Option<NodeId> {
     let core = &leadership.core;
     let controller = &core.controller;
-    let raft = &controller.group().filter(|_| controller.is_here())?;
+    let raft = &controller.group().filter(|_| controller.is_local())?;
     let links = core.broken_links();
     let is_broken = |one: NodeId, other: NodeId| links.contains(&(one.min(other), one.max(other)));
     let broken_at = |node| {

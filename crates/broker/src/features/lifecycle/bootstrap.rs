@@ -121,13 +121,13 @@ async fn complete_founding(lifecycle: Arc<Lifecycle>) {
             return;
         }
 
-        if core.controller.is_here()
+        if core.controller.is_local()
             && let Some(command) = founding_command(&lifecycle).await
         {
             propose_founding(core, &command).await;
             continue;
         }
-        if core.controller.is_here() {
+        if core.controller.is_local() {
             tokio::time::sleep(RETRY).await;
             continue;
         }

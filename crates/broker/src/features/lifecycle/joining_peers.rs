@@ -20,8 +20,8 @@ pub(crate) async fn propose(
     let state = core.metadata.state();
     let known = state.node(from.node_id).map(|node| &node.registration);
     let known = known.filter(|known| known.node_uuid == from.node_uuid);
-    let is_here = core.controller.is_here();
-    if let Some(known) = known.filter(|_| !is_here) {
+    let is_local = core.controller.is_local();
+    if let Some(known) = known.filter(|_| !is_local) {
         note_address(lifecycle, known, &command);
     }
     let is_restored = || {
@@ -30,8 +30,8 @@ pub(crate) async fn propose(
             Ok((_, Command::ReportRestored { .. }))
         )
     };
-    if is_here || (known.is_some() && !is_restored()) {
-        let (index, outcome) = core.controller.propose_here(command.0).await?;
+    if is_local || (known.is_some() && !is_restored()) {
+        let (index, outcome) = core.controller.propose_locally(command.0).await?;
         return Ok(ClusterReply::Proposed {
             index,
             outcome: outcome.into(),

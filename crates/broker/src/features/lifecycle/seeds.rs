@@ -97,7 +97,7 @@ pub(crate) fn awaited(lifecycle: &Lifecycle) -> Vec<AwaitedSeed> {
     let core = &lifecycle.core;
     // The first controller of a new cluster needs one more response from every seed node before it can write the
     // creation of the cluster to the metadata log.
-    let is_founding = core.controller.is_here() && core.metadata.state().formation().is_none();
+    let is_founding = core.controller.is_local() && core.metadata.state().formation().is_none();
     if core.journal.identity().cluster_id.is_some() && !is_founding {
         return Vec::new();
     }

@@ -35,7 +35,7 @@ impl OffsetLookup {
         asked: LeaderEpoch,
     ) -> Result<Option<EpochEnd>, Error> {
         self.core.check_serving()?;
-        let (partition, epoch) = self.core.led_for_certain(key, current).await?;
+        let (partition, epoch) = self.core.confirmed_leader_replica(key, current).await?;
         let end = partition.log().high_watermark();
         Ok(end_of_epoch(&partition.epochs(), epoch, end, asked))
     }
@@ -55,7 +55,7 @@ impl OffsetLookup {
         offset: Offset,
     ) -> Result<Option<EpochEnd>, Error> {
         self.core.check_serving()?;
-        let (partition, epoch) = self.core.led(key).await?;
+        let (partition, epoch) = self.core.leader_replica(key).await?;
         let end_of_last = || {
             let end = partition.log().high_watermark();
             end_of_epoch(&partition.epochs(), epoch, end, last)
@@ -64,7 +64,7 @@ impl OffsetLookup {
         if end_of_last().as_ref().is_some_and(agrees) {
             return Ok(None);
         }
-        if !partition.leads_for_certain(epoch).await {
+        if !partition.is_confirmed_leader(epoch).await {
             return Err(Error::NotLeader(None));
         }
         match end_of_last() {

@@ -83,7 +83,7 @@ impl OffsetLookup {
         self.core.check_serving()?;
         let leader = self
             .core
-            .led_for_certain(request.key, request.current_epoch);
+            .confirmed_leader_replica(request.key, request.current_epoch);
         let (partition, epoch) = leader.await?;
         let stable_end = || {
             (request.isolation != Isolation::ReadUncommitted)

@@ -61,7 +61,7 @@ impl Mirroring {
         Ok(match call {
             MirrorCall::Progress(wanted) => {
                 let of_one = |(group, generation)| {
-                    let progress = self.progress_here(group, generation)?;
+                    let progress = self.leader_progress(group, generation)?;
                     Some(MirrorProgress {
                         fault: progress.fault.as_deref().map(shortened),
                         ..progress
@@ -75,7 +75,7 @@ impl Mirroring {
             MirrorCall::Standby(call) => Box::pin(self.serve_standby(call)).await?,
             MirrorCall::Verify(groups, id) => {
                 for group in groups {
-                    self.verify_here(group, id);
+                    self.verify_locally(group, id);
                 }
                 MirrorReply::Progress(Vec::new())
             }
@@ -83,12 +83,15 @@ impl Mirroring {
                 group,
                 read_at_ms,
                 offsets,
-            } => MirrorReply::Copied(self.store_offsets_here(group, read_at_ms, offsets).await?),
+            } => MirrorReply::Copied(
+                self.store_offsets_locally(group, read_at_ms, offsets)
+                    .await?,
+            ),
         })
     }
 
     /// The coordinator's part of [`Self::store_offsets`], with the same result.
-    async fn store_offsets_here(
+    async fn store_offsets_locally(
         &self,
         group: GroupName,
         read_at_ms: i64,
@@ -141,10 +144,10 @@ impl Mirroring {
             }
             StandbyCall::MissingSchema(name, topics) => {
                 return Ok(MirrorReply::MissingSchema(
-                    self.missing_schema_here(&name, &topics),
+                    self.locally_missing_schema(&name, &topics),
                 ));
             }
-            StandbyCall::Trim(starts) => self.trim_here(starts).await?,
+            StandbyCall::Trim(starts) => self.trim_locally(starts).await?,
             StandbyCall::CreateQueue(group) => {
                 self.edit_queue(group, vec![ShareEdit::Create]).await?
             }

@@ -97,7 +97,7 @@ impl Mirroring {
     }
 
     /// The controller's answer to [`Self::missing_schema`].
-    pub(super) fn missing_schema_here(
+    pub(super) fn locally_missing_schema(
         &self,
         name: &MirrorName,
         topics: &BTreeSet<TopicName>,

@@ -73,7 +73,7 @@ impl Operations {
         principal: &PeerIdentity,
         takes_turn: bool,
     ) -> Result<StopVerdict, Error> {
-        if !self.core.controller.is_here() {
+        if !self.core.controller.is_local() {
             return Err(Error::NotController(None));
         }
         let now = self.core.env.clock.now();

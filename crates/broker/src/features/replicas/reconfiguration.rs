@@ -75,7 +75,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             let layout = metadata.wait_for(|view| view.state.layout_version() != layout_version);
             tokio::select! {
                 _ = layout => {}
-                () = core.cluster.role_changes.led() => tokio::time::sleep(ELECTION_BATCH_DELAY).await,
+                () = core.cluster.role_changes.elected() => tokio::time::sleep(ELECTION_BATCH_DELAY).await,
             }
         };
         if is_done {

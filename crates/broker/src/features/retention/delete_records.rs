@@ -26,7 +26,7 @@ impl Retention {
         before: Option<Offset>,
     ) -> Result<Offset, Error> {
         self.core.check_serving()?;
-        let (partition, _) = self.core.led(key).await?;
+        let (partition, _) = self.core.leader_replica(key).await?;
         Box::pin(self.check_deletable(key.topic_id)).await?;
         partition.check_not_mirrored(&self.core.metadata.state())?;
         let end = partition.log().high_watermark();

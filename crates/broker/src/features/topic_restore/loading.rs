@@ -34,7 +34,7 @@ pub(super) async fn run(restores: Arc<TopicRestores>) {
     let disk = restores.core.process.identity.node_uuid;
     loop {
         for restore in restores.next_check().await {
-            let assigned = assigned_here(&restores.core, &restore);
+            let assigned = local_assignments(&restores.core, &restore);
             if assigned.is_empty() || restore.loaded.contains(&disk) {
                 continue;
             }
@@ -47,7 +47,7 @@ pub(super) async fn run(restores: Arc<TopicRestores>) {
     }
 }
 
-fn assigned_here<'a>(core: &Core, restore: &'a RunningRestore) -> Vec<Assigned<'a>> {
+fn local_assignments<'a>(core: &Core, restore: &'a RunningRestore) -> Vec<Assigned<'a>> {
     let disk = core.process.identity.node_uuid;
     let assigned = restore.replica_sets().filter_map(|set| {
         let replica = set

@@ -19,7 +19,7 @@ pub(super) async fn run(restores: Arc<TopicRestores>) {
 
     loop {
         let mut stalled = restores.next_check().await;
-        stalled.retain(|restore| core.controller.is_here() && !can_complete(core, restore));
+        stalled.retain(|restore| core.controller.is_local() && !can_complete(core, restore));
         stalled_since.retain(|id, _| stalled.iter().any(|restore| restore.topic.topic_id == *id));
 
         for restore in stalled {

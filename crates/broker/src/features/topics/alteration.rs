@@ -25,7 +25,8 @@ impl TopicCatalog {
         controller
             .propose_request(request.request_id, &command, METADATA_TIMEOUT)
             .await?;
-        let led = tokio::time::timeout(METADATA_TIMEOUT, self.when_led(topic_id)).await;
+        let led =
+            tokio::time::timeout(METADATA_TIMEOUT, self.describe_with_leaders(topic_id)).await;
         led.unwrap_or_else(|_| Err(timed_out(WaitTarget::Leaders, METADATA_TIMEOUT)))
     }
 

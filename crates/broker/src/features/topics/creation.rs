@@ -90,7 +90,7 @@ impl TopicCatalog {
                 return Err(rejected.into());
             }
         };
-        self.when_led(topic_id).await
+        self.describe_with_leaders(topic_id).await
     }
 
     /// Creates a topic, or validates its creation. The call succeeds once the topic exists, even if some partitions

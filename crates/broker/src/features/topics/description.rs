@@ -45,7 +45,10 @@ impl TopicCatalog {
     }
 
     /// Waits until every partition of the topic has a leader. The caller bounds the time.
-    pub(super) async fn when_led(&self, topic_id: TopicId) -> Result<TopicInfo, Error> {
+    pub(super) async fn describe_with_leaders(
+        &self,
+        topic_id: TopicId,
+    ) -> Result<TopicInfo, Error> {
         let led = |topic: &Topic| topic.partitions.iter().all(|one| has_been_led(one));
         let view = self
             .core

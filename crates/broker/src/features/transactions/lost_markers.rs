@@ -87,7 +87,7 @@ async fn end_if_marker_is_lost(transactions: &Transactions, staging: StagingTran
         coordinator_epoch: LeaderEpoch(-1),
     };
     let participant = Participant::Offsets(staging.offsets_partition);
-    let ended = markers::write_here(transactions, participant, marker).await;
+    let ended = markers::write_locally(transactions, participant, marker).await;
     tracing::info!(%producer_id, ?outcome, ?ended, "ending staged offsets whose marker was lost");
 }
 
@@ -123,7 +123,7 @@ async fn final_outcome(
 }
 
 /// Serves an inquiry on the coordinator. It succeeds if the transaction is known to be committed.
-pub(super) async fn inquire_here(
+pub(super) async fn inquire_locally(
     transactions: &Transactions,
     index: u32,
     producer_id: ProducerId,

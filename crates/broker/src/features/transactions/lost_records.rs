@@ -138,17 +138,17 @@ async fn has_lost_records(
 }
 
 /// Serves the question on the leader of a partition.
-pub(super) async fn answer_here(
+pub(super) async fn answer_locally(
     core: &Core,
     key: TopicIdPartition,
     question: TransactionMarker,
 ) -> Result<(), Error> {
-    let (partition, epoch) = core.led(key).await?;
+    let (partition, epoch) = core.leader_replica(key).await?;
     if partition.history(epoch) == 0 {
         return Ok(());
     }
 
-    let (partition, _) = core.led_for_certain(key, Some(epoch)).await?;
+    let (partition, _) = core.confirmed_leader_replica(key, Some(epoch)).await?;
     let can_commit = partition
         .can_commit(question.producer_id, question.producer_epoch)
         .await?;

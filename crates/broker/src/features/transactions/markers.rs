@@ -87,7 +87,7 @@ async fn is_deleted(transactions: &Transactions, key: TopicIdPartition) -> bool 
 }
 
 /// Writes a marker to a participant that this node leads, and returns once the marker is applied.
-pub(super) async fn write_here(
+pub(super) async fn write_locally(
     transactions: &Transactions,
     participant: Participant,
     marker: TransactionMarker,

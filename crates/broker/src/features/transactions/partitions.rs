@@ -41,7 +41,7 @@ impl Transactions {
         first_offset: Option<Offset>,
     ) -> Result<bool, Error> {
         self.core.check_serving()?;
-        let (partition, _) = self.core.led_for_certain(key, None).await?;
+        let (partition, _) = self.core.confirmed_leader_replica(key, None).await?;
 
         let now_ms = self.core.clock.wall_ms();
         partition

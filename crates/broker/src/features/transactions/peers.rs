@@ -176,24 +176,29 @@ async fn execute(
 
     match call {
         TransactionCall::Verify(asked) => {
-            let number = verification::verify_here(transactions, asked).await?;
+            let number = verification::verify_locally(transactions, asked).await?;
             Ok(TransactionReply::Verified(number))
         }
         TransactionCall::WriteMarker(Participant::Partition(key), marker)
             if marker.number == lost_records::QUESTION =>
         {
-            Box::pin(lost_records::answer_here(&transactions.core, key, marker)).await?;
+            Box::pin(lost_records::answer_locally(
+                &transactions.core,
+                key,
+                marker,
+            ))
+            .await?;
             Ok(TransactionReply::Written)
         }
         TransactionCall::WriteMarker(participant, marker) => {
-            markers::write_here(transactions, participant, marker).await?;
+            markers::write_locally(transactions, participant, marker).await?;
             Ok(TransactionReply::Written)
         }
         TransactionCall::IsCommitting(index, producer_id) => {
-            pending_commits::answer_here(transactions, index, producer_id).await
+            pending_commits::answer_locally(transactions, index, producer_id).await
         }
         TransactionCall::Inquire(index, producer_id, number) => {
-            lost_markers::inquire_here(transactions, index, producer_id, number).await?;
+            lost_markers::inquire_locally(transactions, index, producer_id, number).await?;
             Ok(TransactionReply::Verified(number))
         }
     }

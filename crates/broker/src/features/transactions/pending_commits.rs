@@ -51,7 +51,7 @@ impl Transactions {
 }
 
 /// Serves the question on the coordinator.
-pub(super) async fn answer_here(
+pub(super) async fn answer_locally(
     transactions: &Transactions,
     index: u32,
     producer_id: ProducerId,

@@ -72,7 +72,7 @@ impl Transactions {
 }
 
 /// Serves a verification on the coordinator.
-pub(super) async fn verify_here(
+pub(super) async fn verify_locally(
     transactions: &Transactions,
     verification: Verification,
 ) -> Result<TransactionNumber, Error> {

@@ -104,9 +104,9 @@ impl ActiveCoordinator {
         }
 
         let held = self.groups.get(name);
-        let is_here = held.is_some_and(|held| held.replication().kind() == kind);
+        let is_local = held.is_some_and(|held| held.replication().kind() == kind);
         let has_members = record.is_some_and(|record| !record.members.is_empty());
-        match is_here || has_members {
+        match is_local || has_members {
             true => Ok(()),
             false => Err(MemberRefusal::UnknownMember),
         }

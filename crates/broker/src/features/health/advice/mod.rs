@@ -233,7 +233,7 @@ impl Advice {
 
     /// Ignores a partition that is unavailable or unreadable, because the node's findings report it.
     async fn unread_record(&self, query: UnreadQuery) -> Option<UnreadRecord> {
-        let (partition, _) = self.core.led(query.key).await.ok()?;
+        let (partition, _) = self.core.leader_replica(query.key).await.ok()?;
         if query.only_expiring && !is_expiring(&self.core, &partition, query.offset) {
             return None;
         }

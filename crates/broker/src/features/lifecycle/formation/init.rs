@@ -39,7 +39,7 @@ pub(crate) async fn init(lifecycle: &Lifecycle) -> Result<InitOutcome, Error> {
     let core = &lifecycle.core;
     let founder = core.process.seeds.first().map(|(seed, _)| *seed);
     let Some(founder) = founder.filter(|_| !core.is_lowest_seed()) else {
-        return init_here(lifecycle).await;
+        return init_locally(lifecycle).await;
     };
     let process = core.raft.process_at(founder);
     if process.is_some_and(|process| process.levels.newest < Level::BUDGETS_AND_REPAIR) {
@@ -64,7 +64,7 @@ pub(crate) async fn init(lifecycle: &Lifecycle) -> Result<InitOutcome, Error> {
 }
 
 /// Serves a request on the seed node with the lowest id.
-pub(crate) async fn init_here(lifecycle: &Lifecycle) -> Result<InitOutcome, Error> {
+pub(crate) async fn init_locally(lifecycle: &Lifecycle) -> Result<InitOutcome, Error> {
     let core = &lifecycle.core;
     if !core.is_lowest_seed() {
         return Err(Error::invalid_request(

@@ -36,7 +36,7 @@ pub(super) async fn run(mirroring: Arc<Mirroring>) {
     loop {
         let state = core.metadata.state();
         let is_wanted =
-            |name: &MirrorName| core.controller.is_here() && state.mirrors().get(name).is_some();
+            |name: &MirrorName| core.controller.is_local() && state.mirrors().get(name).is_some();
 
         // Dropping a mirror's guard cancels its tasks.
         running.retain(|name, _| is_wanted(name));

@@ -364,7 +364,7 @@ impl Mirroring {
         Some(mirrored)
     }
 
-    pub(super) fn progress_here(
+    pub(super) fn leader_progress(
         &self,
         group: RaftGroupId,
         generation: u64,

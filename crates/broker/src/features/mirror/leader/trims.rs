@@ -47,7 +47,7 @@ impl MirroredPartition {
 
 impl Mirroring {
     /// Applies the controller's trims, which it repeats in every round.
-    pub(in crate::features::mirror) async fn trim_here(
+    pub(in crate::features::mirror) async fn trim_locally(
         &self,
         starts: Vec<(RaftGroupId, u64, Offset)>,
     ) -> Result<(), Error> {

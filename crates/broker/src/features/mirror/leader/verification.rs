@@ -93,7 +93,11 @@ struct Pass<'a> {
 
 impl Mirroring {
     /// Begins to verify a partition that this node leads, unless it is being verified or has a result with this id.
-    pub(in crate::features::mirror) fn verify_here(self: &Arc<Self>, group: RaftGroupId, id: u64) {
+    pub(in crate::features::mirror) fn verify_locally(
+        self: &Arc<Self>,
+        group: RaftGroupId,
+        id: u64,
+    ) {
         let Some(mirrored) = self.mirrored(group) else {
             return;
         };

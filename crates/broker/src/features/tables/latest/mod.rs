@@ -41,7 +41,7 @@ impl Tables {
     pub(crate) async fn latest(&self, mut request: Latest) -> Result<LatestPage, Error> {
         self.core.check_serving()?;
         normalize(&mut request)?;
-        let (partition, _) = self.core.led(request.key).await?;
+        let (partition, _) = self.core.leader_replica(request.key).await?;
         let replica = self.indexed(&partition, request.partition_count).await?;
 
         let is_beyond_log = || request.from > Some(partition.log().high_watermark());
@@ -86,7 +86,7 @@ impl Tables {
         history: u32,
     ) -> Result<(LatestPage, u32), Error> {
         self.core.check_serving()?;
-        let (partition, _) = self.core.led(request.key).await?;
+        let (partition, _) = self.core.leader_replica(request.key).await?;
         let current_history = || {
             partition
                 .serving_epoch()
