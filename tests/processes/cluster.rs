@@ -2,9 +2,11 @@
 //!
 //! Each has a directory and a range of ports of its own and is taken down when dropped.
 
+use std::net::TcpStream;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -12,6 +14,8 @@ use tempfile::TempDir;
 
 use crate::signal;
 
+/// The ports above these belong to the Python suites, which run at the same time.
+const PORTS: Range<u16> = 12_000..21_000;
 /// Ports that one cluster may use, from its base on.
 const PORTS_PER_CLUSTER: u16 = 60;
 /// From SIGKILL to the end of a process that may be in the middle of a write.
@@ -278,9 +282,19 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
+/// Returns the first of [`PORTS_PER_CLUSTER`] ports that are free now.
 pub(crate) fn next_base_port() -> u16 {
-    static TAKEN: AtomicU16 = AtomicU16::new(0);
-    // Runs beside each other start in different places, below the ephemeral ports.
-    let start = 12_000 + u16::try_from(std::process::id() % 160).unwrap() * PORTS_PER_CLUSTER;
-    start + TAKEN.fetch_add(PORTS_PER_CLUSTER, Ordering::Relaxed)
+    static TAKEN: AtomicUsize = AtomicUsize::new(0);
+    let bases: Vec<u16> = PORTS.step_by(PORTS_PER_CLUSTER.into()).collect();
+
+    // Concurrent runs start at different ports.
+    let start = std::process::id() as usize;
+    let next = || bases[(start + TAKEN.fetch_add(1, Ordering::Relaxed)) % bases.len()];
+
+    // Probing with a listener could leak it into a process that another test is starting.
+    let is_free = |port: u16| TcpStream::connect(("127.0.0.1", port)).is_err();
+    std::iter::repeat_with(next)
+        .take(bases.len())
+        .find(|base| (*base..base + PORTS_PER_CLUSTER).all(is_free))
+        .expect("some ports are free")
 }
