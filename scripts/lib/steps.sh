@@ -29,8 +29,12 @@ counted() {
 
   LC_ALL=C awk -v status="$status" -f "$steps_lib/totals.awk" "$log" >>"$job_dir/counts"
   grep -a -E '^SKIPPED |^test .* FAILED$' "$log" >>"$job_dir/remarks" || true
-  [ "$status" -eq 0 ] || echo "FAILED step: $*" >>"$job_dir/remarks"
-  [ "$status" -eq 0 ] || echo "$status" >>"$job_dir/statuses"
+  [ "$status" -ne 0 ] || return 0
+
+  # Thousands of lines may follow, so the summary repeats why the first tests failed.
+  grep -a -m 3 -A 2 '^thread .* panicked at ' "$log" | cut -c 1-300 >>"$job_dir/remarks" || true
+  echo "FAILED step: $*" >>"$job_dir/remarks"
+  echo "$status" >>"$job_dir/statuses"
 }
 
 # Runs each argument as a step, and shows the progress. An argument is a command whose words have no spaces.
