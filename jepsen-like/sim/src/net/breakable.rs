@@ -1,9 +1,13 @@
 //! A TCP stream that a fault can reset, delay, hold or corrupt.
+//!
+//! Turmoil never retransmits what a cut link has dropped. Such a stream stays silent until it times out, as it does
+//! behind a firewall that has forgotten the connection.
 
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use floe_env::Gate;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -12,6 +16,9 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use turmoil::net::TcpStream;
 
 use super::{DialAttempt, Route};
+
+/// The `TCP_USER_TIMEOUT` of Floe's real sockets.
+const USER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Wraps a stream. After a reset every call fails, and while the process is paused no call returns.
 pub struct BreakableStream {
@@ -23,6 +30,8 @@ pub struct BreakableStream {
     route: Route,
     /// The delay of the next write, which also holds up all later writes.
     late: Option<Pin<Box<Sleep>>>,
+    /// Runs from the first write that a cut has dropped.
+    user_timeout: Option<Pin<Box<Sleep>>>,
     gate: Gate,
     /// Keeps the connection counted as open while the stream exists.
     _dialled: Option<DialAttempt>,
@@ -44,6 +53,7 @@ impl BreakableStream {
             waiting,
             route,
             late: None,
+            user_timeout: None,
             gate,
             _dialled: dialled,
         }
@@ -56,6 +66,15 @@ impl BreakableStream {
         } else {
             Ok(())
         })
+    }
+
+    /// Fails once dropped bytes have been unacknowledged for too long, and wakes the task at that time.
+    fn check_user_timeout(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        let timer = self.user_timeout.as_mut();
+        if timer.is_some_and(|timer| timer.as_mut().poll(context).is_ready()) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        Ok(())
     }
 
     fn poll_punctual(&mut self, context: &mut Context<'_>) -> Poll<()> {
@@ -81,6 +100,8 @@ impl AsyncRead for BreakableStream {
         if self.waiting.as_mut().poll(context).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
+        self.check_user_timeout(context)?;
+
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
@@ -93,6 +114,11 @@ impl AsyncWrite for BreakableStream {
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_usable(context))?;
         ready!(self.poll_punctual(context));
+
+        if self.user_timeout.is_none() && self.route.is_cut() {
+            self.user_timeout = Some(Box::pin(tokio::time::sleep(USER_TIMEOUT)));
+        }
+        self.check_user_timeout(context)?;
 
         let corrupted = self.route.corrupted(bytes);
         Pin::new(&mut self.stream).poll_write(context, corrupted.as_deref().unwrap_or(bytes))

@@ -102,6 +102,10 @@ pub struct Route {
 }
 
 impl Route {
+    pub(super) fn is_cut(&self) -> bool {
+        self.links.cuts(&self.from, &self.to)
+    }
+
     /// The bytes that arrive instead of `sent`, if a bit flips on the way.
     pub(super) fn corrupted(&self, sent: &[u8]) -> Option<Vec<u8>> {
         if !is_node_name(&self.from) || !is_node_name(&self.to) {
