@@ -88,19 +88,26 @@ pub async fn hoard_producers(seeds: &str, env: &Env, book: &Book, signals: &Sign
             Err(_) => false,
         }
     };
+
     let mut written = 0;
-    while join_all((0..PRODUCERS_AT_ONCE).map(|_| write()))
-        .await
-        .contains(&true)
-    {
-        written += PRODUCERS_AT_ONCE;
+    loop {
+        let outcomes = join_all((0..PRODUCERS_AT_ONCE).map(|_| write())).await;
+        let accepted = outcomes.into_iter().filter(|is_ok| *is_ok).count();
+
+        written += accepted;
         if written > PRODUCERS_MAX {
             return book.trouble(format!(
                 "the budget of producers accepted {written} of them"
             ));
         }
+
+        // A full budget still admits a few, because the other clients delete topics and their producers are evicted.
+        if accepted < PRODUCERS_AT_ONCE / 4 {
+            break;
+        }
     }
     signals.count_effect("producers-before-a-delay", written as u64);
+
     while !write().await {
         tokio::time::sleep(RETRY).await;
     }
