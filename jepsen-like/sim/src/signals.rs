@@ -256,6 +256,12 @@ impl Signals {
         count(&mut self.state.lock().migrations, migration);
     }
 
+    /// How many active faults move leaderships or replicas.
+    pub fn moving_faults(&self) -> u32 {
+        let state = self.state.lock();
+        state.storms + state.migrations
+    }
+
     /// Records that a partition is about to be reassigned.
     pub fn migrates(&self, partition: u32) {
         self.state.lock().migrated.insert(partition);

@@ -272,8 +272,8 @@ impl Machines {
 
     /// A description of all state that a fault can change.
     pub fn fingerprint(&self, sim: &mut Sim<'_>) -> String {
-        let (storm, migration) = (self.signals.is_storm(), self.signals.is_migration());
-        let mut all = format!("{} {storm} {migration}", self.links.fingerprint());
+        let moving_faults = self.signals.moving_faults();
+        let mut all = format!("{} {moving_faults}", self.links.fingerprint());
         for node in self.nodes() {
             let runs = sim_runs(sim, node);
             all.push_str(&format!("; {runs} {}", self.server(node).fingerprint()));

@@ -88,6 +88,8 @@ impl Stage {
     /// Heals all faults, and waits until every node runs and has the metadata of this moment.
     fn calm(&mut self, sim: &mut Sim<'_>) -> turmoil::Result {
         self.nemesis.heal(sim);
+        debug_assert_eq!(self.signals.moving_faults(), 0);
+
         let versions = |stage: &Self| -> Vec<Option<u64>> {
             let version = |server: &Server| {
                 let broker = server.broker().filter(|_| server.works())?;
