@@ -138,6 +138,7 @@ pub(crate) fn recover_segments(
 
     recovery.take_segments(&logs)?;
     recovery.check_synced_end();
+    recovery.remove_purged_leftovers(&mut named)?;
     recovery.take_states(&named)?;
     recovery.check_start_state();
     recovery.prepare_healing(&named, &entries)?;
@@ -249,17 +250,47 @@ impl Recovery<'_> {
         }
 
         for index in logs {
-            for kind in [FileKind::Log, FileKind::Index] {
-                let path = self.dir.join(file_name(*index, kind));
-                match self.vfs.remove_file(&path) {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                    _ => {}
-                }
-            }
+            self.remove_file(*index, FileKind::Log)?;
+            self.remove_file(*index, FileKind::Index)?;
         }
 
         // Make the removal durable, so that a power failure cannot restore stale files next to new ones.
         self.vfs.sync_dir(self.dir)
+    }
+
+    /// Removes the index and state files that precede the log, also from `named`. A crash can leave them without their
+    /// segments, and an idle log has no next purge that would remove them.
+    fn remove_purged_leftovers(
+        &self,
+        named: &mut BTreeSet<(FileKind, LogIndex)>,
+    ) -> io::Result<()> {
+        if !self.may_write() || self.out.damage.is_some() {
+            return Ok(());
+        }
+
+        let start = self.image.start.next_index();
+        let oldest = self.out.list.first();
+        let first_kept = oldest.map_or(start, |segment| start.min(segment.first.next_index()));
+
+        // A purge keeps the initial state too.
+        let is_leftover = |(kind, index): &(FileKind, LogIndex)| match kind {
+            FileKind::Index => *index < first_kept,
+            FileKind::State => *index < first_kept && *index > LogIndex(0),
+            FileKind::Log | FileKind::Gaps | FileKind::Uncommitted => false,
+        };
+        for (kind, index) in named.iter().copied().filter(is_leftover) {
+            self.remove_file(index, kind)?;
+        }
+
+        named.retain(|name| !is_leftover(name));
+        Ok(())
+    }
+
+    fn remove_file(&self, index: LogIndex, kind: FileKind) -> io::Result<()> {
+        match self.vfs.remove_file(&self.dir.join(file_name(index, kind))) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     /// Validates the next segment and adds it to the result. Returns `false` if this segment and

@@ -359,6 +359,29 @@ fn healing_waits_for_disk_space_and_ends_when_retention_removes_the_file() {
 }
 
 #[test]
+fn a_restart_removes_what_a_crash_left_of_purged_segments() {
+    life(&disk(), async |env| {
+        let one = Replica::open(env, &disk(), LogKind::Data, 8).await.unwrap();
+        one.fill(ENTRIES).await;
+        let one = one.restart(env, |_| {}).await;
+        let leftovers = [".idx", ".state"].map(|suffix| one.files(suffix).remove(1));
+        let are_gone = |one: &Replica| one.files("").iter().all(|it| !leftovers.contains(it));
+
+        trim(&one, 40);
+        until(|| are_gone(&one)).await;
+        let bring_back = |one: &Replica| {
+            for path in &leftovers {
+                one.vfs.open(path, OpenMode::CREATE).unwrap();
+            }
+        };
+        let one = one.restart(env, bring_back).await;
+
+        assert!(are_gone(&one), "{:?}", one.files(""));
+        assert!(one.is_readable().await);
+    });
+}
+
+#[test]
 fn the_scrub_is_paced_and_resumes_after_a_restart() {
     life(&disk(), async |env| {
         let one = Replica::open(env, &disk(), LogKind::Data, 8).await.unwrap();
