@@ -3,7 +3,7 @@
 //! One node of such a run is fragile: its disk may be replaced, and its votes and log ends may be damaged. Floe must
 //! lose nothing and need no operator, because of these invariants:
 //! - The other nodes keep their votes and log ends, which include written-through entries that no checkpoint covers.
-//!   For a bad sector, they include every such entry, because a restart cannot rewrite what it cannot read.
+//!   For a bad sector or a deletion, they include every such entry, because the node cannot sync or rewrite its file.
 //! - An entry is damaged on one of them only if the other one has it, and has never had it damaged.
 
 use std::ops::Range;
@@ -23,6 +23,7 @@ const ENTRY_SIZE: Range<usize> = 4..8;
 const ENTRY_INDEX: Range<usize> = 16..24;
 /// A read fails as a whole if it touches a bad sector, and no read is expected to be smaller than this.
 pub const PAGE_BYTES: u64 = 4096;
+const WHOLE_FILE: Range<u64> = 0..u64::MAX;
 /// The number of files and bytes that a fault tries before it gives up.
 const TRIES: u32 = 8;
 
@@ -63,10 +64,8 @@ impl Machines {
             };
 
             let bytes = reach(byte, is_unreadable);
-            let costs_log_end = is_unreadable
-                && kind == FileKind::Segment
-                && self.fragile != Some(node)
-                && !is_checkpointed(server, path, &indexes_in(&contents, &bytes));
+            let costs_log_end =
+                is_unreadable && self.is_protected_log_end(node, kind, path, &contents, &bytes);
             let is_allowed = !costs_log_end
                 && !server.disk().is_latest_write(path, byte)
                 && self.keeps_a_copy(node, kind, path, &contents, bytes);
@@ -93,14 +92,13 @@ impl Machines {
         let share = pick(&rng, &[0.2, 0.5, 1.0]);
         let mut has_landed = false;
         for path in intact_files(server, kind) {
-            has_landed |= rng.chance(share)
-                && self.keeps_a_copy(
-                    node,
-                    kind,
-                    &path,
-                    &contents(server.disk(), &path),
-                    0..u64::MAX,
-                )
+            if !rng.chance(share) {
+                continue;
+            }
+
+            let contents = contents(server.disk(), &path);
+            has_landed |= !self.is_protected_log_end(node, kind, &path, &contents, &WHOLE_FILE)
+                && self.keeps_a_copy(node, kind, &path, &contents, WHOLE_FILE)
                 && server.delete_file(&path);
         }
 
@@ -121,6 +119,21 @@ impl Machines {
         }
         server.fail_next_read();
         FaultOutcome::on(target, Undo::Nothing)
+    }
+
+    /// Whether these bytes hold entries that no checkpoint covers, on a node that must keep its log ends. A replica
+    /// that loses access to them stops voting until it is rebuilt.
+    fn is_protected_log_end(
+        &self,
+        node: u32,
+        kind: FileKind,
+        path: &Path,
+        contents: &[u8],
+        bytes: &Range<u64>,
+    ) -> bool {
+        kind == FileKind::Segment
+            && self.fragile != Some(node)
+            && !is_checkpointed(self.server(node), path, &indexes_in(contents, bytes))
     }
 
     /// Whether another node that is not fragile has what these bytes hold. If so, they count as damaged from now on.
