@@ -39,7 +39,7 @@ pub use clock::{Clock, RealClock, SimClock, timer_deadline};
 pub use descriptors::{ClientDescriptors, ClientPriority, DescriptorPermit, DescriptorShares};
 pub use io_machine::{IoMachine, IoWake, Step};
 pub use log_lines::DroppedLogLines;
-pub use net::{Connection, Listener, Net, RealNet, ReservedPort, Stream};
+pub use net::{Connection, Listener, Net, RealNet, ReservedPort, Stream, TCP_USER_TIMEOUT};
 pub use platform::{PLATFORM_VARIABLE, SocketBudget, is_portable_platform};
 #[cfg(unix)]
 pub use process::{

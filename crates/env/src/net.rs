@@ -101,7 +101,7 @@ pub struct RealNet;
 
 /// A connection is closed if sent data stays unacknowledged for this long, so that a network
 /// partition cannot hang it indefinitely.
-const USER_TIMEOUT: Duration = Duration::from_secs(10);
+pub const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Clients that reconnect together wait here. Linux lowers it to `net.core.somaxconn`, which has the same default.
 const LISTEN_BACKLOG: u32 = 4096;
 
@@ -223,10 +223,10 @@ impl Listener for RealListener {
 
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    platform::current().limit_unacknowledged(stream, USER_TIMEOUT)?;
+    platform::current().limit_unacknowledged(stream, TCP_USER_TIMEOUT)?;
 
     let keepalive = TcpKeepalive::new()
-        .with_time(USER_TIMEOUT)
-        .with_interval(USER_TIMEOUT / 5);
+        .with_time(TCP_USER_TIMEOUT)
+        .with_interval(TCP_USER_TIMEOUT / 5);
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }

@@ -7,18 +7,14 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
-use floe_env::Gate;
+use floe_env::{Gate, TCP_USER_TIMEOUT};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use turmoil::net::TcpStream;
 
 use super::{DialAttempt, Route};
-
-/// The `TCP_USER_TIMEOUT` of Floe's real sockets.
-const USER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Wraps a stream. After a reset every call fails, and while the process is paused no call returns.
 pub struct BreakableStream {
@@ -116,7 +112,7 @@ impl AsyncWrite for BreakableStream {
         ready!(self.poll_punctual(context));
 
         if self.user_timeout.is_none() && self.route.is_cut() {
-            self.user_timeout = Some(Box::pin(tokio::time::sleep(USER_TIMEOUT)));
+            self.user_timeout = Some(Box::pin(tokio::time::sleep(TCP_USER_TIMEOUT)));
         }
         self.check_user_timeout(context)?;
 
@@ -132,5 +128,46 @@ impl AsyncWrite for BreakableStream {
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_usable(context))?;
         Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_env::{Net, Rng};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::net::{Links, SimNet};
+
+    #[test]
+    fn a_write_that_a_short_cut_drops_ends_the_connection_at_the_user_timeout() {
+        let mut sim = turmoil::Builder::new()
+            .simulation_duration(2 * TCP_USER_TIMEOUT)
+            .build();
+
+        sim.host("server", || async {
+            let listener = turmoil::net::TcpListener::bind("0.0.0.0:1").await?;
+            let _connection = listener.accept().await?;
+            std::future::pending().await
+        });
+
+        sim.client("client", async {
+            let links = Links::default();
+            let net = SimNet::new("client", links.clone(), Rng::from_seed(1), Gate::default());
+            let mut stream = net.connect("server:1").await?.stream;
+
+            let cut_at = Instant::now();
+            links.cut("client", "server");
+            stream.write_all(b"request").await?;
+            links.mend("client", "server");
+
+            let error = stream.read_u8().await.unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+            assert!(cut_at.elapsed() >= TCP_USER_TIMEOUT);
+            Ok(())
+        });
+
+        sim.run().unwrap();
     }
 }
