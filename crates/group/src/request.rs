@@ -114,9 +114,8 @@ impl MemberRequest {
         match wanted {
             MembershipKind::Classic if !self.is_join() => MemberRefusal::UnknownMember,
             _ if !has_members => MemberRefusal::Loading,
-            MembershipKind::Classic => MemberRefusal::InconsistentProtocol,
+            MembershipKind::Classic | MembershipKind::Native => MemberRefusal::InconsistentProtocol,
             MembershipKind::Consumer | MembershipKind::Share => MemberRefusal::UnknownGroup,
-            MembershipKind::Native => MemberRefusal::Invalid,
         }
     }
 }

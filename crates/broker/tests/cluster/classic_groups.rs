@@ -4,7 +4,7 @@
 use floe_broker::Broker;
 use floe_broker::api::{Claim, Claimant, Error, GroupState, MemberRefusal};
 use floe_model::{ErrorCode, Generation, LeaderEpoch, MembershipKind, Offset};
-use floe_rpc::{Assignor, JoinGroup};
+use floe_rpc::{Assignor, Failure, JoinGroup};
 
 use crate::harness::{Cluster, create_topic, eventually, topic_name};
 use crate::members::{claim, commit, group, join, joined, leave, somewhere, stored, synced};
@@ -165,6 +165,9 @@ async fn kinds_of_groups_do_not_mix_until_the_group_is_empty_and_share_its_offse
     };
     let clash = broker.join_group(native.clone()).await.unwrap_err();
     assert_eq!(clash.code(), ErrorCode::InvalidRequest);
+    let message = Failure::from(clash).to_string();
+    assert!(message.contains("use a Kafka client"), "{message}");
+
     let snapshot = broker.group_description(group()).await.unwrap();
     assert_eq!(
         (snapshot.kind, snapshot.state),
@@ -193,5 +196,14 @@ async fn kinds_of_groups_do_not_mix_until_the_group_is_empty_and_share_its_offse
         classic,
         Err(Error::Group(MemberRefusal::InconsistentProtocol))
     );
+
+    let with_other_assignor = JoinGroup {
+        member_id: "o".to_owned(),
+        assignor: Assignor::Range,
+        ..native
+    };
+    let clash = broker.join_group(with_other_assignor).await.unwrap_err();
+    let message = Failure::from(clash).to_string();
+    assert!(message.contains("the same assignor"), "{message}");
     cluster.stop().await;
 }

@@ -181,7 +181,8 @@ impl Groups {
         }
 
         let native = MemberRequest::NativeJoin(join);
-        match self.ask_group(request.group, native).await? {
+        let answer = self.ask_group(request.group, native).await;
+        match answer.map_err(explain_refused_join)? {
             Answer::NativeJoin(NativeJoinReply {
                 generation,
                 heartbeat_interval_ms,
@@ -269,4 +270,18 @@ pub(crate) fn unexpected(answer: &Answer) -> Error {
 
 fn member_id(id: String) -> Result<MemberId, Error> {
     MemberId::new(id).map_err(|_| Error::InvalidRequest(None))
+}
+
+/// Adds a reason to the refusals that native clients would otherwise see only as an invalid request.
+fn explain_refused_join(error: Error) -> Error {
+    match error {
+        Error::Group(MemberRefusal::InconsistentProtocol) => Error::invalid_request(
+            "the group has members that use a Kafka client; stop them first, or use another group",
+        ),
+        Error::Group(MemberRefusal::Invalid) => Error::invalid_request(
+            "a member needs the same assignor as the others, a session timeout above zero, and room in the group \
+             for itself and its topics",
+        ),
+        other => other,
+    }
 }
