@@ -27,6 +27,8 @@ from .wire import Wire
 AT_ONCE = 3
 FAILED_RUNS_KEPT = 10
 OVER_TLS = ("kcat", "confluent-kafka", "kafka-python", "aiokafka", "kafkajs", "java", "franz-go")
+# Only the main thread receives signals, and it waits for its thread pools before it cleans up.
+STOPPING = threading.Event()
 
 
 class Run:
@@ -81,6 +83,8 @@ class Run:
 
     def attempt(self, client, cell, check, after_failure=lambda: None):
         """Runs one check and records what came out; a failure of any kind is a failed cell."""
+        if STOPPING.is_set():
+            return
         if cell in client.flaws:
             self.results.record(client, cell, LACKS, client.flaws[cell])
             return
@@ -139,9 +143,17 @@ def chosen(clients, names):
     return [client for client in clients if not names or client.name in names]
 
 
+def stop(signal_number, _frame):
+    """Skips the checks that have not begun, and exits through the handlers that stop the cluster."""
+    STOPPING.set()
+    if signal_number == signal.SIGINT:
+        raise KeyboardInterrupt
+    sys.exit(128 + signal_number)
+
+
 def main(arguments):
-    # Ended from outside, the processes under test must not stay.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    signal.signal(signal.SIGTERM, stop)
+    signal.signal(signal.SIGINT, stop)
     options = parse(arguments)
     options.tls |= options.closed
     layout = Layout(os.environ["FLOE_ROOT"])
