@@ -7,7 +7,8 @@ use bytes::Bytes;
 use floe_broker::{Restore, RestoredPartition, list_backups};
 use floe_client::{BackupState, Client, Error, Offset, OutOfRange, PartitionIndex, Start};
 use floe_env::Env;
-use floe_model::{RaftGroupId, Term};
+use floe_model::{LogId, RaftGroupId, Term};
+use floe_raft::RaftGroupLog;
 use turmoil::Sim;
 
 use super::{SETTLE_LIMIT, Stage, UNTIL_HEALED};
@@ -92,7 +93,7 @@ impl Stage {
         let Some(original) = self.read_topics(sim, "original-reader")? else {
             return Ok(());
         };
-        let terms = terms_on(&self.server(1));
+        let terms = terms_on(&self.server(1), RaftGroupLog::last_log_id);
         self.is_oracle_paused = true;
         self.nemesis
             .inflict(sim, Fault::PowerCutAll { torn: false }, UNTIL_HEALED);
@@ -137,7 +138,10 @@ impl Stage {
                 ));
             }
         }
-        for (group, term) in terms_on(&self.server(1)) {
+
+        // The last entry is from after an election, which hides the term that the restore has used.
+        let start_of = |log: &RaftGroupLog| log.log_start().or(log.last_log_id());
+        for (group, term) in terms_on(&self.server(1), start_of) {
             if terms.get(&group) >= Some(&term) {
                 self.book
                     .trouble(format!("the restored {group} reuses the term {term}"));
@@ -170,13 +174,16 @@ impl Stage {
     }
 }
 
-/// The term of the last entry of each partition.
-fn terms_on(server: &Server) -> BTreeMap<RaftGroupId, Term> {
+/// The term of one entry of each partition.
+fn terms_on(
+    server: &Server,
+    entry_of: fn(&RaftGroupLog) -> Option<LogId>,
+) -> BTreeMap<RaftGroupId, Term> {
     let partitions = server
         .broker()
         .map(|broker| broker.status().partitions)
         .unwrap_or_default();
-    let term_of = |group| Some((group, server.replica(group)?.log().last_log_id()?.term));
+    let term_of = |group| Some((group, entry_of(server.replica(group)?.log())?.term));
     partitions
         .iter()
         .filter_map(|it| term_of(it.raft_group))
