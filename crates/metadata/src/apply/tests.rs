@@ -18,6 +18,7 @@ mod recovery;
 mod restores;
 mod scale;
 mod schemas;
+mod share_groups;
 mod size;
 mod token_keys;
 mod topic_defaults;

@@ -4,6 +4,8 @@
 //! - The fault rate varies by seed, but is at least thirty per minute.
 //! - At most one machine per run can lose votes or log ends, and never in a run in which all machines lose power.
 
+mod compound;
+
 use floe_env::Rng;
 
 use super::{
@@ -33,7 +35,8 @@ const WEIGHTS: &[(&str, u64)] = &[
     ("cut", 2),
     ("cut-one-way", 2),
     ("flap", 1),
-    ("isolate", 3),
+    ("isolate", 2),
+    ("stale-leader", 1),
     ("half-deaf", 1),
     ("cut-client", 2),
     ("disk-fails", 1),
@@ -197,6 +200,7 @@ impl Generator {
             "flap" => return self.flap(at_ms, faults),
             "skew-strobe" => return self.skew_strobe(at_ms, faults),
             "rejoin" => return self.rejoin(at_ms, faults),
+            "stale-leader" => return self.stale_leader(at_ms, faults),
             "comeback" => return self.comebacks(at_ms, faults),
             _ => {}
         }
@@ -403,120 +407,6 @@ impl Generator {
             "skew" => self.skew(one_of(&self.rng, self.nodes)),
             _ => Fault::Kill { victim },
         }
-    }
-
-    /// Crashes one node repeatedly during its crash recovery.
-    fn crash_loop(&self, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
-        self.crashes(one_of(&self.rng, self.nodes), 150, at_ms, faults)
-    }
-
-    /// Keeps a node away until the others have purged the entries that it lacks, then crashes it repeatedly
-    /// while it installs their snapshots.
-    fn rejoin(&self, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
-        let node = one_of(&self.rng, self.nodes);
-        let victim = Victim::Node(node);
-        // A leader waits a while for a missing follower before it purges the entries.
-        let for_ms = 6_000 + self.rng.below(5_000);
-        faults.push(TimedFault {
-            at_ms,
-            for_ms,
-            fault: Fault::Isolate { victim },
-        });
-        // No other fault runs meanwhile, because the other nodes must keep writing and trimming.
-        self.crashes(node, 600, at_ms + for_ms + self.rng.below(300), faults)
-    }
-
-    /// Adds several comebacks in a row, undisturbed by other faults, because only few of them cause a
-    /// truncation.
-    fn comebacks(&self, mut at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
-        for _ in 0..2 + self.rng.below(4) {
-            at_ms = self.comeback(at_ms, faults) + 100 + self.rng.below(400);
-        }
-        at_ms
-    }
-
-    /// Isolates a node together with all clients, and crashes it soon after it has rejoined and truncated its
-    /// uncommitted entries. No client writes to the other nodes meanwhile, so the replacement entries are fewer
-    /// than the truncated ones.
-    fn comeback(&self, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
-        let node = one_of(&self.rng, self.nodes);
-        let victim = Victim::Node(node);
-        // Long enough for the other nodes to elect a leader, and then for this node to learn of it.
-        let alone_ms = 500 + self.rng.below(200);
-        let back_ms = 200 + self.rng.below(300);
-        let mut add = |at_ms, for_ms, fault| {
-            faults.push(TimedFault {
-                at_ms,
-                for_ms,
-                fault,
-            });
-        };
-        add(at_ms, alone_ms, Fault::Isolate { victim });
-        for client in 1..=self.clients {
-            for node in (1..=NODES).filter(|other| *other != node) {
-                add(at_ms, alone_ms + back_ms, Fault::CutClient { client, node });
-            }
-        }
-        let dies_ms = at_ms + alone_ms + back_ms;
-        add(dies_ms, 1 + self.rng.below(30), Fault::Kill { victim });
-        dies_ms
-    }
-
-    /// Adds kills and power cuts of one node, at most `pause_ms` apart.
-    fn crashes(
-        &self,
-        node: u32,
-        pause_ms: u64,
-        mut at_ms: u64,
-        faults: &mut Vec<TimedFault>,
-    ) -> u64 {
-        let victim = Victim::Node(node);
-        for _ in 0..2 + self.rng.below(5) {
-            let for_ms = 1 + self.rng.below(30);
-            let torn = self.rng.chance(0.5);
-            let fault = if self.rng.chance(0.5) {
-                Fault::Kill { victim }
-            } else {
-                Fault::PowerCut { victim, torn }
-            };
-            faults.push(TimedFault {
-                at_ms,
-                for_ms,
-                fault,
-            });
-            at_ms += for_ms + 5 + self.rng.below(pause_ms);
-        }
-        at_ms
-    }
-
-    /// A link that comes and goes.
-    fn flap(&self, mut at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
-        let (a, b) = self.pair();
-        for _ in 0..3 + self.rng.below(6) {
-            let for_ms = 10 + self.rng.below(150);
-            faults.push(TimedFault {
-                at_ms,
-                for_ms,
-                fault: Fault::Cut { a, b },
-            });
-            at_ms += for_ms + 10 + self.rng.below(150);
-        }
-        at_ms
-    }
-
-    /// Makes a wall clock jump back and forth.
-    fn skew_strobe(&self, mut at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
-        let node = one_of(&self.rng, self.nodes);
-        for _ in 0..2 + self.rng.below(4) {
-            let for_ms = 20 + self.rng.below(300);
-            faults.push(TimedFault {
-                at_ms,
-                for_ms,
-                fault: self.skew(node),
-            });
-            at_ms += for_ms + 20 + self.rng.below(200);
-        }
-        at_ms
     }
 
     fn skew(&self, node: u32) -> Fault {
