@@ -8,7 +8,7 @@ use floe_rpc::{PartitionKey, Severity};
 
 use super::producer::{Producer, Version, committed_values};
 use crate::findings::found;
-use crate::harness::{Cluster, batch_of, eventually, key_of};
+use crate::harness::{Cluster, PATIENCE, batch_of, eventually, key_of};
 use crate::members::{commit, group, stored};
 use crate::retention::{create, now_ms};
 use crate::tiered::backups::{backed_up, bucket_of, files_in, restored};
@@ -19,6 +19,12 @@ const TIERED: [(&str, &str); 1] = [("remote.storage.enable", "true")];
 
 /// The default interval leaves a test with only the backups that it requests.
 const ON_REQUEST: fn(&mut NodeConfig) = tiered;
+
+/// A restored cluster postpones an incomplete first backup for twelve intervals, which must outlast a test's wait.
+fn with_long_postponement(config: &mut NodeConfig) {
+    tiered(config);
+    config.remote.backup_interval = PATIENCE / 10;
+}
 
 async fn admin(cluster: &Cluster) -> Admin {
     Client::connect(&cluster.client_addr(NodeId(1)))
@@ -55,6 +61,7 @@ fn losses(summary: &BackupSummary) -> Vec<(&str, Option<u64>)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_stores_the_output_of_its_offsets_and_so_does_the_first_one_after_a_restore() {
     let cluster = Cluster::start_with(3, ON_REQUEST).await;
+    cluster.at_newest_level().await;
     let broker = cluster.broker(1);
     let input = create(&broker, "in", &TIERED).await;
     let output = key_of(&create(&broker, "out", &TIERED).await, 0);
@@ -80,7 +87,7 @@ async fn a_backup_stores_the_output_of_its_offsets_and_so_does_the_first_one_aft
     let listed = admin(&cluster).await.backups(5).await.unwrap();
     assert_eq!((listed.len(), &listed[0]), (2, &summary));
 
-    let drill = restored(&cluster, backup, 1, backed_up).await;
+    let drill = restored(&cluster, backup, 1, with_long_postponement).await;
     let bucket = bucket_of(&cluster);
     let first_of_drill = async || {
         let all = list_backups(&bucket).await.unwrap();
@@ -93,11 +100,11 @@ async fn a_backup_stores_the_output_of_its_offsets_and_so_does_the_first_one_aft
     let first = first_of_drill().await.unwrap();
     drill.stop().await;
 
-    let descent = Restore::load(&bucket, first)
-        .await
-        .unwrap()
-        .descent()
-        .unwrap();
+    let mut restore = Restore::load(&bucket, first).await.unwrap();
+    let losses = restore.salvage(false).await.unwrap();
+    assert!(losses.is_empty(), "{losses:?}");
+
+    let descent = restore.descent().unwrap();
     assert_eq!(
         (descent.ancestor, descent.at_ms),
         (backup.cluster, Some(first.at_ms()))
