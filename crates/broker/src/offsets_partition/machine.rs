@@ -36,6 +36,17 @@ pub(crate) fn transaction_entry(commands: &[Command]) -> Bytes {
     bytes.into()
 }
 
+/// Why a command of the log cannot be applied.
+#[derive(Debug, thiserror::Error)]
+enum UnreadableCommand {
+    #[error(transparent)]
+    Malformed(#[from] versioned::DecodeError),
+    #[error("unknown kind of command: {0}")]
+    UnknownKind(u8),
+    #[error("empty command")]
+    Empty,
+}
+
 /// Applies the committed entries of one offsets partition.
 pub(crate) struct OffsetsMachine {
     state: OffsetsPartitionState,
@@ -47,29 +58,28 @@ impl OffsetsMachine {
         Self { state, metadata }
     }
 
-    /// Returns the encoded result of the command, or the reason why the command is unreadable.
-    fn apply_command(&self, command: &[u8], log_time_ms: i64) -> Result<Bytes, String> {
+    /// Returns the encoded result of the command.
+    fn apply_command(&self, command: &[u8], log_time_ms: i64) -> Result<Bytes, UnreadableCommand> {
         match command.first() {
             Some(&GROUP_COMMAND) => {
-                let command = offsets::decode(command).map_err(|error| error.to_string())?;
+                let command = offsets::decode(command)?;
                 let outcome = offsets::apply(&mut self.state.groups.lock(), log_time_ms, command);
                 Ok(offsets::encode_outcome(&outcome).into())
             }
             Some(&TRANSACTION_COMMANDS) => {
-                let commands = floe_transaction::decode(&command[1..]);
-                let commands = commands.map_err(|error| error.to_string())?;
+                let commands = floe_transaction::decode(&command[1..])?;
                 let mut transactions = self.state.transactions.lock();
                 let apply = |command| transactions.apply(log_time_ms, command);
                 let outcomes: Vec<_> = commands.into_iter().map(apply).collect();
                 Ok(floe_transaction::encode_outcomes(&outcomes).into())
             }
             Some(&SILENT_MEMBERS) => {
-                let members = versioned::decode_any_size(&command[1..]);
-                *self.state.silent.lock() = members.map_err(|error| error.to_string())?;
+                let members = versioned::decode_any_size(&command[1..])?;
+                *self.state.silent.lock() = members;
                 Ok(Bytes::new())
             }
-            Some(kind) => Err(format!("unknown kind of command: {kind}")),
-            None => Err("empty command".to_owned()),
+            Some(kind) => Err(UnreadableCommand::UnknownKind(*kind)),
+            None => Err(UnreadableCommand::Empty),
         }
     }
 }
@@ -86,7 +96,7 @@ impl StateMachine for OffsetsMachine {
         match self.apply_command(command, entry.appended_at_ms) {
             Ok(outcome) => Ok(outcome),
             Err(reason) => {
-                skip_or_stop(&self.metadata, entry, &reason)?;
+                skip_or_stop(&self.metadata, entry, &reason.to_string())?;
                 Ok(Bytes::new())
             }
         }

@@ -317,15 +317,18 @@ impl Survey {
     ) -> Result<Self, BackupError> {
         let names = store.list(&group_folder(group)).await?.objects;
         let listed = listed_by(store, newest, group, Offset::ZERO..Offset(i64::MAX)).await?;
-        let absent = match &listed {
-            Ok(listed) => absent(store, group, listed, &names).await?,
-            Err(name) => Some(MissingObjects::up_to(name)),
+        let (listed, absent) = match listed {
+            Ok(listed) => {
+                let absent = absent(store, group, &listed, &names).await?;
+                (Some(listed), absent)
+            }
+            Err(missing) => (None, Some(missing)),
         };
 
         Ok(Self {
             group,
             names,
-            listed: listed.ok(),
+            listed,
             absent,
         })
     }
@@ -369,19 +372,19 @@ async fn chunks_of(store: BackupStore<'_>, saved: &GroupBackup) -> Result<Vec<Ch
     Ok(saved.file.iter().chain(index.chunks()).copied().collect())
 }
 
-/// The objects within `offsets` that the backup lists, sorted. The inner error names an object whose footer is lost.
+/// The objects within `offsets` that the backup lists, sorted. The inner error means that a footer is lost.
 async fn listed_by(
     store: BackupStore<'_>,
     backup: &Backup,
     group: RaftGroupId,
     offsets: Range<Offset>,
-) -> Result<Result<Vec<RemoteObject>, String>, BackupError> {
+) -> Result<Result<Vec<RemoteObject>, MissingObjects>, BackupError> {
     let Some(saved) = backup.partitions.get(&group) else {
         return Ok(Ok(Vec::new()));
     };
 
     match store.objects(group, saved, offsets).await {
-        Err(error) if error.is_of_object() => Ok(Err(error.name().to_owned())),
+        Err(error) if error.is_of_object() => Ok(Err(MissingObjects::up_to(error.name()))),
         listed => listed.map(Ok),
     }
 }

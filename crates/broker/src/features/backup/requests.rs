@@ -14,6 +14,7 @@ use floe_model::{Level, RequestId};
 use floe_remote::{BACKUPS_FOLDER, Stamp};
 use floe_rpc::{BackupState, BackupSummary};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use super::Backups;
 use super::coverage::{needing, summarize};
@@ -24,8 +25,13 @@ use crate::error::Error;
 const REQUESTS_MAX: usize = 64;
 const NO_BUCKET: &str = "a node has no bucket; set remote.url on all nodes";
 
+/// The controller's description of a failed backup. Released nodes exchange it as text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("the backup has failed: {0}")]
+pub(super) struct BackupFailed(pub(super) String);
+
 /// The stored backup, or why there is none.
-type Outcome = Result<Stamp, String>;
+type Outcome = Result<Stamp, BackupFailed>;
 
 enum Stage {
     Waiting,
@@ -100,7 +106,7 @@ impl Backups {
     /// The controller's part of [`Self::back_up_now`].
     pub(super) fn poll_request(&self, id: RequestId) -> Option<Outcome> {
         if self.store().is_none() {
-            return Some(Err(NO_BUCKET.to_owned()));
+            return Some(Err(BackupFailed(NO_BUCKET.to_owned())));
         }
 
         self.requests.poll(id)
@@ -114,7 +120,6 @@ impl Backups {
             .store()
             .ok_or_else(|| Error::invalid_request(NO_BUCKET))?;
 
-        core.await_automatic_level(Level::CONSISTENT_BACKUPS).await;
         if core.feature_level() < Level::CONSISTENT_BACKUPS {
             return Err(Error::invalid_request(
                 "a backup on request requires feature level 17; upgrade all nodes, and run floe cluster upgrade",
@@ -128,9 +133,7 @@ impl Backups {
         match outcome.ok_or(Error::NotController(None))? {
             None => Ok(None),
             Some(Ok(stamp)) => self.summary_of(store, stamp).await.map(Some),
-            Some(Err(cause)) => Err(Error::invalid_request(format!(
-                "the backup has failed: {cause}"
-            ))),
+            Some(Err(failure)) => Err(Error::invalid_request(failure.to_string())),
         }
     }
 
@@ -182,7 +185,21 @@ impl Backups {
 
 #[cfg(test)]
 mod tests {
+    use floe_model::versioned;
+
     use super::*;
+
+    #[test]
+    fn a_failure_is_encoded_as_the_text_that_released_nodes_exchange() {
+        let released = versioned::encode(&Err::<Stamp, _>("no space"));
+        let outcome: Outcome = Err(BackupFailed("no space".to_owned()));
+
+        assert_eq!(versioned::encode(&outcome), released);
+        assert_eq!(
+            versioned::decode_any_size::<Outcome>(&released).unwrap(),
+            outcome
+        );
+    }
 
     #[test]
     fn a_request_waits_for_a_backup_that_begins_after_it_and_requests_are_bounded() {

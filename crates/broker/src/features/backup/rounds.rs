@@ -18,6 +18,7 @@ use super::collection::Collector;
 use super::coverage::state_of;
 use super::garbage::MissingObjects;
 use super::protocol::Round;
+use super::requests::BackupFailed;
 use super::{Backups, Failure};
 use crate::core::remote::store::{BackupError, BackupStore};
 use crate::error::Error;
@@ -92,7 +93,7 @@ pub(super) async fn run(backups: Arc<Backups>) {
         }
         backups
             .requests
-            .end(&outcome.map_err(|failure| failure.to_string()));
+            .end(&outcome.map_err(|failure| BackupFailed(failure.to_string())));
     }
 }
 

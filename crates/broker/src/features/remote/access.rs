@@ -117,7 +117,7 @@ async fn record_probe(core: &Core, history: &Mutex<History>) {
     let mut history = history.lock();
     match outcome {
         Ok(()) => history.note_success(began_at),
-        Err(cause) => history.note_failure(cause, peer_worked_at, core.env.clock.now()),
+        Err(cause) => history.note_failure(cause.to_string(), peer_worked_at, core.env.clock.now()),
     }
 }
 
@@ -154,16 +154,25 @@ fn peer_worked_at(core: &Core) -> Option<Duration> {
         .max()
 }
 
-async fn probe(core: &Core, name: String) -> Result<(), String> {
+/// Why this node cannot use the bucket.
+#[derive(Debug, thiserror::Error)]
+enum ProbeError {
+    #[error("remote.url is not set")]
+    NoBucket,
+    #[error(transparent)]
+    Unusable(#[from] UploadError),
+}
+
+async fn probe(core: &Core, name: String) -> Result<(), ProbeError> {
     let Some(bucket) = &core.config.remote.bucket else {
-        return Err("remote.url is not set".to_owned());
+        return Err(ProbeError::NoBucket);
     };
 
     let found = tokio::time::timeout(PROBE_TIMEOUT, bucket.get(&name, None)).await;
     match found.unwrap_or(Err(BucketError::TimedOut)) {
         Ok(_) | Err(BucketError::Unreadable(_)) => Ok(()),
-        Err(BucketError::NotFound) => Err(UploadError::WithoutMarker(name).to_string()),
-        Err(error) => Err(error.to_string()),
+        Err(BucketError::NotFound) => Err(UploadError::WithoutMarker(name).into()),
+        Err(error) => Err(UploadError::Bucket(error).into()),
     }
 }
 
