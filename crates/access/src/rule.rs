@@ -173,6 +173,33 @@ impl RequiredPermission<'_> {
     }
 }
 
+impl<'a> RequiredPermission<'a> {
+    /// The inverse of `Display`, for the native protocol, which carries a denial only as text. Returns a permission that
+    /// suffices, or `None` if the text is truncated or names no single permission.
+    #[must_use]
+    pub fn from_wire(text: &'a str) -> Option<Self> {
+        let (operation, resource) = text.split_once(" on ")?;
+        let operation = Operation::ALL
+            .into_iter()
+            .find(|known| known.name() == operation)?;
+        let name = match resource.split_once('\'') {
+            Some((_, rest)) => rest.strip_suffix('\'')?,
+            None => "",
+        };
+
+        let candidates = [
+            Self::On(operation, Resource::Topic(name)),
+            Self::On(operation, Resource::Group(name)),
+            Self::On(operation, Resource::TransactionalId(name)),
+            Self::On(operation, Resource::Cluster),
+            Self::OnAny(operation, ResourceKind::Topic),
+        ];
+        candidates
+            .into_iter()
+            .find(|candidate| candidate.resource() == resource)
+    }
+}
+
 impl fmt::Display for RequiredPermission<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} on {}", self.operation(), self.resource())

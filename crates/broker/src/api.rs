@@ -32,10 +32,12 @@ pub use crate::config::listeners::{
     AuthenticationMethod, AuthenticationMethods, ListenerId, NamedListener,
 };
 pub use crate::config::registries::{
-    RegistryRead, SourceRegistries, SourceRegistry, SourceVersion,
+    RegistryRead, SourceRegistries, SourceRegistry, SourceRegistryError, SourceVersion,
 };
 pub use crate::config::schemas::SchemaParsers;
-pub use crate::error::{BatchFault, Error, OverBudget, RecordFault, ShareError, StateKind};
+pub use crate::error::{
+    BatchFault, Error, OverBudget, RecordFault, RecordPart, Requirement, ShareError, StateKind,
+};
 pub use crate::features::fetch::{
     Admission, ConnectionSessions, Fetch, FetchOptions, FetchPart, FetchProtocol, FetchSession,
     Isolation, Ownership, PartitionRead, SESSION_PARTITION_BYTES, SessionReads, Source, Wanted,

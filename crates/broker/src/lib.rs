@@ -39,8 +39,8 @@ pub use self::core::remote::store::BackupError;
 pub use self::core::{GatewayMetrics, WarningLimit};
 pub use self::disaster_recovery::{
     BackupId, Descent, HiddenTransaction, KeptPartition, RESTORE_UNFINISHED, Repair, RepairError,
-    RepairedGroup, ResetOffset, Restore, RestoreError, RestoredPartition, Survival, SurvivalError,
-    accept_restore, begin_repair, list_backups, repair, survive, survive_with,
+    RepairedGroup, ResetOffset, Restore, RestoreError, RestoreLoss, RestoredPartition, Survival,
+    SurvivalError, accept_restore, begin_repair, list_backups, repair, survive, survive_with,
 };
 pub use self::error::{NodeFailure, ShutdownError, StartError};
 pub use self::features::produce::{ProduceAdmission, StartedProduce};
@@ -48,7 +48,7 @@ pub use self::features::responses::ResponseKind;
 pub use self::features::security::access_log::{LetThroughRequest, WITHOUT_TLS};
 pub use self::features::security::audit::AuditedChange;
 pub use self::features::security::authentication::LoginRefusal;
-pub use self::features::security::authorization::{Authorization, Denial};
+pub use self::features::security::authorization::{Authorization, Denial, ReceivedDenial};
 pub use self::features::security::sessions::{OpenSession, SESSION_END_GRACE, SESSION_ENDED};
 pub use self::features::tables::indexing::remove_key_files;
 pub use self::native::accept::{BoundPort, accept_all, bind_client_port};

@@ -89,7 +89,7 @@ fn invalid_batch(fault: &BatchFault) -> KafkaError {
             RecordFault::MissingKey
             | RecordFault::TooLarge
             | RecordFault::MissingSchema(_)
-            | RecordFault::ForeignSchema(_) => KafkaError::INVALID_RECORD,
+            | RecordFault::ForeignSchema(..) => KafkaError::INVALID_RECORD,
         },
     }
 }

@@ -92,11 +92,9 @@ impl CommandError {
         self
     }
 
-    /// If the message reports that a timeout expired, names the command-line option that sets the timeout.
+    /// Names the command-line option that sets the timeout which has expired.
     pub fn timeout_set_by(mut self, option: &str) -> Self {
-        if let Some(what) = &mut self.what
-            && what.contains("timed out after")
-        {
+        if let Some(what) = &mut self.what {
             *what = format!("{what} (the timeout is set by {option})");
         }
         self
@@ -200,16 +198,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_timeout_names_the_option_that_sets_it() {
-        let text = |what: &str| {
-            CommandError::failed(what)
-                .timeout_set_by("--wait")
-                .message()
-        };
+    fn a_timeout_names_the_option_that_sets_it() {
+        let error = CommandError::failed("timed out after 5 ms").timeout_set_by("--wait");
+
         assert_eq!(
-            text("timed out after 5 ms").unwrap(),
+            error.message().unwrap(),
             "error: timed out after 5 ms (the timeout is set by --wait)"
         );
-        assert_eq!(text("disk full").unwrap(), "error: disk full");
     }
 }

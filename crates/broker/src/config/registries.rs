@@ -7,8 +7,25 @@ use floe_model::schema::{Compatibility, SchemaId, Subject};
 use floe_rpc::RegisteredSchema;
 use futures::future::BoxFuture;
 
-/// A request that is bounded in time and size. Its error is for people, and contains no secret.
-pub type RegistryRead<'a, T> = BoxFuture<'a, Result<T, String>>;
+/// Why the registry of a source has not provided something. The texts are for people, and contain no secret.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum SourceRegistryError {
+    /// The source's file is unreadable or invalid.
+    #[error("{0}")]
+    Configuration(String),
+    /// A request has failed.
+    #[error("{0}")]
+    Request(String),
+    /// Floe cannot store a version that the registry has.
+    #[error("{0}")]
+    Unsupported(String),
+    /// The node has stopped waiting for a response.
+    #[error("the source's registry has not responded in time")]
+    TimedOut,
+}
+
+/// A request that is bounded in time and size.
+pub type RegistryRead<'a, T> = BoxFuture<'a, Result<T, SourceRegistryError>>;
 
 /// The registries that the files of sources name.
 pub trait SourceRegistries: fmt::Debug + Send + Sync {
@@ -22,7 +39,7 @@ pub struct SourceVersion {
     /// The id of its schema.
     pub id: SchemaId,
     /// The schema, or why Floe cannot have it.
-    pub content: Result<RegisteredSchema, String>,
+    pub content: Result<RegisteredSchema, SourceRegistryError>,
 }
 
 /// The registry of a source, which is only read.

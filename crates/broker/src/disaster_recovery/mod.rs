@@ -33,7 +33,8 @@ pub use self::gaps::HiddenTransaction;
 pub use self::repair::{Repair, RepairError, RepairedGroup, begin_repair, repair};
 use self::restore::survivor::BackupParts;
 pub use self::restore::{
-    BackupId, Descent, RESTORE_UNFINISHED, Restore, RestoreError, RestoredPartition, list_backups,
+    BackupId, Descent, RESTORE_UNFINISHED, Restore, RestoreError, RestoreLoss, RestoredPartition,
+    list_backups,
 };
 pub use self::restored_disk::accept_restore;
 use crate::metadata::terms::newest_term;

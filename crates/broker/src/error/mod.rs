@@ -11,6 +11,7 @@
 mod failure;
 mod native;
 mod over_budget;
+mod record;
 mod share;
 
 use std::fmt;
@@ -24,6 +25,7 @@ use floe_rpc::{Failure, LeaderHint, WaitTarget};
 
 pub use self::failure::{NodeFailure, ShutdownError, StartError};
 pub use self::over_budget::{OverBudget, StateKind};
+pub use self::record::{RecordFault, RecordPart, Requirement};
 pub use self::share::ShareError;
 
 /// Why a request to the broker, or one partition of a request, failed.
@@ -170,21 +172,6 @@ pub enum BatchFault {
         /// The positions of the records in the batch, ascending.
         indexes: Vec<u32>,
     },
-}
-
-/// Why a record violates the settings of its topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RecordFault {
-    /// The timestamp differs from the broker's clock by more than the topic allows.
-    Timestamp,
-    /// The record has no key, and the topic is compacted.
-    MissingKey,
-    /// The decompressed record exceeds `max.decompressed.message.bytes`.
-    TooLarge,
-    /// The key or value names no schema, although the topic requires one. The text is for the user.
-    MissingSchema(String),
-    /// The key or value names a schema that is not in the topic's subject. The text is for the user.
-    ForeignSchema(String),
 }
 
 impl Error {

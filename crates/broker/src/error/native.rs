@@ -141,7 +141,7 @@ fn batch_code(fault: &BatchFault) -> ErrorCode {
             RecordFault::MissingKey
             | RecordFault::TooLarge
             | RecordFault::MissingSchema(_)
-            | RecordFault::ForeignSchema(_) => ErrorCode::InvalidRecord,
+            | RecordFault::ForeignSchema(..) => ErrorCode::InvalidRecord,
         },
     }
 }
@@ -170,14 +170,7 @@ fn batch_detail(index: usize, fault: BatchFault) -> FailureDetail {
         BatchFault::Records { fault, indexes } => FailureDetail::Records {
             batch,
             places: RecordPlaces::new(indexes),
-            fault: Excerpt::new(match &fault {
-                RecordFault::Timestamp => "the timestamp is too far from the broker's clock",
-                RecordFault::MissingKey => "a compacted topic requires records with a key",
-                RecordFault::TooLarge => "the record exceeds max.decompressed.message.bytes",
-                RecordFault::MissingSchema(text) | RecordFault::ForeignSchema(text) => {
-                    text.as_str()
-                }
-            }),
+            fault: Excerpt::new(fault.to_string()),
         },
     }
 }

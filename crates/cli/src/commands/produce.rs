@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use floe_broker::api::{RecordPart, Requirement};
 use floe_client::{
     Ack, Acks, Compression, Error, ErrorCode, ErrorKind, FailureDetail, Header, PartitionIndex,
     Producer, Record,
@@ -182,7 +183,7 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
         Ok(producer) => producer,
         Err(error) => {
             let shown = connection.explain_topic(&error, &args.topic).await;
-            return Err(shown.timeout_set_by(DELIVERY_TIMEOUT));
+            return Err(name_timeout(shown, &error));
         }
     };
     let wanted: Vec<u32> = args.partition.into_iter().collect();
@@ -426,12 +427,10 @@ impl ProduceRun {
                 false => status_of(error.kind(), ExitStatus::Failed),
             };
             let shown = connection.explain_topic(error, &topic).await;
-            let shown = shown
-                .replace(status, what)
-                .timeout_set_by(DELIVERY_TIMEOUT)
+            let shown = name_timeout(shown.replace(status, what), error)
                 .at(failure.written(self.acked, self.last_line_sent));
-            return Err(match fault_of_record {
-                Some(reason) if self.input == InputForm::Text => shown.next(remedy(reason, &topic)),
+            return Err(match fault_of_record.and_then(Requirement::from_wire) {
+                Some(unmet) if self.input == InputForm::Text => shown.next(remedy(unmet, &topic)),
                 _ => shown,
             });
         }
@@ -458,14 +457,29 @@ fn record_fault(error: &Error) -> Option<&str> {
 }
 
 /// The option that avoids a [`record_fault`].
-fn remedy(fault: &str, topic: &str) -> String {
-    if !fault.contains("schema") {
-        "set one key for all records:  --key KEY,  or read a key from each line:  --key-separator SEP".to_owned()
-    } else if fault.contains("the key") {
-        format!("write the keys as JSON, and encode them:  --key-schema {topic}-key")
-    } else {
-        format!("write the values as JSON, and encode them:  --schema {topic}-value")
+fn remedy(unmet: Requirement, topic: &str) -> String {
+    match unmet {
+        Requirement::Key => {
+            "set one key for all records:  --key KEY,  or read a key from each line:  --key-separator SEP".to_owned()
+        }
+        Requirement::Schema(RecordPart::Key) => {
+            format!("write the keys as JSON, and encode them:  --key-schema {topic}-key")
+        }
+        Requirement::Schema(RecordPart::Value) => {
+            format!("write the values as JSON, and encode them:  --schema {topic}-value")
+        }
     }
+}
+
+/// Names the option that sets the delivery timeout, if more time could have avoided `error`.
+fn name_timeout(shown: CommandError, error: &Error) -> CommandError {
+    // A final refusal also has the kind `TimedOut` if the outcome of an earlier attempt is unknown.
+    let last = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<Error>());
+    if error.kind() == ErrorKind::TimedOut && last.is_none_or(Error::is_retriable) {
+        return shown.timeout_set_by(DELIVERY_TIMEOUT);
+    }
+
+    shown
 }
 
 /// Describes how many lines were written before an invalid line.

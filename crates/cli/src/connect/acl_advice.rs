@@ -3,6 +3,8 @@
 //! A denial names only the first missing permission. Commands such as `floe produce` and `floe consume` know
 //! all the permissions that they need, so they suggest one `floe acl add` command that grants them all.
 
+use floe_access::RequiredPermission;
+use floe_broker::ReceivedDenial;
 use floe_client::{AccessFault, CertificateFault, Error, TlsError};
 use floe_process::program::quoted;
 
@@ -65,8 +67,8 @@ impl NeededAcls {
     }
 
     fn advice_for(&self, denial: &str) -> Option<String> {
-        let (user, _) = parse_denial(denial)?;
-        Some(allow(user, &self.0))
+        let denial = ReceivedDenial::from_wire(denial)?;
+        Some(allow(denial.user, &self.0))
     }
 }
 
@@ -99,14 +101,18 @@ pub(super) fn access_advice(fault: AccessFault, error: &Error, server: &str) -> 
 
 /// Builds the `floe acl add` command that would allow the operation named in a denial message.
 fn rule_advice(denial: &str) -> Option<String> {
-    let (user, need) = parse_denial(denial)?;
-    let (operation, resource) = need.split_once(" on ")?;
-    // Suggest no ACL if the denial message was truncated, or if a single ACL would not be enough.
-    let is_whole = matches!(resource, "the cluster" | "any topic") || resource.ends_with('\'');
-    is_whole.then(|| {
-        let resource = acl::flag_of(resource);
-        allow(user, &format!("--operation {operation} {resource}"))
-    })
+    let denial = ReceivedDenial::from_wire(denial)?;
+    let permission = denial.permission?;
+
+    let operation = permission.operation();
+    let resource = match permission {
+        RequiredPermission::On(_, resource) => acl::flag_of(resource),
+        _ => "--topic NAME".to_owned(),
+    };
+    Some(allow(
+        denial.user,
+        &format!("--operation {operation} {resource}"),
+    ))
 }
 
 /// The advice for a failed TLS connection.
@@ -136,14 +142,6 @@ pub(super) fn tls_advice(error: &TlsError) -> &'static str {
             "check the node's log, and that this is its client port (listeners.client, 9192 by default)"
         }
     }
-}
-
-/// Splits a denial message into the user and the permission that the user lacks.
-fn parse_denial(denial: &str) -> Option<(&str, &str)> {
-    denial
-        .split_once("User:")?
-        .1
-        .split_once(" is not allowed: ")
 }
 
 /// The advice to run `floe acl add` with `options` for `user`.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use floe_broker::{BackupId, Restore, RestoreError, RestoredPartition, list_backups};
+use floe_broker::{BackupId, Restore, RestoreError, RestoreLoss, RestoredPartition, list_backups};
 use floe_env::{Bucket, Env};
 use floe_model::ClusterId;
 use futures::future::try_join_all;
@@ -45,7 +45,7 @@ struct Report {
     id: BackupId,
     partitions: Vec<RestoredPartition>,
     /// What the operator must accept with `--accept-loss`.
-    losses: Vec<String>,
+    losses: Vec<RestoreLoss>,
 }
 
 /// Which backup of the newest cluster in the bucket is restored.

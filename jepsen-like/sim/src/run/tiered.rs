@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_broker::{Restore, RestoredPartition, list_backups};
+use floe_broker::{Restore, RestoreLoss, RestoredPartition, list_backups};
 use floe_client::{BackupState, Client, Error, Offset, OutOfRange, PartitionIndex, Start};
 use floe_env::Env;
 use floe_model::{LogId, RaftGroupId, Term};
@@ -224,12 +224,13 @@ async fn restore(
     let named = restore.partitions();
     let lacks_only_input = losses
         .iter()
-        .all(|loss| loss.starts_with("records were deleted after"));
+        .all(|loss| matches!(loss, RestoreLoss::InputDeleted(_)));
     let is_expected =
         state == BackupState::Incomplete || (state == BackupState::Lagging && lacks_only_input);
     let is_declared = !is_current && is_expected && named == listed;
     if !losses.is_empty() && !is_declared {
-        return Err(losses.join("; "));
+        let descriptions = Vec::from_iter(losses.iter().map(RestoreLoss::to_string));
+        return Err(descriptions.join("; "));
     }
 
     let written = restore

@@ -10,14 +10,14 @@ use floe_metadata::{PartitionStart, RaftGroupOwner};
 use floe_model::{GroupName, Offset, TopicIdPartition};
 use floe_remote::Cut;
 
-use super::{Restore, RestoreError};
+use super::{Restore, RestoreError, RestoreLoss};
 
 /// The first restored offset of each covered partition whose start retention has moved.
 type MovedStarts = BTreeMap<TopicIdPartition, Offset>;
 
 impl Restore<'_> {
-    /// Describes the loss for the operator, if there is one.
-    pub(super) async fn lost_input(&self) -> Result<Option<String>, RestoreError> {
+    /// Returns the loss, if there is one.
+    pub(super) async fn lost_input(&self) -> Result<Option<RestoreLoss>, RestoreError> {
         let details = self.backup.details.as_ref();
         let is_current = details.is_some_and(|details| details.is_current);
         let cut = match self.backup.cut() {
@@ -33,14 +33,7 @@ impl Restore<'_> {
             return Ok(None);
         }
 
-        let names: Vec<_> = groups
-            .iter()
-            .map(|group| format!("{:?}", group.as_str()))
-            .collect();
-        Ok(Some(format!(
-            "records were deleted after the backup's offsets were read, so {} may be unable to repeat their work",
-            names.join(", ")
-        )))
+        Ok(Some(RestoreLoss::InputDeleted(Vec::from_iter(groups))))
     }
 
     fn moved_starts(&self, cut: &Cut) -> MovedStarts {

@@ -18,7 +18,7 @@ use std::path::Path;
 use floe_env::{Bucket, Env, OpenMode};
 use floe_journal::{Journal, JournalConfig, LogKind, OpenError, RaftGroupLog, StoreError};
 use floe_metadata::State;
-use floe_model::{ClusterId, Level, NodeId, Offset, RaftGroupId, TopicIdPartition};
+use floe_model::{ClusterId, GroupName, Level, NodeId, Offset, RaftGroupId, TopicIdPartition};
 use floe_raft::survivor::{create_empty, create_empty_metadata, make_only_member_with_state};
 use floe_remote::{BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, GroupBackup, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -38,6 +38,28 @@ const CONCURRENT_PARTITIONS: usize = 32;
 
 /// A data directory has this file while it is being restored.
 pub const RESTORE_UNFINISHED: &str = "restore.unfinished";
+
+/// A loss that the operator must accept before a restore. The texts are for people.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RestoreLoss {
+    /// The backup has always lacked something.
+    #[error("{0}")]
+    Omitted(String),
+    /// An object that the backup needs is missing or damaged.
+    #[error("{0}")]
+    Unreadable(String),
+    /// Records that these groups and queues would read again were deleted while the backup kept older offsets.
+    #[error("records were deleted after the backup's offsets were read, so {} may be unable to repeat their work", quoted_names(.0))]
+    InputDeleted(Vec<GroupName>),
+}
+
+fn quoted_names(groups: &[GroupName]) -> String {
+    let names: Vec<_> = groups
+        .iter()
+        .map(|group| format!("{:?}", group.as_str()))
+        .collect();
+    names.join(", ")
+}
 
 /// Why a restore has failed.
 #[derive(Debug, thiserror::Error)]
@@ -224,17 +246,20 @@ impl<'a> Restore<'a> {
         self.state.access().phase() == floe_access::Phase::Closed
     }
 
-    /// Checks the objects that a restore must read, and gives up what depends on a missing or damaged one. Returns a
-    /// description of each loss that the operator must accept, including what the backup has always lacked. Without
+    /// Checks the objects that a restore must read, and gives up what depends on a missing or damaged one. Returns
+    /// each loss that the operator must accept, including what the backup has always lacked. Without
     /// `downloads_copies`, a damaged copy of a compacted partition is found only by [`Self::write`].
     ///
     /// # Errors
     /// The bucket has failed.
-    pub async fn salvage(&mut self, downloads_copies: bool) -> Result<Vec<String>, RestoreError> {
-        let mut losses = self.omissions();
+    pub async fn salvage(
+        &mut self,
+        downloads_copies: bool,
+    ) -> Result<Vec<RestoreLoss>, RestoreError> {
+        let mut losses = Vec::from_iter(self.omissions().into_iter().map(RestoreLoss::Omitted));
 
         for GroupDamage { group, loss, gaps } in self.salvage_groups(downloads_copies).await? {
-            losses.extend(loss);
+            losses.extend(loss.map(RestoreLoss::Unreadable));
 
             // The gaps that were just found replace those that the backup had recorded.
             self.state
@@ -242,7 +267,9 @@ impl<'a> Restore<'a> {
             for gap in gaps {
                 let offset_count = gap.end.0.abs_diff(gap.start.0);
                 self.gaps.entry(group).or_insert(offset_count);
-                losses.push(describe_gap(&self.partition_name(group), &gap));
+
+                let description = describe_gap(&self.partition_name(group), &gap);
+                losses.push(RestoreLoss::Unreadable(description));
                 self.state.mark_unreadable(group, gap);
             }
         }
@@ -300,7 +327,7 @@ impl<'a> Restore<'a> {
     pub async fn verify(
         &mut self,
         mut on_progress: impl FnMut(usize, usize),
-    ) -> Result<Vec<String>, RestoreError> {
+    ) -> Result<Vec<RestoreLoss>, RestoreError> {
         let store = self.store;
         let check = async |(&group, saved): (&RaftGroupId, &GroupBackup)| {
             let unreadable = Box::pin(verify(store, group, saved)).await?;
@@ -330,7 +357,7 @@ impl<'a> Restore<'a> {
         }
 
         losses.sort();
-        Ok(losses)
+        Ok(losses.into_iter().map(RestoreLoss::Unreadable).collect())
     }
 
     /// Writes the directory `config.dir` for `node`, and returns the committed offsets that had to be lowered.

@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use floe_kafka_client::{Layout, SourceGroup};
+use floe_kafka_client::{Error as SourceError, Layout, SourceGroup};
 use floe_metadata::{Command, MirrorEdit, SchemaEdit, State, Topic};
 use floe_model::{GroupName, Level, MirrorName, TopicName, selects, timeouts};
 use floe_rpc::{MirrorNotes, SourceProblem};
 
 use super::Mirroring;
 use super::controller::queue_settings;
+use super::controller::remark::Remark;
 use super::link::Link;
 use super::peers::shortened;
 use super::plan::problem;
-use crate::config::registries::SourceRegistry;
+use crate::config::registries::{SourceRegistry, SourceRegistryError};
 use crate::error::Error;
 use crate::metadata::METADATA_TIMEOUT;
 
@@ -117,7 +118,7 @@ impl Mirroring {
     pub(super) async fn source_registry(
         &self,
         name: &MirrorName,
-    ) -> Result<Option<Box<dyn SourceRegistry>>, String> {
+    ) -> Result<Option<Box<dyn SourceRegistry>>, SourceRegistryError> {
         match &self.core.config.mirror.registries {
             Some(registries) => registries.open(name).await,
             None => Ok(None),
@@ -199,14 +200,14 @@ impl Mirroring {
         problems
     }
 
-    async fn try_registry(&self, name: &MirrorName) -> Result<(), String> {
+    async fn try_registry(&self, name: &MirrorName) -> Result<(), SourceRegistryError> {
         let Some(registry) = self.source_registry(name).await? else {
             return Ok(());
         };
 
         match tokio::time::timeout(REGISTRY_PATIENCE, registry.all_subjects()).await {
             Ok(subjects) => subjects.map(drop),
-            Err(_) => Err("the source's registry has not responded in time".to_owned()),
+            Err(_) => Err(SourceRegistryError::TimedOut),
         }
     }
 }
@@ -261,34 +262,41 @@ async fn examine_queues(
     problems
 }
 
-/// Returns how the copy of a queue would differ from it, or fails with the reason why there can be no copy.
+/// Why a queue can have no copy.
+#[derive(Debug, thiserror::Error)]
+enum QueueObstacle {
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error("Floe does not accept its name")]
+    InvalidName,
+    #[error("that requires feature level {0}")]
+    RequiresLevel(Level),
+}
+
+/// Returns how the copy of a queue would differ from it.
 async fn examine_queue(
     link: &Link,
     state: &State,
     topics: &[TopicName],
     queue: &SourceGroup,
-) -> Result<Vec<String>, String> {
-    let starts = link.source.queue_starts(queue).await;
-    let starts = starts.map_err(|error| error.to_string())?;
+) -> Result<Vec<Remark>, QueueObstacle> {
+    let starts = link.source.queue_starts(queue).await?;
     let is_selected = |name: &str| topics.iter().any(|topic| topic.as_str() == name);
     if !starts.iter().any(|start| is_selected(&start.topic)) {
         return Ok(Vec::new());
     }
 
     let Ok(name) = GroupName::new(queue.name.clone()) else {
-        return Err("Floe does not accept its name".to_owned());
+        return Err(QueueObstacle::InvalidName);
     };
     if state.level() < Level::CONSISTENT_BACKUPS {
-        return Err(format!(
-            "that requires feature level {}",
-            Level::CONSISTENT_BACKUPS
-        ));
+        return Err(QueueObstacle::RequiresLevel(Level::CONSISTENT_BACKUPS));
     }
 
     let mut remarks = Vec::new();
     queue_settings::read_settings(link, state, &name, queue, &mut remarks).await;
     if state.is_queue_used_here(&name) {
-        remarks.push("is used in this cluster, so it follows only in a failback".to_owned());
+        remarks.push(Remark::FollowsOnlyInFailback);
     }
     Ok(remarks)
 }

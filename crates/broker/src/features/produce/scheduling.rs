@@ -69,7 +69,7 @@ fn names_foreign_schema(error: &Error) -> bool {
     matches!(
         **fault,
         BatchFault::Records {
-            fault: RecordFault::ForeignSchema(_),
+            fault: RecordFault::ForeignSchema(..),
             ..
         }
     )

@@ -15,7 +15,7 @@ use floe_model::{Offset, TopicName};
 use floe_record::{Record, RecordObserver};
 
 use super::validation::RECORDS_REPORTED_MAX;
-use crate::error::{BatchFault, RecordFault};
+use crate::error::{BatchFault, RecordFault, RecordPart};
 use crate::partition::produce_policy::ProducePolicy;
 
 const KEY_HEADER: &[u8] = b"__key_schema_id";
@@ -26,17 +26,16 @@ const REMEMBERED: usize = 16;
 
 /// What a topic requires of either its keys or its values.
 struct Rule {
-    /// `key` or `value`.
-    part: &'static str,
+    part: RecordPart,
     strategy: SubjectStrategy,
     /// The subject, or the prefix of the subjects. It is `None` if no subject can have such a name.
     subject: Option<Subject>,
 }
 
 impl Rule {
-    fn new(topic: &TopicName, part: &'static str, strategy: SubjectStrategy) -> Self {
+    fn new(topic: &TopicName, part: RecordPart, strategy: SubjectStrategy) -> Self {
         let suffix = if strategy == SubjectStrategy::Topic {
-            part
+            part.name()
         } else {
             ""
         };
@@ -72,11 +71,7 @@ impl Rule {
         let schema = match named {
             NamedSchema::Id(id) => format!("id {id}"),
             NamedSchema::Guid(guid) => format!("GUID {guid}"),
-            NamedSchema::Nothing => {
-                return RecordFault::MissingSchema(format!(
-                    "the {part} has no valid schema id, which confluent.{part}.schema.validation requires"
-                ));
-            }
+            NamedSchema::Nothing => return RecordFault::MissingSchema(part),
         };
 
         let subject = self.subject.as_ref().map_or("", Subject::as_str);
@@ -85,9 +80,8 @@ impl Rule {
             SubjectStrategy::TopicAndRecord => format!("a subject that starts with '{subject}'"),
             SubjectStrategy::Record => "the registry".to_owned(),
         };
-        RecordFault::ForeignSchema(format!(
-            "the {part} has the schema {schema}, which is not in {place}"
-        ))
+        let description = format!("the schema {schema}, which is not in {place}");
+        RecordFault::ForeignSchema(part, description.into())
     }
 }
 
@@ -129,10 +123,10 @@ impl SchemaRules {
         Some(Box::new(Self {
             key: policy
                 .key_subjects
-                .map(|strategy| Rule::new(topic, "key", strategy)),
+                .map(|strategy| Rule::new(topic, RecordPart::Key, strategy)),
             value: policy
                 .value_subjects
-                .map(|strategy| Rule::new(topic, "value", strategy)),
+                .map(|strategy| Rule::new(topic, RecordPart::Value, strategy)),
             schemas: Arc::clone(schemas),
         }))
     }

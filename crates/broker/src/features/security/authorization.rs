@@ -33,6 +33,29 @@ pub struct Denial {
     pub is_certain: bool,
 }
 
+/// What a client can recover of a [`Denial`], which the native protocol carries only as text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReceivedDenial<'a> {
+    /// The name of the user.
+    pub user: &'a str,
+    /// The missing permission, unless the text is truncated or a single ACL would not be enough.
+    pub permission: Option<RequiredPermission<'a>>,
+}
+
+impl<'a> ReceivedDenial<'a> {
+    /// Decodes the text of a denial. Returns `None` if it names no user.
+    #[must_use]
+    pub fn from_wire(text: &'a str) -> Option<Self> {
+        let (_, rest) = text.split_once("User:")?;
+        let (user, permission) = rest.split_once(" is not allowed: ")?;
+
+        Some(Self {
+            user,
+            permission: RequiredPermission::from_wire(permission),
+        })
+    }
+}
+
 impl From<Denial> for Error {
     fn from(denial: Denial) -> Self {
         if !denial.is_certain {
@@ -328,4 +351,41 @@ impl Security {
 /// a new user with the same name has been created.
 fn is_granted(access: &Access, principal: &Principal, required: RequiredPermission<'_>) -> bool {
     !principal.has_session_ended() && access.grants(principal, required)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use floe_access::ResourceKind;
+
+    use super::*;
+
+    #[test]
+    fn a_denial_is_recovered_from_its_text_unless_that_is_truncated() {
+        let principal = Principal::anonymous(Ipv4Addr::LOCALHOST.into());
+
+        for required in [
+            RequiredPermission::On(Operation::Write, Resource::Topic("orders")),
+            RequiredPermission::On(Operation::Read, Resource::Group("it's on time")),
+            RequiredPermission::On(Operation::Write, Resource::TransactionalId("p")),
+            RequiredPermission::On(Operation::AlterConfigs, Resource::Cluster),
+            RequiredPermission::OnAny(Operation::Write, ResourceKind::Topic),
+        ] {
+            let denial = Denial {
+                principal: principal.to_string(),
+                operation: required.operation(),
+                resource: required.resource(),
+                is_certain: true,
+            };
+            let text = denial.to_string();
+
+            let whole = ReceivedDenial::from_wire(&text).unwrap();
+            assert_eq!(format!("User:{}", whole.user), denial.principal);
+            assert_eq!(whole.permission, Some(required));
+
+            let truncated = ReceivedDenial::from_wire(&text[..text.len() - 1]).unwrap();
+            assert_eq!(truncated.permission, None);
+        }
+    }
 }

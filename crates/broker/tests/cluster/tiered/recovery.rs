@@ -448,7 +448,7 @@ async fn a_restore_gives_up_only_what_depends_on_a_lost_object() {
     assert!(dir.path().join(floe_broker::RESTORE_UNFINISHED).exists());
     let losses = load().await.unwrap().salvage(false).await.unwrap();
     assert!(
-        matches!(&losses[..], [one] if one.starts_with(&format!("orders/0 ends at offset {base}"))),
+        matches!(&losses[..], [one] if one.to_string().starts_with(&format!("orders/0 ends at offset {base}"))),
         "{losses:?}"
     );
     let copy = restored(&cluster, backup, 1, tiered).await;
@@ -466,7 +466,9 @@ async fn a_restore_gives_up_only_what_depends_on_a_lost_object() {
     std::fs::remove_file(objects(&cluster).into_iter().find(is_first).unwrap()).unwrap();
     let losses = load().await.unwrap().salvage(false).await.unwrap();
     assert!(
-        losses[1].starts_with("orders/0 lacks intact objects for the offsets 0 to"),
+        losses[1]
+            .to_string()
+            .starts_with("orders/0 lacks intact objects for the offsets 0 to"),
         "{losses:?}"
     );
 }

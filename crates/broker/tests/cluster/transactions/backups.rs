@@ -61,7 +61,6 @@ fn losses(summary: &BackupSummary) -> Vec<(&str, Option<u64>)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_stores_the_output_of_its_offsets_and_so_does_the_first_one_after_a_restore() {
     let cluster = Cluster::start_with(3, ON_REQUEST).await;
-    cluster.at_newest_level().await;
     let broker = cluster.broker(1);
     let input = create(&broker, "in", &TIERED).await;
     let output = key_of(&create(&broker, "out", &TIERED).await, 0);
@@ -234,7 +233,7 @@ async fn a_first_backup_that_lacks_output_needs_consent_and_names_the_groups() {
     let mut restore = Restore::load(&bucket, backup).await.unwrap();
     let reasons = restore.salvage(false).await.unwrap();
     assert!(
-        matches!(&reasons[..], [one] if one.contains("out")),
+        matches!(&reasons[..], [one] if one.to_string().contains("out")),
         "{reasons:?}"
     );
     assert_eq!(restore.groups_at_risk().await.unwrap(), [group()].into());
@@ -355,7 +354,7 @@ async fn a_lagging_backup_reports_expired_input_and_a_topic_that_was_restored_me
     let mut restore = Restore::load(&bucket, backup).await.unwrap();
     let reasons = restore.salvage(false).await.unwrap();
     assert!(
-        matches!(&reasons[..], [topic, input] if topic.contains("the topic deleted") && input.contains(group().as_str())),
+        matches!(&reasons[..], [topic, input] if topic.to_string().contains("the topic deleted") && input.to_string().contains(group().as_str())),
         "{reasons:?}"
     );
 
@@ -431,9 +430,15 @@ async fn a_lagging_backup_reports_a_deleted_input_topic_and_a_group_without_offs
     let (backup, _) = back_up(&cluster).await;
     let mut restore = Restore::load(&bucket, backup).await.unwrap();
     let reasons = restore.salvage(false).await.unwrap();
-    assert!(reasons[0].starts_with("a topic was deleted"), "{reasons:?}");
+    assert!(
+        reasons[0].to_string().starts_with("a topic was deleted"),
+        "{reasons:?}"
+    );
     for name in [group().as_str(), "newcomer"] {
-        assert!(reasons[1].contains(&format!("{name:?}")), "{reasons:?}");
+        assert!(
+            reasons[1].to_string().contains(&format!("{name:?}")),
+            "{reasons:?}"
+        );
     }
     cluster.stop().await;
 }
@@ -468,7 +473,7 @@ async fn a_lagging_backup_reports_a_group_that_began_a_further_topic_which_has_e
     let mut restore = Restore::load(&bucket, backup).await.unwrap();
     let reasons = restore.salvage(false).await.unwrap();
     assert!(
-        matches!(&reasons[..], [one] if one.contains(group().as_str())),
+        matches!(&reasons[..], [one] if one.to_string().contains(group().as_str())),
         "{reasons:?}"
     );
     cluster.stop().await;

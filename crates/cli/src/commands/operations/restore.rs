@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
-use floe_broker::{BackupId, NodeConfig, Restore, RestoreError, list_backups};
+use floe_broker::{BackupId, NodeConfig, Restore, RestoreError, RestoreLoss, list_backups};
 use floe_model::{ClusterId, GroupName};
 use floe_process::failure::CommandError;
 use floe_process::real_env;
@@ -224,7 +224,7 @@ async fn check_objects(restore: &mut Restore<'_>, args: &RestoreArgs) -> Result<
         .at("bring the objects back, choose another backup with --list and --at, or restore the rest with --accept-loss"))
 }
 
-async fn verify(restore: &mut Restore<'_>) -> Result<Vec<String>, RestoreError> {
+async fn verify(restore: &mut Restore<'_>) -> Result<Vec<RestoreLoss>, RestoreError> {
     say("reading the records of tiered topics to find damaged objects; --no-verify skips this");
 
     let mut reported_at = Instant::now();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Args, Subcommand};
-use floe_access::IneffectiveAcl;
+use floe_access::{IneffectiveAcl, Resource};
 use floe_client::{Acl, AclEdit, AclHost, NamePattern, Operation, Permission, ResourceKind};
 use floe_console::documents::{AclRow, acl_warnings};
 use floe_process::failure::{CommandError, ExitStatus};
@@ -385,19 +385,13 @@ fn operation_of(word: &str) -> Result<Option<Operation>, CommandError> {
     })
 }
 
-/// Converts a resource, as an "access denied" message names it, into the flag that selects that resource in
-/// `floe acl add`.
-pub(crate) fn flag_of(resource: &str) -> String {
-    let name = resource
-        .split_once('\'')
-        .and_then(|(_, rest)| rest.strip_suffix('\''));
-    let kind = resource.split(' ').next().unwrap_or_default();
-    match (kind, name) {
-        ("topic", Some(name)) => format!("--topic {}", quoted(name)),
-        ("group", Some(name)) => format!("--group {}", quoted(name)),
-        ("transactional", Some(id)) => format!("--transactional-id {}", quoted(id)),
-        ("any", _) => "--topic NAME".to_owned(),
-        _ => "--cluster".to_owned(),
+/// The flag that selects a resource in `floe acl add`.
+pub(crate) fn flag_of(resource: Resource<'_>) -> String {
+    match resource {
+        Resource::Topic(name) => format!("--topic {}", quoted(name)),
+        Resource::Group(name) => format!("--group {}", quoted(name)),
+        Resource::TransactionalId(id) => format!("--transactional-id {}", quoted(id)),
+        Resource::Cluster => "--cluster".to_owned(),
     }
 }
 
@@ -513,8 +507,8 @@ mod tests {
 
     #[test]
     fn a_refusal_names_the_flag_that_allows_it() {
-        assert_eq!(flag_of("topic 'orders'"), "--topic orders");
-        assert_eq!(flag_of("group 'a b'"), "--group 'a b'");
-        assert_eq!(flag_of("the cluster"), "--cluster");
+        assert_eq!(flag_of(Resource::Topic("orders")), "--topic orders");
+        assert_eq!(flag_of(Resource::Group("a b")), "--group 'a b'");
+        assert_eq!(flag_of(Resource::Cluster), "--cluster");
     }
 }

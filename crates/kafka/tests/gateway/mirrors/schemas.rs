@@ -4,7 +4,7 @@ use std::future::ready;
 
 use floe_broker::api::{
     RegisteredSchema, RegistryRead, SchemaChange, SchemaParsers, SourceRegistries, SourceRegistry,
-    SourceVersion,
+    SourceRegistryError, SourceVersion,
 };
 use floe_model::schema::{
     Compatibility, JobError, JobOutput, Schema, SchemaId, SchemaJob, SchemaReference, SchemaType,
@@ -96,7 +96,8 @@ impl SourceRegistry for Model {
     }
 
     fn subjects_with(&self, _: SchemaId) -> RegistryRead<'_, Vec<String>> {
-        Box::pin(ready(Err("this registry lacks the route".to_owned())))
+        let reason = "this registry lacks the route".to_owned();
+        Box::pin(ready(Err(SourceRegistryError::Request(reason))))
     }
 
     fn numbers<'a>(&'a self, subject: &'a Subject, deleted: bool) -> RegistryRead<'a, Vec<u32>> {

@@ -10,6 +10,7 @@ mod offsets;
 mod promotion;
 pub(super) mod queue_settings;
 pub(super) mod queues;
+pub(super) mod remark;
 mod rounds;
 mod schemas;
 pub(super) mod topics;

@@ -12,6 +12,7 @@ use floe_metadata::{
 };
 use floe_model::GroupName;
 
+use super::remark::Remark;
 use crate::features::mirror::link::Link;
 
 /// The settings that are not left to their defaults.
@@ -28,18 +29,18 @@ pub(super) fn configuration(settings: Settings) -> ShareEdit {
     }
 }
 
-/// The settings of a queue that this cluster accepts. The others are added to `remarks`, which continue "the queue".
+/// The settings of a queue that this cluster accepts. The others are added to `remarks`.
 pub(in crate::features::mirror) async fn read_settings(
     link: &Link,
     state: &State,
     name: &GroupName,
     at_source: &SourceGroup,
-    remarks: &mut Vec<String>,
+    remarks: &mut Vec<Remark>,
 ) -> Option<Settings> {
     match link.source.queue_settings(at_source).await {
         Ok(all) => Some(accepted(state, name, wanted(all, remarks), remarks)),
         Err(error) => {
-            remarks.push(format!("follows without its settings: {error}"));
+            remarks.push(Remark::SettingsUnreadable(error));
             None
         }
     }
@@ -52,12 +53,10 @@ fn hides_denials(all: &BTreeMap<String, SourceSetting>) -> bool {
 }
 
 /// The settings that the copy needs in order to behave as the queue does at the source.
-fn wanted(mut all: BTreeMap<String, SourceSetting>, remarks: &mut Vec<String>) -> Settings {
+fn wanted(mut all: BTreeMap<String, SourceSetting>, remarks: &mut Vec<Remark>) -> Settings {
     if all.remove(DEAD_LETTER_CONTENT_DENIED).is_some() {
         all.remove(DEAD_LETTER_CONTENT);
-        remarks.push(format!(
-            "does not keep {DEAD_LETTER_CONTENT}, because the source's ACLs overrule it"
-        ));
+        remarks.push(Remark::ContentDenied);
     }
 
     let copies_content = all
@@ -65,9 +64,7 @@ fn wanted(mut all: BTreeMap<String, SourceSetting>, remarks: &mut Vec<String>) -
         .is_some_and(|setting| setting.value.eq_ignore_ascii_case("true"));
     if copies_content && hides_denials(&all) {
         all.remove(DEAD_LETTER_CONTENT);
-        remarks.push(format!(
-            "does not keep {DEAD_LETTER_CONTENT}, because Floe 0.1.0 does not report whether ACLs overrule it; upgrade the source, or set it after the cutover"
-        ));
+        remarks.push(Remark::ContentPossiblyDenied);
     }
 
     // The source's brokers may have other defaults.
@@ -85,7 +82,7 @@ fn accepted(
     state: &State,
     name: &GroupName,
     wanted: Settings,
-    remarks: &mut Vec<String>,
+    remarks: &mut Vec<Remark>,
 ) -> Settings {
     let check = |settings: &Settings| {
         let command = Command::EditShareGroup {
@@ -104,7 +101,7 @@ fn accepted(
         accepted.insert(key.clone(), value);
         if let Err(refusal) = check(&accepted) {
             accepted.remove(&key);
-            remarks.push(format!("does not keep {key}: {refusal}"));
+            remarks.push(Remark::SettingRefused { key, refusal });
         }
     }
     accepted
@@ -166,6 +163,6 @@ mod tests {
             keys,
             ["share.auto.offset.reset", "share.delivery.count.limit"]
         );
-        assert_eq!(remarks.len(), 1);
+        assert!(matches!(remarks[..], [Remark::ContentDenied]));
     }
 }

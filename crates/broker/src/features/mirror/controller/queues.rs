@@ -17,6 +17,7 @@ use futures::stream::{self, StreamExt as _};
 
 use super::barrier::Positions;
 use super::queue_settings::{Settings, configuration, read_settings};
+use super::remark::Remark;
 use super::view::View;
 use super::{deletions, offsets};
 use crate::error::Error;
@@ -25,7 +26,6 @@ use crate::features::mirror::peers::reason;
 use crate::features::mirror::plan::each_end;
 
 const CONCURRENT_QUEUES: usize = 4;
-const FORMER_MEMBERS: &str = "cannot follow while it has members in this cluster; stop them, and wait until their sessions have expired";
 
 /// A queue of the source.
 pub(super) struct Queue {
@@ -104,10 +104,7 @@ impl Queue {
         )
         .await;
 
-        if let Some(refusal) = remarks
-            .iter()
-            .find(|remark| remark.contains(DEAD_LETTER_TOPIC))
-        {
+        if let Some(refusal) = remarks.iter().find(|remark| remark.discards_failed_jobs()) {
             let why = format!("the queue would discard failed jobs, because it {refusal}");
             return Err(Error::invalid_request(why));
         }
@@ -244,7 +241,10 @@ async fn prepare_promotion(view: &View<'_>, queue: &Queue) -> Result<(), Error> 
         return Ok(());
     }
     if has_former_members(&view.state, &queue.name) {
-        return Err(Error::invalid_request(format!("it {FORMER_MEMBERS}")));
+        return Err(Error::invalid_request(format!(
+            "it {}",
+            Remark::FormerMembers
+        )));
     }
     if view.state.is_queue_used_here(&queue.name) {
         return Ok(());
@@ -360,7 +360,7 @@ async fn follow_all(mirroring: &Mirroring, name: &MirrorName) -> Result<Vec<Stri
     let view =
         &View::not_older_than(mirroring, name, mirroring.core.config.mirror.interval).await?;
     let following = view.following();
-    let mut remarks = BTreeMap::<String, Vec<String>>::new();
+    let mut remarks = BTreeMap::<String, Vec<Remark>>::new();
     let mut subscribed = BTreeMap::new();
 
     let groups = view.groups().await?;
@@ -375,7 +375,7 @@ async fn follow_all(mirroring: &Mirroring, name: &MirrorName) -> Result<Vec<Stri
             Err(error) => Err(error.into()),
         };
         if let Err(error) = outcome {
-            remarks.push(format!("is not copied: {}", reason(&error)));
+            remarks.push(Remark::NotCopied(error));
         }
     }
 
@@ -388,7 +388,7 @@ async fn follow_all(mirroring: &Mirroring, name: &MirrorName) -> Result<Vec<Stri
             && !deletions::copied_topics(view, &group, &following).is_subset(&at_source)
             && let Err(error) = Box::pin(deletions::forget_subscriptions(view, &group)).await
         {
-            let remark = format!("is not copied: {}", reason(&error));
+            let remark = Remark::NotCopied(error);
             remarks.insert(group.as_str().to_owned(), vec![remark]);
         }
     }
@@ -409,7 +409,7 @@ async fn follow(
     view: &View<'_>,
     queue: &Queue,
     is_standby: bool,
-    remarks: &mut Vec<String>,
+    remarks: &mut Vec<Remark>,
 ) -> Result<(), Error> {
     let state = &*view.state;
     if queue.starts.is_empty() {
@@ -418,9 +418,9 @@ async fn follow(
     if state.is_queue_used_here(&queue.name) {
         // A queue that has moved here stays where it was at the source.
         if has_former_members(state, &queue.name) {
-            remarks.push(FORMER_MEMBERS.to_owned());
+            remarks.push(Remark::FormerMembers);
         } else if is_standby && queue.differs_from(state) {
-            remarks.push("is not copied, because it is used in this cluster; delete it here to let it follow".to_owned());
+            remarks.push(Remark::UsedHere);
         }
         return Ok(());
     }
@@ -434,9 +434,7 @@ async fn follow(
         .and_then(|settings| settings.get(DEAD_LETTER_TOPIC))
         && TopicName::new(topic.as_str()).is_ok_and(|name| state.topic_named(&name).is_none())
     {
-        remarks.push(format!(
-            "lacks its dead-letter topic '{topic}' in this cluster"
-        ));
+        remarks.push(Remark::DeadLetterTopicMissing(topic.clone()));
     }
 
     let mut moved_back = queue.starts.clone();

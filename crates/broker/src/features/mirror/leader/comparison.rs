@@ -18,18 +18,31 @@ const LIMITS: Limits = Limits {
     batch_bytes_max: BATCH_BYTES_MAX,
     decompressed_bytes_max: DECOMPRESSED_BYTES_MAX,
 };
-const ONLY_HERE: &str = "the source lacks this record";
-pub(super) const ONLY_THERE: &str = "only the source has this record";
+
+/// How the sides differ at one offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(super) enum Mismatch {
+    #[error("only the source has this record")]
+    OnlyThere,
+    #[error("the batch cannot be decoded")]
+    Undecodable,
+    #[error("the records differ")]
+    Unequal,
+    #[error("the source lacks this record")]
+    OnlyHere,
+    #[error("the source's log ends before this offset")]
+    BeyondSourceEnd,
+}
 
 /// The first offset at which the sides differ, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Difference {
     pub(super) offset: Offset,
-    pub(super) reason: &'static str,
+    pub(super) reason: Mismatch,
 }
 
 impl Difference {
-    pub(super) fn at(offset: Offset, reason: &'static str) -> Self {
+    pub(super) fn at(offset: Offset, reason: Mismatch) -> Self {
         Self { offset, reason }
     }
 }
@@ -99,7 +112,7 @@ impl Cursor {
             && let Some(batch) = self.batches.pop_front()
         {
             self.decoded = records(&batch, &LIMITS)
-                .map_err(|_| Difference::at(offset, "the batch cannot be decoded"))?
+                .map_err(|_| Difference::at(offset, Mismatch::Undecodable))?
                 .into();
         }
 
@@ -159,9 +172,9 @@ impl Comparison {
         if is_copied {
             match (&here, &there) {
                 (Some(here), Some(there)) if here == there => self.equal += 1,
-                (Some(_), Some(_)) => return Err(Difference::at(offset, "the records differ")),
-                (Some(_), None) => one_sided = Some(Difference::at(offset, ONLY_HERE)),
-                (None, Some(_)) => one_sided = Some(Difference::at(offset, ONLY_THERE)),
+                (Some(_), Some(_)) => return Err(Difference::at(offset, Mismatch::Unequal)),
+                (Some(_), None) => one_sided = Some(Difference::at(offset, Mismatch::OnlyHere)),
+                (None, Some(_)) => one_sided = Some(Difference::at(offset, Mismatch::OnlyThere)),
                 (None, None) => {}
             }
         }

@@ -7,7 +7,7 @@ use floe_model::Offset;
 use floe_record::StampedBatch;
 
 use super::MirroredPartition;
-use super::comparison::{Comparison, ONLY_THERE};
+use super::comparison::{Comparison, Mismatch};
 use super::fault::Fault;
 use super::verification::is_compacted;
 use crate::features::fetch::Isolation;
@@ -74,7 +74,7 @@ pub(super) async fn difference(
     let missing = comparison
         .pending
         .into_values()
-        .filter(|pending| pending.reason == ONLY_THERE && pending.offset >= records_end);
+        .filter(|pending| pending.reason == Mismatch::OnlyThere && pending.offset >= records_end);
     Ok(missing.map(|difference| difference.offset).min())
 }
 

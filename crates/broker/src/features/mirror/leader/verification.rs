@@ -15,7 +15,7 @@ use floe_rpc::{MirrorProgress, MirrorVerification};
 use futures::FutureExt as _;
 
 use super::MirroredPartition;
-use super::comparison::{Comparison, Difference, KeyShard, ONLY_THERE};
+use super::comparison::{Comparison, Difference, KeyShard, Mismatch};
 use super::fault::Fault;
 use crate::error::Error;
 use crate::features::fetch::Isolation;
@@ -188,7 +188,7 @@ async fn compare(
         if source_start < start {
             return Ok(MirrorVerification::Different(
                 source_start,
-                ONLY_THERE.to_owned(),
+                Mismatch::OnlyThere.to_string(),
             ));
         }
     }
@@ -224,7 +224,7 @@ async fn compare(
                 if pass.gap_start.is_some_and(|start| start <= offset) {
                     return Err(PartitionError::NoRecords(offset).into());
                 }
-                return Ok(MirrorVerification::Different(offset, reason.to_owned()));
+                return Ok(MirrorVerification::Different(offset, reason.to_string()));
             }
         }
     }
@@ -242,7 +242,7 @@ impl Pass<'_> {
         {
             let reached = match self.advance(compared).await {
                 Err(Fault::Source(PartitionError::OutOfRange)) => {
-                    let reason = "the source's log ends before this offset";
+                    let reason = Mismatch::BeyondSourceEnd;
                     return Ok(PassOutcome::Different(Difference::at(compared, reason)));
                 }
                 outcome => outcome?,

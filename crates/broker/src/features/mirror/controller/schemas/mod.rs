@@ -5,6 +5,7 @@
 //!
 //! Invariant: what is remembered here only saves requests, so a new controller starts without it.
 
+mod errors;
 mod subject;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use floe_model::{Level, MirrorName};
 use tokio::sync::Mutex;
 
 use self::subject::{Attempt, Pass};
+use crate::config::registries::SourceRegistryError;
 use crate::features::mirror::Mirroring;
 use crate::features::mirror::standby::MissingSchema;
 
@@ -91,7 +93,7 @@ impl Known {
 
         for (subject, known) in &self.subjects {
             let reason = match known.versions.values().find_map(Attempt::refusal) {
-                Some(refusal) => refusal.clone(),
+                Some(refusal) => refusal.to_string(),
                 None if known.is_read && known.turn.is_some() => continue,
                 None => format!("the subject '{subject}' is not copied yet"),
             };
@@ -141,7 +143,7 @@ impl SchemaCopier {
             Ok(_) => known.missing(),
             Err(reason) => Some(vec![MissingSchema {
                 subject: None,
-                reason: reason.clone(),
+                reason: reason.to_string(),
             }]),
         };
 
@@ -169,7 +171,7 @@ async fn pass(
     mirroring: &Mirroring,
     name: &MirrorName,
     known: &mut Known,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, SourceRegistryError> {
     let core = &mirroring.core;
     if core.metadata.state().level() < Level::CONSISTENT_BACKUPS {
         return Ok(Vec::new());
@@ -186,7 +188,11 @@ async fn pass(
         source: &*source,
         known,
     };
-    problems.extend(pass.copy_level(None).await.err());
+    if let Err(error) = pass.copy_level(None).await {
+        problems.push(format!(
+            "the compatibility level of the schema registry is not copied: {error}"
+        ));
+    }
     pass.probe_ids().await;
 
     let deadline = core.env.clock.now() + core.config.mirror.interval;

@@ -17,6 +17,7 @@ use floe_rpc::{RegisteredSchema, SchemaChange, SchemaImport, SchemaReply};
 use futures::future::BoxFuture;
 
 use super::Known;
+use super::errors::{CopyError, Refusal, VersionName};
 use crate::config::registries::SourceRegistry;
 use crate::features::mirror::Mirroring;
 use crate::features::schemas::RegistryFailure;
@@ -25,7 +26,7 @@ use crate::features::schemas::RegistryFailure;
 const IDS_RESERVED: u32 = 5_000;
 
 /// The number that a version has in this cluster, or why it cannot have one.
-type Placed = Result<u32, String>;
+type Placed = Result<u32, Refusal>;
 
 /// The latest attempt to copy a version.
 pub(super) struct Attempt {
@@ -37,7 +38,7 @@ pub(super) struct Attempt {
 
 impl Attempt {
     /// Why the version is not copied.
-    pub(super) fn refusal(&self) -> Option<&String> {
+    pub(super) fn refusal(&self) -> Option<&Refusal> {
         self.placed.as_ref().err()
     }
 }
@@ -52,9 +53,12 @@ struct Wanted<'a> {
     depth: usize,
 }
 
-impl std::fmt::Display for Wanted<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "version {} of '{}'", self.number, self.subject)
+impl Wanted<'_> {
+    fn name(self) -> VersionName {
+        VersionName {
+            subject: self.subject.clone(),
+            number: self.number,
+        }
     }
 }
 
@@ -100,7 +104,10 @@ impl Pass<'_> {
     }
 
     /// Returns the subject's conflicts.
-    pub(super) async fn copy_subject(&mut self, subject: &Subject) -> Result<Vec<String>, String> {
+    pub(super) async fn copy_subject(
+        &mut self,
+        subject: &Subject,
+    ) -> Result<Vec<String>, CopyError> {
         // Versions that are added between the two lists must not look deleted.
         let all = BTreeSet::from_iter(self.source.numbers(subject, true).await?);
         let live = BTreeSet::from_iter(self.source.numbers(subject, false).await?);
@@ -123,7 +130,8 @@ impl Pass<'_> {
             match self.copy_version(wanted).await? {
                 Ok(here) if here == number => {}
                 Ok(here) => problems.push(format!(
-                    "a schema conflicts: {wanted} has another id in this cluster; the source's id resolves, as the soft-deleted version {here}; to take the source's versions, delete the subject here permanently"
+                    "a schema conflicts: {} has another id in this cluster; the source's id resolves, as the soft-deleted version {here}; to take the source's versions, delete the subject here permanently",
+                    wanted.name()
                 )),
                 Err(why) => problems.push(format!("a schema is not copied: {why}")),
             }
@@ -132,8 +140,12 @@ impl Pass<'_> {
         if problems.is_empty() && self.is_standby(Some(subject)) {
             problems = self.deletion_conflicts(subject, &live);
         }
-        if !live.is_empty() {
-            problems.extend(self.copy_level(Some(subject)).await.err());
+        if !live.is_empty()
+            && let Err(error) = self.copy_level(Some(subject)).await
+        {
+            problems.push(format!(
+                "the compatibility level of '{subject}' is not copied: {error}"
+            ));
         }
         Ok(problems)
     }
@@ -165,7 +177,7 @@ impl Pass<'_> {
         &mut self,
         subject: &Subject,
         numbers: &BTreeSet<u32>,
-    ) -> Result<(), String> {
+    ) -> Result<(), CopyError> {
         let versions = &mut self.known.subject(subject).versions;
         versions.retain(|number, _| numbers.contains(number));
 
@@ -202,22 +214,23 @@ impl Pass<'_> {
         }
     }
 
-    fn copy_version<'a>(&'a mut self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<Placed, String>> {
+    fn copy_version<'a>(
+        &'a mut self,
+        wanted: Wanted<'a>,
+    ) -> BoxFuture<'a, Result<Placed, CopyError>> {
         Box::pin(async move {
             if let Some(placed) = self.remembered(wanted) {
                 return Ok(placed);
             }
             if wanted.depth > IMPORT_DEPTH_MAX {
-                return Err(format!(
-                    "{wanted} ends a chain of more than {IMPORT_DEPTH_MAX} references"
-                ));
+                return Err(CopyError::TooDeep(wanted.name()));
             }
 
             let found = self.source.read(wanted.subject, wanted.number).await?;
             self.reserve_ids(found.id).await?;
             let placed = match found.content {
                 Ok(content) => self.import(wanted, content).await?,
-                Err(why) => Err(why),
+                Err(why) => Err(Refusal::Source(why)),
             };
 
             let attempt = Attempt {
@@ -234,15 +247,15 @@ impl Pass<'_> {
         })
     }
 
-    async fn reserve_ids(&self, id: SchemaId) -> Result<(), String> {
+    async fn reserve_ids(&self, id: SchemaId) -> Result<(), CopyError> {
         let local = self.local();
         if local.get(id).is_some() || local.last_id().0 >= id.0.saturating_add(IDS_RESERVED) {
             return Ok(());
         }
 
         let highest = SchemaId(id.0.saturating_add(2 * IDS_RESERVED));
-        let reserved = self.change(SchemaChange::ReserveIds(highest)).await;
-        reserved.map(drop).map_err(|failure| failure.to_string())
+        self.change(SchemaChange::ReserveIds(highest)).await?;
+        Ok(())
     }
 
     /// Copies the versions that `content` references, and then registers it under the source's id.
@@ -250,7 +263,7 @@ impl Pass<'_> {
         &mut self,
         wanted: Wanted<'_>,
         mut content: RegisteredSchema,
-    ) -> Result<Placed, String> {
+    ) -> Result<Placed, CopyError> {
         for reference in &mut content.schema.references {
             let subject = reference.subject.clone();
             let referenced = Wanted {
@@ -263,9 +276,10 @@ impl Pass<'_> {
             match self.copy_version(referenced).await? {
                 Ok(number) => reference.version = number,
                 Err(_) => {
-                    return Ok(Err(format!(
-                        "{wanted} references {referenced}, which is not copied"
-                    )));
+                    return Ok(Err(Refusal::MissingReference {
+                        version: wanted.name(),
+                        referenced: referenced.name(),
+                    }));
                 }
             }
         }
@@ -291,24 +305,15 @@ impl Pass<'_> {
             Err(RegistryFailure::Refused(why))
                 if !matches!(why.kind, Kind::ParsersUnavailable | Kind::Outdated) =>
             {
-                Ok(Err(format!(
-                    "{wanted} conflicts with this cluster's registry: {why}"
-                )))
+                Ok(Err(Refusal::Conflict(wanted.name(), why)))
             }
-            Err(failure) => Err(failure.to_string()),
+            Err(failure) => Err(failure.into()),
         }
     }
 
     /// Copies the compatibility level of a subject, or the global one, unless it was set here.
-    pub(super) async fn copy_level(&mut self, subject: Option<&Subject>) -> Result<(), String> {
-        let place = subject.map_or_else(
-            || "the schema registry".to_owned(),
-            |subject| format!("'{subject}'"),
-        );
-        let problem =
-            |why: String| format!("the compatibility level of {place} is not copied: {why}");
-
-        let level = self.source.level(subject).await.map_err(problem)?;
+    pub(super) async fn copy_level(&mut self, subject: Option<&Subject>) -> Result<(), CopyError> {
+        let level = self.source.level(subject).await?;
         let local = self.local().settings(subject).compatibility;
         let agreed = match subject {
             Some(subject) => self.known.subject(subject).level,
@@ -320,15 +325,13 @@ impl Pass<'_> {
             match local {
                 Some(_) if !is_standby => return Ok(()),
                 Some(own) if local != agreed => {
-                    return Err(problem(format!("it conflicts with {own} in this cluster")));
+                    return Err(CopyError::LevelConflict(own));
                 }
                 _ => {}
             }
 
             let change = SchemaChange::SetCompatibility(subject.cloned(), level);
-            self.change(change)
-                .await
-                .map_err(|failure| problem(failure.to_string()))?;
+            self.change(change).await?;
         }
 
         match subject {
