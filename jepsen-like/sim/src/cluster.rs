@@ -76,6 +76,8 @@ struct Life {
     /// How often a file was damaged or a read was made to fail.
     damages: u32,
     deleted_segments: Vec<deletions::DeletedSegment>,
+    /// The replicas that the fault `delete-unsynced-segment` has hit. A restart does not repair them.
+    lost_log_ends: Vec<(RaftGroupId, floe_model::ReplicaId)>,
     /// How often the disk was replaced or restored.
     wipes: u32,
     /// Whether the disk was restored, so that its logs may lack acknowledged entries.

@@ -136,7 +136,10 @@ impl Nemesis {
         // Damage comes in addition to the faults that a run needs, and often finds no suitable file.
         let is_extra = matches!(
             timed.fault,
-            Fault::Damage { .. } | Fault::Delete { .. } | Fault::ReadFailsOnce { .. }
+            Fault::Damage { .. }
+                | Fault::Delete { .. }
+                | Fault::DeleteUnsynced { .. }
+                | Fault::ReadFailsOnce { .. }
         );
         if self.inflict(sim, timed.fault, lasts) || is_extra {
             return;

@@ -194,6 +194,11 @@ pub enum Fault {
         /// The seed that selects the file and the byte.
         choice: u64,
     },
+    /// Closed segments that no checkpoint covers are deleted while their node runs.
+    DeleteUnsynced {
+        /// Whose.
+        node: u32,
+    },
     /// Files are deleted while their node runs.
     Delete {
         /// Whose.
@@ -308,6 +313,7 @@ impl Fault {
                 file: FileKind::ActiveSegment,
                 ..
             } => "delete-active-segment",
+            Self::DeleteUnsynced { .. } => "delete-unsynced-segment",
             Self::Delete { .. } => "delete-segment",
             Self::CorruptFrames { .. } => "corrupt-frames",
             Self::ReadFailsOnce { .. } => "read-fails-once",

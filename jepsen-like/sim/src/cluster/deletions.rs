@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use floe_env::Vfs as _;
-use floe_model::{LogIndex, RaftGroupId};
+use floe_model::{LogIndex, RaftGroupId, ReplicaId};
 use floe_raft::RaftGroupLog;
 
 use super::Server;
@@ -15,7 +15,7 @@ use super::Server;
 pub(super) struct DeletedSegment {
     path: PathBuf,
     log: RaftGroupLog,
-    replica_id: floe_model::ReplicaId,
+    replica_id: ReplicaId,
     first_index: LogIndex,
     /// The first entry that was appended to the log after the deletion.
     later_index: LogIndex,
@@ -51,6 +51,27 @@ impl Server {
         life.deleted_segments.retain(|earlier| earlier.path != path);
         life.deleted_segments.extend(segment);
         true
+    }
+
+    /// Deletes a segment with unsynced entries, and remembers its replica. Returns whether that has happened.
+    pub fn delete_unsynced_segment(&self, path: &Path) -> bool {
+        let Some(replica) = group_of(path).and_then(|group| self.replica(group)) else {
+            return false;
+        };
+        if !self.delete_file(path) {
+            return false;
+        }
+
+        let hit = (replica.id(), replica.replica_id());
+        self.life.lock().lost_log_ends.push(hit);
+        true
+    }
+
+    /// This node's present and former replicas of `group` that [`Self::delete_unsynced_segment`] has hit.
+    pub fn replicas_without_log_end(&self, group: RaftGroupId) -> Vec<ReplicaId> {
+        let life = self.life.lock();
+        let of_group = life.lost_log_ends.iter().filter(|(hit, _)| *hit == group);
+        of_group.map(|(_, replica_id)| *replica_id).collect()
     }
 
     /// A segment without committed entries is ignored, because a truncation may remove it anyway.

@@ -145,6 +145,7 @@ impl Machines {
                 choice,
             } => self.damage(sim, node, file, is_unreadable, choice),
             F::Delete { node, file, choice } => self.delete(node, file, choice),
+            F::DeleteUnsynced { node } => self.delete_unsynced(node),
             F::CorruptFrames {
                 victim,
                 distance_bytes,

@@ -1,7 +1,8 @@
 //! Decides which progress the healed majority of the nodes must make.
 //!
 //! A majority of the nodes is not always a quorum of a Raft group: a reassignment may have left two voters, and
-//! the replica on a replaced disk does not vote until it has caught up. Such a group cannot make progress.
+//! the replica on a replaced disk does not vote until it has caught up. Neither does one that has lost an unsynced
+//! segment, until it is replaced. Such a group cannot make progress.
 //!
 //! Invariant: only the voters of a group excuse it. A replica that lags or is not open does not.
 
@@ -161,7 +162,8 @@ fn has_quorum(set: &ReplicaSet, healed: &[&Server], all: &[Server]) -> bool {
         let server = healed.iter().find(|server| server.node_id() == *node);
         server.is_some_and(|server| {
             let open = server.replica(group).map(|replica| replica.replica_id());
-            server.wipes() == 0 || open == Some(*replica_id)
+            let has_log_end = !server.replicas_without_log_end(group).contains(replica_id);
+            has_log_end && (server.wipes() == 0 || open == Some(*replica_id))
         })
     };
     voter_sets

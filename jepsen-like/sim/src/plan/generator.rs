@@ -130,9 +130,7 @@ impl NemesisPlan {
             // Most faults miss while the only node is down.
             faults.extend((0..faults_min).map(|_| generator.bystander(length_ms)));
         }
-        if scenario == Scenario::Damage {
-            generator.add_damage(length_ms, &mut faults);
-        }
+        generator.add_file_faults(length_ms, &mut faults);
         faults.sort_by_key(|timed| timed.at_ms);
         let final_power_cut = rng.chance(0.5) && !is_rotten;
         let limits = Limits::draw(rng, scenario);
@@ -246,6 +244,30 @@ impl Generator {
             fault: self.fault(kind),
         });
         at_ms
+    }
+
+    /// Adds the damage or the deletions of the scenario, if it has any.
+    fn add_file_faults(&self, length_ms: u64, faults: &mut Vec<TimedFault>) {
+        match self.scenario {
+            Scenario::Damage => self.add_damage(length_ms, faults),
+            Scenario::Deletions => self.add_unsynced_deletions(length_ms, faults),
+            _ => {}
+        }
+    }
+
+    /// The attempts are frequent, because a closed segment is unsynced only until the next checkpoint.
+    fn add_unsynced_deletions(&self, length_ms: u64, faults: &mut Vec<TimedFault>) {
+        let mut at_ms = 2 * WARMUP_MS;
+
+        while at_ms < length_ms {
+            let node = one_of(&self.rng, self.nodes);
+            faults.push(TimedFault {
+                at_ms,
+                for_ms: 0,
+                fault: Fault::DeleteUnsynced { node },
+            });
+            at_ms += self.rng.below(1_500);
+        }
     }
 
     /// Damages the files of all nodes, from the time at which they have closed files.

@@ -102,7 +102,7 @@ impl Limits {
         };
         match scenario {
             // More logs have closed segments.
-            Scenario::Damage | Scenario::Repair => {
+            Scenario::Damage | Scenario::Deletions | Scenario::Repair => {
                 limits.partition_segment_bytes = pick(rng, &[16 * KIB, 32 * KIB, 128 * KIB]);
             }
             // The episode waits until all replicas are rebuilt.

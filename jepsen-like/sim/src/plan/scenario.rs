@@ -33,6 +33,8 @@ pub enum Scenario {
     Tiered,
     /// Applications process records while the cluster is repeatedly destroyed and restored from its bucket.
     Backup,
+    /// Segments with unsynced entries are deleted on all nodes.
+    Deletions,
 }
 
 impl Scenario {
@@ -47,6 +49,7 @@ impl Scenario {
         Self::Survive,
         Self::Budgets,
         Self::Backup,
+        Self::Deletions,
     ];
 
     /// Whether the ordinary clients run, and record their operations in the history.
@@ -123,6 +126,7 @@ impl Episode {
         Some(match scenario {
             Scenario::Ordinary
             | Scenario::Damage
+            | Scenario::Deletions
             | Scenario::Days
             | Scenario::Tiered
             | Scenario::Backup => {

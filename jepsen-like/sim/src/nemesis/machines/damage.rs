@@ -5,6 +5,8 @@
 //! - The other nodes keep their votes and log ends, which include written-through entries that no checkpoint covers.
 //!   For a bad sector or a deletion, they include every such entry, because the node cannot sync or rewrite its file.
 //! - An entry is damaged on one of them only if the other one has it, and has never had it damaged.
+//!
+//! The scenario `deletions` has no fragile node. Every node loses log ends there, but each Raft group on only one node.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -109,6 +111,45 @@ impl Machines {
             server.note_rot();
         }
         FaultOutcome::on(target, Undo::Nothing)
+    }
+
+    /// Deletes the newest closed segment of each replica on a running node, unless a checkpoint covers it.
+    pub(super) fn delete_unsynced(&self, node: u32) -> FaultOutcome {
+        let server = self.server(node);
+        let target = node_name(node);
+        if !server.works() {
+            return FaultOutcome::Missed { target };
+        }
+
+        let closed = intact_files(server, FileKind::Segment);
+        let by_replica = closed.chunk_by(|one, other| one.parent() == other.parent());
+        let mut has_landed = false;
+        for path in by_replica.filter_map(<[PathBuf]>::last) {
+            if !group_of(path).is_some_and(|group| self.can_be_rebuilt(node, group)) {
+                continue;
+            }
+
+            let indexes = indexes_in(&contents(server.disk(), path), &WHOLE_FILE);
+            if !is_checkpointed(server, path, &indexes) {
+                has_landed |= server.delete_unsynced_segment(path);
+            }
+        }
+
+        if !has_landed {
+            return FaultOutcome::Missed { target };
+        }
+        FaultOutcome::on(target, Undo::Nothing)
+    }
+
+    /// Whether the other nodes can replace this replica without an operator, once all faults are healed.
+    fn can_be_rebuilt(&self, node: u32, group: RaftGroupId) -> bool {
+        let is_intact = |other: u32| {
+            self.server(other)
+                .replicas_without_log_end(group)
+                .is_empty()
+        };
+
+        group != RaftGroupId::METADATA && self.nodes().filter(|other| *other != node).all(is_intact)
     }
 
     /// Makes one read of a running node fail.
