@@ -22,6 +22,7 @@ use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use floe_server::serve;
 use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
 
 use crate::arguments::OutputForm;
 use crate::commands::operations::{cluster, doctor, log, node};
@@ -68,25 +69,42 @@ fn run(cli: Cli) -> Result<(), CommandError> {
     let Some(command) = cli.command else {
         return commands::print_help();
     };
+
     match command {
-        Command::Completions(args) => return completions::run(&args, commands::tree()),
-        Command::Cert(command) => return cert::run(&command),
-        Command::Config(command) => return config::run(command),
-        Command::Profile(command) => return commands::profile::run(command),
-        Command::Reference(command) => return reference::run(&command, help::command_tree()),
-        Command::SchemaParser => return floe_server::schemas::parser::serve(),
-        Command::Version(args) => return version::print(args.output.output),
-        _ => {}
+        Command::Completions(args) => completions::run(&args, commands::tree()),
+        Command::Cert(command) => cert::run(&command),
+        Command::Config(command) => config::run(command),
+        Command::Profile(command) => commands::profile::run(command),
+        Command::Reference(command) => reference::run(&command, help::command_tree()),
+        Command::SchemaParser => floe_server::schemas::parser::serve(),
+        Command::Version(args) => version::print(args.output.output),
+        Command::Serve(args) => {
+            let settings = floe_server::config::load(&args.settings)?;
+            let threads = serve::worker_threads(&settings);
+            block_on(Some(threads), serve::run(args, settings).boxed_local())
+        }
+        Command::Dev(args) => block_on(args.threads(), dev::run(args).boxed_local()),
+        other => block_on(None, run_async(other).boxed_local()),
     }
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if matches!(command, Command::Serve(_)) {
-        runtime.worker_threads(serve::worker_threads());
+}
+
+/// Runs a command on a new runtime, which has Tokio's default number of workers unless `threads` is given.
+///
+/// The future's type is erased. Otherwise all commands are compiled again for each place where Tokio can poll it.
+fn block_on(
+    threads: Option<usize>,
+    command: LocalBoxFuture<'_, Result<(), CommandError>>,
+) -> Result<(), CommandError> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if let Some(threads) = threads {
+        builder.worker_threads(threads);
     }
-    let runtime = runtime.enable_all().build().map_err(|error| {
+    let runtime = builder.enable_all().build().map_err(|error| {
         CommandError::failed(format!("cannot start the async runtime: {error}"))
     })?;
-    // Erase the future's type. Otherwise all commands are compiled again for each place where Tokio can poll it.
-    let outcome = runtime.block_on(run_async(command).boxed_local());
+
+    let outcome = runtime.block_on(command);
+
     // Do not wait for a blocking read of stdin, which would keep the process alive.
     runtime.shutdown_background();
     outcome
@@ -94,8 +112,6 @@ fn run(cli: Cli) -> Result<(), CommandError> {
 
 async fn run_async(command: Command) -> Result<(), CommandError> {
     match command {
-        Command::Serve(args) => serve::run(args).await,
-        Command::Dev(args) => dev::run(args).await,
         Command::Demo(args) => demo::run(args).await,
         Command::Topic(command) => topic::run(command).await,
         Command::Produce(args) => produce::run(args).await,
@@ -126,11 +142,13 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         Command::Cert(_)
         | Command::Completions(_)
         | Command::Config(_)
+        | Command::Dev(_)
         | Command::Profile(_)
         | Command::Reference(_)
         | Command::SchemaParser
+        | Command::Serve(_)
         | Command::Version(_) => {
-            unreachable!("handled without a runtime")
+            unreachable!("handled by `run`")
         }
     }
 }

@@ -315,6 +315,7 @@ impl RunningNode {
             schemas = %addr(self.schemas_addr()),
             connections_max = broker.config().client_connections_max,
             data_dir = %context.dir.display(),
+            threads = tokio::runtime::Handle::current().metrics().num_workers(),
             "node started"
         );
 

@@ -11,7 +11,7 @@ use floe_process::{Signals, real_env};
 
 use crate::config::tls::node_tls;
 use crate::config::{
-    SettingArgs, Settings, first_user, keys, load, memory, nesting, node::node_config, oauth,
+    SettingArgs, Settings, first_user, keys, memory, nesting, node::node_config, oauth,
     reachability,
 };
 use crate::node::{FrontendConfig, RunningNode};
@@ -40,17 +40,26 @@ pub struct ServeArgs {
     only_seeds: bool,
 }
 
-/// The number of Tokio worker threads: one fewer than the number of cores, but at least one. The spare core is for
-/// the disk threads. A worker for that core would be woken constantly without finding work, which costs about 10% of
-/// the throughput.
-pub fn worker_threads() -> usize {
+/// The number of worker threads that `node.threads` asks for, or `None` if it leaves the choice to the command.
+pub fn configured_threads(settings: &Settings) -> Option<usize> {
+    let threads = usize::try_from(settings.number(&keys::THREADS)).ok()?;
+    (threads > 0).then_some(threads)
+}
+
+/// The number of Tokio worker threads of `floe serve`.
+pub fn worker_threads(settings: &Settings) -> usize {
+    if let Some(threads) = configured_threads(settings) {
+        return threads;
+    }
+
+    // The spare core is for the disk threads. A worker for that core would be woken constantly without finding work,
+    // which costs about 10% of the throughput.
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     processors.saturating_sub(1).max(1)
 }
 
-/// Runs `floe serve`.
-pub async fn run(args: ServeArgs) -> Result<(), CommandError> {
-    let settings = load(&args.settings)?;
+/// Runs `floe serve`. The caller has loaded `settings` to size the runtime, and a pipe cannot be read a second time.
+pub async fn run(args: ServeArgs, settings: Settings) -> Result<(), CommandError> {
     let mut config = prepare(&args, &settings)?;
     let mut env = real_env()?;
     if args.check {

@@ -76,6 +76,10 @@ keys! {
         "The host name for node.from_host_name. If empty, the system's host name is used.";
     NODE_RACK = "node.rack", Kind::OptionalText, "",
         "The node's failure domain. The replicas of a partition are spread across racks.";
+    THREADS = "node.threads", Kind::Integer(0, 1024), "0",
+        "The number of worker threads that handle requests and replication. Disk I/O has \
+         additional threads. 0 means one fewer than the available cores, but at least one. The \
+         nodes of `floe dev` share their workers, and 0 means one per core there.";
     CLUSTER_NAME = "cluster.name", Kind::Text, "floe",
         "The name of the cluster. It must be the same on all nodes, and keeps nodes from joining \
          the wrong cluster.";

@@ -99,6 +99,18 @@ impl DevArgs {
         Some(format!("127.0.0.1:{}", plan.nodes[0].client))
     }
 
+    /// The worker threads that all nodes share, if `node.threads` is set.
+    pub(crate) fn threads(&self) -> Option<usize> {
+        let sources = SettingArgs {
+            set: self.set.clone(),
+            ..SettingArgs::default()
+        };
+
+        // An invalid setting is reported when the nodes load theirs.
+        let settings = load(&sources).ok()?;
+        floe_server::serve::configured_threads(&settings)
+    }
+
     fn check(&self) -> Result<(), CommandError> {
         overrides::check(&self.set)?;
 
