@@ -2,6 +2,8 @@
 
 #[cfg(test)]
 mod conventions;
+#[cfg(test)]
+pub(crate) mod isolated;
 pub(crate) mod leading;
 pub(crate) mod vocabulary;
 

@@ -84,6 +84,7 @@ fn describe(options: &[Arg]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::arguments::isolated;
 
     fn help_of(words: &[&str]) -> String {
         let line = [&["floe"][..], words, &["--help"][..]].concat();
@@ -125,7 +126,7 @@ mod tests {
     #[test]
     fn every_example_is_accepted_and_fits_on_a_line() {
         for &example in examples::EXAMPLES {
-            let parsed = command_tree().try_get_matches_from(arguments(example));
+            let parsed = isolated::matches(arguments(example));
             assert!(parsed.is_ok(), "{example}: {}", parsed.unwrap_err());
             assert!(example.len() <= 98, "{example}");
         }
@@ -143,7 +144,7 @@ mod tests {
         assert!(root.contains("Exit codes"), "{root}");
         assert!(!help_of(&["serve"]).contains("Connection options"));
         let line = ["floe", "topic", "list", "--timeout", "1s"];
-        assert!(command_tree().try_get_matches_from(line).is_ok());
+        assert!(isolated::matches(line).is_ok());
     }
 
     #[test]

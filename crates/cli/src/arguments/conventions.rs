@@ -176,7 +176,7 @@ fn the_habits_of_other_tools_are_understood() {
         "floe topic produce orders -k a",
         "floe chaos --duration 2m",
     ] {
-        let parsed = command_tree().try_get_matches_from(line.split(' '));
+        let parsed = super::isolated::matches(line.split(' '));
         assert!(parsed.is_ok(), "{line}: {parsed:?}");
     }
 }

@@ -91,9 +91,15 @@ pub fn load(args: &SettingArgs) -> Result<Settings, CommandError> {
         let text = text.map_err(|error| unreadable(path, &error, of_env))?;
         settings.add_file(path, &text)?;
     }
-    // A variable name that is not UTF-8 is converted lossily, and then refused as an unknown key.
-    settings
-        .add_env(std::env::vars_os().map(|(name, text)| (name.to_string_lossy().into(), text)))?;
+
+    // Unit tests must not depend on the developer's variables, so they pass their own to `add_env`.
+    if !cfg!(test) {
+        // A variable name that is not UTF-8 is converted lossily, and then refused as an unknown key.
+        let variables =
+            std::env::vars_os().map(|(name, text)| (name.to_string_lossy().into(), text));
+        settings.add_env(variables)?;
+    }
+
     settings.add_flags(args)?;
     host_name::apply(&mut settings)?;
     Ok(settings)

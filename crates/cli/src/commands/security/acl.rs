@@ -457,6 +457,7 @@ pub(crate) fn acl_cells(row: &AclRow) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::arguments::isolated;
 
     #[test]
     fn operations_are_known_by_kafkas_names_however_they_are_written() {
@@ -476,12 +477,10 @@ mod tests {
 
     #[test]
     fn only_a_producer_gets_write_and_describe_on_transactional_ids() {
-        use clap::Parser as _;
-
         use crate::commands::{Cli, Command};
 
         let words = "floe acl add --allow billing --producer --transactional-id-prefix billing-";
-        let cli = Cli::try_parse_from(words.split(' ')).unwrap();
+        let cli: Cli = isolated::parse(words.split(' '));
         let Some(Command::Acl(AclCommand::Add(EditArgs { acls: args, .. }))) = cli.command else {
             panic!("the command is acl add");
         };
@@ -497,7 +496,7 @@ mod tests {
         assert!(args.ignored(&args.rules().ok().unwrap()).is_empty());
 
         let words = "floe acl add --allow a --consumer --topic t --group g --transactional-id x";
-        let cli = Cli::try_parse_from(words.split(' ')).unwrap();
+        let cli: Cli = isolated::parse(words.split(' '));
         let Some(Command::Acl(AclCommand::Add(EditArgs { acls: args, .. }))) = cli.command else {
             panic!("the command is acl add");
         };

@@ -219,6 +219,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+    use crate::arguments::isolated;
 
     #[derive(Parser)]
     struct Line {
@@ -241,7 +242,7 @@ mod tests {
         };
         let rows = [row("t", 0, None), row("t", 1, Some(3)), row("u", 0, None)];
         let said = |line: &[&str]| {
-            let line = Line::parse_from([&["elect"], line].concat());
+            let line = isolated::parse::<Line>([&["elect"], line].concat());
             let error = without_leader(&rows, &line.args)?;
             Some((error.status(), error.message().unwrap()))
         };
@@ -250,7 +251,12 @@ mod tests {
         assert!(text.contains("without a leader: 2"), "{text}");
         assert!(said(&["--topic", "t"]).unwrap().1.ends_with("leader: 1"));
         assert!(said(&["--topic", "t", "--partition", "1"]).is_none());
-        let lagging = |to| out_of_sync(&rows[1..2], &Line::parse_from(["elect", "--to", to]).args);
+        let lagging = |to| {
+            out_of_sync(
+                &rows[1..2],
+                &isolated::parse::<Line>(["elect", "--to", to]).args,
+            )
+        };
         assert!(
             lagging("2")
                 .unwrap()
