@@ -63,6 +63,9 @@ pub(crate) enum Failure {
     /// The cluster refused a request before any fault was injected.
     #[error("a request failed before any fault was injected: {0}")]
     Refused(#[from] ClientError),
+    /// A port could not be reserved.
+    #[error("cannot find a free port: {0}")]
+    NoPort(io::Error),
     /// There are no random numbers.
     #[error("no random numbers: {0}")]
     NoRandomness(io::Error),

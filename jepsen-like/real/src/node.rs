@@ -9,14 +9,18 @@ use std::fs::{File, OpenOptions};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
+use floe_env::ReservedPort;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::process::{Child, Command};
 
 use crate::failure::Failure;
 use crate::network;
 use crate::proxy::Proxy;
+use crate::round_spec::RoundSpec;
+use crate::tool;
 use crate::volume::Volume;
 
 const SIGKILL: i32 = 9;
@@ -24,10 +28,11 @@ const SIGKILL: i32 = 9;
 const DEATH_LIMIT: Duration = Duration::from_secs(10);
 /// The base port of a node that has its own network namespace.
 const PORT: u32 = 9192;
-/// On a shared network, node `i` uses the ten ports that start at this port plus `10 * i`.
-const SHARED_PORT: u32 = 27_100;
-/// The distance from a node's port to the port of its proxy.
-const TO_PROXY: u32 = 5;
+/// The worker threads of a node. By default it would have only one on a machine with two cores.
+const THREADS: u32 = 4;
+/// On a shared network, a node has four ports of its own, followed by those of its proxy.
+const PORTS_PER_NODE: u32 = 8;
+const TO_PROXY: u32 = 4;
 const CLIENT: u32 = 0;
 const KAFKA: u32 = 1;
 const HTTP: u32 = 2;
@@ -44,14 +49,43 @@ pub(crate) struct NodeTemplate {
     pub(crate) is_isolated: bool,
     /// Where logs go.
     pub(crate) logs: PathBuf,
+    /// Whether the program has `node.threads`. Earlier releases refuse that key.
+    has_threads_setting: bool,
+    /// The ports of all nodes, if they share a network.
+    shared_ports: Arc<Vec<ReservedPort>>,
 }
 
 impl NodeTemplate {
-    fn port(&self, node: u32, offset: u32) -> String {
-        match self.is_isolated {
-            true => format!("{}:{}", network::address(node), PORT + offset),
-            false => format!("127.0.0.1:{}", SHARED_PORT + 10 * node + offset),
+    /// Examines the program of a round, and reserves the ports of its nodes.
+    pub(crate) async fn of(spec: &RoundSpec) -> Result<Self, Failure> {
+        let mut shared_ports = Vec::new();
+        if !spec.is_isolated {
+            for _ in 0..spec.nodes * PORTS_PER_NODE {
+                shared_ports.push(ReservedPort::any().map_err(Failure::NoPort)?);
+            }
         }
+
+        // An invalid `FLOE_` variable of the caller would make this command fail.
+        let program = spec.binary.to_string_lossy();
+        let settings = tool::run_words(&["env", "-i", &program, "config", "show"], "").await?;
+
+        Ok(Self {
+            binary: spec.binary.clone(),
+            nodes: spec.nodes,
+            is_isolated: spec.is_isolated,
+            logs: spec.out.clone(),
+            has_threads_setting: settings.contains("node.threads"),
+            shared_ports: Arc::new(shared_ports),
+        })
+    }
+
+    fn port(&self, node: u32, offset: u32) -> String {
+        if self.is_isolated {
+            return format!("{}:{}", network::address(node), PORT + offset);
+        }
+
+        let index = (node - 1) * PORTS_PER_NODE + offset;
+        self.shared_ports[index as usize].addr().to_string()
     }
 
     /// Where others reach it.
@@ -101,9 +135,12 @@ impl NodeTemplate {
             text.push_str(&line);
             text.push('\n');
         };
-        put(format!("[node]\nid = {node}\n"));
+        put(format!("[node]\nid = {node}"));
+        if self.has_threads_setting {
+            put(format!("threads = {THREADS}"));
+        }
         put(format!(
-            "[cluster]\nname = \"real\"\nseeds = [{}]\n",
+            "\n[cluster]\nname = \"real\"\nseeds = [{}]\n",
             seeds.join(", ")
         ));
         put("[listeners]".to_owned());

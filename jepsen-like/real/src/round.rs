@@ -47,12 +47,7 @@ pub(crate) async fn run(order: &RoundSpec) -> Result<RoundDocument, Failure> {
     env.rng = Rng::from_seed(order.seed);
     std::fs::create_dir_all(&order.out).map_err(Failure::of_file(&order.out))?;
     let (home, network) = prepare_machine(order).await?;
-    let template = NodeTemplate {
-        binary: order.binary.clone(),
-        nodes: order.nodes,
-        is_isolated: order.is_isolated,
-        logs: order.out.clone(),
-    };
+    let template = NodeTemplate::of(order).await?;
     let history = order.out.join(HISTORY);
     let book =
         Book::open(&history, &header(order).await?, &env).map_err(Failure::of_file(&history))?;
