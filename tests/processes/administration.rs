@@ -4,15 +4,18 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
 use floe_client::Record;
+use floe_testkit::eventually_blocking;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, binary, next_base_port};
+use crate::cluster::Cluster;
+use crate::launcher;
 use crate::ledger::connect;
+use crate::ports::PortBlock;
 use crate::process::{floe, refused, stdout};
 use crate::signal;
 
@@ -161,7 +164,7 @@ async fn what_is_written_while_a_group_reads_to_the_end_is_left_to_its_next_read
     };
     send(0, 10).await;
     send(1, BACKLOG).await;
-    let mut reader = Command::new(binary())
+    let mut reader = launcher::floe()
         .args(["consume", "t", "--group", "g", "--until-end", "--format"])
         .args(["%p %o %v\\n", "--server", &cluster.servers()])
         .stdout(Stdio::piped())
@@ -196,7 +199,7 @@ async fn what_a_member_passes_over_is_left_to_its_next_reader() {
     cluster.floe(&["topic", "create", "t", "--partitions", "2"]);
     let client = connect(&cluster.servers()).await;
     let producer = client.producer("t").build().await.unwrap();
-    let mut member = Command::new(binary())
+    let mut member = launcher::floe()
         .args(["consume", "t", "--group", "g", "--offset", "2"])
         .args(["--server", &cluster.servers()])
         .stdout(Stdio::piped())
@@ -435,12 +438,12 @@ fn the_log_of_a_stopped_node_can_be_read_and_that_of_a_running_one_is_left_alone
 
 #[test]
 fn dev_serves_makes_topics_on_demand_and_leaves_nothing_behind() {
-    let port = next_base_port();
+    let ports = PortBlock::reserve(3);
+    let port = ports.base();
     let temporary = TempDir::new().unwrap();
-    let mut dev = Command::new(binary())
+    let mut dev = launcher::floe()
         .args(["dev", "--log", "debug", "--base-port", &port.to_string()])
         .env("TMPDIR", temporary.path())
-        .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -472,18 +475,14 @@ fn interrupted_bench_leaves_nothing(server: &str) {
         _ => topics().contains("floe-bench-"),
     };
     for kind in ["journal", "latency"] {
-        let mut bench = Command::new(binary())
-            .args(["bench", kind, "--duration", "60s"])
+        let mut bench = launcher::floe()
+            .args(["bench", kind, "--duration", "120s"])
             .env("FLOE_SERVER", server)
             .current_dir(dir.path())
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let began = Instant::now();
-        while !is_there(kind) {
-            assert!(began.elapsed() < Duration::from_secs(20), "{kind}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        eventually_blocking(kind, || is_there(kind));
         signal::send("INT", &bench.id().to_string());
         assert_eq!(bench.wait().unwrap().code(), Some(1), "{kind}");
         assert!(!is_there(kind), "{kind}");

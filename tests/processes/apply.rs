@@ -211,7 +211,7 @@ fn losses_and_removals_need_their_flags_and_topics_remain() {
 
 #[test]
 fn a_node_without_a_majority_is_not_trusted_to_know_the_topics() {
-    let cluster = Cluster::up(3);
+    let cluster = Cluster::up_for_failover(3);
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("topics.toml");
     fs::write(&file, "[[topic]]\nname = \"orders\"\npartitions = 1\n").unwrap();

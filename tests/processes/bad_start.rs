@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::Output;
 
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
+use crate::launcher;
 use crate::mount::Mount;
 use crate::process::{Node, SMALL, refused, stdout};
 
@@ -15,12 +16,9 @@ use crate::process::{Node, SMALL, refused, stdout};
 fn serve(dir: &Path, config: &str) -> Output {
     let file = dir.join("floe.toml");
     fs::write(&file, config).unwrap();
-    Command::new("timeout")
-        .arg("20")
-        .arg(binary())
+    launcher::floe_under("timeout", "60")
         .args(["serve", "--config"])
         .arg(&file)
-        .stdin(Stdio::null())
         .output()
         .unwrap()
 }

@@ -2,14 +2,15 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
 use floe_testkit::eventually_blocking;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
+use crate::launcher;
 use crate::process::{SMALL, refused};
 use crate::signal;
 
@@ -27,11 +28,12 @@ fn child_of(supervisor: &str) -> Option<String> {
 
 #[test]
 fn a_cluster_that_is_killed_paused_and_cut_loses_nothing_and_its_nodes_come_back() {
-    let cluster = Cluster::up_breakable(3);
+    let cluster = Cluster::up_breakable_for_failover(3);
     let before: Vec<String> = cluster.nodes().map(|node| cluster.pid(node)).collect();
     let report = TempDir::new().unwrap();
     let output = cluster.floe(&[
         "chaos",
+        "--seed=1",
         "--seconds",
         "10",
         "--faults",
@@ -72,12 +74,13 @@ fn a_cluster_that_is_killed_paused_and_cut_loses_nothing_and_its_nodes_come_back
 
 #[test]
 fn disks_and_clocks_may_go_wrong_beside_the_records_of_others() {
-    let cluster = Cluster::up_breakable(3);
+    let cluster = Cluster::up_breakable_for_failover(3);
     let made = cluster.floe(&["topic", "create", "orders", "--partitions", "2"]);
     assert!(made.status.success());
     let report = TempDir::new().unwrap();
     let output = cluster.floe(&[
         "chaos",
+        "--seed=1",
         "--seconds",
         "8",
         "--faults",
@@ -112,7 +115,7 @@ fn disks_and_clocks_may_go_wrong_beside_the_records_of_others() {
 
 #[test]
 fn a_topic_that_is_replaced_behind_its_back_is_an_anomaly_that_it_finds() {
-    let cluster = Cluster::up_breakable(3);
+    let cluster = Cluster::up_breakable_for_failover(3);
     let made = |words: &[&str]| assert!(cluster.floe(words).status.success(), "{words:?}");
     let create = ["topic", "create", "orders", "--partitions", "2"];
     made(&create);
@@ -127,6 +130,7 @@ fn a_topic_that_is_replaced_behind_its_back_is_an_anomaly_that_it_finds() {
         });
         cluster.floe(&[
             "chaos",
+            "--seed=1",
             "--seconds",
             "7",
             "--faults",
@@ -150,10 +154,19 @@ fn a_topic_that_is_replaced_behind_its_back_is_an_anomaly_that_it_finds() {
 
 #[test]
 fn every_kill_counts_and_the_report_has_the_same_number() {
-    let cluster = Cluster::up_breakable(5);
+    let cluster = Cluster::up_breakable_for_failover(5);
     let report = TempDir::new().unwrap();
     let place = ["--report", report.path().to_str().unwrap()];
-    let words = ["chaos", "--seconds", "12", "--faults", "kill", "-o", "json"];
+    let words = [
+        "chaos",
+        "--seed=1",
+        "--seconds",
+        "12",
+        "--faults",
+        "kill",
+        "-o",
+        "json",
+    ];
     let output = cluster.floe(&[&words[..], &place].concat());
     let found = document(&output);
     assert_eq!(output.status.code(), Some(0), "{found}");
@@ -177,6 +190,7 @@ fn a_cluster_that_does_not_allow_it_is_left_alone() {
     let report = TempDir::new().unwrap();
     let output = cluster.floe(&[
         "chaos",
+        "--seed=1",
         "--seconds",
         "5",
         "--report",
@@ -237,10 +251,9 @@ fn the_exit_code_of_a_supervised_node_is_that_of_the_command() {
     );
     fs::write(&config, text).unwrap();
     let serve = || {
-        Command::new(binary())
+        launcher::floe()
             .args(["serve", "--config"])
             .arg(&config)
-            .stdin(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
             .unwrap()

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
+use crate::launcher;
 use crate::process::{refused, stdout};
 use crate::signal;
 
@@ -50,8 +51,10 @@ fn a_run_in_which_no_fault_is_possible_names_it_and_shows_nothing() {
 fn a_run_that_is_interrupted_twice_reports_an_unknown_outcome() {
     let cluster = Cluster::up_breakable(1);
     let report = TempDir::new().unwrap();
-    let mut chaos = Command::new(binary())
-        .args(["chaos", "--faults", "clock", "-o", "json", "--report"])
+    let mut chaos = launcher::floe()
+        .args([
+            "chaos", "--seed=1", "--faults", "clock", "-o", "json", "--report",
+        ])
         .arg(report.path())
         .env("FLOE_SERVER", cluster.servers())
         .stdout(Stdio::piped())
@@ -105,7 +108,7 @@ fn times(history: &str) -> (BTreeMap<String, Vec<u64>>, Vec<[u64; 2]>) {
 
 #[test]
 fn partitions_of_healthy_nodes_are_written_while_another_node_is_paused() {
-    let cluster = Cluster::up_breakable(3);
+    let cluster = Cluster::up_breakable_for_failover(3);
     let create = [
         "topic",
         "create",

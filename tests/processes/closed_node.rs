@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use floe_client::{AccessFault, Client, ErrorCode, ErrorKind};
 use floe_env::{Env, Port, ReservedPort, Stream, lift_open_files_limit};
+use floe_testkit::{eventually, eventually_blocking};
 use floe_tls::{TlsFiles, certified_env, client_env};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -227,6 +228,10 @@ async fn kafka_topics(stream: &mut Stream) -> String {
 async fn ten_thousand_unauthenticated_connections_to_any_port_affect_neither_users_nor_new_logins()
 {
     lift_open_files_limit().unwrap();
+    if floe_env::open_files_limit() < 12_000 {
+        return floe_testkit::skip("this needs a hard limit of 12,000 open files");
+    }
+
     // TLS is optional, so that plaintext connections reach the protocol handlers.
     let closed = ClosedNode::start(&["tls.kafka=optional", "tls.client=optional"]);
     let users = Workload::start_as(closed.native_login().await, "ledger", 1).await;
@@ -316,6 +321,11 @@ async fn passwords_and_keys_are_in_no_debug_log_metric_setting_or_data() {
     );
     assert!(closed.kafka_login(PASSWORD).await.is_some());
     assert!(closed.kafka_login(&format!("{PASSWORD}?")).await.is_none());
+    eventually("the log entry of the authentication", async || {
+        closed.node.log().contains("a Kafka client authenticated")
+    })
+    .await;
+
     let shown = floe(
         "",
         &[&["config", "show"], &flags(&closed.set)[..]].concat(),
@@ -331,7 +341,6 @@ async fn passwords_and_keys_are_in_no_debug_log_metric_setting_or_data() {
         ("metrics".into(), closed.page("/metrics").await.into_bytes()),
         ("log".into(), closed.node.log().into_bytes()),
     ];
-    assert!(closed.node.log().contains("a Kafka client authenticated"));
     places.extend(files(closed.home.path()));
 
     let key = fs::read_to_string(closed.secrets.path().join("node-1.key")).unwrap();
@@ -372,8 +381,9 @@ fn a_closed_node_asks_nodes_for_certificates_from_its_start_though_that_was_opti
     closed.node = Node::start_set(closed.home.path(), &closed.set);
     refused(&knock(), 1, &["requires TLS"]);
     closed.as_root("access open", b"");
-    // The ports follow in a moment.
-    assert!((0..500).any(|_| closed.node.floe(&["topic", "list"], b"").status.success()));
+    eventually_blocking("the port accepts plaintext", || {
+        closed.node.floe(&["topic", "list"], b"").status.success()
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

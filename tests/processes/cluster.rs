@@ -2,49 +2,63 @@
 //!
 //! Each has a directory and a range of ports of its own and is taken down when dropped.
 
-use std::net::TcpStream;
-use std::ops::Range;
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::launcher::{self, Timeouts};
+use crate::ports::PortBlock;
 use crate::signal;
 
-/// The ports above these belong to the Python suites, which run at the same time.
-const PORTS: Range<u16> = 12_000..21_000;
-/// Ports that one cluster may use, from its base on.
-const PORTS_PER_CLUSTER: u16 = 60;
 /// From SIGKILL to the end of a process that may be in the middle of a write.
-const END_LIMIT: Duration = Duration::from_secs(10);
+const END_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Cluster {
     dir: TempDir,
-    base_port: u16,
+    ports: PortBlock,
     nodes: u16,
     /// Whether its nodes suffer faults on request.
     allows_chaos: bool,
     /// What nodes run that start from now on.
     build: PathBuf,
+    timeouts: Timeouts,
+    /// Further settings of the nodes that start from now on.
+    settings: Vec<String>,
 }
 
 impl Cluster {
     /// Starts `nodes` nodes and waits until all of them serve.
     pub(crate) fn up(nodes: u16) -> Self {
-        Self::up_with(nodes, false, &binary())
+        Self::up_with(nodes, false, &binary(), Timeouts::Generous)
     }
 
-    /// The same with nodes that `floe chaos` may break.
+    /// The same with nodes that accept injected faults.
     pub(crate) fn up_breakable(nodes: u16) -> Self {
-        Self::up_with(nodes, true, &binary())
+        Self::up_with(nodes, true, &binary(), Timeouts::Generous)
     }
 
     /// The same with nodes of another build.
     pub(crate) fn up_of(build: &Path, nodes: u16) -> Self {
-        Self::up_with(nodes, false, build)
+        Self::up_with(nodes, false, build, Timeouts::Generous)
+    }
+
+    /// Like `up`, with production's Raft timeouts.
+    pub(crate) fn up_for_failover(nodes: u16) -> Self {
+        Self::up_with(nodes, false, &binary(), Timeouts::Production)
+    }
+
+    /// Like `up_breakable`, with production's Raft timeouts, so that short faults cause elections.
+    pub(crate) fn up_breakable_for_failover(nodes: u16) -> Self {
+        Self::up_with(nodes, true, &binary(), Timeouts::Production)
+    }
+
+    /// Nodes that start from now on also have these settings, each as `section.key=value`.
+    pub(crate) fn set(&mut self, settings: &[String]) {
+        self.settings = settings.to_vec();
     }
 
     /// Nodes that start from now on are of this build.
@@ -52,13 +66,15 @@ impl Cluster {
         build.clone_into(&mut self.build);
     }
 
-    fn up_with(nodes: u16, allows_chaos: bool, build: &Path) -> Self {
+    fn up_with(nodes: u16, allows_chaos: bool, build: &Path, timeouts: Timeouts) -> Self {
         let cluster = Self {
             dir: TempDir::new().unwrap(),
-            base_port: next_base_port(),
+            ports: PortBlock::reserve(nodes),
             nodes,
             allows_chaos,
             build: build.to_owned(),
+            timeouts,
+            settings: Vec::new(),
         };
         cluster.up_again();
         cluster
@@ -97,7 +113,7 @@ impl Cluster {
 
     /// The client addresses of all nodes, for `--server` and `Client::connect`.
     pub(crate) fn servers(&self) -> String {
-        let port = |node: u32| u32::from(self.base_port) + 10 * (node - 1);
+        let port = |node: u32| u32::from(self.ports.base()) + 10 * (node - 1);
         self.nodes()
             .map(|node| format!("127.0.0.1:{}", port(node)))
             .collect::<Vec<_>>()
@@ -106,19 +122,19 @@ impl Cluster {
 
     /// Where Kafka clients reach a node.
     pub(crate) fn kafka_addr(&self, node: u32) -> String {
-        let port = u32::from(self.base_port) + 10 * (node - 1) + 1;
+        let port = u32::from(self.ports.base()) + 10 * (node - 1) + 1;
         format!("127.0.0.1:{port}")
     }
 
     /// Where a node answers over HTTP.
     pub(crate) fn http_addr(&self, node: u32) -> String {
-        let port = u32::from(self.base_port) + 10 * (node - 1) + 2;
+        let port = u32::from(self.ports.base()) + 10 * (node - 1) + 2;
         format!("127.0.0.1:{port}")
     }
 
     /// Where a node listens for the others.
     pub(crate) fn peer_addr(&self, node: u32) -> String {
-        let port = u32::from(self.base_port) + 10 * (node - 1) + 3;
+        let port = u32::from(self.ports.base()) + 10 * (node - 1) + 3;
         format!("127.0.0.1:{port}")
     }
 
@@ -134,7 +150,7 @@ impl Cluster {
 
     /// Runs `floe` against this cluster.
     pub(crate) fn floe(&self, arguments: &[&str]) -> Output {
-        Command::new(binary())
+        launcher::floe()
             .args(arguments)
             .env("FLOE_SERVER", self.servers())
             .output()
@@ -147,7 +163,7 @@ impl Cluster {
 
     /// Starts everything that is down, as the first `up` did.
     pub(crate) fn up_again(&self) {
-        let (nodes, port) = (self.nodes.to_string(), self.base_port.to_string());
+        let (nodes, port) = (self.nodes.to_string(), self.ports.base().to_string());
         let mut arguments = vec!["up", "--nodes", &nodes, "--base-port", &port];
         if self.allows_chaos {
             arguments.push("--chaos");
@@ -195,12 +211,12 @@ impl Cluster {
     pub(crate) fn start_with(&self, node: u32, arguments: &[&str]) {
         let home = self.home(node);
         let log = std::fs::File::options().append(true).open(home.join("log"));
-        let mut child = Command::new(binary())
+        let mut child = launcher::command(&self.build)
             .args(["serve", "--config"])
             .arg(home.join("node.toml"))
+            .args(self.node_flags())
             .args(arguments)
             .current_dir(&home)
-            .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log.unwrap())
             .spawn()
@@ -222,13 +238,34 @@ impl Cluster {
     }
 
     pub(crate) fn try_script(&self, arguments: &[&str]) -> Output {
-        Command::new(root().join("scripts/cluster"))
+        self.script_command(root().join("scripts/cluster"))
             .args(arguments)
             .arg("--dir")
             .arg(self.dir.path())
-            .env("FLOE_BIN", &self.build)
             .output()
             .expect("the script runs")
+    }
+
+    /// A command for the cluster script, or for a program that executes it.
+    pub(crate) fn script_command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = launcher::command(program);
+        command
+            .env("FLOE_BIN", root().join("tests/processes/launcher/node.sh"))
+            .env("TEST_NODE_BIN", &self.build)
+            .env("TEST_NODE_FLAGS", self.node_flags().join("\n"));
+        command
+    }
+
+    fn node_flags(&self) -> Vec<String> {
+        let mut settings = self.settings.clone();
+        for (key, value) in launcher::node_settings(&self.build, self.timeouts) {
+            settings.push(format!("{key}={value}"));
+        }
+
+        settings
+            .iter()
+            .map(|pair| format!("--set={pair}"))
+            .collect()
     }
 }
 
@@ -251,7 +288,7 @@ impl Drop for Cluster {
 /// is listed as long as it was not waited for.
 fn holds_sockets(pid: &str) -> bool {
     if !cfg!(target_os = "linux") {
-        let state = Command::new("ps")
+        let state = launcher::command("ps")
             .args(["-o", "state=", "-p", pid])
             .output()
             .unwrap()
@@ -275,26 +312,9 @@ pub(crate) fn binary() -> PathBuf {
         "{} is missing: run scripts/test",
         binary.display()
     );
-    binary
+    std::path::absolute(binary).unwrap()
 }
 
 pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
-}
-
-/// Returns the first of [`PORTS_PER_CLUSTER`] ports that are free now.
-pub(crate) fn next_base_port() -> u16 {
-    static TAKEN: AtomicUsize = AtomicUsize::new(0);
-    let bases: Vec<u16> = PORTS.step_by(PORTS_PER_CLUSTER.into()).collect();
-
-    // Concurrent runs start at different ports.
-    let start = std::process::id() as usize;
-    let next = || bases[(start + TAKEN.fetch_add(1, Ordering::Relaxed)) % bases.len()];
-
-    // Probing with a listener could leak it into a process that another test is starting.
-    let is_free = |port: u16| TcpStream::connect(("127.0.0.1", port)).is_err();
-    std::iter::repeat_with(next)
-        .take(bases.len())
-        .find(|base| (*base..base + PORTS_PER_CLUSTER).all(is_free))
-        .expect("some ports are free")
 }

@@ -2,10 +2,11 @@
 
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::{Duration, Instant};
 
-use crate::cluster::{Cluster, binary, root};
+use crate::cluster::{Cluster, root};
+use crate::launcher;
 use crate::signal;
 
 fn state(cluster: &Cluster, node: usize) -> String {
@@ -17,7 +18,7 @@ fn state(cluster: &Cluster, node: usize) -> String {
 
 /// The script without a cluster.
 fn script(arguments: &[&str]) -> Output {
-    let mut script = Command::new(root().join("scripts/cluster"));
+    let mut script = launcher::command(root().join("scripts/cluster"));
     script.args(arguments).output().unwrap()
 }
 
@@ -140,7 +141,7 @@ fn a_node_that_was_killed_a_moment_ago_is_started_again() {
     for again in [Cluster::up_again, start] {
         cluster.kill(1);
         // As a killed process in the middle of a write: still listed, and gone soon.
-        let mut going = Command::new("bash")
+        let mut going = launcher::command("bash")
             .args(["-c", "sleep 0.3; :", "floe"])
             .arg(home.join("node.toml"))
             .spawn()
@@ -211,12 +212,12 @@ fn an_interrupted_start_leaves_nothing_running() {
 fn interrupted_start(cluster: &Cluster) -> Option<i32> {
     let (home, pid) = (cluster.home(1), cluster.home(1).join("pid"));
     // Whoever runs the tests may ignore the signal, and a script cannot undo that.
-    let mut up = Command::new("env")
+    let mut up = cluster
+        .script_command("env")
         .arg("--default-signal=INT")
         .arg(root().join("scripts/cluster"))
         .args(["up", "--dir"])
         .arg(home.parent().unwrap())
-        .env("FLOE_BIN", binary())
         .process_group(0)
         .spawn()
         .unwrap();
@@ -226,7 +227,7 @@ fn interrupted_start(cluster: &Cluster) -> Option<i32> {
         if let Some(line) = text.strip_suffix('\n') {
             break line.to_owned();
         }
-        assert!(began.elapsed() < Duration::from_secs(10), "no node started");
+        assert!(began.elapsed() < Duration::from_secs(60), "no node started");
         std::thread::yield_now();
     };
     signal::send("INT", &format!("-{}", up.id()));

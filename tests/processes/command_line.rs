@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
+use crate::launcher;
 use crate::process::refused;
 use crate::signal;
 
 /// For a command that has nothing more to do.
-const END_LIMIT: Duration = Duration::from_secs(20);
+const END_LIMIT: Duration = Duration::from_secs(60);
 
 fn stdout(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
@@ -23,7 +24,7 @@ fn json(output: &Output) -> Value {
 }
 
 fn produce(cluster: &Cluster, arguments: &[&str], input: &[u8]) -> Output {
-    let mut process = Command::new(binary())
+    let mut process = launcher::floe()
         .arg("produce")
         .args(arguments)
         .env("FLOE_SERVER", cluster.servers())
@@ -263,7 +264,7 @@ fn a_port_that_is_not_for_clients_is_named() {
 
 /// A `floe consume` that has printed its first record.
 fn reading(cluster: &Cluster, arguments: &[&str]) -> (Child, BufReader<ChildStdout>) {
-    let mut process = Command::new(binary())
+    let mut process = launcher::floe()
         .args(["consume", "t"])
         .args(arguments)
         .env("FLOE_SERVER", cluster.servers())
@@ -311,7 +312,7 @@ fn a_consumer_ends_with_its_reader_and_with_its_topic() {
 #[test]
 fn commands_continue_when_their_output_is_not_read() {
     let cluster = Cluster::up(1);
-    let mut create = Command::new(binary());
+    let mut create = launcher::floe();
     create.args(["topic", "create", "t", "-o", "json"]);
     let mut create = unread(&mut create, &cluster);
     // Only what is said to people has no reader.
@@ -327,7 +328,7 @@ fn commands_continue_when_their_output_is_not_read() {
     assert!(made.contains("topic_id"), "{made}");
     assert_eq!(create.wait().unwrap().code(), Some(0));
 
-    let mut produce = Command::new(binary());
+    let mut produce = launcher::floe();
     produce.args(["produce", "t", "-o", "json"]);
     let mut produce = unread(&mut produce, &cluster);
     drop(produce.stdout.take());
@@ -432,9 +433,9 @@ fn every_answer_has_one_json_document() {
 
 #[test]
 fn a_producer_rides_through_the_kill_of_its_leader() {
-    let cluster = Cluster::up(3);
+    let cluster = Cluster::up_for_failover(3);
     cluster.floe(&["topic", "create", "t", "--partitions", "6"]);
-    let mut process = Command::new(binary())
+    let mut process = launcher::floe()
         .args(["produce", "t"])
         .env("FLOE_SERVER", cluster.servers())
         .stdin(Stdio::piped())

@@ -3,23 +3,25 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use floe_testkit::eventually_blocking;
 use serde_json::Value;
 
-use crate::cluster::binary;
+use crate::launcher;
 use crate::mount::Mount;
 use crate::process::refused;
 use crate::signal;
 
+const FREE_MAP: &str = "--map=127.0.0.1:0";
 /// Far less than the demo waits for a cluster that does not answer.
 const START_LIMIT: Duration = Duration::from_secs(15);
 
 #[test]
 fn an_interrupted_demo_still_verifies_its_run() {
-    let mut demo = Command::new(binary())
-        .args(["demo", "--couriers", "50", "-o", "json"])
+    let mut demo = launcher::floe()
+        .args(["demo", FREE_MAP, "--couriers", "50", "-o", "json"])
         .process_group(0)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -41,8 +43,8 @@ fn an_interrupted_demo_still_verifies_its_run() {
 
 #[test]
 fn a_demo_whose_leader_is_killed_loses_nothing() {
-    let output = Command::new(binary())
-        .args(["demo", "--seconds", "8", "--couriers", "2000"])
+    let output = launcher::floe()
+        .args(["demo", FREE_MAP, "--seconds", "8", "--couriers", "2000"])
         .args(["--kill-leader-at", "3", "-o", "json"])
         .output()
         .unwrap();
@@ -77,7 +79,7 @@ fn ask(addr: &str, request: &str) -> String {
 fn the_map_finds_a_free_port_and_kills_one_node_at_a_time_for_its_own_page_only() {
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let wanted = other.local_addr().unwrap().to_string();
-    let mut demo = Command::new(binary())
+    let mut demo = launcher::floe()
         .args(["demo", "--couriers", "50", "--map", &wanted, "-o", "json"])
         .process_group(0)
         .stdout(Stdio::piped())
@@ -98,10 +100,7 @@ fn the_map_finds_a_free_port_and_kills_one_node_at_a_time_for_its_own_page_only(
     };
     assert_eq!(kill(2, "\r\nOrigin: http://127.0.0.1:1"), "403");
     assert_eq!(kill(9, ""), "404");
-    let began = Instant::now();
-    while kill(2, "") != "200" {
-        assert!(began.elapsed() < START_LIMIT, "all nodes serve");
-    }
+    eventually_blocking("all nodes serve", || kill(2, "") == "200");
     assert_eq!(kill(1, ""), "409", "two of three are needed");
     assert!(progress.any(|line| is_under_way(&line)));
     signal::send("INT", &format!("-{}", demo.id()));
@@ -118,8 +117,8 @@ fn a_demo_whose_nodes_cannot_start_says_why_at_once() {
         return floe_testkit::skip("mounting needs root");
     };
     let began = Instant::now();
-    let output = Command::new(binary())
-        .args(["demo", "--seconds", "5"])
+    let output = launcher::floe()
+        .args(["demo", FREE_MAP, "--seconds", "5"])
         .env("TMPDIR", mount.path())
         .output()
         .unwrap();

@@ -3,12 +3,13 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{binary, next_base_port};
+use crate::launcher;
+use crate::ports::PortBlock;
 use crate::process::{floe, refused, stdout};
 
 /// A process that is killed when this value is dropped.
@@ -16,7 +17,7 @@ struct Dev(Child);
 
 impl Dev {
     fn start(dir: &Path, arguments: &[&str]) -> Self {
-        let mut command = Command::new(binary());
+        let mut command = launcher::floe();
         command
             .args(["dev", "-o", "json", "--dir"])
             .arg(dir)
@@ -99,7 +100,9 @@ fn clusters_on_free_ports_run_side_by_side_and_keep_their_data() {
 #[test]
 fn the_advertised_address_can_arrive_after_the_start() {
     let home = TempDir::new().unwrap();
-    let (file, port) = (home.path().join("address"), next_base_port().to_string());
+    let file = home.path().join("address");
+    let ports = PortBlock::reserve(1);
+    let port = ports.base().to_string();
     let arguments = [
         "dev",
         "--base-port",

@@ -2,15 +2,16 @@
 //! watched.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
+use crate::launcher;
 use crate::process::{refused, stdout};
 use crate::signal;
 
 #[track_caller]
 fn produce(cluster: &Cluster, arguments: &[&str], input: &[u8]) -> Output {
-    let mut process = Command::new(binary())
+    let mut process = launcher::floe()
         .args(["produce", "t"])
         .args(arguments)
         .env("FLOE_SERVER", cluster.servers())
@@ -193,7 +194,7 @@ fn a_watched_group_shows_how_its_lag_changes_until_ctrl_c() {
         0,
         &[],
     );
-    let mut watch = Command::new(binary())
+    let mut watch = launcher::floe()
         .args(["group", "describe", "g", "--watch"])
         .env("FLOE_SERVER", cluster.servers())
         .stdout(Stdio::piped())

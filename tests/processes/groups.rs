@@ -42,7 +42,7 @@ async fn read(consumer: &mut Consumer, count: usize) -> BTreeMap<String, u32> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn groups_read_independently_and_survive_the_death_of_any_coordinator() {
-    let cluster = Cluster::up(3);
+    let cluster = Cluster::up_for_failover(3);
     let client = connect(&cluster.servers()).await;
     client
         .admin()

@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Child;
 use std::time::Duration;
 
 use floe_env::ReservedPort;
@@ -15,6 +15,7 @@ use floe_testkit::eventually_blocking;
 use tempfile::TempDir;
 
 use crate::cluster::binary;
+use crate::launcher;
 use crate::lost_journal::alone_without_journal;
 use crate::process::{Node, SMALL, configure, floe, refused, stdout};
 use crate::signal;
@@ -38,7 +39,7 @@ impl BlockedNode {
 
         let home = TempDir::new().unwrap();
         let port = ReservedPort::any().unwrap();
-        let process = Command::new(binary())
+        let process = launcher::floe()
             .args(["serve", "--config"])
             .arg(configure(home.path(), &home.path().join("data"), SMALL, ""))
             .arg(format!("--set=listeners.client={}", port.addr()))
@@ -98,7 +99,10 @@ fn audit_records_arrive_once_stderr_is_read_again() {
 /// Returns `false` unless the test runs as root.
 fn give_to_nobody(dir: &Path) -> bool {
     let owner = format!("{NOBODY}:{NOBODY}");
-    let changed = Command::new("chown").args(["-R", &owner]).arg(dir).output();
+    let changed = launcher::command("chown")
+        .args(["-R", &owner])
+        .arg(dir)
+        .output();
     changed.unwrap().status.success()
 }
 
@@ -129,7 +133,7 @@ fn offline_commands_of_root_keep_the_owner_of_the_files() {
             "0",
             ")",
         ];
-        let found = Command::new("find").args(of_root).output().unwrap();
+        let found = launcher::command("find").args(of_root).output().unwrap();
         assert_eq!(stdout(&found), "", "{command}");
     }
     assert_eq!(data.metadata().unwrap().uid(), 0);
@@ -146,8 +150,8 @@ fn a_start_on_files_of_another_user_suggests_chown() {
     fs::set_permissions(home.path(), Permissions::from_mode(0o755)).unwrap();
 
     // That user may have no access to the folder of the binary, so it is passed as an open file.
-    let output = Command::new("timeout")
-        .args(["20", "/dev/stdin", "serve", "--config", "node.toml"])
+    let output = launcher::command("timeout")
+        .args(["60", "/dev/stdin", "serve", "--config", "node.toml"])
         .stdin(fs::File::open(binary()).unwrap())
         .current_dir(home.path())
         .uid(NOBODY)

@@ -1,25 +1,27 @@
 //! What a container relies on: named listeners, an id from the host name, the health check and the stop hook.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use floe_env::ReservedPort;
 use floe_testkit::eventually_blocking;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, binary, next_base_port};
+use crate::cluster::{Cluster, binary};
+use crate::founders::Founders;
+use crate::launcher;
 use crate::process::{Node, floe, refused, stdout};
 
 /// Runs `floe node ARGUMENTS --local DIR`, as a hook in the node's container does.
 fn hook(data_dir: &Path, arguments: &[&str]) -> Output {
-    let mut command = Command::new(binary());
+    let mut command = launcher::floe();
     command
         .arg("node")
         .args(arguments)
         .arg("--local")
         .arg(data_dir);
-    command.env_remove("FLOE_SERVER").output().unwrap()
+    command.output().unwrap()
 }
 
 fn until_ready(data_dir: &Path) {
@@ -85,8 +87,6 @@ fn commands_name_a_leader_that_lacks_their_listener() {
     let cluster = Cluster::up(2);
     let port = ReservedPort::any().unwrap();
     let out = port.addr().to_string();
-    // A new cluster raises its feature level a moment after it is ready, and the restart must not interrupt that.
-    refused(&cluster.floe(&["cluster", "upgrade"]), 0, &[]);
     cluster.stop(1);
     cluster.start_with(1, &["--set", &format!("listeners.out.client={out}")]);
     until_ready(&cluster.data_dir(1));
@@ -95,7 +95,7 @@ fn commands_name_a_leader_that_lacks_their_listener() {
     refused(&created, 0, &[]);
     let cause = "node 2, does not have the listener";
     let produce = |partition: &str| {
-        let arguments = ["produce", "t", "-p", partition, "--delivery-timeout", "3s"];
+        let arguments = ["produce", "t", "-p", partition, "--delivery-timeout", "10s"];
         floe(&out, &arguments, b"x\n")
     };
     let mut outputs = [produce("0"), produce("1")];
@@ -129,13 +129,9 @@ fn the_stop_hook_lets_one_node_stop_at_a_time() {
 
 #[test]
 fn the_health_check_reports_the_reasons_of_a_node_that_has_no_metadata() {
-    let (home, port) = (TempDir::new().unwrap(), next_base_port());
-    let seeds = [1, 2, 3].map(|id: u16| format!("{id}@127.0.0.1:{}", port + id));
-    let set = [
-        format!("cluster.seeds={}", seeds.join(",")),
-        format!("listeners.peer=127.0.0.1:{}", port + 1),
-    ];
-    let node = Node::start_set(home.path(), &set);
+    let founders = Founders::new();
+    let node = founders.start(1, &binary(), &[]);
+
     let checked = node.floe(&["node", "ready"], b"");
     refused(&checked, 4, &["the node is not ready", "not registered"]);
 }
@@ -143,9 +139,9 @@ fn the_health_check_reports_the_reasons_of_a_node_that_has_no_metadata() {
 #[test]
 fn doctor_explains_that_the_local_key_reaches_one_node() {
     let cluster = Cluster::up(3);
-    let mut doctor = Command::new(binary());
+    let mut doctor = launcher::floe();
     doctor.args(["doctor", "--local"]).arg(cluster.data_dir(1));
-    let output = doctor.env_remove("FLOE_SERVER").output().unwrap();
+    let output = doctor.output().unwrap();
     refused(&output, 5, &["only its own node accepts --local"]);
 }
 

@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::Output;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
+use crate::launcher;
 use crate::process::{Node, SMALL, refused, stdout};
 
 fn remove_journal(data: &Path) {
@@ -18,9 +19,10 @@ fn remove_journal(data: &Path) {
 }
 
 fn floe(arguments: &[&str]) -> Output {
-    let mut command = Command::new("timeout");
-    command.arg("20").arg(binary()).args(arguments);
-    command.stdin(Stdio::null()).output().unwrap()
+    launcher::floe_under("timeout", "60")
+        .args(arguments)
+        .output()
+        .unwrap()
 }
 
 #[test]
@@ -74,7 +76,7 @@ fn a_repair_that_cannot_print_its_report_is_repeated_and_reports_the_loss() {
     let dir = data.to_str().unwrap();
     let repair = ["log", "repair", dir, "--accept-loss", "-o", "json"];
     let full = fs::File::create("/dev/full").unwrap();
-    let unprinted = Command::new(binary()).args(repair).stdout(full).output();
+    let unprinted = launcher::floe().args(repair).stdout(full).output();
     refused(&unprinted.unwrap(), 1, &["stdout", "repeat it"]);
     refused(&floe(&["log", "verify", dir]), 1, &["finish the repair"]);
     let config = home.path().join("node.toml");
@@ -111,7 +113,7 @@ fn a_node_that_is_restored_from_an_old_snapshot_rebuilds_itself() {
     let data = cluster.data_dir(3);
     let snapshot = cluster.home(3).join("snapshot");
     cluster.stop(3);
-    let copied = Command::new("cp")
+    let copied = launcher::command("cp")
         .arg("-a")
         .args([&data, &snapshot])
         .status();

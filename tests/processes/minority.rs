@@ -23,7 +23,7 @@ pub(crate) fn get(addr: &str, path: &str) -> String {
 
 #[test]
 fn a_survivor_without_a_majority_says_so() {
-    let cluster = Cluster::up(3);
+    let cluster = Cluster::up_for_failover(3);
     let prepare: [&[&str]; 2] = [
         &["topic", "create", "t", "--partitions", "3"],
         &["group", "seek", "g", "--topic", "t", "--to", "start"],

@@ -1,10 +1,10 @@
 //! Input that is easily misread gets a warning or an error that names the cause.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use tempfile::TempDir;
 
-use crate::cluster::binary;
+use crate::launcher;
 use crate::process::{Node, floe, refused, stdout};
 
 /// Runs a command that must succeed.
@@ -204,7 +204,7 @@ fn a_profile_that_overrides_the_environment_is_named() {
     let profiles = format!("[production]\nserver = '{server}'\n");
     std::fs::write(home.path().join("floe/profiles.toml"), profiles).unwrap();
     let list_with = |variable, value| {
-        Command::new(binary())
+        launcher::floe()
             .args(["topic", "list"])
             .env("XDG_CONFIG_HOME", home.path())
             .env("FLOE_PROFILE", "production")

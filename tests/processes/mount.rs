@@ -1,9 +1,11 @@
 //! Small disks, which need root.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use tempfile::TempDir;
+
+use crate::launcher;
 
 /// A small disk; unmounted when dropped, after the node on it.
 pub(crate) struct Mount {
@@ -14,7 +16,7 @@ impl Mount {
     /// `None` where mounting is not allowed.
     pub(crate) fn tmpfs(size: &str) -> Option<Self> {
         let dir = TempDir::new().unwrap();
-        let mounted = Command::new("mount")
+        let mounted = launcher::command("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={size}"), "floe-test"])
             .arg(dir.path())
             .stderr(Stdio::null())
@@ -25,7 +27,7 @@ impl Mount {
     }
 
     pub(crate) fn again(&self, option: &str) {
-        let status = Command::new("mount")
+        let status = launcher::command("mount")
             .args(["-o", &format!("remount,{option}")])
             .arg(self.dir.path())
             .status();
@@ -40,7 +42,7 @@ impl Mount {
 impl Drop for Mount {
     fn drop(&mut self) {
         drop(
-            Command::new("umount")
+            launcher::command("umount")
                 .arg("-l")
                 .arg(self.dir.path())
                 .status(),

@@ -22,7 +22,7 @@ async fn topic(cluster: &Cluster, partitions: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_nine_of_each_node_in_turn_loses_nothing() {
-    let cluster = Cluster::up(3);
+    let cluster = Cluster::up_for_failover(3);
     topic(&cluster, 6).await;
     let workload = Workload::start(&cluster.servers(), TOPIC, 4).await;
     workload.progress(500).await;
@@ -37,7 +37,7 @@ async fn kill_nine_of_each_node_in_turn_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_nine_of_all_nodes_at_once_loses_nothing() {
-    let cluster = Cluster::up(3);
+    let cluster = Cluster::up_for_failover(3);
     topic(&cluster, 6).await;
     let workload = Workload::start(&cluster.servers(), TOPIC, 4).await;
     for _ in 0..2 {
@@ -51,7 +51,7 @@ async fn kill_nine_of_all_nodes_at_once_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_leader_loses_its_leadership_but_no_records() {
-    let cluster = Cluster::up(3);
+    let cluster = Cluster::up_for_failover(3);
     topic(&cluster, 6).await;
     let workload = Workload::start(&cluster.servers(), TOPIC, 4).await;
     workload.progress(500).await;
@@ -67,7 +67,7 @@ async fn a_paused_leader_loses_its_leadership_but_no_records() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_in_a_restart_loop_loses_nothing() {
-    let cluster = Cluster::up(3);
+    let cluster = Cluster::up_for_failover(3);
     topic(&cluster, 6).await;
     let workload = Workload::start(&cluster.servers(), TOPIC, 4).await;
     workload.progress(500).await;
@@ -83,7 +83,7 @@ async fn a_node_in_a_restart_loop_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_back_within_100_ms_of_its_kill_loses_nothing() {
-    let cluster = Cluster::up(3);
+    let cluster = Cluster::up_for_failover(3);
     topic(&cluster, 6).await;
     let workload = Workload::start(&cluster.servers(), TOPIC, 4).await;
     let (mut rounds, mut quickest) = (0, Duration::MAX);
@@ -102,7 +102,7 @@ async fn a_leader_back_within_100_ms_of_its_kill_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_stopped_gracefully_transfers_leadership_and_rejoins() {
-    let cluster = Cluster::up(3);
+    let cluster = Cluster::up_for_failover(3);
     topic(&cluster, 6).await;
     let workload = Workload::start(&cluster.servers(), TOPIC, 4).await;
     workload.progress(500).await;

@@ -1,15 +1,11 @@
 //! `floe node` and `floe cluster balance` against real nodes.
 
-use std::time::{Duration, Instant};
-
 use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::ledger::{Workload, connect};
 
 const TOPIC: &str = "ledger";
-/// For a new cluster to take orders, and for a node that was removed to end.
-const LIMIT: Duration = Duration::from_secs(30);
 
 fn listed(cluster: &Cluster) -> Vec<Value> {
     let output = cluster.floe(&["node", "list", "-o", "json"]);
@@ -17,18 +13,10 @@ fn listed(cluster: &Cluster) -> Vec<Value> {
     nodes.as_array().cloned().unwrap_or_default()
 }
 
-/// Runs a command until it succeeds: a new cluster needs a moment to reach its level.
 fn succeeds(cluster: &Cluster, arguments: &[&str]) -> Value {
-    let begun = Instant::now();
-    loop {
-        let output = cluster.floe(arguments);
-        if output.status.success() {
-            return serde_json::from_slice(&output.stdout).unwrap();
-        }
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(begun.elapsed() < LIMIT, "{arguments:?}: {said}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    let output = cluster.floe(arguments);
+    assert!(output.status.success(), "{arguments:?}: {output:?}");
+    serde_json::from_slice(&output.stdout).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

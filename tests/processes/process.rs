@@ -11,13 +11,15 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
+use floe_testkit::eventually_blocking;
 use serde_json::Value;
 
 use crate::cluster::binary;
+use crate::launcher;
 use crate::signal;
 
 /// From the start of the process until it has opened its store.
-const START_LIMIT: Duration = Duration::from_secs(30);
+const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// Storage that fits on a small disk.
 pub(crate) const SMALL: &str = "journal_size = \"64 MiB\"\njournal_segment_size = \"16 MiB\"\n\
@@ -35,22 +37,25 @@ impl Node {
     /// section, `listeners` of that one.
     pub(crate) fn start(home: &Path, data: &Path, storage: &str, listeners: &str) -> Self {
         let config = configure(home, data, storage, listeners);
-        Self::run(Command::new(binary()), &config)
+        Self::run(launcher::floe(), &config)
     }
 
     /// Like `start`, of a node for which a hangup of its terminal has its default meaning, or none.
     pub(crate) fn start_with_hangup(home: &Path, is_ignored: bool) -> Self {
         let config = configure(home, &home.join("data"), SMALL, "");
-        let mut launcher = Command::new("env");
         let meaning = ["--default-signal=HUP", "--ignore-signal=HUP"][usize::from(is_ignored)];
-        launcher.arg(meaning).arg(binary());
-        Self::run(launcher, &config)
+        Self::run(launcher::floe_under("env", meaning), &config)
     }
 
     /// Like `start`, with settings as on a command line: `section.key=value`.
     pub(crate) fn start_set(home: &Path, set: &[String]) -> Self {
+        Self::start_of(&binary(), home, set)
+    }
+
+    /// Like `start_set`, with any release.
+    pub(crate) fn start_of(build: &Path, home: &Path, set: &[String]) -> Self {
         let config = configure(home, &home.join("data"), SMALL, "");
-        let mut program = Command::new(binary());
+        let mut program = launcher::floe_of(build);
         program.args(["serve"]);
         for pair in set {
             program.args(["--set", pair]);
@@ -67,7 +72,6 @@ impl Node {
         let mut child = program
             .arg("--config")
             .arg(config)
-            .stdin(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
@@ -99,6 +103,13 @@ impl Node {
             client_addr,
             logged,
         }
+    }
+
+    /// Waits until the node is ready. It must accept anonymous clients without TLS.
+    pub(crate) fn until_ready(&self) {
+        eventually_blocking("a ready node", || {
+            self.floe(&["node", "ready"], b"").status.success()
+        });
     }
 
     /// What it has logged so far.
@@ -153,7 +164,7 @@ pub(crate) fn configure(home: &Path, data: &Path, storage: &str, listeners: &str
 /// Runs `floe` against `server`; `input` is its stdin.
 pub(crate) fn floe(server: &str, arguments: &[&str], input: &[u8]) -> Output {
     use std::io::Write as _;
-    let mut child = Command::new(binary())
+    let mut child = launcher::floe()
         .args(arguments)
         .env("FLOE_SERVER", server)
         .stdin(Stdio::piped())

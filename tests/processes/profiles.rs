@@ -2,19 +2,18 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::binary;
+use crate::launcher;
 use crate::process::{Node, refused, stdout};
 
 /// Runs a command for a user with this home directory, and without a terminal.
 fn run(home: &Path, line: &str) -> Output {
-    let mut command = Command::new(binary());
+    let mut command = launcher::floe();
     command
-        .env_clear()
         .env("HOME", home)
         .args(line.split(' '))
         .output()

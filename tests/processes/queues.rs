@@ -87,7 +87,7 @@ fn a_command_processes_retries_and_rejects_records_and_a_redrive_delivers_them_a
     assert_eq!(
         stdout(&run(
             "queue work mailer -n 1 --time-limit 200ms -- sh -c",
-            &["(sleep 5; echo survived) & setsid sh -c 'sleep 5; echo detached' & wait"]
+            &["(sleep 60; echo survived) & setsid sh -c 'sleep 60; echo detached' & wait"]
         )),
         ""
     );

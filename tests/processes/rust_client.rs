@@ -1,13 +1,13 @@
 //! The Rust client against real processes: the rate of concurrent processing, and TLS without files.
 
 use std::fs;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use floe_client::{Client, Error, ErrorKind, Record};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
+use crate::launcher;
 use crate::process::{Node, stdout};
 use crate::rust_fixture::start_floe;
 use crate::tls::{ca, cert, settings};
@@ -109,7 +109,7 @@ async fn tls_trusts_pem_text_or_the_cas_of_the_system() {
         Err(no_bundle) => assert_eq!(no_bundle.kind(), ErrorKind::InvalidInput),
     }
 
-    let output = Command::new(std::env::current_exe().unwrap())
+    let output = launcher::command(std::env::current_exe().unwrap())
         .arg("tls_trusts_pem_text_or_the_cas_of_the_system")
         .env("FLOE_TEST_TRUSTED_NODE", addr)
         .env("SSL_CERT_FILE", ca(certs.path()))

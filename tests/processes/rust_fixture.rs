@@ -20,6 +20,8 @@ pub(crate) async fn start_floe() -> Result<Floe, Box<dyn Error>> {
     let mut process = Command::new(program)
         .args(["dev", "--nodes", "1", "--free-ports", "-o", "json", "--dir"])
         .arg(data.path())
+        .env_clear()
+        .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;

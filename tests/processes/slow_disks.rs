@@ -3,12 +3,13 @@
 use std::fs::read_to_string;
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use floe_client::{ChaosFault, ChaosRequest, Record};
 
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
+use crate::launcher;
 use crate::ledger::connect;
 use crate::process::{floe, stdout};
 use crate::transactions::{TOPICS, with_topics};
@@ -55,7 +56,7 @@ async fn consume_does_not_commit_after_every_record_when_commits_are_slow() {
     let produced = floe(&server, &["produce", TOPICS[0]], input.as_bytes());
     assert!(produced.status.success(), "{produced:?}");
 
-    let mut member = Command::new(binary())
+    let mut member = launcher::floe()
         .args(["consume", TOPICS[0], "--group", "readers", "--until-end"])
         .env("FLOE_SERVER", &server)
         .stdout(Stdio::piped())
@@ -144,7 +145,7 @@ async fn a_node_locks_its_code_in_memory_once_its_disk_stays_saturated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_disk_hangs_answers_doctor_and_obeys_sigterm() {
-    let cluster = Cluster::up_breakable(3);
+    let cluster = Cluster::up_breakable_for_failover(3);
     let client = with_topics(&cluster).await;
     let servers = cluster.servers();
     let hung = servers.split(',').next().unwrap();

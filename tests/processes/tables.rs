@@ -2,15 +2,18 @@
 
 use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use crate::cluster::{Cluster, binary};
+use floe_testkit::eventually_blocking;
+
+use crate::cluster::Cluster;
+use crate::launcher;
 use crate::process::{floe, refused, stdout};
 
 /// How long a change may take to reach a watcher, including an election or a restart.
-const LINE_LIMIT: Duration = Duration::from_secs(30);
+const LINE_LIMIT: Duration = Duration::from_secs(60);
 
 /// The lines of a pipe or a socket.
 struct Lines(mpsc::Receiver<String>);
@@ -50,7 +53,7 @@ struct Watcher {
 
 impl Watcher {
     fn start(cluster: &Cluster, selection: &[&str]) -> Self {
-        let mut child = Command::new(binary())
+        let mut child = launcher::floe()
             .args(["watch", "t", "--format", "%k=%v\\n", "--null", "~"])
             .args(selection)
             .env("FLOE_SERVER", cluster.servers())
@@ -70,7 +73,7 @@ impl Drop for Watcher {
     }
 }
 
-/// Creates the table as the first request to a new cluster, which may still be raising its feature level.
+/// Creates the table as the first request to a new cluster.
 fn cluster_with_table(nodes: u16, partitions: &str) -> Cluster {
     let cluster = Cluster::up(nodes);
     let create = ["topic", "create", "t", "--set", "key.index.enable=true"];
@@ -247,7 +250,7 @@ fn an_export_reads_on_when_compaction_overtakes_it() {
     let value = "x".repeat(100_000);
     let lines: Vec<_> = (0..400).map(|key| format!("{key}={value}\n")).collect();
     put(&cluster, &lines.concat());
-    let mut export = Command::new(binary())
+    let mut export = launcher::floe()
         .args(["consume", "t", "--until-end", "--format", "%k=%v\\n"])
         .env("FLOE_SERVER", cluster.servers())
         .stdout(Stdio::piped())
@@ -257,12 +260,9 @@ fn an_export_reads_on_when_compaction_overtakes_it() {
     lines.next().unwrap().unwrap();
     put(&cluster, "399=new\n");
     let last = ["consume", "t", "--offset", "399", "-n", "1"];
-    let is_compacted = (0..600).any(|_| {
-        std::thread::sleep(Duration::from_millis(100));
-        stdout(&cluster.floe(&last)) == "new\n"
-    });
+    eventually_blocking("the compaction", || stdout(&cluster.floe(&last)) == "new\n");
     let rest: Vec<_> = lines.map(Result::unwrap).collect();
-    assert!(export.wait().unwrap().success() && is_compacted);
+    assert!(export.wait().unwrap().success());
     assert_eq!(
         (rest.len(), rest.last().unwrap().len()),
         (399, "399=new".len())
@@ -283,10 +283,7 @@ fn an_export_warns_if_it_outlasts_the_tombstones() {
     set("cleanup.policy=compact");
     put(&cluster, "a=old\na=new\n");
     let export = || cluster.floe(&["consume", "t", "--until-end"]);
-    assert!((0..600).any(|_| {
-        std::thread::sleep(Duration::from_millis(100));
-        stdout(&export()) == "new\n"
-    }));
+    eventually_blocking("the compaction", || stdout(&export()) == "new\n");
     assert!(!String::from_utf8_lossy(&export().stderr).contains("warning"));
     set("delete.retention.ms=0");
     refused(&export(), 0, &["may contain deleted keys"]);

@@ -2,14 +2,14 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use floe_testkit::eventually_blocking;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::closing::files;
-use crate::cluster::binary;
+use crate::launcher;
 use crate::process::{Node, refused};
 
 /// It is larger than the control entries that stay on the disk.
@@ -70,9 +70,7 @@ fn consume_says_where_it_waits_for_a_missing_object_and_continues_when_that_is_b
 
     let (node, said) = (start(home), home.join("stderr"));
     // The command would otherwise outlive a failed test.
-    let mut consume = Command::new("timeout")
-        .arg("150")
-        .arg(binary())
+    let mut consume = launcher::floe_under("timeout", "150")
         .args(["consume", "t", "--until-end"])
         .env("FLOE_SERVER", node.client_addr())
         .stdout(Stdio::piped())
@@ -96,7 +94,7 @@ fn survive_warns_if_the_backups_are_gone_from_the_clusters_bucket() {
     let home = home.path();
     prepare(home);
     let warns = || {
-        let dry_run = Command::new(binary())
+        let dry_run = launcher::floe()
             .args(["log", "survive", "--set", &remote_url(home)])
             .arg(home.join("data"))
             .output()

@@ -4,14 +4,15 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Output;
 use std::time::{Duration, Instant};
 
+use floe_env::{ReservedPort, lift_open_files_limit};
 use floe_testkit::eventually;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
 use crate::ledger::{Workload, connect};
 use crate::process::{Node, floe, refused, stdout};
 
@@ -67,6 +68,7 @@ fn floe_writes_and_reads_over_tls_and_says_what_is_wrong_with_a_certificate() {
     assert_eq!(stdout(&read), "secret\n");
 
     // Half of a handshake, or nothing, from a thousand others at a time holds nobody up.
+    lift_open_files_limit().unwrap();
     let idle_sockets: Vec<_> = (0..1_000)
         .map(|place| {
             let mut idle_socket = TcpStream::connect(node.client_addr()).unwrap();
@@ -104,8 +106,8 @@ fn floe_writes_and_reads_over_tls_and_says_what_is_wrong_with_a_certificate() {
     refused(&output, 2, &["nowhere.pem", "--ca FILE"]);
     drop(node);
 
-    let elsewhere = format!("127.0.0.2:{}", crate::cluster::next_base_port());
-    set.push(format!("listeners.client={elsewhere}"));
+    let port = ReservedPort::any().unwrap();
+    set.push(format!("listeners.client=127.0.0.2:{}", port.addr().port()));
     let checked = [&["serve", "--check"], &flags(&set)[..]].concat();
     let output = floe("", &checked, b"");
     refused(
@@ -137,44 +139,14 @@ pub(crate) fn flags(set: &[String]) -> Vec<&str> {
     set.iter().flat_map(|pair| ["--set", pair]).collect()
 }
 
-/// A program that runs `floe` with settings that may change from one start to the next.
-struct Program {
-    dir: TempDir,
-}
-
-impl Program {
-    fn new() -> Self {
-        let program = Self {
-            dir: TempDir::new().unwrap(),
-        };
-        program.set(&[]);
-        let text = format!(
-            "#!/bin/sh\nexec {} \"$@\" $(cat {})\n",
-            binary().display(),
-            program.dir.path().join("settings").display()
-        );
-        fs::write(program.path(), text).unwrap();
-        fs::set_permissions(program.path(), fs::Permissions::from_mode(0o755)).unwrap();
-        program
-    }
-
-    fn path(&self) -> PathBuf {
-        self.dir.path().join("floe")
-    }
-
-    fn set(&self, set: &[String]) {
-        fs::write(self.dir.path().join("settings"), flags(set).join(" ")).unwrap();
-    }
-}
-
 fn log_of(cluster: &Cluster, node: u32) -> String {
     fs::read_to_string(cluster.home(node).join("log")).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_cluster_changes_over_to_tls_while_people_write_and_read() {
-    let (program, certs) = (Program::new(), TempDir::new().unwrap());
-    let cluster = Cluster::up_of(&program.path(), 3);
+    let certs = TempDir::new().unwrap();
+    let mut cluster = Cluster::up(3);
     let client = connect(&cluster.servers()).await;
     let topic = client.admin().create_topic("ledger").partitions(6);
     topic.send().await.unwrap();
@@ -193,7 +165,7 @@ async fn a_running_cluster_changes_over_to_tls_while_people_write_and_read() {
     let mut set = settings(&cert(certs.path(), &for_all));
     for more in [None, Some("tls.peer=required"), Some("tls.kafka=required")] {
         set.extend(more.map(str::to_owned));
-        program.set(&set);
+        cluster.set(&set);
         for node in cluster.nodes() {
             cluster.stop(node);
             workload.progress(100).await;
@@ -227,14 +199,10 @@ async fn a_running_cluster_changes_over_to_tls_while_people_write_and_read() {
 
     // Renewed while it runs.
     cert(certs.path(), &for_all);
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while !log_of(&cluster, 2).contains("loaded a new certificate") {
-        assert!(
-            Instant::now() < deadline,
-            "the new certificate is not found"
-        );
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    eventually("the new certificate", async || {
+        log_of(&cluster, 2).contains("loaded a new certificate")
+    })
+    .await;
     cluster.kill(3);
     cluster.start(3);
     workload.progress(300).await;
@@ -250,6 +218,8 @@ fn doctor_reports_a_node_that_cannot_use_its_peer_certificate() {
     cert(certs.path(), &["ca"]);
     let of_other_node = settings(&cert(certs.path(), &["node", "--id", "2"]));
     let node = Node::start_set(home.path(), &of_other_node);
+    node.until_ready();
+
     let findings = stdout(&node.floe(&["doctor", "-o", "json"], b""));
     assert!(findings.contains("\"peer_unencrypted\""), "{findings}");
 }

@@ -113,7 +113,7 @@ async fn a_producer_recovers_from_a_timeout_but_not_from_a_newer_producer() {
     let cluster = Cluster::up(1);
     let client = with_topics(&cluster).await;
     let builder = client.transactional_producer("slow");
-    let builder = builder.transaction_timeout(Duration::from_secs(3));
+    let builder = builder.transaction_timeout(Duration::from_secs(10));
     let (mut slow, mut other) = (
         builder.build().await.unwrap(),
         producer(&client, "other").await,

@@ -132,7 +132,7 @@ fn dissent(cluster: &Cluster, node: u32, expected: &BTreeSet<u64>) -> Option<Str
 
 #[test]
 fn all_views_agree_while_nodes_fail_one_after_another() {
-    let cluster = Cluster::up(5);
+    let cluster = Cluster::up_for_failover(5);
     let created = cluster.floe(&["topic", "create", "t", "--partitions", "10"]);
     assert!(created.status.success(), "{created:?}");
     let rows = partitions(&cluster, &server(&cluster, 1));

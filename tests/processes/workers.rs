@@ -1,12 +1,13 @@
 //! `floe queue work` when its queue is missing, its leader changes, or the worker itself stops or dies.
 
 use std::io::{BufRead as _, BufReader, Read as _};
-use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::process::{Child, ChildStdout, Output, Stdio};
 
 use floe_testkit::eventually_blocking;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
+use crate::launcher;
 use crate::process::{floe, refused, stdout};
 use crate::signal;
 
@@ -34,7 +35,7 @@ struct Worker {
 
 impl Worker {
     fn start(cluster: &Cluster, platform: &str, script: &str) -> Self {
-        let mut child = Command::new(binary())
+        let mut child = launcher::floe()
             .args([
                 "queue", "work", "mailer", "-n", "1", "--", "sh", "-c", script,
             ])
@@ -83,7 +84,7 @@ fn a_killed_worker_takes_along_its_command_which_never_sees_a_shortened_input() 
     );
 
     let with_children =
-        "(sleep 20; echo child) & setsid sh -c 'echo started; sleep 20; echo detached' & wait";
+        "(sleep 120; echo child) & setsid sh -c 'echo started; sleep 120; echo detached' & wait";
     let reading_late = "echo started; while kill -0 $PPID 2>/dev/null; do :; done; wc -c";
     for platform in ["", "portable"] {
         for (bytes, script) in [(1, with_children), (300_000, reading_late)] {
@@ -106,7 +107,7 @@ fn a_job_stays_with_its_worker_when_the_leader_changes() {
     run(&cluster, "queue create mailer -t emails", b"");
     run(&cluster, "produce emails", b"job");
 
-    let mut busy = Worker::start(&cluster, "", "sleep 60 & echo $!; wait; echo finished");
+    let mut busy = Worker::start(&cluster, "", "sleep 120 & echo $!; wait; echo finished");
     let pause = busy.line();
     let idle = Worker::start(&cluster, "", "cat");
     reaches(&cluster, "members", 2);
@@ -139,7 +140,7 @@ fn a_command_whose_record_has_gone_to_another_worker_is_killed() {
     );
     run(&cluster, "produce emails", b"job");
 
-    let mut frozen = Worker::start(&cluster, "", "echo started; sleep 20; echo finished");
+    let mut frozen = Worker::start(&cluster, "", "echo started; sleep 120; echo finished");
     assert_eq!(frozen.line(), "started");
     frozen.signal("STOP");
     assert_eq!(Worker::start(&cluster, "", "cat").rest(), "job");

@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::time::Duration;
 
 use floe_client::{Client, Consumer, Record, Start};
 use floe_testkit::eventually_within;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, binary};
+use crate::cluster::Cluster;
+use crate::launcher;
 use crate::ledger::connect;
 use crate::signal;
 
@@ -32,11 +33,10 @@ struct Member {
 impl Member {
     fn start(cluster: &Cluster) -> Self {
         let dir = TempDir::new().unwrap();
-        let child = Command::new(binary())
+        let child = launcher::floe()
             .args(["consume", TOPIC, "--group", GROUP])
             .args(["--format", "%p %o %v\\n"])
             .env("FLOE_SERVER", cluster.servers())
-            .stdin(Stdio::null())
             .stdout(File::create(dir.path().join("read")).unwrap())
             .spawn()
             .unwrap();

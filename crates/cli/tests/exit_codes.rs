@@ -2,6 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "a black-box test has no Env")]
 
+#[path = "../../../tests/processes/launcher/isolation.rs"]
+mod isolation;
+
 use std::io::Read as _;
 use std::net::TcpListener;
 use std::process::{Command, Output, Stdio};
@@ -11,15 +14,8 @@ use std::time::{Duration, Instant};
 const NOBODY: &str = "127.0.0.1:1";
 
 fn floe(args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_floe"));
-    command.args(args).stdin(Stdio::null());
-    // The developer may have selected the profile of a real cluster.
-    command.env("XDG_CONFIG_HOME", "/nonexistent");
-    for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(|name| name.starts_with("FLOE_")) {
-            command.env_remove(name);
-        }
-    }
+    let mut command = isolation::command(env!("CARGO_BIN_EXE_floe"));
+    command.args(args);
     command
 }
 
@@ -54,8 +50,8 @@ fn what_is_printed_can_be_typed() {
 #[test]
 fn a_taken_port_is_answered_with_the_option_that_moves_them_all() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = taken.local_addr().unwrap().port().min(65_000).to_string();
-    let (code, _, said) = run(&["dev", "--base-port", &port]);
+    let port = taken.local_addr().unwrap().port().to_string();
+    let (code, _, said) = run(&["dev", "--nodes", "1", "--base-port", &port]);
     assert_eq!(code, 1, "{said}");
     assert!(said.contains("in use"), "{said}");
     assert!(said.contains("floe dev --base-port"), "{said}");
@@ -368,15 +364,8 @@ fn an_error_that_nobody_reads_keeps_its_exit_code() {
 fn floe_dev_is_sent_to_another_directory_of_its_own() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let dir = file.path().join("data");
-    let dev = || {
-        let (port, listeners) = take_ports();
-        drop(listeners);
-        let port = port.to_string();
-        run(&["dev", "--dir", dir.to_str().unwrap(), "--base-port", &port])
-    };
-    // Somebody else may take a port before `floe dev` does.
-    let has_ports = |(_, _, stderr): &(i32, String, String)| !stderr.contains("cannot listen on");
-    let (code, _, stderr) = (0..100).map(|_| dev()).find(has_ports).unwrap();
+
+    let (code, _, stderr) = run(&["dev", "--free-ports", "--dir", dir.to_str().unwrap()]);
     assert_eq!(code, 1, "{stderr}");
     assert!(stderr.contains("floe dev --dir DIR"), "{stderr}");
 }

@@ -2,9 +2,12 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "a black-box test has no Env")]
 
+#[path = "../../../tests/processes/launcher/isolation.rs"]
+mod isolation;
+
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Output, Stdio};
 use std::time::Duration;
 
 use floe_env::ReservedPort;
@@ -12,12 +15,14 @@ use floe_testkit::eventually_blocking;
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Small enough for a test machine.
-const SMALL: [&str; 4] = [
+/// Small storage, several worker threads, and Raft timeouts that a busy machine meets.
+const SETTINGS: [&str; 6] = [
     "storage.journal_size=64 MiB",
     "storage.journal_segment_size=16 MiB",
     "storage.disk_reserve=0 B",
-    "raft.suspect_after=2s",
+    "node.threads=4",
+    "raft.suspect_after=5s",
+    "raft.fence_after=6s",
 ];
 
 /// A `floe serve` that ends with the test.
@@ -33,17 +38,16 @@ impl Node {
     fn start(files_max: u32, set: &[&str]) -> Self {
         let dir = TempDir::new().unwrap();
         let shell = format!("ulimit -n {files_max} && exec \"$@\"");
-        let mut command = Command::new("sh");
+        let mut command = isolation::command("sh");
         command.args(["-c", &shell, "sh", env!("CARGO_BIN_EXE_floe"), "serve"]);
         command.arg("--data-dir").arg(dir.path().join("data"));
         let free =
             ["client", "kafka", "http", "peer"].map(|key| format!("listeners.{key}=127.0.0.1:0"));
         let free = free.iter().map(String::as_str);
-        for pair in free.chain(SMALL).chain(set.iter().copied()) {
+        for pair in free.chain(SETTINGS).chain(set.iter().copied()) {
             command.args(["--set", pair]);
         }
         let mut process = command
-            .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()
@@ -66,10 +70,10 @@ impl Node {
         self.started[listener].as_str().unwrap()
     }
 
-    /// The status line and the rest of a GET, if there is an answer within seconds.
+    /// The status line and the rest of a GET, if there is an answer.
     fn get(&self, path: &str) -> std::io::Result<String> {
         let mut stream = TcpStream::connect(self.addr("http"))?;
-        stream.set_read_timeout(Some(Duration::from_secs(2)))?;
+        stream.set_read_timeout(Some(Duration::from_secs(30)))?;
         write!(stream, "GET {path} HTTP/1.0\r\n\r\n")?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;
@@ -84,7 +88,7 @@ impl Node {
     }
 
     fn floe(&self, args: &[&str]) -> Output {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_floe"));
+        let mut command = isolation::command(env!("CARGO_BIN_EXE_floe"));
         command.args(args).args(["--server", self.addr("client")]);
         command.output().unwrap()
     }

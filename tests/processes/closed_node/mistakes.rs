@@ -107,6 +107,8 @@ fn an_outdated_revocation_list_is_reported() {
     fs::write(path("ca.pem"), current + &made.certificate).unwrap();
     set.push(format!("tls.crl={}", path("ca.crl").display()));
     let node = Node::start_set(home.path(), &set);
+    node.until_ready();
+
     let findings = stdout(&node.floe(&["doctor", "-o", "json"], b""));
     assert!(findings.contains("crl_outdated"), "{findings}");
 }

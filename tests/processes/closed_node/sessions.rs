@@ -70,8 +70,9 @@ fn a_user_without_tls_is_named_before_the_cluster_closes_and_can_change_their_ow
     refused(&as_app("first", &list, b""), 1, &["wrong"]);
 
     closed.as_root("access open", b"");
-    // The ports follow in a moment.
-    assert!((0..500).any(|_| as_app("second", &list[..2], b"").status.success()));
+    eventually_blocking("the port accepts plaintext", || {
+        as_app("second", &list[..2], b"").status.success()
+    });
     let status = stdout(&closed.as_root("access status", b""));
     assert!(
         status.contains("without TLS, which a closed cluster refuses: User:app."),
