@@ -1,8 +1,11 @@
-//! `floe cluster init` on a node that starts with authentication.
+//! `floe cluster init`: who may run it, what it prints, and the feature level of the new cluster.
 
+use floe_testkit::eventually_blocking;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::cluster::binary;
+use crate::founders::{Founders, IDS};
 use crate::process::{Node, refused};
 use crate::tls::{ca, cert, settings};
 
@@ -61,4 +64,31 @@ fn the_json_output_says_whether_a_cluster_was_created() {
         "{first}"
     );
     assert_eq!(init(), json!({ "created": false, "cluster_id": null }));
+}
+
+#[test]
+fn a_cluster_that_is_killed_directly_after_init_has_the_newest_feature_level() {
+    let founders = Founders::new();
+    let start_all = || IDS.map(|id| founders.start(id, &binary(), &["cluster.bootstrap=manual"]));
+
+    let nodes = start_all();
+    let created = nodes[0].floe(&["cluster", "init"], b"");
+    // Dropping a node sends it SIGKILL.
+    drop(nodes);
+    refused(&created, 0, &["created the cluster"]);
+
+    let nodes = start_all();
+    eventually_blocking("ready founders", || founders.are_ready());
+
+    for node in &nodes {
+        let output = node.floe(&["cluster", "upgrade", "--dry-run", "-o", "json"], b"");
+        refused(&output, 0, &[]);
+
+        let levels: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(
+            levels["level"].as_u64().unwrap(),
+            levels["newest"],
+            "{levels}"
+        );
+    }
 }

@@ -1,30 +1,67 @@
-//! The released binary and today's in one cluster, exchanged while people write.
+//! Earlier releases and this build in one cluster: rolling upgrades, rollbacks, and founders of mixed releases.
+//!
+//! Every test that needs an earlier release belongs in this module, so that runners can select them by name.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::path::PathBuf;
-use std::process::Command;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use floe_client::{Consumer, ErrorKind};
+use floe_testkit::{eventually_within, until};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, binary};
+use crate::founders::{Founders, IDS};
 use crate::groups::{self, fill, until_assigned};
+use crate::launcher;
 use crate::ledger::{Workload, connect};
 use crate::process::{floe, refused, stdout};
 use crate::transactions::{TOPICS, await_committed, producer, with_topics, written};
 
 const TOPIC: &str = "ledger";
 
-/// The binary of an earlier release. Without it, the test is skipped.
-fn released_binary() -> Option<PathBuf> {
-    let given = std::env::var_os("FLOE_RELEASED_BIN");
-    if given.is_none() {
-        floe_testkit::skip("set FLOE_RELEASED_BIN, or run scripts/test cluster in a git checkout");
+const SHOW_LEVEL: &[&str] = &["cluster", "upgrade", "--dry-run", "-o", "json"];
+
+fn first_release() -> Option<PathBuf> {
+    binary_in("FLOE_RELEASED_BIN")
+}
+
+fn previous_release() -> Option<PathBuf> {
+    binary_in("FLOE_PREVIOUS_BIN")
+}
+
+/// The binary that `variable` names. Without it, the test is skipped.
+fn binary_in(variable: &str) -> Option<PathBuf> {
+    let Some(given) = std::env::var_os(variable).filter(|path| !path.is_empty()) else {
+        floe_testkit::skip(&format!(
+            "set {variable}, or run scripts/test --full in a git checkout"
+        ));
+        return None;
+    };
+
+    Some(std::path::absolute(given).unwrap())
+}
+
+/// The cluster's feature level, if it is the highest that all three nodes support. Callers wait for that, because a
+/// controller of an earlier release raises the level only after the cluster is ready.
+fn final_level(servers: &str) -> Option<u64> {
+    let output = floe(servers, SHOW_LEVEL, b"");
+    // The first release has no method that reports its level.
+    if String::from_utf8_lossy(&output.stderr).contains("older build") {
+        return Some(1);
     }
 
-    given.map(PathBuf::from)
+    let levels: Value = serde_json::from_slice(&output.stdout).ok()?;
+    let mut supported = Vec::new();
+    for index in 0..3 {
+        supported.push(levels["nodes"][index]["newest"].as_u64()?);
+    }
+
+    supported
+        .into_iter()
+        .min()
+        .filter(|common| levels["level"] == *common)
 }
 
 fn document(cluster: &Cluster, arguments: &[&str]) -> Value {
@@ -35,18 +72,33 @@ fn document(cluster: &Cluster, arguments: &[&str]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_are_updated_and_taken_back_one_by_one_until_the_level_rises() {
-    let Some(released) = released_binary() else {
-        return;
-    };
+async fn nodes_of_the_first_release_are_upgraded_and_rolled_back_one_by_one() {
+    if let Some(released) = first_release() {
+        Box::pin(upgrade_and_roll_back(&released)).await;
+    }
+}
 
-    let mut cluster = Cluster::up_of(&released, 3);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_of_the_previous_release_are_upgraded_and_rolled_back_one_by_one() {
+    if let Some(released) = previous_release() {
+        Box::pin(upgrade_and_roll_back(&released)).await;
+    }
+}
+
+async fn upgrade_and_roll_back(released: &Path) {
+    let mut cluster = Cluster::up_of(released, 3);
+    let initial = until("the level of the release", || {
+        final_level(&cluster.servers())
+    })
+    .await;
+
     let client = connect(&cluster.servers()).await;
     let topic = client.admin().create_topic(TOPIC).partitions(6);
     topic.send().await.unwrap();
     let workload = Workload::start(&cluster.servers(), TOPIC, 4).await;
     workload.progress(500).await;
-    for build in [binary(), released.clone(), binary()] {
+
+    for build in [binary(), released.to_owned(), binary()] {
         cluster.start_builds_from(&build);
         for node in cluster.nodes() {
             cluster.stop(node);
@@ -55,26 +107,31 @@ async fn nodes_are_updated_and_taken_back_one_by_one_until_the_level_rises() {
             workload.progress(200).await;
         }
     }
-    let level = document(&cluster, &["cluster", "upgrade", "--dry-run", "-o", "json"]);
-    assert_eq!(level["level"], 1, "nodes can still go back");
+
+    let level = document(&cluster, SHOW_LEVEL);
+    assert_eq!(level["level"], initial, "nodes can still go back");
     let risen = document(&cluster, &["cluster", "upgrade", "-o", "json"]);
     assert_eq!(risen["level"], risen["newest"]);
     workload.progress(500).await;
 
-    // The released build would skip what may be written now: it leaves the directory alone.
+    // A release starts on the directory only if it supports the cluster's level.
     cluster.stop(3);
-    cluster.start_builds_from(&released);
+    cluster.start_builds_from(released);
     let started = cluster.try_script(&["start", "3"]);
-    assert!(!started.status.success());
-    cluster.start_builds_from(&binary());
-    cluster.start(3);
+    let is_supported = risen["level"] == initial;
+    assert_eq!(started.status.success(), is_supported, "{started:?}");
+    if !is_supported {
+        cluster.start_builds_from(&binary());
+        cluster.start(3);
+    }
+
     workload.progress(500).await;
     workload.verify().await;
 }
 
 #[test]
 fn a_key_index_needs_the_upgrade_and_then_covers_the_records_of_the_release() {
-    let Some(released) = released_binary() else {
+    let Some(released) = first_release() else {
         return;
     };
 
@@ -97,7 +154,7 @@ fn a_key_index_needs_the_upgrade_and_then_covers_the_records_of_the_release() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transactions_need_the_upgrade_and_the_released_client_reads_only_committed_records() {
-    let Some(released) = released_binary() else {
+    let Some(released) = first_release() else {
         return;
     };
 
@@ -123,7 +180,7 @@ async fn transactions_need_the_upgrade_and_the_released_client_reads_only_commit
     written(&mut one, "third").await.commit().await.unwrap();
     let open = written(&mut one, "open").await;
     await_committed(&cluster, "first\nthird\n").await;
-    let read = Command::new(&released)
+    let read = launcher::command(&released)
         .args(["consume", TOPICS[0], "--offset", "start", "--until-end"])
         .env("FLOE_SERVER", cluster.servers())
         .output();
@@ -149,12 +206,21 @@ async fn read(a: &mut Consumer, b: &mut Consumer, numbers: Range<u32>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_keep_their_partitions_whichever_release_coordinates_their_group() {
-    let Some(released) = released_binary() else {
-        return;
-    };
+async fn members_keep_their_partitions_during_an_upgrade_from_the_first_release() {
+    if let Some(released) = first_release() {
+        Box::pin(upgrade_under_a_group(&released)).await;
+    }
+}
 
-    let mut cluster = Cluster::up_of(&released, 3);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_keep_their_partitions_during_an_upgrade_from_the_previous_release() {
+    if let Some(released) = previous_release() {
+        Box::pin(upgrade_under_a_group(&released)).await;
+    }
+}
+
+async fn upgrade_under_a_group(released: &Path) {
+    let mut cluster = Cluster::up_of(released, 3);
     let client = connect(&cluster.servers()).await;
     let topic = client.admin().create_topic(groups::TOPIC).partitions(6);
     topic.send().await.unwrap();
@@ -164,7 +230,8 @@ async fn members_keep_their_partitions_whichever_release_coordinates_their_group
     };
     let (mut first, mut second) = (member().await, member().await);
     let mut sent = 0;
-    for build in [binary(), released.clone(), binary()] {
+
+    for build in [binary(), released.to_owned(), binary()] {
         cluster.start_builds_from(&build);
         for node in cluster.nodes() {
             // What one release began, the other one goes on with.
@@ -185,7 +252,7 @@ async fn members_keep_their_partitions_whichever_release_coordinates_their_group
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_sends_a_released_node_only_its_methods_and_notices_its_upgrade() {
-    let Some(released) = released_binary() else {
+    let Some(released) = first_release() else {
         return;
     };
 
@@ -218,9 +285,59 @@ async fn a_client_sends_a_released_node_only_its_methods_and_notices_its_upgrade
         "{without_bucket}"
     );
 
-    let listed = Command::new(&released)
+    let listed = launcher::command(&released)
         .args(["topic", "list"])
         .env("FLOE_SERVER", cluster.servers())
         .output();
     assert!(stdout(&listed.unwrap()).contains(TOPIC));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lowest_seed_of_the_first_release_founds_a_cluster_with_this_build() {
+    if let Some(released) = first_release() {
+        Box::pin(found_together([&released, &binary(), &binary()])).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lowest_seed_of_the_previous_release_founds_a_cluster_with_this_build() {
+    if let Some(released) = previous_release() {
+        Box::pin(found_together([&released, &binary(), &binary()])).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lowest_seed_of_this_build_founds_a_cluster_with_the_first_release() {
+    if let Some(released) = first_release() {
+        Box::pin(found_together([&binary(), &released, &released])).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lowest_seed_of_this_build_founds_a_cluster_with_the_previous_release() {
+    if let Some(released) = previous_release() {
+        Box::pin(found_together([&binary(), &released, &released])).await;
+    }
+}
+
+/// Founds a cluster whose nodes 1 to 3 run `builds`.
+async fn found_together(builds: [&Path; 3]) {
+    let founders = Founders::new();
+    let nodes = IDS.map(|id| founders.start(id, builds[id - 1], &[]));
+    eventually_within(Duration::from_secs(60), "ready founders", async || {
+        founders.are_ready()
+    })
+    .await;
+
+    let current = builds.iter().position(|build| *build == binary()).unwrap();
+    let server = nodes[current].client_addr();
+    let client = connect(server).await;
+    let topic = client.admin().create_topic(TOPIC).partitions(6);
+    topic.replication(3).send().await.unwrap();
+
+    let workload = Workload::start(server, TOPIC, 2).await;
+    workload.progress(200).await;
+    until("the highest common level", || final_level(server)).await;
+    workload.progress(200).await;
+    workload.verify().await;
 }
