@@ -18,12 +18,12 @@ from typing import Any, ClassVar
 import jwt
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from deploy.tools import run
-from launcher import floe_binary
+from launcher import floe_binary, free_base_port
 from launcher.cluster import Cluster, check, until
 
 CACHE = Path(os.environ["FLOE_APPS_CACHE"])
 # The nodes use the first 50 ports, and each app server two of the next 30.
-BASE_PORT = int(os.environ.get("FLOE_APPS_BASE_PORT", "28000"))
+BASE_PORT = int(os.environ.get("FLOE_APPS_BASE_PORT") or free_base_port(range(28000, 30000, 100), 100))
 PROXY_PORT = BASE_PORT + 80
 PAGE_PORT = BASE_PORT + 81
 ORIGIN = f"http://localhost:{PAGE_PORT}"
@@ -140,6 +140,7 @@ class AppsTest(unittest.TestCase):
     """The tests of a class share a cluster with `TOPIC`. Its servers expose all topics to `ORIGIN`."""
 
     NODES: ClassVar[Sequence[int]] = (1,)
+    tests_failover = False
     directory: ClassVar[Path]
     cluster: ClassVar[Cluster]
     backend: ClassVar[Backend]
@@ -151,6 +152,7 @@ class AppsTest(unittest.TestCase):
 
         cls.cluster = Cluster(floe_binary(), cls.directory, BASE_PORT)
         cls.addClassCleanup(cls.cluster.end)
+        cls.cluster.tests_failover = cls.tests_failover
         cls.cluster.settings += ["storage.journal_size=64 MiB", "storage.journal_segment_size=16 MiB"]
         cls.cluster.start(*cls.NODES, seeds=cls.NODES)
         cls.cluster.run("topic", "create", TOPIC, "-p", 3, "--replication-factor", len(cls.NODES), "--set", "key.index.enable=true")

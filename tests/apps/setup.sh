@@ -41,9 +41,6 @@ prepare() {
   once requirements.txt python_packages
 }
 run_module() {
-  # The tests' commands must not pick up the connection settings of another cluster.
-  unset FLOE_SERVER FLOE_PROFILE FLOE_CONFIG FLOE_APPS_CONFIG FLOE_CA FLOE_USER
-  export no_proxy=127.0.0.1,localhost${no_proxy:+,$no_proxy}
   ulimit -Sn hard
   exec "$cache/python/bin/python" -m "$@"
 }

@@ -43,6 +43,7 @@ def shop(sign: Callable[[], str]) -> ThreadingHTTPServer:
 
 class Pages(AppsTest):
     NODES = (1, 2, 3)
+    tests_failover = True
     browser: ClassVar[Any]
 
     @classmethod

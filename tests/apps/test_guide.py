@@ -1,4 +1,4 @@
-"""Follows docs/live-tracking.md with its files and commands as they are printed. Only the ports and the downloads differ."""
+"""Follows docs/live-tracking.md with its files and commands as they are printed. Only ports, node settings and the downloads differ."""
 
 import atexit
 import contextlib
@@ -11,15 +11,16 @@ from pathlib import Path
 
 from browser.browser import Visitor, chromium
 from deploy.tools import run
-from launcher import address, floe_binary
+from launcher import address, default_settings, floe_binary
 from launcher.cluster import until
 
 from .guide import blocks
 from .servers import BASE_PORT, CACHE, ORIGIN, PAGE_PORT, is_served, keep_logs
 
 APPS_PORT = BASE_PORT + 50
+DEV_SETTINGS = " ".join(f"--set {setting}" for setting in default_settings(floe_binary()))
 REPLACEMENTS = {
-    "\nfloe dev\n": f"\nfloe dev --base-port {BASE_PORT}\n",
+    "\nfloe dev\n": f"\nfloe dev --base-port {BASE_PORT} {DEV_SETTINGS}\n",
     "\nfloe apps serve\n": f"\nfloe apps serve --set listen=127.0.0.1:{APPS_PORT} --set private_listen=127.0.0.1:{APPS_PORT + 1}\n",
     "localhost:9092": address(BASE_PORT, 1, "kafka"),
     "9792": str(APPS_PORT),

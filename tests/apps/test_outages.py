@@ -9,6 +9,7 @@ KEYS = [f"key-{number}" for number in range(12)]
 
 class Outages(WireTest):
     NODES = (1, 2, 3)
+    tests_failover = True
 
     def test_a_frozen_leader_fails_no_post(self) -> None:
         self.server = self.serve()

@@ -27,6 +27,7 @@ class PermissionsTest(unittest.TestCase):
         cls.cluster = cluster = secured_cluster(directory, (1, 2, 3))
         os.chmod(directory / "password", 0o600)
         cluster.base_port = free_base_port() - PORTS_PER_NODE
+        cluster.tests_failover = True
         cls.addClassCleanup(cluster.end)
         start(cluster, (1, 2, 3))
         cluster.run("topic", "create", "orders", "--partitions", 4)

@@ -5,14 +5,13 @@ A `console` block is a transcript, in which each command must print exactly the 
 `scripts/test-fixtures tutorial` provides `floe` on the PATH and confluent-kafka.
 """
 
-import json
 import os
 import re
 import subprocess
 import sys
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+from launcher import ROOT, DevCluster
+
 PAGES = ["README.md", "docs/getting-started.md", "docs/transactions.md", "docs/tables.md"]
 BLOCK = re.compile(r"^```(sh|console|python) tutorial\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 TIMEOUT_S = 120
@@ -49,14 +48,12 @@ def run_page(page: str, kafka: str, server: str) -> None:
 
 
 def main() -> None:
-    with subprocess.Popen(["floe", "dev", "--free-ports", "-o", "json"], stdout=subprocess.PIPE) as floe:
-        try:
-            assert floe.stdout is not None
-            addresses = json.loads(floe.stdout.readline())
-            for page in PAGES:
-                run_page(page, addresses["kafka"], addresses["server"])
-        finally:
-            floe.terminate()
+    floe = DevCluster("floe")
+    try:
+        for page in PAGES:
+            run_page(page, ",".join(floe.kafka), floe.server)
+    finally:
+        floe.stop()
 
 
 if __name__ == "__main__":

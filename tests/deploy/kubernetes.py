@@ -27,6 +27,7 @@ from .network import HOST_ADDRESS, Address, Forwarder, Network
 
 DOMAIN = f"{NAMESPACE}.svc.cluster.local"
 Secrets = dict[str, dict[str, str]]
+ENDPOINT_CHOICES = random.Random(1)
 
 
 def environment_of(container: Any, labels: dict[str, str]) -> dict[str, str]:
@@ -319,7 +320,7 @@ class Kubernetes:
     def _target(self, service: str, port: str) -> Address | None:
         # A pod without a port of that name is no endpoint for it.
         pods = [pod for pod in self._endpoints(service) if any(one["name"] == port for one in pod.spec["ports"])]
-        return random.choice(pods).port(port) if pods else None
+        return ENDPOINT_CHOICES.choice(pods).port(port) if pods else None
 
     def _expose(self, name: str, port: Any) -> ExitStack:
         if name not in self._addresses:

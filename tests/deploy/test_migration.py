@@ -5,6 +5,7 @@ One test runs every command of the page, and the other injects faults. MirrorMak
 # mypy: disable-error-code="import-not-found"
 
 import os
+import random
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -101,6 +102,7 @@ class Migration(DeployTest):
 
     def start_floe(self) -> None:
         self.cluster = secured_cluster(self.directory, NODES, "topics.auto_create=false")
+        self.cluster.tests_failover = True
         self.addCleanup(self.cluster.end)
         self.cluster.give_own_disk(2)
         start(self.cluster, NODES)
@@ -142,7 +144,7 @@ class Migration(DeployTest):
         self.kafka.write("orders", values("aborted"), "abort")
         self.kafka.write("orders", values("committed"), "commit")
         self.kafka.write("customers.replica", [*values("customer"), None])
-        self.kafka.write("events", [*values("event"), os.urandom(2 << 20)])
+        self.kafka.write("events", [*values("event"), random.Random(1).randbytes(2 << 20)])
         for group in GROUPS:
             self.assertEqual(len(self.kafka.read("orders", group)), 30)
         # Each partition has ten aborted records and a marker, so this group has read half of the committed records.

@@ -69,6 +69,8 @@ class Monitored(DeployTest):
 
     def monitor(self, cluster: Cluster, nodes: Sequence[int], rules: str, other_jobs: str = "") -> None:
         self.cluster = cluster
+        # The queries and alerts report failed nodes.
+        cluster.tests_failover = True
         self.addCleanup(cluster.end)
         start(cluster, nodes)
         targets = json.dumps([cluster.address(node, "http") for node in nodes])

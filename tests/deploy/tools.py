@@ -7,7 +7,9 @@ import tempfile
 import unittest
 from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+import launcher
+
+ROOT = launcher.ROOT
 PACKAGING = ROOT / "packaging"
 LIMIT_S = 300
 

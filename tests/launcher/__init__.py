@@ -1,8 +1,10 @@
 """Starts real Floe nodes on loopback for the test suites and the benchmarks.
 
 There is one launcher for each way in which users start nodes: `floe serve`, `scripts/cluster` and `floe dev`.
+Importing this package isolates the process from the user's environment, so that no suite can forget to do so.
 """
 
+import functools
 import json
 import os
 import select
@@ -11,12 +13,18 @@ import subprocess
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from .environment import IS_BENCHMARK, isolate
+
+isolate()
+
 ROOT = Path(__file__).resolve().parents[2]
 NODES = (1, 2, 3)
 # The listeners of a node, in the order of their ports.
 LISTENERS = ("client", "kafka", "http", "peer")
 PORTS_PER_NODE = 10
 LIMIT_S = 120
+# With these, a busy machine causes no elections.
+GENEROUS_TIMEOUTS = ("raft.suspect_after=5s", "raft.fence_after=6s")
 # With this prefix, the kernel kills a process when this program exits, even if this program is killed.
 TIED = ("setpriv", "--pdeathsig", "KILL")
 
@@ -35,14 +43,33 @@ def floe_binary() -> str:
     return os.path.abspath(os.environ.get("FLOE_BIN") or target / "release" / "floe")
 
 
+def default_settings(binary: str, tests_failover: bool = False) -> list[str]:
+    """Returns the settings that every node of a test starts from. Tests of failover keep the product's Raft timeouts."""
+    if IS_BENCHMARK:
+        return []
+
+    settings = [] if tests_failover else list(GENEROUS_TIMEOUTS)
+    # A small machine would otherwise run a single thread, unlike the nodes of users. Earlier releases lack the setting.
+    if "node.threads" in _known_settings(binary):
+        settings.append("node.threads=4")
+    return settings
+
+
+@functools.cache
+def _known_settings(binary: str) -> str:
+    return subprocess.check_output([binary, "config", "show"], stdin=subprocess.DEVNULL, text=True, timeout=LIMIT_S)
+
+
 def address(base_port: int, node: int, listener: str) -> str:
     return f"127.0.0.1:{base_port + PORTS_PER_NODE * (node - 1) + LISTENERS.index(listener)}"
 
 
-def free_base_port(candidates: Sequence[int] = range(21000, 24000, 100)) -> int:
-    """Returns the first candidate at which all ports of three nodes are free."""
-    for base in candidates:
-        if all(map(_is_free, range(base, base + PORTS_PER_NODE * len(NODES)))):
+def free_base_port(candidates: Sequence[int] = range(21000, 24000, 100), count: int = 4 * PORTS_PER_NODE) -> int:
+    """Returns a candidate from which `count` ports are free. The default suffices for three nodes of any launcher."""
+    # Concurrent runs start at different candidates.
+    start = os.getpid() % len(candidates)
+    for base in (*candidates[start:], *candidates[:start]):
+        if all(map(_is_free, range(base, base + count))):
             return base
     raise LaunchError(f"ports from {candidates[0]} are in use")
 
@@ -114,7 +141,8 @@ class DevCluster:
     """`floe dev` on free ports. It is ready when the constructor returns."""
 
     def __init__(self, binary: str, *options: str) -> None:
-        command = [binary, "dev", "--free-ports", "-o", "json", *options]
+        settings = [f"--set={setting}" for setting in default_settings(binary)]
+        command = [binary, "dev", "--free-ports", "-o", "json", *settings, *options]
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
         assert self.process.stdout
         try:

@@ -1,4 +1,4 @@
-"""Starts and stops individual nodes on loopback with default settings, and runs `floe` commands against them."""
+"""Starts and stops individual nodes on loopback, and runs `floe` commands against them."""
 
 import json
 import os
@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from . import LISTENERS, PORTS_PER_NODE, address, serve
+from . import LISTENERS, PORTS_PER_NODE, address, default_settings, serve
 
 LIMIT_S = 1800
 LIVE_TOPIC = "live"
@@ -42,6 +42,7 @@ class Cluster:
         self.binary, self.directory, self.base_port = binary, directory, base_port
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
         self.settings = ["cluster.name=drill"]
+        self.tests_failover = False
         self.client_options: list[str] = []
         self.mounts: list[Path] = []
         self.acknowledged = 0
@@ -58,9 +59,10 @@ class Cluster:
 
     def launch(self, *nodes: int, seeds: Sequence[int] = (1, 2, 3), binary: str | None = None) -> None:
         """Starts the nodes without waiting until they are ready."""
+        binary = binary or self.binary
         for node in nodes:
-            settings = self.settings_of(node, seeds)
-            self.nodes[node] = serve(binary or self.binary, settings, self.directory / f"{node}.log")
+            settings = default_settings(binary, self.tests_failover) + self.settings_of(node, seeds)
+            self.nodes[node] = serve(binary, settings, self.directory / f"{node}.log")
 
     def settings_of(self, node: int, seeds: Sequence[int] = (1, 2, 3)) -> list[str]:
         return [

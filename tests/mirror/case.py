@@ -37,6 +37,7 @@ def report(what: str, seconds: float) -> None:
 
 class FloeTest(unittest.TestCase):
     is_secured = False
+    tests_failover = False
 
     def setUp(self) -> None:
         if not IS_NEWEST and not isinstance(self, KafkaTest):
@@ -48,7 +49,7 @@ class FloeTest(unittest.TestCase):
         self.logs.mkdir(parents=True)
 
     def start_floe(self, name: str) -> Floe:
-        return self.enterContext(Floe.running(self.directory / name, self.logs, "storage.journal_size=256 MiB", is_secured=self.is_secured))
+        return self.enterContext(Floe.running(self.directory / name, self.logs, "storage.journal_size=256 MiB", is_secured=self.is_secured, tests_failover=self.tests_failover))
 
     def start_driver(self, name: str, command: Sequence[str], site: MirrorSite) -> Any:
         """Starts a program that speaks the driver protocol of tests/clients."""

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness.clients import Layout, all_clients
 from harness.install import provide
-from launcher import ROOT, floe_binary
+from launcher import ROOT, floe_binary, free_base_port
 from launcher.kafka import LIMIT_S, kafka_classpath
 
 LAYOUT = Layout(str(ROOT))
@@ -24,7 +24,7 @@ KAFKA = tuple(map(int, VERSION.split(".")))
 OLDER_POM = Path(__file__).with_name(f"kafka-{VERSION}") / "pom.xml"
 IS_NEWEST = not OLDER_POM.exists()
 BROKER_JARS = KAFKA_JARS if IS_NEWEST else CACHE / f"kafka-{VERSION}"
-FIRST_PORT = int(os.environ.get("FLOE_MIRROR_PORT", "24000"))
+FIRST_PORT = int(os.environ.get("FLOE_MIRROR_PORT") or free_base_port(range(24000, 27000, 500), 500))
 LOGS = CACHE / "logs" / f"{VERSION}-{FIRST_PORT}"
 MIRROR_MAKER_POM = ROOT / "tests" / "deploy" / "pom.xml"
 FLINK_CLASSPATH = ":".join([str(CACHE / "flink"), LAYOUT.cached("flink", "classes"), LAYOUT.cached("flink", "jars", "*")])

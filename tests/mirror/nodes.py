@@ -29,9 +29,10 @@ class Floe(Cluster):
 
     @classmethod
     @contextmanager
-    def running(cls, directory: Path, logs: Path, *settings: str, is_secured: bool = False) -> Iterator["Floe"]:
+    def running(cls, directory: Path, logs: Path, *settings: str, is_secured: bool = False, tests_failover: bool = False) -> Iterator["Floe"]:
         """Starts a cluster. Afterwards, it keeps the logs and deletes the data."""
         floe = cls(directory, *settings)
+        floe.tests_failover = tests_failover
         try:
             if is_secured:
                 secured = page.secured_cluster(directory, NODES)
@@ -41,7 +42,6 @@ class Floe(Cluster):
                 page.start(floe, NODES)
             else:
                 floe.start(*NODES)
-                eventually(lambda: all(one["floe_level"] == one["floe_level_supported"] for one in map(floe.metrics, NODES)), "the feature level is the newest")
             floe.site = MirrorSite(page.client_settings(floe, "admin") if is_secured else {"bootstrap.servers": floe.bootstrap})
             yield floe
         finally:

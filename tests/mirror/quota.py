@@ -1,6 +1,6 @@
 """Lets a mirror and Kafka's Java consumer read the same backlog at the same time, each under a quota of its own."""
 
-import os
+import random
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -53,7 +53,7 @@ def compare(kafka: MirrorSite, floe: Floe, topic: str, bytes_per_s: int, partiti
     kafka.create(topic, partitions)
     producer = kafka.producer({"batch.size": 100_000, "linger.ms": 100})
     for number in range(count):
-        producer.produce(topic, os.urandom(RECORD_BYTES), partition=number % partitions)
+        producer.produce(topic, random.Random(number).randbytes(RECORD_BYTES), partition=number % partitions)
     producer.flush(LIMIT_S)
 
     states = set()

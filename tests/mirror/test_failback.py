@@ -15,6 +15,8 @@ OLD_RECORDS, NEW_RECORDS, SIZE = 3000, 60, 1000
 
 
 class Failback(FloeTest):
+    tests_failover = True
+
     def setUp(self) -> None:
         super().setUp()
         self.east, self.west = self.start_floe("east"), self.start_floe("west")

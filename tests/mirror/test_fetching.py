@@ -3,7 +3,7 @@
 # mypy: disable-error-code="import-not-found"
 
 import json
-import os
+import random
 import signal
 import unittest
 
@@ -42,7 +42,7 @@ class Fetching(KafkaTest):
         topic = "tiered-orders"
         self.kafka.create(topic, 2, {"remote.storage.enable": "true", "segment.bytes": "1100000", "local.retention.ms": "100"})
         for outcome in ("commit", "abort", None, "commit"):
-            self.kafka.write(topic, [os.urandom(1000)] * 2000, outcome)
+            self.kafka.write(topic, [random.Random(1).randbytes(1000)] * 2000, outcome)
         eventually(lambda: not list(self.broker.directory.glob(f"data/{topic}-*/{0:020}.log")), "the oldest records are only in tiered storage")
 
         checked = json.loads(self.floe.attempt("mirror", "check", "old", "--topics", topic, "-o", "json").stdout)
@@ -62,6 +62,8 @@ class Fetching(KafkaTest):
 
 
 class BrokerLoss(FloeTest):
+    tests_failover = True
+
     def test_records_and_offsets_follow_when_the_only_bootstrap_broker_hangs(self) -> None:
         first, topic, group = "first", "orders", "billing"
         old, new = self.start_floe("old"), self.start_floe("new")

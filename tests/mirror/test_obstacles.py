@@ -18,16 +18,6 @@ from .nodes import Floe
 from .sites import Acl, eventually, finish
 
 
-def await_newest_level(floe: Floe) -> None:
-    """On a busy machine, a new cluster takes longer for this than the commands wait."""
-
-    def is_reached() -> bool:
-        found = floe.try_ask("cluster", "upgrade", "--dry-run")
-        return bool(found) and all(node["newest"] == found["level"] for node in found["nodes"])
-
-    eventually(is_reached, "the feature level is the newest")
-
-
 def check(floe: Floe, patterns: str) -> Any:
     return json.loads(floe.attempt("mirror", "check", "old", "--topics", patterns, "--groups", patterns, "-o", "json").stdout)
 
@@ -99,10 +89,6 @@ class Topics(KafkaTest):
 class Access(KafkaTest):
     is_secured = True
 
-    def setUp(self) -> None:
-        super().setUp()
-        await_newest_level(self.floe)
-
     def restart_kafka(self, settings: str) -> None:
         with self.broker.stopped():
             self.broker.settings.write_text(settings)
@@ -155,8 +141,6 @@ class Standby(FloeTest):
     def setUp(self) -> None:
         super().setUp()
         self.old, self.new = self.start_floe("old"), self.start_floe("new")
-        await_newest_level(self.old)
-        await_newest_level(self.new)
 
         shutil.copy(self.old.directory / "ca.pem", self.new.sources)
         (self.new.sources / "old.password").write_text(ADMIN_PASSWORD)

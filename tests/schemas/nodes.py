@@ -48,7 +48,7 @@ class Registry:
 
 class Floe(Cluster):
     def __init__(self, directory: Path, *settings: str) -> None:
-        super().__init__(floe_binary(), directory, free_base_port(range(24500, 24950, 50)))
+        super().__init__(floe_binary(), directory, free_base_port())
         self.settings = [f"cluster.name={directory.name}", *settings]
 
     @classmethod

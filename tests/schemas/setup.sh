@@ -13,7 +13,4 @@ prepare() {
   [ -x "$FLOE_BIN" ] || fail "$FLOE_BIN does not exist: cargo build --release --bin floe"
   command -v python3 >/dev/null || fail "'python3' is missing; install Python (Debian: apt install python3 python3-venv)"
   python3 -m schemas.install "${install[@]}" "$@"
-  # The tests' commands must not pick up the connection settings of another cluster.
-  unset FLOE_SERVER FLOE_PROFILE FLOE_CONFIG FLOE_CA FLOE_USER
-  export no_proxy=127.0.0.1${no_proxy:+,$no_proxy}
 }

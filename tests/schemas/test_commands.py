@@ -219,7 +219,7 @@ class OtherRegistryTest(FloeTest):
     """A `floe dev` is the external registry."""
 
     def setUp(self) -> None:
-        port = free_base_port(range(24950, 24970))
+        port = free_base_port()
         self.dev = DevCluster(floe_binary(), "--nodes", "1", "--schemas-port", str(port))
         self.addCleanup(self.dev.stop)
         self.other_port, self.other = port, Registry(port)

@@ -128,7 +128,7 @@ class Failures(unittest.TestCase):
 class Relay(unittest.TestCase):
     def test_it_delays_both_directions_and_delivers_everything_before_the_end(self) -> None:
         binary = install.relay(Path(self.enterContext(tempfile.TemporaryDirectory())))
-        port = free_base_port(range(27000, 28000, 100))
+        port = free_base_port()
         listener = self.enterContext(socket.create_server(("127.0.0.1", port)))
         self.enterContext(relayed(binary, 40, [port]))
         near = self.enterContext(socket.create_connection(("127.0.0.1", port + RELAY_OFFSET)))

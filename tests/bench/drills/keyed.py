@@ -11,14 +11,12 @@ from pathlib import Path
 from typing import Any
 
 from launcher import Unavailable
-from launcher.cluster import LIMIT_S, CheckFailure, Cluster, check, until
+from launcher.cluster import LIMIT_S, CheckFailure, Cluster, check
 
 from ..compare import install
 
 KEY_BYTES = 16
 IN_FLIGHT_BYTES = 8 << 20
-# The first feature level with compaction and the key index.
-TABLES_LEVEL = 7
 
 
 @dataclass(frozen=True)
@@ -80,7 +78,6 @@ def start(cluster: Cluster) -> None:
     generator()
     cluster.settings.append("http.records=true")
     cluster.start(1, 2, 3)
-    until(lambda: all(cluster.metrics(node)["floe_level"] >= TABLES_LEVEL for node in cluster.nodes), "tables work")
 
 
 def key_of(number: int) -> str:

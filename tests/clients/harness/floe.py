@@ -4,7 +4,7 @@ import os
 import shutil
 import subprocess
 
-from launcher import ScriptCluster
+from launcher import ScriptCluster, default_settings
 
 
 class FloeCluster:
@@ -12,7 +12,7 @@ class FloeCluster:
     # Of members of consumer groups; their clients have no say in it.
     TIMING = {"groups.consumer_heartbeat_interval": "1s", "groups.consumer_session_timeout": "6s"}
 
-    def __init__(self, directory, base_port, binary, has_tls=False, is_closed=False, has_bucket=False):
+    def __init__(self, directory, base_port, binary, has_tls=False, is_closed=False, has_bucket=False, tests_failover=False):
         self.directory, self.base_port = directory, base_port
         self.binary = binary
         self.program = directory + "-floe"
@@ -22,13 +22,17 @@ class FloeCluster:
         self.certificates = directory + "-certs" if has_tls else None
         self.ca = os.path.join(self.certificates, "ca.pem") if has_tls else None
         self.is_closed = is_closed
+        self.tests_failover = tests_failover
         self.bucket = directory + "-bucket" if has_bucket else None
         # Further settings of all nodes; they take effect at `up`.
         self.settings = {}
 
     def up(self):
+        own = self.TIMING | self._tls() | self._remote() | self.settings
+        pairs = default_settings(self.binary, self.tests_failover) + [f"{key}={value}" for key, value in own.items()]
+
         # The script keeps the settings of the caller's shell away from the nodes.
-        settings = " ".join(f"--set {key}={value}" for key, value in (self.TIMING | self._tls() | self._remote() | self.settings).items())
+        settings = " ".join(f"--set {pair}" for pair in pairs)
         with open(self.program, "w") as program:
             racks = "".join(f"*/node-{node}/*) rack={self.rack(node)};; " for node in (1, 2, 3))
             program.write(f'#!/bin/sh\ncase "$*" in {racks}esac\nexec "{self.binary}" "$@" {settings} ${{rack:+--set node.rack=$rack}}\n')

@@ -9,6 +9,7 @@ import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 from launcher import floe_binary, free_base_port
 
@@ -172,7 +173,10 @@ def main(arguments):
         if not part:
             continue
         results = Results(layout.results)
-        one_pass(options, layout, binary, part, native, results)
+        for tests_failover in (False, True):
+            # A closed cluster puts its credentials into the environment.
+            with mock.patch.dict(os.environ):
+                one_pass(options, layout, binary, part, native, results, tests_failover)
         failed += results.count(FAIL)
         if not any(entry["cells"] for entry in results.clients.values()):
             sys.exit(f"scripts/test-clients: no check is named like {options.only}")
@@ -183,13 +187,43 @@ def main(arguments):
     return 1 if failed else 0
 
 
-def one_pass(options, layout, binary, clients, native, results):
-    """All checks of these clients, on a cluster of their own."""
+def steady_checks(run: Run, only: str | None, issuer: Issuer | None) -> None:
+    """The checks during which all nodes stay up. Only a closed cluster has an issuer."""
+    run.introduce()
+
+    java = next((client for client in run.clients if client.name == "java"), None)
+    if issuer and java and wanted(only, "users and rules by tools"):
+        run.attempt(java, "users and rules by tools", lambda: access.managed_by_tools(run))
+    if issuer:
+        sso.run(run, issuer, lambda cell: wanted(only, cell))
+
+    run.scenarios(only)
+    if wanted(only, "pairwise"):
+        pairwise.run(run)
+    if wanted(only, "snippets"):
+        snippets.run(run)
+    delivery.run(run, lambda cell: wanted(only, cell))
+    tiered.run(run, lambda cell: wanted(only, cell))
+
+
+def failover_checks(run: Run, only: str | None) -> None:
+    """The groups of checks that kill or pause nodes."""
+    queues.run(run, lambda cell: wanted(only, cell))
+    tables.run(run, lambda cell: wanted(only, cell))
+    transactions.run(run, lambda cell: wanted(only, cell))
+    followers.run(run, lambda cell: wanted(only, cell))
+    if wanted(only, "leader kill"):
+        failover.run(run)
+
+
+def one_pass(options, layout, binary, clients, native, results, tests_failover):
+    """Runs the steady checks or the failover checks on a new cluster, because they need different Raft timeouts."""
     directory = tempfile.mkdtemp(prefix="floe-clients-")
     if options.reference:
         cluster = KafkaCluster(directory, free_base_port(), layout.cached("java", "jars", "*"))
     else:
-        cluster = FloeCluster(directory, free_base_port(), binary, options.tls, options.closed, has_bucket=True)
+        cluster = FloeCluster(directory, free_base_port(), binary, options.tls, options.closed, has_bucket=True, tests_failover=tests_failover)
+    earlier_failures = results.count(FAIL)
     issuer = Issuer() if options.closed else None
     try:
         if issuer:
@@ -199,30 +233,14 @@ def one_pass(options, layout, binary, clients, native, results):
             access.close(cluster)
         run = Run(layout, clients, native, cluster, results)
         try:
-            run.introduce()
-            java = next((client for client in clients if client.name == "java"), None)
-            if options.closed and java and wanted(options.only, "users and rules by tools"):
-                run.attempt(java, "users and rules by tools", lambda: access.managed_by_tools(run))
-            if issuer:
-                sso.run(run, issuer, lambda cell: wanted(options.only, cell))
-            run.scenarios(options.only)
-            if wanted(options.only, "pairwise"):
-                pairwise.run(run)
-            if wanted(options.only, "snippets"):
-                snippets.run(run)
-            delivery.run(run, lambda cell: wanted(options.only, cell))
-            # It comes before the checks that kill nodes, after which leaders keep moving for a while.
-            tiered.run(run, lambda cell: wanted(options.only, cell))
-            queues.run(run, lambda cell: wanted(options.only, cell))
-            tables.run(run, lambda cell: wanted(options.only, cell))
-            transactions.run(run, lambda cell: wanted(options.only, cell))
-            followers.run(run, lambda cell: wanted(options.only, cell))
-            if wanted(options.only, "leader kill"):
-                failover.run(run)
+            if tests_failover:
+                failover_checks(run, options.only)
+            else:
+                steady_checks(run, options.only, issuer)
         finally:
             run.close()
             is_interrupted = sys.exc_info()[0] is not None
-            if is_interrupted or results.count(FAIL):
+            if is_interrupted or results.count(FAIL) > earlier_failures:
                 keep_logs(run)
     finally:
         cluster.down()
