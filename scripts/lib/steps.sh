@@ -17,9 +17,10 @@ step() {
 elapsed() { printf '%d min %d s' $((SECONDS / 60)) $((SECONDS % 60)); }
 
 # Runs a command, and adds the tests in its output to the totals. A failure is recorded, and the script continues.
+# If the caller sets $result_dir, the output and the result go there instead.
 counted() {
-  local log status
-  log=$(mktemp "$job_dir/output.XXXXXX")
+  local log status results=${result_dir:-$job_dir}
+  log=$(mktemp "$results/output.XXXXXX")
 
   # A function in a condition would ignore the failures of its own commands.
   set +e
@@ -27,14 +28,14 @@ counted() {
   status=${PIPESTATUS[0]}
   set -e
 
-  LC_ALL=C awk -v status="$status" -f "$steps_lib/totals.awk" "$log" >>"$job_dir/counts"
-  grep -a -E '^SKIPPED |^test .* FAILED$' "$log" >>"$job_dir/remarks" || true
+  LC_ALL=C awk -v status="$status" -f "$steps_lib/totals.awk" "$log" >>"$results/counts"
+  grep -a -E '^SKIPPED |^test .* FAILED$|: SURVIVED |^failed, run again: ' "$log" >>"$results/remarks" || true
   [ "$status" -ne 0 ] || return 0
 
   # Thousands of lines may follow, so the summary repeats why the first tests failed.
-  grep -a -m 3 -A 2 '^thread .* panicked at ' "$log" | cut -c 1-300 >>"$job_dir/remarks" || true
-  echo "FAILED step: $*" >>"$job_dir/remarks"
-  echo "$status" >>"$job_dir/statuses"
+  grep -a -m 3 -A 2 '^thread .* panicked at ' "$log" | cut -c 1-300 >>"$results/remarks" || true
+  echo "FAILED step: $*" >>"$results/remarks"
+  echo "$status" >>"$results/statuses"
 }
 
 # Runs each argument as a step, and shows the progress. An argument is a command whose words have no spaces.
@@ -48,9 +49,10 @@ run_steps() {
   has_finished=1
 }
 
-# The exit trap of a script that calls run_steps. It exits with the status of the first failure.
+# Prints the totals from an exit trap, and exits with the status of the first failure. $1 is the script's own status.
 end_with_totals() {
-  local status=$? verdict=PASSED
+  local status=${1:-$?} verdict=PASSED
+  [ -z "${is_incomplete:-}" ] || verdict=INCOMPLETE
   [ ! -e "$job_dir/statuses" ] || { read -r status <"$job_dir/statuses"; verdict=FAILED; }
   [ -n "${has_finished:-}" ] || verdict='STOPPED EARLY'
   [ "$verdict" = PASSED ] || [ "$status" -ne 0 ] || status=1

@@ -16,8 +16,9 @@ function number(pattern, found) {
   skipped += number("[0-9]+ (ignored|skipped)")
 }
 
+# A line stands for one test, unless it begins with their number.
+/^SKIPPED / { skipped += ($2 ~ /^[0-9]+$/ ? $2 : 1) }
 # Rust's harness has counted a test that called floe_testkit::skip as passed.
-/^SKIPPED / { skipped++ }
 /^SKIPPED test / { passed-- }
 
 # Python's unittest.
@@ -33,6 +34,10 @@ function number(pattern, found) {
 # Each seed of scripts/jepsen is a test.
 /^seed [0-9]+: valid/ { passed++ }
 /^seed [0-9]+: (INVALID|invalid|unknown|timed out)/ { failed++ }
+
+# So is each planted bug.
+/^[a-z0-9-]+(: caught by seed | is found by:)/ { passed++ }
+/^[a-z0-9-]+: SURVIVED / { failed++ }
 
 END {
   if (status != 0 && failed == 0) failed = 1

@@ -1,0 +1,1 @@
+"""Tests of scripts/test itself, and of the isolation of all tests from the user's environment."""
