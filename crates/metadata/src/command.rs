@@ -287,8 +287,8 @@ pub enum Command {
         /// users, ACLs or quotas stores its seed; later seeds are ignored.
         seed: [u8; 32],
     },
-    /// Lets all existing topics be compacted without an opt-in. A new cluster needs a few seconds to reach feature
-    /// level 7, and its founder proposes this command for the topics that were created in that time.
+    /// Lets all existing topics be compacted without an opt-in. Only older releases propose it, because their new
+    /// clusters accept topics before they have reached feature level 7.
     WaiveCompactionOptIn,
     /// Replaces the advertised addresses of a node's named listeners.
     RegisterListeners {

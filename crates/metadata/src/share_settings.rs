@@ -43,7 +43,7 @@ const OFFSET_RESET: &str = "share.auto.offset.reset";
 const DELAY: &str = "share.delivery.delay.ms";
 const JITTER: &str = "share.retry.backoff.jitter.percent";
 /// The settings that require feature level 17.
-pub const DELAY_SETTINGS: [&str; 2] = [DELAY, JITTER];
+pub(crate) const DELAY_SETTINGS: [&str; 2] = [DELAY, JITTER];
 const HOUR_MS: i64 = 3_600_000;
 const LOCK_MIN_MS: i64 = timeouts::RECORD_LOCK_MIN.as_millis() as i64;
 /// Kafka's brokers accept no longer values either, and the limit bounds the metadata.

@@ -18,11 +18,13 @@ impl Broker {
     pub fn readiness(&self) -> Vec<NotReadyReason> {
         let core = self.core();
         let mut reasons = Vec::new();
+        let is_founded = core.metadata.is_founded();
         // Compare the node's whole registration, because metadata that is still being replayed may contain the
         // registration from an earlier start of this node.
         let state = core.metadata.state();
         let recorded = state.node(core.config.node_id);
         if recorded.is_none_or(|node| node.registration != core.process.registration)
+            || !is_founded
             || core.is_registering_listeners(&state)
         {
             reasons.push(NotReadyReason::NotJoined);

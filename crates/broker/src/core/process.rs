@@ -1,7 +1,6 @@
 //! The identity of this process, the time of its start, and its seeds.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use floe_env::Env;
@@ -15,8 +14,6 @@ use parking_lot::Mutex;
 use super::Core;
 use crate::config::NodeConfig;
 
-/// How long a cluster counts as newly formed.
-const FOUNDING_LASTS: Duration = Duration::from_secs(60);
 /// How long a node counts as stopping after it has asked for its turn. A stop hook repeats its request sooner.
 const STOP_REQUEST_LASTS: Duration = Duration::from_secs(15);
 
@@ -34,8 +31,6 @@ pub(crate) struct Process {
     pub(crate) recovered_in: Duration,
     /// When this process started, by the monotonic clock.
     pub(crate) started_at: Duration,
-    /// When this process formed the cluster, if it did.
-    pub(crate) founded_at: OnceLock<Duration>,
     /// When a stop hook last asked for this node's turn.
     stop_requested_at: Mutex<Option<Duration>>,
 }
@@ -55,7 +50,6 @@ impl Process {
             discovered_members: Mutex::default(),
             recovered_in,
             started_at: env.clock.now(),
-            founded_at: OnceLock::new(),
             stop_requested_at: Mutex::default(),
         }
     }
@@ -75,12 +69,6 @@ fn seeds(config: &NodeConfig, registration: &NodeRegistration) -> Vec<(NodeId, S
 }
 
 impl Core {
-    /// Whether this process formed the cluster within the last minute.
-    pub(crate) fn has_just_founded(&self) -> bool {
-        let since = self.process.founded_at.get().copied();
-        since.is_some_and(|since| self.env.clock.now().saturating_sub(since) < FOUNDING_LASTS)
-    }
-
     pub(crate) fn note_stop_request(&self) {
         *self.process.stop_requested_at.lock() = Some(self.env.clock.now());
     }

@@ -10,12 +10,6 @@ use super::Core;
 use crate::error::Error;
 use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 
-/// A cluster younger than this may still be raising its initial feature level.
-const NEW_CLUSTER_MS: i64 = 60_000;
-
-/// How long a change waits for a new cluster to raise its feature level.
-const FIRST_LEVEL_LIMIT: Duration = Duration::from_secs(5);
-
 impl Core {
     /// Fails if the node is stopping or has failed.
     pub(crate) fn check_serving(&self) -> Result<(), Error> {
@@ -45,10 +39,16 @@ impl Core {
     /// the client try another node.
     pub(crate) fn check_serving_metadata(&self) -> Result<(), Error> {
         self.check_serving()?;
-        match self.is_metadata_frozen() {
-            true => Err(Error::StorageFailed),
-            false => Ok(()),
+
+        if self.is_metadata_frozen() {
+            return Err(Error::StorageFailed);
         }
+        // A node without a cluster admits every client, but cannot know the feature level that it will have.
+        if self.journal.identity().cluster_id.is_none() {
+            return Err(Error::NotController(None));
+        }
+
+        Ok(())
     }
 
     /// Checks that the node is serving, and returns metadata that includes every change that the controller
@@ -80,25 +80,5 @@ impl Core {
     /// The cluster's feature level, according to the local metadata.
     pub(crate) fn feature_level(&self) -> Level {
         self.metadata.state().level()
-    }
-
-    /// Like [`Self::await_level`], but returns at once if this node keeps the cluster from reaching the level by itself.
-    pub(crate) async fn await_automatic_level(&self, level: Level) {
-        if self.config.level_newest >= level && !self.config.is_upgrade_manual {
-            self.await_level(level).await;
-        }
-    }
-
-    /// Waits briefly for a feature level if the cluster is new, because a new cluster raises its level within
-    /// moments.
-    pub(crate) async fn await_level(&self, level: Level) {
-        let state = self.metadata.state();
-        let formed_at_ms = state.formation().map_or(0, |formed| formed.formed_at_ms);
-        let age_ms = self.env.clock.wall_ms().saturating_sub(formed_at_ms);
-        if state.level() < level && age_ms < NEW_CLUSTER_MS {
-            let has_risen = self.metadata.wait_for(|view| view.state.level() >= level);
-            // After a timeout, the proposal reports that the level is too low.
-            drop(tokio::time::timeout(FIRST_LEVEL_LIMIT, has_risen).await);
-        }
     }
 }

@@ -5,6 +5,7 @@
 //!
 //! Invariants:
 //! - A caller is served only by a round that began after its call.
+//! - No caller sees a new cluster before it has its initial feature level.
 //! - Rounds run one at a time, only while a caller is waiting, and at most once per [`ROUND_INTERVAL`].
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use floe_raft::{RaftNode, patient_timeout};
 use tokio::sync::{Notify, watch};
 
 use super::controller_client::ControllerClient;
+use super::view::MetadataWatch;
 use crate::error::Error;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
@@ -61,16 +63,22 @@ impl Confirmer {
             Ok(Err(_)) | Err(_) => Err(Error::NotController(None)),
         }
     }
+
     /// Makes a round trip to the controller whenever a caller is waiting for confirmation that the local metadata is
     /// current. Runs until the future is dropped.
-    pub(crate) async fn run(&self, controller: &ControllerClient) {
+    pub(crate) async fn run(&self, controller: &ControllerClient, metadata: &MetadataWatch) {
         loop {
             self.wanted.notified().await;
             self.rounds.send_modify(|rounds| rounds.begun += 1);
-            let confirmed = controller.confirm(ROUND_TIMEOUT).await;
+
+            let confirmed = match tokio::time::timeout(ROUND_TIMEOUT, metadata.founded()).await {
+                Ok(()) => controller.confirm(ROUND_TIMEOUT).await.ok(),
+                Err(_) => None,
+            };
+
             self.rounds.send_modify(|rounds| {
                 rounds.ended = rounds.begun;
-                rounds.state = confirmed.ok().map(|view| view.state);
+                rounds.state = confirmed.map(|view| view.state);
             });
             tokio::time::sleep(ROUND_INTERVAL).await;
         }

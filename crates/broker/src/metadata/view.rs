@@ -50,6 +50,7 @@ struct KnownPhase {
     /// A copy of `is_trusted` that is cheap to read in every request.
     is_trusted_flag: AtomicBool,
     is_replaying: AtomicBool,
+    is_founded: watch::Sender<bool>,
 }
 
 impl KnownPhase {
@@ -165,6 +166,24 @@ impl MetadataWatch {
 
     pub(crate) fn set_replaying(&self, is_replaying: bool) {
         self.1.is_replaying.store(is_replaying, Ordering::Release);
+    }
+
+    /// Whether the local metadata contains the creation of the cluster and its initial feature level. Until then, the
+    /// node is not ready and confirms no metadata, which makes the requests of clients wait.
+    pub(crate) fn is_founded(&self) -> bool {
+        *self.1.is_founded.borrow()
+    }
+
+    pub(crate) fn set_founded(&self) {
+        self.1.is_founded.send_replace(true);
+    }
+
+    /// Waits until [`is_founded`](Self::is_founded) is true.
+    pub(crate) async fn founded(&self) {
+        let mut is_founded = self.1.is_founded.subscribe();
+
+        // The channel cannot close, because this reader shares ownership of the sender.
+        drop(is_founded.wait_for(|&is_founded| is_founded).await);
     }
 
     /// Waits until the [`access_phase`](Self::access_phase) is known. Callers must apply a timeout.

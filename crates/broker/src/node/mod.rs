@@ -31,8 +31,6 @@ use crate::native::listener;
 
 /// The minimum time that Raft groups get to close, however short the shutdown deadline is.
 const CLOSE_LIMIT_MIN: Duration = Duration::from_secs(1);
-/// How long a stopping node waits until the cluster that it has just founded has the newest feature level.
-const LEVEL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A running node. Dropping it does not stop it cleanly; call [`Node::shutdown`].
 pub struct Node {
@@ -141,7 +139,7 @@ fn start_tasks(features: &Arc<Features>, ports: Vec<BoundPort>, publisher: Metad
     core.spawn_until_stop(watch_store(Arc::clone(core)));
     core.spawn_until_stop({
         let core = Arc::clone(core);
-        async move { core.confirmer.run(&core.controller).await }
+        async move { core.confirmer.run(&core.controller, &core.metadata).await }
     });
     core.spawn_until_stop({
         let core = Arc::clone(core);
@@ -200,7 +198,6 @@ impl Node {
     pub fn shutdown(self, deadline: Duration) -> BoxFuture<'static, Result<(), ShutdownError>> {
         Box::pin(async move {
             let core = &self.features.core;
-            wait_for_initial_level(core, deadline / 3).await;
 
             // 1. Refuse new requests, and report the node as not ready.
             core.draining.cancel();
@@ -248,19 +245,6 @@ impl Node {
             Ok(())
         })
     }
-}
-
-/// Lets a new cluster of one node reach the newest feature level. If the node stopped while raising the level, the
-/// cluster would stay at a low one for a day.
-async fn wait_for_initial_level(core: &Core, timeout: Duration) {
-    let is_alone = core.metadata.state().nodes().count() == 1;
-    if !is_alone || !core.has_just_founded() || core.config.is_upgrade_manual {
-        return;
-    }
-
-    let newest = core.config.level_newest;
-    let raised = core.metadata.wait_for(|view| view.state.level() >= newest);
-    drop(tokio::time::timeout(timeout.min(LEVEL_WAIT_MAX), raised).await);
 }
 
 /// Closes the storage. After `timeout`, this continues only while the disk completes its operations.

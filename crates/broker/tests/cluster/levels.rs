@@ -1,7 +1,6 @@
 //! Builds that read different levels in one cluster, and the level that rises when all are new.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use floe_access::{AccessEdit, Phase, Principal, UserName};
 use floe_broker::api::{ConfigEdit, Error, Intent};
@@ -126,27 +125,6 @@ async fn a_dead_node_is_left_behind_only_when_it_is_named() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_single_node_finishes_raising_its_level_after_a_crash() {
-    let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 1, new);
-    let node = NodeId(1);
-    cluster.start_node(node).await;
-    cluster.slow_disk(node, Duration::from_millis(20));
-    eventually("the new cluster", || async {
-        cluster.broker(1).metadata_state().formation().is_some()
-    })
-    .await;
-    cluster.heal();
-    cluster.kill_node(node).await;
-    cluster.start_node(node).await;
-    cluster.at_newest_level().await;
-    let mark = cluster
-        .data_dir(node)
-        .join(format!("founding.{}", Level::NEWEST.0));
-    eventually("the removal of the mark", || async { !mark.exists() }).await;
-    cluster.stop().await;
-}
-
 /// A build that reads up to the level before topics had the newest settings.
 fn former(config: &mut NodeConfig) {
     config.level_newest = Level::REASSIGNMENT;
@@ -160,10 +138,10 @@ fn without_users(config: &mut NodeConfig) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_of_level_3_open_and_take_users_once_the_level_rises() {
     let mut cluster = Cluster::start_with(3, without_users).await;
-    eventually("the level before", || async {
-        cluster.broker(1).metadata_state().level() == Level::KAFKA_TOPIC_SETTINGS
-    })
-    .await;
+    assert_eq!(
+        cluster.broker(1).metadata_state().level(),
+        Level::KAFKA_TOPIC_SETTINGS
+    );
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
     cluster
         .produce(key_of(&topic, 0), &batch(&["x"], None))
@@ -211,10 +189,10 @@ async fn directories_of_level_3_open_and_take_users_once_the_level_rises() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_of_the_level_before_open_and_take_new_settings_once_the_level_rises() {
     let mut cluster = Cluster::start_with(3, former).await;
-    eventually("the level before", || async {
-        cluster.broker(1).metadata_state().level() == Level::REASSIGNMENT
-    })
-    .await;
+    assert_eq!(
+        cluster.broker(1).metadata_state().level(),
+        Level::REASSIGNMENT
+    );
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
     let name = topic.name.clone();
     let edits = || {
@@ -236,36 +214,5 @@ async fn directories_of_the_level_before_open_and_take_new_settings_once_the_lev
     assert_eq!(risen.level, Level::NEWEST);
     let edited = broker.edit_topic_config(&name, false, edits(), intent);
     edited.await.unwrap();
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_rises_by_itself_at_once() {
-    let cluster = Cluster::start(3).await;
-    eventually("the newest level", || async {
-        cluster.broker(1).metadata_state().level() == Level::NEWEST
-    })
-    .await;
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_reaches_the_newest_level_although_its_first_controller_fails() {
-    let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 3, new);
-    for id in 1..=3 {
-        cluster.start_node(NodeId(id)).await;
-    }
-    // Each level waits for every disk, so the controller fails before the last one.
-    cluster.slow_disk(NodeId(3), Duration::from_millis(100));
-    let other = cluster.broker(2);
-    let is_formed = async || other.metadata_state().formation().is_some();
-    eventually("the cluster to be created", is_formed).await;
-    cluster.kill_node(NodeId(1)).await;
-    cluster.heal();
-    let is_replaced = async || other.controller().is_some_and(|node| node != NodeId(1));
-    eventually("another controller", is_replaced).await;
-    cluster.start_node(NodeId(1)).await;
-    let has_risen = async || other.feature_level() == Level::NEWEST;
-    eventually("the newest level", has_risen).await;
     cluster.stop().await;
 }

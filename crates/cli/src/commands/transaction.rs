@@ -17,9 +17,6 @@ use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::Connection;
 use crate::ui::output::Stdout;
 
-/// How long a command runs before it checks the feature level. A cluster that has just been formed does not refuse a
-/// request at once, because its level may still rise.
-const LEVEL_CHECK_DELAY: Duration = Duration::from_secs(1);
 /// The timeout of the request for the feature level.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -112,28 +109,18 @@ pub(crate) async fn run(command: TransactionCommand) -> Result<(), CommandError>
     }
 }
 
-/// Runs a command. If it fails or is slow in a cluster whose feature level is too low, reports the level as the cause.
+/// Runs a command. If it fails in a cluster whose feature level is too low, reports the level as the cause.
 async fn checking_level(
     connection: &Connection,
     command: impl Future<Output = Result<(), CommandError>>,
 ) -> Result<(), CommandError> {
-    let too_low = async {
-        tokio::time::sleep(LEVEL_CHECK_DELAY).await;
-        match low_level(connection).await {
-            Some(level) => level,
-            None => std::future::pending().await,
+    let level = match command.await {
+        Err(error) if !matches!(error.status(), ExitStatus::Ok | ExitStatus::NotFound) => {
+            low_level(connection).await.ok_or(error)?
         }
+        outcome => return outcome,
     };
-    let level = tokio::select! {
-        biased;
-        outcome = command => match outcome {
-            Err(error) if !matches!(error.status(), ExitStatus::Ok | ExitStatus::NotFound) => {
-                low_level(connection).await.ok_or(error)?
-            }
-            outcome => return outcome,
-        },
-        level = too_low => level,
-    };
+
     Err(CommandError::failed(level_message(level)).next(upgrade_advice(connection)))
 }
 

@@ -39,9 +39,10 @@ impl From<RemoteStatus> for RemoteDocument {
     fn from(status: RemoteStatus) -> Self {
         let problem = match (&status.bucket, status.bucket_error, status.backup_at_ms) {
             (None, ..) => Some("the node has no bucket; set remote.url on all nodes".to_owned()),
-            _ if !status.is_supported => {
-                Some("backups require feature level 13, which a new cluster reaches within seconds; after a rolling upgrade, run floe cluster upgrade".to_owned())
-            }
+            _ if !status.is_supported => Some(
+                "backups require feature level 13; upgrade all nodes, and run floe cluster upgrade"
+                    .to_owned(),
+            ),
             (_, Some(error), _) => Some(format!("the node cannot read the newest backup: {error}")),
             (_, None, None) => Some("the cluster has not written a backup yet".to_owned()),
             (_, None, Some(_)) => None,

@@ -9,9 +9,6 @@ use floe_model::{Level, NodeId};
 use crate::config::listeners::ListenerId;
 use crate::core::Core;
 
-/// How long after its formation a cluster is expected to reach the feature level that stores named listeners.
-const NEW_CLUSTER_MS: u64 = 60_000;
-
 impl Core {
     /// The `host:port` at which the clients of `listener` reach the port `kind` of a node. All listeners share the
     /// node's HTTP address.
@@ -43,14 +40,9 @@ impl Core {
     /// below the required feature level for days, and its nodes must become ready meanwhile.
     pub(crate) fn is_registering_listeners(&self, state: &State) -> bool {
         let config = &self.config;
-        if config.named_listeners.is_empty() {
-            return false;
-        }
-        if state.level() >= Level::LISTENERS {
-            return *state.listeners_of(config.node_id) != config.listener_addresses();
-        }
-        let formed_at_ms = state.formation().map_or(0, |formed| formed.formed_at_ms);
-        let is_new = self.env.clock.wall_ms().abs_diff(formed_at_ms) < NEW_CLUSTER_MS;
-        is_new && config.level_newest >= Level::LISTENERS && !config.is_upgrade_manual
+
+        !config.named_listeners.is_empty()
+            && state.level() >= Level::LISTENERS
+            && *state.listeners_of(config.node_id) != config.listener_addresses()
     }
 }

@@ -1,8 +1,7 @@
 //! Raises the cluster's feature level automatically once a rollback is unlikely.
 //!
-//! A new cluster has no earlier version to roll back to, so its level is raised immediately. Otherwise every node
-//! must have run for a day with a build that supports the next level. A node that has been unreachable for that
-//! long is ignored: it may never return, and its peers refuse it if it returns with an older build.
+//! Every node must have run for a day with a build that supports a higher level. A node that has been unreachable for
+//! that long is ignored: it may never return, and its peers refuse it if it returns with an older build.
 
 use std::collections::BTreeSet;
 
@@ -18,45 +17,39 @@ pub(super) struct AutoUpgrade {
     /// The reasons preventing an upgrade that were logged most recently. They are kept so that the same reasons are not
     /// logged again.
     logged: upgrade::Obstacles,
-    /// Whether this process has seen the cluster wait for its initial setup, without which nobody can log in.
-    has_seen_setup: bool,
 }
 
 impl AutoUpgrade {
-    /// Raises the level by one if it is time. A new cluster goes on to the newest level, because clients may be waiting.
+    /// Raises the level to the highest that all nodes support, if it is time.
     pub(super) async fn step(&mut self, core: &Core, state: &State) {
-        let mut level = state.level();
-        self.has_seen_setup |=
-            core.config.starts_closed && state.access().version() == 0 && !state.had_topics();
-        self.raise_by_one(core, state).await;
-        while self.is_new(core) && core.metadata.state().level() > level {
-            let state = core.metadata.state();
-            level = state.level();
-            self.raise_by_one(core, &state).await;
-        }
-    }
-
-    fn is_new(&self, core: &Core) -> bool {
-        self.has_seen_setup || core.has_just_founded()
-    }
-
-    async fn raise_by_one(&mut self, core: &Core, state: &State) {
         let next = Level(state.level().0 + 1);
-        let is_due = || match self.is_new(core) {
-            true => !core.config.is_upgrade_manual,
-            false => has_waited(core, state),
-        };
-        if next > core.config.level_newest || !is_due() {
+        if next > core.config.level_newest || !is_due(core, state) {
             return;
         }
-        let Err(obstacles) = upgrade::raise(core, next, &gone(core, state)).await else {
-            return;
-        };
-        if obstacles != self.logged {
-            tracing::info!(cluster_level = %next, %obstacles, "the feature level cannot be raised yet");
+
+        let gone = gone(core, state);
+        let nodes = state.nodes().map(|node| node.registration.node_id);
+        let supported = upgrade::supported_by_all(core, nodes.filter(|node| !gone.contains(node)));
+        let level = supported.map_or(next, |supported| supported.max(next));
+
+        if let Err(obstacles) = upgrade::raise(core, level, &gone).await
+            && obstacles != self.logged
+        {
+            tracing::info!(cluster_level = %level, %obstacles, "the feature level cannot be raised yet");
             self.logged = obstacles;
         }
     }
+}
+
+fn is_due(core: &Core, state: &State) -> bool {
+    // An older release can leave a new cluster below the level that its first user needs. Nobody could authenticate
+    // for a day.
+    let awaits_first_user =
+        core.config.starts_closed && state.level() < Level::ACCESS && !state.had_topics();
+
+    core.metadata.is_founded()
+        && !core.config.is_upgrade_manual
+        && (awaits_first_user || has_waited(core, state))
 }
 
 /// The nodes that have been unreachable for so long that the upgrade no longer waits for them.

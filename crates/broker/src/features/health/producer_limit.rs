@@ -307,6 +307,8 @@ mod tests {
                 NodeConfig::single(seed.node_id, dir.path().join(seed.node_id.to_string()));
             (config.peer_listen, config.seeds) = (seed.peer_addr.clone(), seeds.to_vec());
             config.journal.prewrite = false;
+            config.raft.suspect_after = floe_testkit::GENEROUS_SUSPECT_AFTER;
+            config.raft.fence_after = floe_testkit::GENEROUS_FENCE_AFTER;
             nodes.push(start_node(config, Env::real().unwrap()).await.unwrap());
         }
         let [asking, peer] = [0, 1].map(|nth| nodes[nth].broker().features.health.clone());

@@ -10,12 +10,11 @@ use floe_raft::OpenRaftGroupError;
 
 use super::Lifecycle;
 use crate::core::Core;
-use crate::core::cluster::node_facts;
 use crate::error::{Error, NodeFailure};
 use crate::features::cluster::listeners;
 use crate::features::healing;
 use crate::features::lifecycle::formation::{
-    ask_for_replica, form_or_join, unfinished, watch_for_seekers,
+    ask_for_replica, form_or_join, initial_level, watch_for_seekers,
 };
 use crate::features::lifecycle::restore::witness;
 use crate::features::lifecycle::{foreign_callers, other_cluster, removal, restore, seeds};
@@ -29,8 +28,6 @@ const REGISTER_RETRY: Duration = Duration::from_millis(100);
 /// A shorter timeout for registering with the controller. It applies while this node may be connected to the wrong
 /// cluster, so that the node detects such a mistake quickly.
 const REGISTER_FIRST: Duration = Duration::from_secs(2);
-/// A founder that learns of the cluster's creation later than this does not treat the cluster as new.
-const FOUNDING_AGE_MAX_MS: u64 = 60_000;
 
 /// Joins the cluster, then starts the background tasks that follow its metadata.
 pub(crate) async fn run(lifecycle: Arc<Lifecycle>, publisher: MetadataPublisher) {
@@ -111,18 +108,19 @@ async fn join(lifecycle: &Lifecycle, publisher: MetadataPublisher) -> Result<(),
 }
 
 /// If this node is the first controller of a new cluster, writes the creation of the cluster to the metadata log.
-/// Writing that entry requires a response from every seed node.
+/// Writing that entry requires a response from every seed node. Then waits for the initial feature level.
 async fn complete_founding(lifecycle: Arc<Lifecycle>) {
     let core = &lifecycle.core;
     loop {
         if core.metadata.state().formation().is_some() {
-            note_shared_founding(&lifecycle).await;
-            unfinished::finish(core).await;
+            initial_level::reach(core).await;
+            core.metadata.set_founded();
             return;
         }
 
         if core.controller.is_local()
             && let Some(command) = founding_command(&lifecycle).await
+            && initial_level::mark_founders(core).await
         {
             propose_founding(core, &command).await;
             continue;
@@ -147,54 +145,11 @@ async fn complete_founding(lifecycle: Arc<Lifecycle>) {
 async fn propose_founding(core: &Arc<Core>, command: &Command) {
     match core.controller.propose(command, METADATA_TIMEOUT).await {
         Ok(_) => {
-            core.process.founded_at.get_or_init(|| core.env.clock.now());
             core.spawn_until_stop(watch_for_seekers(Arc::clone(core)));
         }
         Err(ProposalError::Refused(MetadataRefusal::AlreadyFormed)) => {}
         Err(error) => tracing::warn!(%error, "could not record the creation of the new cluster"),
     }
-}
-
-/// Lets every founder treat the cluster as new, because the first controller may be replaced before it has raised the
-/// feature level. The exception is a cluster with a node that is meant to keep the level down.
-async fn note_shared_founding(lifecycle: &Lifecycle) {
-    let core = &lifecycle.core;
-    let identity = &core.process.identity;
-    let founding = lifecycle.founding.lock().clone();
-    let founders = founding
-        .map(|founding| founding.founders)
-        .unwrap_or_default();
-    let is_founder = founders
-        .iter()
-        .any(|founder| founder.node_uuid == identity.node_uuid);
-
-    let formed_at_ms = core
-        .metadata
-        .state()
-        .formation()
-        .map_or(0, |formation| formation.formed_at_ms);
-    let is_recent = core.env.clock.wall_ms().abs_diff(formed_at_ms) < FOUNDING_AGE_MAX_MS;
-    if !is_founder || !is_recent || identity.cluster_id.is_some() || core.has_just_founded() {
-        return;
-    }
-
-    node_facts::broadcast(core).await;
-    if !core
-        .peers()
-        .into_iter()
-        .any(|peer| holds_level_back(core, peer))
-    {
-        core.process.founded_at.get_or_init(|| core.env.clock.now());
-    }
-}
-
-/// Whether a peer runs an older release, or is configured to wait for `floe cluster upgrade`.
-fn holds_level_back(core: &Core, peer: NodeId) -> bool {
-    let process = core.raft.process_at(peer);
-    let report = core.cluster.peer_facts.get(peer);
-
-    process.is_some_and(|process| process.levels.newest < core.config.level_newest)
-        || report.is_some_and(|report| report.facts.is_upgrade_manual)
 }
 
 /// Builds the command that creates the cluster from the registrations of all seeds. Returns `None` if one is missing.

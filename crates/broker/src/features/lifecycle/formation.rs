@@ -8,7 +8,7 @@
 //! - The cluster id is durable on the founder before any other node learns it.
 
 pub(crate) mod init;
-pub(super) mod unfinished;
+pub(super) mod initial_level;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +43,8 @@ pub(super) const INBOUND_LIMIT: Duration = Duration::from_secs(2);
 /// How long the node that creates a new cluster waits for the other seed nodes to be ready to vote in the first
 /// election.
 const READY: Duration = Duration::from_secs(1);
+/// How long a new single-node cluster watches for members of another cluster that try to reach it.
+const SEEKERS_LIMIT: Duration = Duration::from_secs(60);
 
 /// What the other seeds, and the members that this node knows of, have reported.
 enum Seeds {
@@ -281,7 +283,8 @@ pub(crate) async fn watch_for_seekers(core: Arc<Core>) {
     }
     let ours = core.journal.identity().cluster_id;
     let (mut sought_by, mut inbound) = (core.raft.sought_by(), core.raft.last_inbound_peer());
-    while core.has_just_founded() {
+    let until = core.env.clock.now() + SEEKERS_LIMIT;
+    while core.env.clock.now() < until {
         // A peer that connected before this node had a cluster id was accepted without a comparison of cluster ids, so
         // compare that peer's cluster id now.
         let called = inbound
@@ -370,7 +373,6 @@ async fn found(
     let founders: Vec<Founder> = (0..).zip(disks).take(voters).map(founder).collect();
     let fresh = || new_cluster_id(core);
     let cluster_id = core.journal.identity().cluster_id.unwrap_or_else(fresh);
-    unfinished::mark(core).await;
     adopt(core, cluster_id).await?;
     tracing::info!(%cluster_id, voters, "creating a new cluster");
     let founding = FoundingRecord {

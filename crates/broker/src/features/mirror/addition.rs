@@ -112,7 +112,7 @@ impl Mirroring {
         addition: Addition,
     ) -> Result<SourceReport, Error> {
         let link = self.link(name)?;
-        let state = self.settled_metadata().await?;
+        let state = self.core.confirmed_metadata().await?;
         let layout = link.layout(&state, Duration::ZERO).await?;
         if state
             .formation()
@@ -206,16 +206,8 @@ impl Mirroring {
         Ok(())
     }
 
-    /// Confirmed metadata, after a new cluster has had a moment to reach the feature levels that mirrors use.
-    pub(super) async fn settled_metadata(&self) -> Result<std::sync::Arc<State>, Error> {
-        let level = Level::CONSISTENT_BACKUPS.min(self.core.config.level_newest);
-        self.core.await_automatic_level(level).await;
-        self.core.confirmed_metadata().await
-    }
-
     /// Confirmed metadata of a cluster whose feature level has mirrors.
     pub(super) async fn at_level(&self) -> Result<std::sync::Arc<State>, Error> {
-        self.core.await_automatic_level(Level::MIRRORS).await;
         let state = self.core.confirmed_metadata().await?;
 
         if state.level() < Level::MIRRORS {
@@ -237,11 +229,11 @@ impl Mirroring {
         let topic = &candidate.name;
 
         Ok(match local_topic(state, name, candidate) {
-            LocalTopic::None => vec![self.creation(candidate).await?],
+            LocalTopic::None => vec![self.creation(candidate)?],
             LocalTopic::Mirrored(id) | LocalTopic::Origin(id) | LocalTopic::Unrelated(id)
                 if replaces =>
             {
-                vec![MirrorEdit::DeleteTopic(id), self.creation(candidate).await?]
+                vec![MirrorEdit::DeleteTopic(id), self.creation(candidate)?]
             }
             LocalTopic::Mirrored(id) => {
                 let record = state.mirrors().topic(&id);
@@ -272,7 +264,7 @@ impl Mirroring {
         })
     }
 
-    pub(super) async fn creation(&self, candidate: &Candidate) -> Result<MirrorEdit, Error> {
+    pub(super) fn creation(&self, candidate: &Candidate) -> Result<MirrorEdit, Error> {
         let plan = TopicPlan {
             name: candidate.name.clone(),
             partitions: Some(candidate.partitions),
@@ -282,7 +274,7 @@ impl Mirroring {
         };
 
         let topic_id = TopicId(self.core.env.rng.bytes16());
-        let (topic, nodes) = match self.topics.creation(topic_id, plan, false).await? {
+        let (topic, nodes) = match self.topics.creation(topic_id, plan, false)? {
             Command::CreateTopic(topic) => (topic, None),
             Command::CreateTopicAt { topic, nodes } => (topic, Some(nodes)),
             _ => return Err(Error::Internal),

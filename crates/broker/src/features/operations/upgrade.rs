@@ -110,14 +110,25 @@ pub(crate) fn obstacles(
 }
 
 fn obstacle(core: &Core, node: NodeId, level: Level) -> Option<Obstacle> {
-    let newest = match node == core.config.node_id {
-        true => core.config.level_newest,
-        false => match core.raft.process_at(node).filter(|_| core.is_alive(node)) {
-            Some(process) => process.levels.newest,
-            None => return Some(Obstacle::Unreachable),
-        },
-    };
-    (newest < level).then_some(Obstacle::Reads(newest))
+    match supported_by(core, node) {
+        None => Some(Obstacle::Unreachable),
+        Some(newest) => (newest < level).then_some(Obstacle::Reads(newest)),
+    }
+}
+
+/// The highest feature level that a node supports, or `None` if the node is unreachable.
+fn supported_by(core: &Core, node: NodeId) -> Option<Level> {
+    if node == core.config.node_id {
+        return Some(core.config.level_newest);
+    }
+
+    let process = core.raft.process_at(node).filter(|_| core.is_alive(node));
+    process.map(|process| process.levels.newest)
+}
+
+/// The highest feature level that all these nodes support, or `None` if one of them is unreachable.
+pub(crate) fn supported_by_all(core: &Core, nodes: impl Iterator<Item = NodeId>) -> Option<Level> {
+    nodes.map(|node| supported_by(core, node)).min().flatten()
 }
 
 impl Operations {
@@ -170,10 +181,9 @@ fn node_level(core: &Core, node: NodeId) -> NodeLevel {
             build: core.config.commit.to_owned(),
         };
     }
-    let process = core.raft.process_at(node).filter(|_| core.is_alive(node));
     NodeLevel {
         node,
-        newest: process.map(|process| process.levels.newest),
+        newest: supported_by(core, node),
         build: core
             .cluster
             .peer_facts
@@ -197,20 +207,11 @@ pub(crate) async fn raise(
     if !obstacles.0.is_empty() {
         return Err(obstacles);
     }
+
     let nodes = state.nodes().map(|node| node.registration.node_id);
-    let mut nodes: Vec<NodeId> = nodes.filter(|node| !without.contains(node)).collect();
-    // Record the new feature level on the controller first. The controller then refuses connections from older builds,
-    // so its log entries no longer reach them.
-    let controller = core.controller.leader();
-    nodes.order_by_key(|&node| Some(node) != controller);
-    for node in nodes {
-        let request = ClusterRequest::Seal { level };
-        let asked = core.raft.cluster_call(node, request, SEAL_LIMIT).await;
-        if !matches!(asked, Ok(ClusterReply::Done)) {
-            tracing::warn!(%node, ?asked, "a node could not mark its data directory for the next feature level");
-            return Err(Obstacles([(node, Obstacle::Unsealed)].into()));
-        }
-    }
+    let nodes = nodes.filter(|node| !without.contains(node)).collect();
+    seal_nodes(core, nodes, level).await?;
+
     let at_ms = core.env.clock.wall_ms();
     let command = Command::RaiseLevel { level, at_ms };
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
@@ -219,15 +220,32 @@ pub(crate) async fn raise(
             tracing::warn!(cluster_level = %level, %error, "could not raise the feature level")
         }
     }
-    // No earlier release has promised to keep the records of a cluster that this process has just founded.
-    if level == Level::TABLES
-        && core.has_just_founded()
-        && let Err(error) = core
-            .controller
-            .propose(&Command::WaiveCompactionOptIn, METADATA_TIMEOUT)
-            .await
-    {
-        tracing::warn!(%error, "the first topics of the new cluster need an opt-in to be compacted");
+
+    Ok(())
+}
+
+/// Marks the data directories of these nodes for a feature level, which all of them must support.
+///
+/// # Errors
+/// The first node that failed. Directories that were already marked stay marked.
+pub(crate) async fn seal_nodes(
+    core: &Core,
+    mut nodes: Vec<NodeId>,
+    level: Level,
+) -> Result<(), Obstacles> {
+    // Record the new feature level on the controller first. The controller then refuses connections from older builds,
+    // so its log entries no longer reach them.
+    let controller = core.controller.leader();
+    nodes.order_by_key(|&node| Some(node) != controller);
+
+    for node in nodes {
+        let request = ClusterRequest::Seal { level };
+        let asked = core.raft.cluster_call(node, request, SEAL_LIMIT).await;
+        if !matches!(asked, Ok(ClusterReply::Done)) {
+            tracing::warn!(%node, ?asked, "a node could not mark its data directory for the next feature level");
+            return Err(Obstacles([(node, Obstacle::Unsealed)].into()));
+        }
     }
+
     Ok(())
 }

@@ -2,21 +2,13 @@
 
 use floe_group::consumer::HeartbeatReply;
 use floe_group::share::Heartbeat;
-use floe_metadata::{Command, DELAY_SETTINGS, MetadataRefusal, ShareEdit, ShareStart, State};
+use floe_metadata::{Command, MetadataRefusal, ShareEdit, ShareStart, State};
 use floe_model::{GroupName, Level, TopicId};
 
 use super::Queues;
 use crate::error::Error;
 use crate::features::topics::plan::Intent;
 use crate::metadata::METADATA_TIMEOUT;
-
-/// Whether an edit has a setting that needs a higher feature level than queues themselves.
-fn sets_delay_or_jitter(edit: &ShareEdit) -> bool {
-    let ShareEdit::Configure { values, .. } = edit else {
-        return false;
-    };
-    DELAY_SETTINGS.iter().any(|key| values.contains_key(*key))
-}
 
 impl Queues {
     /// Serves a member's heartbeat on the group's coordinator. Also returns the heartbeat interval in milliseconds.
@@ -25,7 +17,7 @@ impl Queues {
         group: GroupName,
         mut heartbeat: Heartbeat,
     ) -> Result<(HeartbeatReply, u32), Error> {
-        self.check_level().await?;
+        self.check_level()?;
 
         let state = self.core.metadata.state();
         let settings = state.shares().settings(&group);
@@ -47,12 +39,7 @@ impl Queues {
         intent: Intent,
     ) -> Result<(), Error> {
         self.core.check_serving_metadata()?;
-        self.check_level().await?;
-        if edits.iter().any(sets_delay_or_jitter) {
-            self.core
-                .await_automatic_level(Level::CONSISTENT_BACKUPS)
-                .await;
-        }
+        self.check_level()?;
 
         if edits.contains(&ShareEdit::Create) {
             self.groups.check_share_name(&group)?;

@@ -102,10 +102,8 @@ impl Queues {
         })
     }
 
-    /// Fails unless the cluster's feature level has share groups. A new cluster gets a moment to reach it.
-    async fn check_level(&self) -> Result<(), Error> {
-        self.core.await_automatic_level(Level::QUEUES).await;
-
+    /// Fails unless the cluster's feature level has share groups.
+    fn check_level(&self) -> Result<(), Error> {
         if self.core.metadata.state().level() < Level::QUEUES {
             return Err(ShareError::BelowLevel.into());
         }

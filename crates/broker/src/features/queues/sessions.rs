@@ -233,7 +233,7 @@ impl Queues {
         id: MemberId,
     ) -> Result<ShareSession, Error> {
         self.core.check_serving()?;
-        self.check_level().await?;
+        self.check_level()?;
         self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
 
         let sessions = &self.sessions;

@@ -11,7 +11,6 @@ use floe_access::{Operation, Principal};
 use floe_metadata::{
     Command, MetadataEffect, NewVersion, SchemaEdit, Schemas, StoredSchema, VersionRecord,
 };
-use floe_model::Level;
 use floe_model::schema::{RegistryErrorKind as Kind, RegistryMode, Schema, Subject};
 use floe_rpc::{
     CheckedVersions, RegisteredSchema, SchemaChange, SchemaImport, SchemaReply, SchemaVersion,
@@ -133,8 +132,6 @@ impl Registry {
             _ => (Operation::Alter, None),
         };
         self.authorize(principal, operation, subject).await?;
-
-        self.core.await_automatic_level(Level::SCHEMAS).await;
 
         let clock = &self.core.env.clock;
         let deadline = clock.now() + CONTENTION_LIMIT;
@@ -372,9 +369,6 @@ impl Registry {
         version: SchemaVersion,
     ) -> Result<SchemaVersion, RegistryFailure> {
         check_import_mode(schemas, &version.subject)?;
-        self.core
-            .await_automatic_level(Level::CONSISTENT_BACKUPS)
-            .await;
 
         let edit = SchemaEdit::Undelete {
             subject: version.subject.clone(),

@@ -82,7 +82,6 @@ impl Security {
         copy: Option<Command>,
     ) -> Result<(), Error> {
         self.core.check_serving_metadata()?;
-        self.core.await_level(Level::ACCESS).await;
         let confirmed = self.confirmed_for(principal, &edits).await;
         let access = confirmed.inspect_err(|failure| {
             // Any client can cause this failure to confirm the metadata. The failure is therefore written to the audit
@@ -208,7 +207,6 @@ impl Security {
     }
 
     async fn propose(&self, command: &Command) -> Result<(), Error> {
-        self.core.await_level(command.level()).await;
         self.core.propose_once(command, METADATA_TIMEOUT).await?;
         Ok(())
     }

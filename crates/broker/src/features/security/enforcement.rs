@@ -41,10 +41,7 @@ const RANGES_NOT_LISTED: &str = "the cluster has ACLs for address ranges, which 
 /// until the future is dropped.
 pub(crate) async fn run(security: Arc<Security>) {
     let core = &security.core;
-    let formed = core
-        .metadata
-        .wait_for(|view| view.state.formation().is_some());
-    formed.await;
+    core.metadata.founded().await;
     catch_up(&security).await;
 
     if is_founding(core) {
@@ -128,6 +125,19 @@ fn owner() -> Principal {
         is_local_administrator: true,
         ..Principal::anonymous(Ipv4Addr::LOCALHOST.into())
     }
+}
+
+/// Why the peer ports prevent closing the cluster.
+#[derive(Debug, thiserror::Error)]
+enum PeerPortError {
+    #[error(
+        "the peer port of node {0} accepts any client as a node: set tls.cert, tls.key and tls.ca on that node, or set tls.peer = 'off' if only nodes can reach the port"
+    )]
+    Unprotected(NodeId),
+    #[error(
+        "node {with} would require TLS from its peers, but node {without} has it disabled: give all nodes certificates, or set tls.peer = 'off' on all of them"
+    )]
+    MixedTls { with: NodeId, without: NodeId },
 }
 
 impl Security {
@@ -239,7 +249,7 @@ impl Security {
                 self.audit_denial(principal, "close_cluster", "the cluster", reason);
                 return Err(refused(reason));
             }
-            let guarded = self.check_guards();
+            let guarded = self.check_guards().map_err(|error| error.to_string());
             if let Err(reason) = &guarded {
                 if self.access().is_superuser(principal) {
                     AuditedChange::begin(principal, "close_cluster", "the cluster").failed(reason);
@@ -305,18 +315,17 @@ impl Security {
 
     /// Checks that every peer port is protected, and that all nodes can still connect to each other once TLS is
     /// required.
-    fn check_guards(&self) -> Result<(), String> {
+    fn check_guards(&self) -> Result<(), PeerPortError> {
         let guards = self.guards();
         let find = |wanted| guards.iter().find(|(_, guard)| *guard == wanted);
         if let Some((node, _)) = find(PeerGuard::Nothing) {
-            return Err(format!(
-                "the peer port of node {node} accepts any client as a node: set tls.cert, tls.key and tls.ca on that node, or set tls.peer = 'off' if only nodes can reach the port"
-            ));
+            return Err(PeerPortError::Unprotected(*node));
         }
         match (find(PeerGuard::Certificates), find(PeerGuard::Network)) {
-            (Some((with, _)), Some((without, _))) => Err(format!(
-                "node {with} would require TLS from its peers, but node {without} has it disabled: give all nodes certificates, or set tls.peer = 'off' on all of them"
-            )),
+            (Some((with, _)), Some((without, _))) => Err(PeerPortError::MixedTls {
+                with: *with,
+                without: *without,
+            }),
             _ => Ok(()),
         }
     }

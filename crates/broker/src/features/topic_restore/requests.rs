@@ -27,9 +27,6 @@ impl TopicRestores {
     /// Begins a restore unless it is a dry run, and returns what it brings back.
     pub(crate) async fn begin(&self, request: &RestoreTopic) -> Result<TopicRestore, Error> {
         let store = self.store()?;
-        self.core
-            .await_automatic_level(Level::CONSISTENT_BACKUPS)
-            .await;
 
         let _turn = self.planning.lock().await;
         if let Some(report) = self.check_request(request).await? {

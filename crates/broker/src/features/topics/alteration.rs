@@ -54,7 +54,6 @@ impl TopicCatalog {
     async fn topic_to_alter(&self, request: &AlterTopic) -> Result<TopicId, Error> {
         self.core.check_serving_metadata()?;
         self.check_bucket(request.configs.get(REMOTE_STORAGE).and_then(Option::as_ref))?;
-        self.await_level_of(&request.configs).await;
 
         self.core.current_topic(&request.name).await
     }
@@ -101,7 +100,6 @@ impl TopicCatalog {
         if let Some(ConfigEdit::Set(value)) = edits.get(REMOTE_STORAGE) {
             self.check_bucket(Some(value))?;
         }
-        self.await_level_of(&edits).await;
         let topic_id = self.core.current_topic(name).await?;
         let command = Command::EditTopicConfig {
             topic_id,

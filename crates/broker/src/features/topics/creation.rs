@@ -75,9 +75,7 @@ impl TopicCatalog {
         let chosen = request.topic_id;
         let topic_id = chosen.unwrap_or_else(|| TopicId(self.core.env.rng.bytes16()));
         let (name, if_not_exists) = (request.name.clone(), request.if_not_exists);
-        let command = self
-            .creation(topic_id, request.into(), if_not_exists)
-            .await?;
+        let command = self.creation(topic_id, request.into(), if_not_exists)?;
         // The topic id is unique to this request, so it also serves as the request id.
         let request_id = RequestId(topic_id.0);
         let controller = &self.core.controller;
@@ -104,13 +102,13 @@ impl TopicCatalog {
         intent: Intent,
     ) -> Result<PlannedTopic, Error> {
         let ours = TopicId(self.core.env.rng.bytes16());
-        let command = self.creation(ours, plan, false).await?;
+        let command = self.creation(ours, plan, false)?;
         let state = self.carry_out(&command, intent).await?;
         planned(&state, &ours)
     }
 
     /// Validates a creation, and returns its metadata command.
-    pub(crate) async fn creation(
+    pub(crate) fn creation(
         &self,
         topic_id: TopicId,
         mut plan: TopicPlan,
@@ -122,8 +120,7 @@ impl TopicCatalog {
             return Err(Error::invalid_request("the topic id is reserved"));
         }
         self.check_bucket(plan.configs.get(REMOTE_STORAGE))?;
-        self.await_level_of(&plan.configs).await;
-        self.tier_by_default(&mut plan.configs).await;
+        self.tier_by_default(&mut plan.configs);
         let topic = NewTopic {
             topic_id,
             name: plan.name,
@@ -142,12 +139,11 @@ impl TopicCatalog {
     }
 
     /// Adds `remote.storage.enable=true` if `remote.new_topics` asks for it and the other settings allow it.
-    async fn tier_by_default(&self, configs: &mut BTreeMap<String, String>) {
+    fn tier_by_default(&self, configs: &mut BTreeMap<String, String>) {
         if !self.core.config.remote.tiers_new_topics || configs.contains_key(REMOTE_STORAGE) {
             return;
         }
-        let default = BTreeMap::from([(REMOTE_STORAGE.to_owned(), "true".to_owned())]);
-        self.await_level_of(&default).await;
+
         let state = self.core.metadata.state();
         let value = |key: &str| {
             configs
@@ -159,7 +155,7 @@ impl TopicCatalog {
             .is_some_and(|policy| policy.contains("compact"))
             || value("key.index.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
         if state.level() >= Level::TIERED && !needs_whole_log {
-            configs.extend(default);
+            configs.insert(REMOTE_STORAGE.to_owned(), "true".to_owned());
         }
     }
 

@@ -66,9 +66,6 @@ impl TopicCatalog {
         intent: Intent,
     ) -> Result<(), Error> {
         let only_removes = edits.values().all(|edit| *edit == ConfigEdit::Reset);
-        if !only_removes {
-            self.core.await_level(Level::TOPIC_DEFAULTS).await;
-        }
         let state = self.core.confirmed_metadata().await?;
         // Tools remove settings that were never set, which succeeds at any level.
         if only_removes && state.level() < Level::TOPIC_DEFAULTS {
@@ -85,7 +82,6 @@ impl TopicCatalog {
         edits: BTreeMap<String, ConfigEdit>,
     ) -> Result<Vec<StricterCleanup>, Error> {
         let edits = resolve_names(edits)?;
-        self.core.await_level(Level::TOPIC_DEFAULTS).await;
         let before = self.core.confirmed_metadata().await?;
         let (mut after, replace) = (State::clone(&before), false);
         apply(&mut after, Command::EditTopicDefaults { replace, edits })

@@ -1,14 +1,13 @@
-//! The steps that all changes of topics share: awaiting the feature level, placing replicas, and dry runs.
+//! The steps that all changes of topics share: placing replicas, and dry runs.
 //!
 //! Invariant: a dry run applies the real command to a copy of confirmed metadata, so it fails exactly when the
 //! command would.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::{Command, MetadataEffect, State, apply, place_on_live_nodes, setting};
-use floe_model::{Level, NodeId, TopicId};
+use floe_metadata::{Command, MetadataEffect, State, apply, place_on_live_nodes};
+use floe_model::{NodeId, TopicId};
 use futures::future::BoxFuture;
 
 use super::TopicCatalog;
@@ -34,20 +33,6 @@ pub enum Intent {
 pub(super) const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 impl TopicCatalog {
-    /// Lets a new cluster reach the feature level that these topic settings need, so that they are not refused.
-    pub(super) async fn await_level_of<V: Sync>(&self, settings: &BTreeMap<String, V>) {
-        let config = &self.core.config;
-        let known = settings.keys().filter_map(|key| setting(key));
-        let levels = known.map(|row| match row.key {
-            // The range of this setting depends on the level.
-            "max.message.bytes" => Level::TOPIC_DEFAULTS.min(config.level_newest),
-            REMOTE_STORAGE => Level::TIERED.min(config.level_newest),
-            _ => row.since,
-        });
-        let needed = levels.max().unwrap_or(Level::FIRST);
-        self.core.await_automatic_level(needed).await;
-    }
-
     /// Refuses `remote.storage.enable=true` if this node has no bucket. Local retention would silently have no effect.
     pub(super) fn check_bucket(
         &self,

@@ -31,10 +31,9 @@ mod verification;
 mod waiting_requests;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use floe_metadata::State;
-use floe_model::{Level, TransactionError, timeouts};
+use floe_model::{Level, TransactionError};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -48,11 +47,6 @@ use crate::offsets_partition::{Coordinators, OffsetsPartitionState, OffsetsRepli
 use crate::report::budget::BudgetUsage;
 use crate::report::findings::{Findings, Subject};
 use crate::report::gauges::Scrape;
-
-/// How long a request waits for a new cluster to raise its level. The native client must get the refusal before its
-/// attempt times out, which takes two seconds.
-const NEW_CLUSTER_WAIT: Duration = Duration::from_millis(1500);
-const _: () = assert!(NEW_CLUSTER_WAIT.as_millis() < timeouts::CLIENT_ATTEMPT.as_millis());
 
 /// The transaction coordinators of this node, and its calls to those of other nodes.
 pub(crate) struct Transactions {
@@ -127,7 +121,7 @@ impl Transactions {
     }
 
     /// Checks that the node is serving and that the cluster supports transactions. Clients treat the refusal as fatal,
-    /// so it is never based on stale metadata, and a cluster that has just been formed gets time to raise its level.
+    /// so it is never based on stale metadata.
     ///
     /// # Errors
     /// The feature level is too low, the controller did not confirm the level, or the node is stopping.
@@ -135,14 +129,6 @@ impl Transactions {
         self.core.check_serving()?;
         if self.supports_transactions() {
             return Ok(());
-        }
-
-        let config = &self.core.config;
-        if config.level_newest >= Level::TRANSACTIONS && !config.is_upgrade_manual {
-            // Only confirmed metadata shows reliably when the cluster was formed.
-            self.core.confirmed_metadata().await?;
-            let raised = self.core.await_level(Level::TRANSACTIONS);
-            drop(tokio::time::timeout(NEW_CLUSTER_WAIT, raised).await);
         }
 
         let level = self.core.confirmed_metadata().await?.level();

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use floe_broker::api::{RegistryRead, SourceRegistries, SourceRegistry};
+use floe_broker::api::{RegistryRead, SourceRegistries, SourceRegistry, SourceRegistryError};
 use floe_env::Env;
 use floe_model::MirrorName;
 use floe_registry::ExternalRegistry;
@@ -26,7 +26,8 @@ impl SourceRegistries for SourceDirectory {
 
         Box::pin(async move {
             let read = self.env.spawn.blocking(move || sources.registry(&path));
-            read.await.map_err(|it| it.to_string())?
+            let named = read.await.unwrap_or_else(|error| Err(error.to_string()));
+            named.map_err(SourceRegistryError::Configuration)
         })
     }
 }

@@ -115,7 +115,7 @@ pub async fn use_table(workload: &Workload, env: &Env) {
     workload.book.trouble(what.to_owned());
 }
 
-/// Creates the table, however long it takes. The cluster refuses it until it has reached feature level 7.
+/// Creates the table, however long it takes.
 pub(super) async fn create(client: &Client, replication: u32, rng: &Rng) {
     let policy = policy::any(rng);
     loop {

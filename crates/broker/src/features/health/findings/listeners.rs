@@ -80,7 +80,7 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
         }
     }
     let has_named = !core.config.named_listeners.is_empty();
-    let is_stuck = state.level() < Level::LISTENERS && !core.is_registering_listeners(state);
+    let is_stuck = state.level() < Level::LISTENERS && core.metadata.is_founded();
     if has_named && is_stuck && running.len() > 1 {
         findings.push(Finding::ListenerMissing(ListenerGap::BelowLevel(
             state.level(),

@@ -16,7 +16,7 @@ use crate::core::Core;
 use crate::error::{Error, NodeFailure};
 use crate::features::lifecycle::{Lifecycle, joining_peers};
 
-/// How long the founder waits for the first controller to record the new cluster.
+/// How long a request waits for the first controller to record the new cluster and its feature level.
 const FORMED_LIMIT: Duration = Duration::from_secs(15);
 /// The timeout of a request that is passed on to the founder.
 const FOUNDER_LIMIT: Duration = Duration::from_secs(25);
@@ -53,6 +53,11 @@ pub(crate) async fn init(lifecycle: &Lifecycle) -> Result<InitOutcome, Error> {
         .cluster_call(founder, ClusterRequest::InitCluster, FOUNDER_LIMIT)
         .await
     {
+        // A founder of an older release responds before it has raised the feature level.
+        Ok(ClusterReply::Init(created @ InitOutcome::Created { .. })) => {
+            await_founded(core).await?;
+            Ok(created)
+        }
         Ok(ClusterReply::Init(outcome)) => Ok(outcome),
         Ok(_) => Err(Error::Internal),
         Err(CallError::Failed { failure, .. }) => Err(Error::FromPeer(failure)),
@@ -92,13 +97,15 @@ pub(crate) async fn init_locally(lifecycle: &Lifecycle) -> Result<InitOutcome, E
     }
     let cluster_id = found(lifecycle, &answers).await.map_err(refused)?;
     drop(turn);
-    let formed = core
-        .metadata
-        .wait_for(|view| view.state.formation().is_some());
-    tokio::time::timeout(FORMED_LIMIT, formed)
-        .await
-        .map_err(|_| Error::Timeout)?;
+
+    await_founded(core).await?;
     Ok(InitOutcome::Created { cluster_id })
+}
+
+async fn await_founded(core: &Core) -> Result<(), Error> {
+    tokio::time::timeout(FORMED_LIMIT, core.metadata.founded())
+        .await
+        .map_err(|_| Error::Timeout)
 }
 
 /// A seed that has begun to join an existing cluster, but has no metadata replica yet. The id of this node's own

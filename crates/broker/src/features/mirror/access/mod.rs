@@ -60,7 +60,7 @@ impl Mirroring {
 
     pub(crate) async fn compare_access(&self, name: &MirrorName) -> Result<AccessPlan, Error> {
         let link = self.link(name)?;
-        let state = self.settled_metadata().await?;
+        let state = self.core.confirmed_metadata().await?;
         let layout = link.layout(&state, Duration::ZERO).await?;
         let source = link.acls(&layout).await?;
 

@@ -44,7 +44,7 @@ impl Mirroring {
         groups: Vec<String>,
     ) -> Result<SourceReport, Error> {
         let link = self.link(&name)?;
-        let state = self.settled_metadata().await?;
+        let state = self.core.confirmed_metadata().await?;
         let layout = link.layout(&state, Duration::ZERO).await?;
         let endpoint = link.source.endpoint().await?;
 

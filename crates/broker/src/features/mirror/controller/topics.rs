@@ -294,7 +294,7 @@ async fn follow_topic(
             return Err(Error::invalid_request(blocker.text.clone()));
         }
         (LocalTopic::None, None) => {
-            return try_edit(mirroring, name, mirroring.creation(candidate).await?).await;
+            return try_edit(mirroring, name, mirroring.creation(candidate)?).await;
         }
         (LocalTopic::Origin(_) | LocalTopic::Unrelated(_), _) => {
             return Err(Error::invalid_request(

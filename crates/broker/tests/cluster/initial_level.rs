@@ -1,0 +1,165 @@
+//! A new cluster has its final feature level before it serves anything.
+
+use std::time::Duration;
+
+use floe_broker::NodeConfig;
+use floe_client::Client;
+use floe_model::{Level, NodeId};
+
+use crate::harness::{Cluster, PATIENCE, eventually, topic_name};
+
+/// Leaves time to act between the creation of the cluster and the entry that raises its level.
+const DISK_DELAY: Duration = Duration::from_millis(100);
+
+fn assert_level(cluster: &Cluster, expected: Level) {
+    for broker in cluster.brokers() {
+        assert_eq!(
+            broker.feature_level(),
+            expected,
+            "node {}",
+            broker.node_id()
+        );
+    }
+}
+
+/// Returns as soon as the first node has applied the creation of the cluster.
+async fn just_created(nodes: u32) -> Cluster {
+    let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), nodes, |_| {});
+    for id in (1..=nodes).map(NodeId) {
+        cluster.start_node(id).await;
+        cluster.slow_disk(id, DISK_DELAY);
+    }
+
+    let is_created = async || cluster.broker(1).cluster_id().is_some();
+    eventually("the creation of the cluster", is_created).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ready_cluster_has_the_newest_level() {
+    // The fourth seed is not a voter.
+    for nodes in [1, 3, 4] {
+        let cluster = Cluster::start(nodes).await;
+
+        assert_level(&cluster, Level::NEWEST);
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_founder_can_limit_the_level() {
+    let older: fn(&mut NodeConfig) = |config| config.level_newest = Level::LISTENERS;
+    let first: fn(&mut NodeConfig) = |config| config.level_newest = Level::FIRST;
+    let manual: fn(&mut NodeConfig) = |config| config.is_upgrade_manual = true;
+
+    for (limit, expected) in [
+        (older, Level::LISTENERS),
+        (first, Level::FIRST),
+        (manual, Level::FIRST),
+    ] {
+        for limiting in [1, 3] {
+            let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 3, |_| {});
+            for id in 1..=3 {
+                cluster.tune(if id == limiting { limit } else { |_| {} });
+                cluster.start_node(NodeId(id)).await;
+            }
+            cluster.ready().await;
+
+            assert_level(&cluster, expected);
+            cluster.stop().await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_that_crashes_at_its_creation_has_the_newest_level_a_week_later() {
+    const WEEK_MS: i64 = 7 * 86_400_000;
+
+    for nodes in [1, 3] {
+        let mut cluster = just_created(nodes).await;
+        let ids = cluster.ids();
+        let crashes: Vec<_> = ids
+            .iter()
+            .map(|&id| cluster.take_node(id).shutdown(Duration::ZERO))
+            .collect();
+        tokio::join!(futures::future::join_all(crashes), async { cluster.heal() });
+
+        for id in ids {
+            cluster.start_node_with_clock(id, WEEK_MS).await;
+        }
+        cluster.ready().await;
+
+        assert_level(&cluster, Level::NEWEST);
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_majority_reaches_the_newest_level_without_the_first_controller() {
+    let mut cluster = just_created(3).await;
+    let crash = cluster.take_node(NodeId(1)).shutdown(Duration::ZERO);
+    drop(tokio::join!(crash, async { cluster.heal() }));
+
+    cluster.ready().await;
+    assert_level(&cluster, Level::NEWEST);
+
+    cluster.start_node(NodeId(1)).await;
+    cluster.ready().await;
+    assert_level(&cluster, Level::NEWEST);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_from_before_the_creation_is_served_at_the_newest_level() {
+    let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 3, |_| {});
+    cluster.start_node(NodeId(1)).await;
+    let address = cluster.client_addr(NodeId(1));
+
+    let creation = async {
+        let client = Client::connect(&address).await.unwrap();
+        let admin = client.admin().timeout(PATIENCE);
+        let request = admin
+            .create_topic("table")
+            .config("cleanup.policy", "compact");
+        request.send().await.unwrap();
+    };
+    let founding = async {
+        for id in [2, 3].map(NodeId) {
+            cluster.start_node(id).await;
+            cluster.slow_disk(id, DISK_DELAY / 5);
+        }
+    };
+    tokio::join!(creation, founding);
+
+    // A topic from below level 7 would need an opt-in.
+    let broker = cluster.broker(1);
+    let name = topic_name("table");
+    let is_compacted = async || {
+        let state = broker.metadata_state();
+        state
+            .topics()
+            .any(|topic| topic.name == name && state.compacts(topic))
+    };
+    eventually("a compacted topic", is_compacted).await;
+
+    cluster.heal();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_an_upgrade_nor_a_wiped_seed_makes_an_empty_cluster_new() {
+    let mut cluster = Cluster::start_with(3, |config| config.level_newest = Level::FIRST).await;
+    cluster.tune(|_| {});
+
+    for id in cluster.ids() {
+        cluster.stop_node(id).await;
+        if id == NodeId(3) {
+            cluster.wipe(id);
+        }
+        cluster.start_node(id).await;
+        cluster.ready().await;
+    }
+
+    assert_level(&cluster, Level::FIRST);
+    cluster.stop().await;
+}
