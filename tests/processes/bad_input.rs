@@ -36,6 +36,7 @@ fn records_that_cannot_be_taken_are_refused_and_those_before_stay() {
         let said = String::from_utf8_lossy(&output.stderr);
         let advice = "floe topic alter t --set max.message.bytes=";
         assert_eq!(said.contains(advice), may_be_raised, "{said}");
+        assert!(!said.contains("--delivery-timeout"), "{said}");
     }
     let bench = [
         "bench",

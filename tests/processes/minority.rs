@@ -72,7 +72,11 @@ fn a_survivor_without_a_majority_says_so() {
             break produced;
         }
     };
-    refused(&produced, 4, &["producer id", "controller"]);
+    refused(
+        &produced,
+        4,
+        &["producer id", "controller", "--delivery-timeout"],
+    );
 
     let elected = cluster.floe(&["cluster", "elect"]);
     refused(

@@ -237,8 +237,9 @@ impl Nodes {
         let mut command = Command::new(&self.program);
         // Do not inherit the user's `FLOE_` variables, which are meant for other nodes.
         for (name, _) in std::env::vars_os() {
-            if name.as_encoded_bytes().starts_with(b"FLOE_") && name != floe_env::PLATFORM_VARIABLE
-            {
+            let describes_machine =
+                name == floe_env::PLATFORM_VARIABLE || name == "FLOE_NODE__THREADS";
+            if name.as_encoded_bytes().starts_with(b"FLOE_") && !describes_machine {
                 command.env_remove(name);
             }
         }

@@ -6,6 +6,7 @@
 
 mod generate;
 mod skip;
+mod timeouts;
 mod tokens;
 mod values;
 mod wait;
@@ -14,6 +15,7 @@ pub use generate::{
     any_batch, any_compression, any_entry, any_entry_body, any_header, any_record, any_records,
 };
 pub use skip::skip;
+pub use timeouts::{GENEROUS_FENCE_AFTER, GENEROUS_SUSPECT_AFTER};
 pub use tokens::{UNVERIFIABLE_TOKEN, UnsignedTokens, unsigned_token};
 pub use values::{batch, batch_of, data_entry, partition_key, record, value};
 pub use wait::{eventually, eventually_blocking, eventually_within, until};

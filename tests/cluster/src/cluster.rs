@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_broker::{Broker, Node, NodeConfig, NodeFailure, Seed, start_node};
+use floe_broker::{Broker, Node, NodeConfig, NodeFailure, RaftTimings, Seed, start_node};
 use floe_env::{Env, Faults, ReservedPort};
-use floe_model::{Level, NodeId, Offset, RaftGroupId};
+use floe_model::{NodeId, Offset, RaftGroupId};
 use floe_rpc::{ClientConnection, PartitionKey, connect_client};
-use floe_testkit::until;
+use floe_testkit::{GENEROUS_FENCE_AFTER, GENEROUS_SUSPECT_AFTER};
 use futures::future::BoxFuture;
 use tempfile::TempDir;
 
@@ -67,6 +67,9 @@ impl Cluster {
     /// A cluster on the given directories, none of whose nodes is running yet.
     pub fn stopped_on(dir: TempDir, count: u32, tune: fn(&mut NodeConfig)) -> Self {
         log();
+        // The clusters of one process need more open files than the usual limit of 256 or 1,024.
+        floe_env::lift_open_files_limit().unwrap();
+
         // Nodes must know each other's ports before they start.
         let ports: Vec<_> = (0..count).map(|_| ReservedPort::any().unwrap()).collect();
         let addr = |place: usize| ports[place].addr().to_string();
@@ -163,6 +166,8 @@ impl Cluster {
         config.journal.journal_bytes = 64 << 20;
         config.journal.journal_segment_bytes = 8 << 20;
         config.journal.prewrite = false;
+        config.raft.suspect_after = GENEROUS_SUSPECT_AFTER;
+        config.raft.fence_after = GENEROUS_FENCE_AFTER;
         config.classic_groups.initial_rebalance_delay_ms = 0;
         // Most records here are of the year 1970, and few tests are about their age.
         config.retention_check = FOR_GOOD;
@@ -232,16 +237,6 @@ impl Cluster {
                 if tokio::time::timeout(PATIENCE, ready).await.is_err() {
                     panic!("not ready within {PATIENCE:?}: {:?}", broker.readiness());
                 }
-            }
-        })
-    }
-
-    /// Waits until the new cluster has raised its feature level.
-    pub fn at_newest_level(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            for broker in self.brokers() {
-                let is_raised = || (broker.metadata_state().level() == Level::NEWEST).then_some(());
-                until("the newest level", is_raised).await;
             }
         })
     }
@@ -324,6 +319,13 @@ impl Cluster {
             }
         })
     }
+}
+
+/// Restores production's Raft timeouts, for a test that shows when a failover does or does not happen.
+pub fn production_timeouts(config: &mut NodeConfig) {
+    let defaults = RaftTimings::default();
+    config.raft.suspect_after = defaults.suspect_after;
+    config.raft.fence_after = defaults.fence_after;
 }
 
 /// Shows what the nodes log, to who sets `FLOE_LOG`.

@@ -9,7 +9,7 @@ mod cluster;
 mod files;
 mod requests;
 
-pub use cluster::{Cluster, PATIENCE};
+pub use cluster::{Cluster, PATIENCE, production_timeouts};
 pub use files::copy_dir;
 pub use floe_testkit::eventually;
 pub use requests::{

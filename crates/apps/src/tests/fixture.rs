@@ -24,7 +24,6 @@ pub(super) struct Fixture {
 /// A cluster with the indexed topics `t` and `u`. The second is compacted, and takes only small records.
 pub(super) async fn cluster(nodes: u32) -> (Cluster, Client) {
     let cluster = Cluster::start(nodes).await;
-    cluster.at_newest_level().await;
     let seeds: Vec<_> = cluster
         .ids()
         .into_iter()

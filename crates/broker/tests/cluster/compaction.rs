@@ -415,12 +415,6 @@ async fn a_full_disk_on_one_replica_overrides_the_dirty_ratio() {
             .is_some_and(|log| log.dirty_ranges(Offset(0)).iter().any(|one| one.is_closed))
     })
     .await;
-    // A full disk would keep the new cluster from reaching the feature level of compaction.
-    eventually("the topic to be subject to compaction", || async {
-        let state = broker.metadata_state();
-        state.compacts(state.topic(&key.topic_id).unwrap())
-    })
-    .await;
     assert_eq!(rows(&broker).await.unwrap().len(), 2);
 
     cluster.fill_disk(cluster.ids().into_iter().find(|id| *id != leader).unwrap());
@@ -439,11 +433,6 @@ async fn a_full_disk_on_one_replica_overrides_the_dirty_ratio() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compaction_and_retention_pass_the_gaps_of_a_repair() {
     let (mut cluster, node) = (Cluster::start_with(1, often).await, NodeId(1));
-    // After a restart, a new cluster would wait a day before it raises its level.
-    eventually("the newest feature level", || async {
-        cluster.broker(1).metadata_state().level() >= Level::BUDGETS_AND_REPAIR
-    })
-    .await;
     let topic = create(&cluster.broker(1), "table", &[]).await;
     let key = key_of(&topic, 0);
     for (name, value) in [("a", "old"), ("b", "rotten"), ("a", "new"), ("c", "rotten")] {
@@ -498,8 +487,6 @@ async fn the_last_record_stays_until_another_one_follows() {
 async fn a_follower_serves_no_record_that_it_has_yet_to_compact() {
     let mut cluster = Cluster::start_with(3, often).await;
     let key = key_of(&create(&cluster.broker(1), "table", &EAGER).await, 0);
-    // After a restart, a new cluster would wait a day before it raises its level.
-    cluster.at_newest_level().await;
     put(&cluster, key, &[("a", Some("0")), ("a", Some("1"))]).await;
     all_hold(&cluster, &[row(1, "a", Some("1"))]).await;
     // The preferred leader would not remain a follower.
@@ -532,7 +519,6 @@ async fn a_follower_serves_no_record_that_it_has_yet_to_compact() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_compacts_the_records_that_it_received_as_a_follower() {
     let mut cluster = Cluster::start_with(3, often).await;
-    cluster.at_newest_level().await;
     let settings = [EAGER[0], ("max.compaction.lag.ms", "2000")];
     let key = key_of(&create(&cluster.broker(1), "table", &settings).await, 0);
     put(&cluster, key, &[("a", Some("1")), ("a", Some("2"))]).await;

@@ -167,7 +167,6 @@ async fn repeated_failovers_do_not_keep_a_departed_member_alive() {
     })
     .await;
     create_topic(&cluster.broker(1), "orders", 2).await;
-    cluster.at_newest_level().await;
     let join = beat("departed", 0, Partitions::new());
     beaten_in(&cluster, &group(), join).await.unwrap();
     let (mut epoch, mut held) = (0, Partitions::new());

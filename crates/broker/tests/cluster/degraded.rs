@@ -20,12 +20,8 @@ async fn cluster_with_backlog() -> (Cluster, PartitionKey) {
     .await;
     let broker = cluster.broker(1);
     let key = key_of(&create_topic(&broker, "orders", 1).await, 0);
-    // A new cluster accepts a throttle only after its feature level has risen.
-    eventually("the throttle is set", || async {
-        let throttled = broker.edit_copy_rate(None, |rate| rate.sent_bytes = Some(1));
-        throttled.await.is_ok()
-    })
-    .await;
+    let throttled = broker.edit_copy_rate(None, |rate| rate.sent_bytes = Some(1));
+    throttled.await.unwrap();
     cluster.produce(key, &batch(&["first"], None)).await;
     cluster.stop_node(LAGGING).await;
     let large = batch(&[&"x".repeat(100 << 10)], None);

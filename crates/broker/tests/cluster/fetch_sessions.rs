@@ -14,7 +14,6 @@ use crate::harness::{
 
 async fn start(partitions: u32) -> (Cluster, Vec<PartitionKey>) {
     let cluster = Cluster::start(1).await;
-    cluster.at_newest_level().await;
     let topic = create_topic(&cluster.broker(1), "orders", partitions).await;
     let keys = (0..partitions).map(|index| key_of(&topic, index)).collect();
     (cluster, keys)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use floe_broker::api::Claimant;
 use floe_broker::{NodeConfig, NodeFailure};
-use floe_model::{GroupName, Level, NodeId};
+use floe_model::{GroupName, NodeId};
 use floe_rpc::{NodeOrder, SetReplication};
 use futures::FutureExt as _;
 
@@ -107,11 +107,6 @@ async fn a_voter_that_stays_away_is_succeeded() {
     let mut cluster = Cluster::start_with(3, impatient).await;
     let fourth = cluster.join_node().await;
     cluster.ready().await;
-    // With a dead node in it a cluster stays at its level for a day.
-    eventually("the level at which voters follow", || async {
-        cluster.broker(1).metadata_state().level() >= Level::REASSIGNMENT
-    })
-    .await;
     cluster.kill_node(NodeId(2)).await;
     eventually("a successor", || async {
         let now = voters(&cluster, 1);

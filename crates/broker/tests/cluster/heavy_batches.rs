@@ -8,7 +8,7 @@ use floe_record::{BatchBuilder, Compression, Header, Record};
 use floe_rpc::{PartitionKey, Produce, ProducePart};
 use tokio::runtime::Builder;
 
-use crate::harness::{Cluster, PATIENCE, batch, create_topic, key_of};
+use crate::harness::{Cluster, PATIENCE, batch, create_topic, key_of, production_timeouts};
 
 const HEADERS: usize = 200_000;
 const RECORDS: usize = 10;
@@ -45,8 +45,9 @@ fn a_request_that_expands_a_thousandfold_causes_no_election() {
             .unwrap()
     };
     let [clients, nodes @ ..] = [(); 4].map(runtime);
-    let mut cluster =
-        clients.block_on(async { Cluster::stopped_on(tempfile::tempdir().unwrap(), 3, |_| ()) });
+    let mut cluster = clients.block_on(async {
+        Cluster::stopped_on(tempfile::tempdir().unwrap(), 3, production_timeouts)
+    });
     for (id, runtime) in (1..).zip(&nodes) {
         runtime.block_on(cluster.start_node(NodeId(id)));
     }

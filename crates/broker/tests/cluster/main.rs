@@ -19,6 +19,7 @@ mod groups;
 mod growth;
 mod health;
 mod heavy_batches;
+mod initial_level;
 mod latest;
 mod leaders;
 mod levels;
@@ -172,6 +173,7 @@ async fn a_long_poll_of_several_partitions_ends_with_a_record_in_any_of_them() {
 
 /// As where its process was paused: its fence does not fall.
 fn unfenced(config: &mut NodeConfig) {
+    harness::production_timeouts(config);
     config.raft.fence_after = PATIENCE;
 }
 

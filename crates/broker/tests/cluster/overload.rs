@@ -54,8 +54,6 @@ async fn a_small_producer_does_not_wait_for_the_whole_backlog_of_a_large_one() {
     const REQUESTS: usize = 32;
     const ANSWERED: usize = 8;
     let cluster = Cluster::start(1).await;
-    // At lower levels, large appends are written twice and may queue for longer.
-    cluster.at_newest_level().await;
     let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
     let small = batch(&["x"], None);
     cluster.produce(key, &small).await;

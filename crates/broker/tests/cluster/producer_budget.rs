@@ -33,16 +33,6 @@ async fn fill(broker: &Broker, key: PartitionKey) {
     .await;
 }
 
-pub(crate) async fn at_level(cluster: &Cluster, level: Level) {
-    eventually("the feature level", || async {
-        let brokers = cluster.brokers();
-        brokers
-            .iter()
-            .all(|one| one.metadata_state().level() >= level)
-    })
-    .await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_producers_wait_for_a_full_follower_and_known_ones_continue() {
     let mut cluster = Cluster::start_with(3, |config| {
@@ -51,7 +41,6 @@ async fn new_producers_wait_for_a_full_follower_and_known_ones_continue() {
         }
     })
     .await;
-    at_level(&cluster, Level::BUDGETS_AND_REPAIR).await;
     let leader = cluster.broker(1);
     let topic = create_topic(&leader, "orders", 2).await;
     let (flooded, other) = (key_of(&topic, 0), key_of(&topic, 1));
@@ -86,7 +75,6 @@ async fn new_producers_wait_for_a_full_follower_and_known_ones_continue() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_budget_holds_after_a_restart_and_a_deleted_topic_frees_it() {
     let mut cluster = Cluster::start_with(1, small_budget).await;
-    at_level(&cluster, Level::BUDGETS_AND_REPAIR).await;
     let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
     fill(&cluster.leader(key).await.1, key).await;
     cluster.kill_node(NodeId(1)).await;
@@ -115,7 +103,6 @@ async fn an_idle_partition_evicts_on_every_replica() {
         config.producer_idle_min = Duration::from_secs(1);
     })
     .await;
-    at_level(&cluster, Level::BUDGETS_AND_REPAIR).await;
     let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
     let identity = cluster.broker(1).init_producer().await.unwrap();
     cluster

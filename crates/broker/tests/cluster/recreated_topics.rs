@@ -30,7 +30,6 @@ async fn epoch_of(cluster: &Cluster, key: PartitionKey) -> LeaderEpoch {
 async fn the_new_topic_has_higher_epochs_and_accepts_a_running_producer() {
     let mut cluster = Cluster::start(3).await;
     let old = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
-    cluster.at_newest_level().await;
     let producer = cluster.broker(1).init_producer().await.unwrap();
     cluster
         .produce(old, &batch(&["old"], Some((producer, 0))))
@@ -70,7 +69,6 @@ async fn the_new_topic_has_higher_epochs_and_accepts_a_running_producer() {
 async fn a_member_cannot_commit_its_old_position_in_the_new_topic() {
     let cluster = Cluster::start(1).await;
     let old = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
-    cluster.at_newest_level().await;
     let old_epoch = epoch_of(&cluster, old).await;
     cluster
         .broker(1)
@@ -155,7 +153,6 @@ pub(crate) async fn kept(cluster: &Cluster, claim: &Claim, key: PartitionKey, of
 
 /// Replaces `orders` with a topic of three records.
 pub(crate) async fn recreate(cluster: &Cluster) -> PartitionKey {
-    cluster.at_newest_level().await;
     let broker = cluster.broker(1);
     broker.delete_topic(topic_name("orders")).await.unwrap();
     let new = key_of(&create_topic(&broker, "orders", 1).await, 0);

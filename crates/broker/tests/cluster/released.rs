@@ -282,7 +282,7 @@ async fn directories_of_format_13_open_whole_and_have_queues_only_after_an_upgra
             .is_ok()
     })
     .await;
-    cluster.at_newest_level().await;
+    await_newest_level(&cluster).await;
     assert!(
         join("billing")
             .await
@@ -428,7 +428,7 @@ async fn directories_of_format_10_open_whole_and_take_defaults_after_an_upgrade(
         broker.upgrade_cluster(upgrade.clone()).await.is_ok()
     })
     .await;
-    cluster.at_newest_level().await;
+    await_newest_level(&cluster).await;
     edit(ConfigEdit::Set("5".to_owned())).await.unwrap();
     let config = broker.topic_config(&topic_name("table")).unwrap();
     assert_eq!(
@@ -571,4 +571,14 @@ async fn directories_of_format_1_open_whole() {
     let expected = [0, 161, 129, 0, 216, 194].map(Offset);
     assert_eq!(committed(&cluster, "native-readers").await, expected);
     cluster.stop().await;
+}
+
+/// Waits until every node has applied an upgrade.
+async fn await_newest_level(cluster: &Cluster) {
+    for broker in cluster.brokers() {
+        eventually("the newest level", async || {
+            broker.feature_level() == floe_model::Level::NEWEST
+        })
+        .await;
+    }
 }

@@ -6,35 +6,22 @@ use std::time::Duration;
 use floe_broker::{Bootstrap, Broker, NodeConfig, NotReadyReason, start_node};
 use floe_env::{Env, Faults};
 use floe_model::{Level, NodeId};
-use floe_rpc::{CreateTopic, PartitionKey, Severity, UpgradeCluster};
+use floe_rpc::{CreateTopic, PartitionKey, Severity};
 use tempfile::TempDir;
 
 use crate::findings::{finding, found};
 use crate::harness::{
-    Cluster, PATIENCE, batch, copy_dir, create_topic, eventually, key_of, read_all, topic_name,
+    Cluster, PATIENCE, batch, copy_dir, create_topic, eventually, key_of, production_timeouts,
+    read_all, topic_name,
 };
 
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 const THREE: NodeId = NodeId(3);
 
-/// A cluster at the newest feature level, with one record in one partition.
+/// A cluster with one record in one partition.
 async fn cluster_with_a_record(nodes: u32) -> (Cluster, PartitionKey) {
     let cluster = Cluster::start(nodes).await;
-    eventually("an upgrade", || async {
-        let request = UpgradeCluster {
-            without: Vec::new(),
-            is_question: false,
-        };
-        let upgraded = cluster.broker(1).upgrade_cluster(request).await;
-        upgraded.is_ok_and(|upgraded| upgraded.level == Level::NEWEST)
-    })
-    .await;
-    for id in cluster.ids() {
-        let meta = cluster.data_dir(id).join("node.meta");
-        let is_marked = || async { std::fs::read(&meta).unwrap()[4] == Level::NEWEST.0 as u8 };
-        eventually("the newest feature level", is_marked).await;
-    }
     let key = key_of(&create_topic(&cluster.broker(1), "t", 1).await, 0);
     cluster.produce(key, &batch(&["before"], None)).await;
     (cluster, key)
@@ -321,6 +308,7 @@ async fn a_restored_only_voter_does_not_lead_before_a_slow_peer_has_answered() {
     let snapshot = snapshot(&mut cluster, ONE).await;
     cluster.stop_node(ONE).await;
     restore(&cluster, ONE, &snapshot);
+    cluster.tune(production_timeouts);
     let begun = tokio::time::Instant::now();
     let (env, faults) = Faults::around(&Env::real().unwrap(), None);
     faults.cut([cluster.config(TWO).peer_listen].into(), PATIENCE);

@@ -12,7 +12,6 @@ use crate::harness::{Cluster, PATIENCE, create_topic, eventually};
 
 async fn start(topics: &[&str]) -> (Cluster, Client) {
     let cluster = Cluster::start(1).await;
-    cluster.at_newest_level().await;
     for topic in topics {
         create_topic(&cluster.broker(1), topic, 1).await;
     }

@@ -41,7 +41,6 @@ struct Site {
 impl Site {
     async fn start(nodes: u32) -> Self {
         let cluster = Cluster::start_with(nodes, with_parsers).await;
-        cluster.at_newest_level().await;
         let client = Client::connect(&cluster.client_addr(NodeId(1)))
             .await
             .unwrap();

@@ -8,7 +8,9 @@ use floe_rpc::{ElectLeaders, Severity};
 
 use crate::availability::{create_replicated, has_metric};
 use crate::findings::{finding, found};
-use crate::harness::{Cluster, batch, create_topic, eventually, key_of, topic_name};
+use crate::harness::{
+    Cluster, batch, create_topic, eventually, key_of, production_timeouts, topic_name,
+};
 
 /// Longer than the usual timeout of an append, and than the usual interval between elections.
 const SLOW: Duration = Duration::from_millis(1100);
@@ -86,7 +88,7 @@ async fn a_slow_node_hands_over_what_a_fast_majority_can_lead_until_it_recovers(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaders_stay_and_commit_when_all_disks_are_slow() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_with(3, production_timeouts).await;
     let broker = cluster.broker(1);
     let topic = create_topic(&broker, "orders", 3).await;
     await_preferred_leaders(&broker, "orders").await;
@@ -110,7 +112,6 @@ async fn leaders_stay_and_commit_when_all_disks_are_slow() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_impatient_client_gets_a_producer_id_when_all_disks_are_slow() {
     let cluster = Cluster::start(3).await;
-    cluster.at_newest_level().await;
     let broker = cluster.broker(cluster.broker(1).controller().unwrap().0 % 3 + 1);
     for node in cluster.ids() {
         cluster.slow_disk(node, SLOW);
@@ -126,7 +127,7 @@ async fn an_impatient_client_gets_a_producer_id_when_all_disks_are_slow() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_election_that_needs_the_vote_of_a_slow_node_succeeds() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, production_timeouts).await;
     let failed = cluster.broker(1).controller().unwrap();
     let (slow, fast) = (NodeId(failed.0 % 3 + 1), NodeId((failed.0 + 1) % 3 + 1));
     let broker = cluster.broker(fast.0);
@@ -157,7 +158,7 @@ async fn an_election_that_needs_the_vote_of_a_slow_node_succeeds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaders_stay_when_all_disks_stall_and_resume_a_second_apart() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_with(3, production_timeouts).await;
     let broker = cluster.broker(1);
     let topic = create_topic(&broker, "orders", 3).await;
     await_preferred_leaders(&broker, "orders").await;

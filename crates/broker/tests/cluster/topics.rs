@@ -267,13 +267,7 @@ async fn a_trim_moves_the_log_start_for_every_reader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaders_of_many_partitions_are_spread_evenly() {
-    // Two threads run 900 replicas. With the default timeouts, a busy machine makes the nodes suspect each other, and
-    // the resulting elections add to the load.
-    let cluster = Cluster::start_with(3, |config| {
-        config.raft.suspect_after *= 5;
-        config.raft.fence_after *= 5;
-    })
-    .await;
+    let cluster = Cluster::start(3).await;
     let (broker, limit) = (&cluster.broker(1), 4 * PATIENCE);
     let plan = floe_broker::api::TopicPlan {
         name: topic_name("orders"),

@@ -14,7 +14,6 @@ async fn an_unreachable_node_gets_no_partitions_and_blocks_no_election() {
     let mut cluster = Cluster::start(3).await;
     let unreachable = cluster.join_node().await;
     cluster.ready().await;
-    cluster.at_newest_level().await;
     cluster.stop_node(unreachable).await;
 
     // A restarted node wants every running peer to check its logs before it votes.

@@ -253,10 +253,6 @@ async fn a_trim_is_refused_beyond_the_end_and_for_a_topic_that_only_compacts() {
 async fn a_list_has_the_keys_that_move_to_a_partition_that_it_has_passed() {
     let served = serve().await;
     let producer = create_table(&served, &[]).await;
-    floe_test_cluster::eventually("the newest feature level", async || {
-        served.node.broker().feature_level() >= floe_model::Level::TOPIC_DEFAULTS
-    })
-    .await;
     let now_ms = served.env.clock.wall_ms();
     let put = async |record: Record, partition, later_ms: i64| {
         let record = record.partition(partition).timestamp_ms(now_ms + later_ms);

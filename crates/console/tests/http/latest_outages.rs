@@ -10,7 +10,6 @@ use super::*;
 /// Starts three nodes with the table `t` of three unreplicated partitions, and also returns the host of partition 2.
 async fn unreplicated_table() -> (Cluster, Client, NodeId) {
     let cluster = Cluster::start(3).await;
-    cluster.at_newest_level().await;
     let seeds: Vec<_> = cluster
         .ids()
         .into_iter()
@@ -347,7 +346,6 @@ async fn event_streams_name_an_unavailable_partition_until_it_returns() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_get_beside_a_producer_waits_for_slow_disks() {
     let cluster = Cluster::start(3).await;
-    cluster.at_newest_level().await;
     let seed = cluster.client_addr(cluster.ids()[0]);
     let client = Client::builder().connect(&seed).await.unwrap();
     let topic = client.admin().create_topic("t").partitions(1);

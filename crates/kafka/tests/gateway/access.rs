@@ -8,9 +8,8 @@ use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };
-use floe_model::Level;
 
-use crate::server::{Client, PATIENCE, Server};
+use crate::server::{Client, Server};
 
 /// A user who may do everything in every test.
 pub(crate) const ADMIN: &str = "admin";
@@ -58,12 +57,6 @@ impl Server {
             is_local_administrator: true,
             ..Principal::anonymous([127, 0, 0, 1].into())
         };
-        let risen = async {
-            while self.broker().metadata_state().level() < Level::ACCESS {
-                tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, risen).await.unwrap();
         let altered = self.broker().alter_access(&administrator, edits).await;
         altered.unwrap();
     }

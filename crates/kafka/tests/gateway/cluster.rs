@@ -50,11 +50,6 @@ impl Cluster {
         Self { gateways, nodes }
     }
 
-    /// Waits until the feature level has risen, which needs all nodes.
-    pub(crate) async fn at_newest_level(&self) {
-        self.nodes.at_newest_level().await;
-    }
-
     pub(crate) fn broker(&self, id: u32) -> Broker {
         self.nodes.broker(id)
     }

@@ -56,7 +56,6 @@ async fn beat_all(members: &mut [Member], cluster: &Cluster, nodes: &[u32]) -> V
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_spread_and_keep_their_partitions_when_the_coordinator_fails() {
     let mut cluster = Cluster::start(3).await;
-    cluster.at_newest_level().await;
     cluster.make(TOPIC, 3).await;
     let mut nodes = vec![1, 2, 3];
     let mut members = [3, 1, 2].map(Member::new);

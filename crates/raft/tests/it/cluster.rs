@@ -31,6 +31,15 @@ pub(crate) use stuck_disk::StuckDisk;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
+/// The settings for tests that are not about failover.
+pub(crate) fn generous_timeouts(node: NodeId) -> RaftConfig {
+    RaftConfig {
+        suspect_after: floe_testkit::GENEROUS_SUSPECT_AFTER,
+        fence_after: floe_testkit::GENEROUS_FENCE_AFTER,
+        ..RaftConfig::new(node)
+    }
+}
+
 struct NoCluster;
 
 impl ClusterHandler for NoCluster {
@@ -75,10 +84,12 @@ pub(crate) struct TestCluster {
 
 impl TestCluster {
     pub(crate) async fn start(count: u32) -> Self {
-        Self::start_with(count, RaftConfig::new).await
+        Self::start_with(count, generous_timeouts).await
     }
 
     pub(crate) async fn start_with(count: u32, config: fn(NodeId) -> RaftConfig) -> Self {
+        floe_env::lift_open_files_limit().unwrap();
+
         let mut cluster = Self {
             nodes: BTreeMap::new(),
             cuts: Cuts::default(),

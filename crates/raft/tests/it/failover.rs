@@ -39,7 +39,7 @@ async fn led(
     BTreeMap<NodeId, AppliedLog>,
     (NodeId, LeaderEpoch),
 ) {
-    let cluster = TestCluster::start(count).await;
+    let cluster = TestCluster::start_with(count, RaftConfig::new).await;
     let machines = cluster.open(GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "before").await;
     let leader = cluster.leader(GROUP).await;
@@ -48,7 +48,7 @@ async fn led(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_leader_is_replaced_and_nothing_is_lost() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = TestCluster::start_with(3, RaftConfig::new).await;
     let machines = cluster.open(GROUP, LogKind::Data).await;
     for n in 0..10 {
         cluster.propose(GROUP, &format!("before {n}")).await;
@@ -137,7 +137,7 @@ async fn every_cut_link_of_five_nodes_leaves_a_leader_that_commits() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_group_elects_without_a_live_founder_that_never_opens_it() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = TestCluster::start_with(3, RaftConfig::new).await;
     for node in [2, 3].map(NodeId) {
         cluster.open_on(node, GROUP, LogKind::Data).await;
     }
@@ -386,7 +386,7 @@ async fn an_election_without_a_majority_is_tried_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_group_whose_preferred_leader_is_dead_elects_another() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = TestCluster::start_with(3, RaftConfig::new).await;
     let first = NodeId(1);
     cluster.kill(first);
     for node in others(first) {

@@ -7,7 +7,7 @@ use floe_model::{LeaderEpoch, LogIndex, NodeId, Offset, RaftGroupId};
 use floe_raft::{OnFullDisk, Proposal, ProposeError, RaftConfig, RaftGroup};
 use floe_record::{BatchBuilder, Compression, Record, StampedBatch};
 
-use crate::cluster::{TestCluster, until};
+use crate::cluster::{TestCluster, generous_timeouts, until};
 
 const GROUP: RaftGroupId = RaftGroupId(1000);
 
@@ -178,7 +178,7 @@ async fn a_follower_that_is_down_does_not_keep_a_state_group_from_being_purged()
     fn small(id: NodeId) -> RaftConfig {
         RaftConfig {
             state_entries: 20,
-            ..RaftConfig::new(id)
+            ..generous_timeouts(id)
         }
     }
     let mut cluster = TestCluster::start_with(3, small).await;
@@ -204,7 +204,7 @@ async fn a_few_large_entries_shorten_the_log_of_a_state_group() {
     fn small(id: NodeId) -> RaftConfig {
         RaftConfig {
             state_bytes: 4 << 10,
-            ..RaftConfig::new(id)
+            ..generous_timeouts(id)
         }
     }
     let mut cluster = TestCluster::start_with(3, small).await;

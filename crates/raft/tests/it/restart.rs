@@ -10,7 +10,7 @@ use floe_raft::{Proposal, RaftConfig, RoleState};
 use floe_record::{BatchBuilder, Compression, Record, StampedBatch};
 use tempfile::TempDir;
 
-use crate::cluster::{AppliedLog, TestCluster, until};
+use crate::cluster::{AppliedLog, TestCluster, generous_timeouts, until};
 
 const GROUP: RaftGroupId = RaftGroupId(1000);
 
@@ -124,7 +124,7 @@ async fn offsets_are_dense_over_leaders_and_restarts() {
 async fn a_state_group_saves_its_state_and_a_new_member_gets_it() {
     let mut cluster = TestCluster::start_with(3, |node| RaftConfig {
         state_entries: 20,
-        ..RaftConfig::new(node)
+        ..generous_timeouts(node)
     })
     .await;
     let late = NodeId(3);
@@ -381,7 +381,7 @@ async fn a_replica_with_committed_entries_that_the_leader_lacks_stops_and_keeps_
 /// This happens when the leader joined the cluster while the follower was down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_does_not_know_its_leader_yet_is_not_taken_for_damaged() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = TestCluster::start_with(3, RaftConfig::new).await;
     cluster.open(GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "before").await;
     let (former, _) = cluster.leader(GROUP).await;

@@ -6,17 +6,15 @@ use floe_journal::LogKind;
 use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 use floe_raft::{ChangeError, RaftConfig, SlowDisks};
 
-use crate::cluster::{StuckDisk, TestCluster, until};
+use crate::cluster::{StuckDisk, TestCluster, generous_timeouts, until};
 
 const GROUP: RaftGroupId = RaftGroupId(1000);
 
 /// Returns a cluster with its leader, the leader's epoch and a follower. A busy machine causes no election in it.
 async fn led() -> (TestCluster, NodeId, LeaderEpoch, NodeId) {
     let config = |node| RaftConfig {
-        suspect_after: Duration::from_secs(5),
-        fence_after: Duration::from_secs(6),
         claim_grace: Duration::from_secs(5),
-        ..RaftConfig::new(node)
+        ..generous_timeouts(node)
     };
     let cluster = TestCluster::start_with(3, config).await;
     let machines = cluster.open(GROUP, LogKind::Data).await;

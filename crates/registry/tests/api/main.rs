@@ -37,9 +37,7 @@ fn with_parsers(config: &mut NodeConfig) {
 }
 
 async fn cluster(nodes: u32) -> Cluster {
-    let cluster = Cluster::start_with(nodes, with_parsers).await;
-    cluster.at_newest_level().await;
-    cluster
+    Cluster::start_with(nodes, with_parsers).await
 }
 
 /// The listener of one node.

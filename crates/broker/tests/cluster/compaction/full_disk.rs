@@ -42,7 +42,6 @@ async fn with_full_follower(settings: &[(&str, &str)], kept_mib: usize) -> (Clus
     cluster.start_node(NodeId(2)).await;
     let follower = cluster.start_node_in(cluster.config(FULL), env).await;
     cluster.ready().await;
-    cluster.at_newest_level().await;
     let key = key_of(&create(&cluster.broker(1), "table", settings).await, 0);
     make_leader(&cluster, key, NodeId(1)).await;
     put(&cluster, key, &[("gone", Some("1"))]).await;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use floe_broker::Broker;
-use floe_model::{Level, NodeId, Offset, RaftGroupId};
+use floe_model::{NodeId, Offset, RaftGroupId};
 use floe_rpc::{PartitionKey, Severity};
 
 use super::{PARTITION, eventually_refused, placed, produce_quarters, rot, small_segments};
@@ -17,12 +17,9 @@ const RECORDS: usize = 14;
 async fn filled(cluster: &Cluster) -> PartitionKey {
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
     produce_quarters(cluster, key_of(&topic, 0), RECORDS).await;
-    eventually("closed segments at feature level 10", || async {
-        let has_level =
-            |broker: &Broker| broker.metadata_state().level() >= Level::BUDGETS_AND_REPAIR;
+    eventually("closed segments", || async {
         let mut nodes = cluster.ids().into_iter();
-        cluster.brokers().iter().all(has_level)
-            && nodes.all(|node| cluster.segments(node, PARTITION).len() > 3)
+        nodes.all(|node| cluster.segments(node, PARTITION).len() > 3)
     })
     .await;
     key_of(&topic, 0)

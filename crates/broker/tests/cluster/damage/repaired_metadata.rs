@@ -22,7 +22,6 @@ fn find(cluster: &Cluster, node: NodeId, bytes: &[u8]) -> Option<(PathBuf, u64)>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_node_names_a_controller_while_the_repaired_metadata_waits_for_a_peer() {
     let mut cluster = Cluster::start_with(3, small_segments).await;
-    cluster.at_newest_level().await;
     for name in ["rotten", "later"] {
         create_topic(&cluster.broker(1), name, 1).await;
     }

@@ -10,7 +10,6 @@ mod sessions;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use floe_broker::NodeConfig;
 use floe_client::{Client, ErrorKind, Job, QueueConsumer, QueueProgress, Record};
 use floe_model::{NodeId, Offset, PartitionIndex};
 use floe_rpc::{PartitionKey, Severity};
@@ -47,7 +46,6 @@ impl Queue {
         of_topic: &[(&str, &str)],
         of_queue: &[(&str, &str)],
     ) -> Self {
-        cluster.at_newest_level().await;
         let queue = Self::connect(
             cluster,
             key_of(&create(&cluster.broker(1), TOPIC, of_topic).await, 0),
@@ -113,12 +111,6 @@ impl Queue {
         jobs.close().await;
         offsets
     }
-}
-
-/// Keeps a pause of a busy machine from causing an election, which may fail the acknowledgements in progress.
-fn tolerate_pauses(config: &mut NodeConfig) {
-    config.raft.suspect_after *= 5;
-    config.raft.fence_after *= 5;
 }
 
 async fn next(jobs: &mut QueueConsumer) -> Job {
@@ -194,7 +186,7 @@ async fn a_slow_job_keeps_its_lock_while_the_records_after_it_flow() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_in_their_backoff_hold_up_no_new_ones_also_after_a_failover() {
-    let mut cluster = Cluster::start_with(3, tolerate_pauses).await;
+    let mut cluster = Cluster::start(3).await;
     let queue = Queue::create(&cluster, &[], &[]).await;
     queue.fill(5_000).await;
     let mut jobs = queue.consumer(1_000).await;

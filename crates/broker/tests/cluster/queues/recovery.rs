@@ -8,7 +8,7 @@ use crate::transactions::repair::{ALL, PARTITION, damage, repaired, start_all, s
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_holes_survive_a_crash_of_all_nodes() {
-    let mut cluster = Cluster::start_with(3, tolerate_pauses).await;
+    let mut cluster = Cluster::start(3).await;
     let queue = Queue::create(&cluster, &[], &[]).await;
     queue.fill(22_000).await;
     let mut jobs = queue.consumer(1_000).await;

@@ -35,7 +35,6 @@ fn key_in(report: &TopicRestore) -> PartitionKey {
 }
 
 async fn created(cluster: &Cluster, name: &str, settings: &[(&str, &str)]) -> PartitionKey {
-    cluster.at_newest_level().await;
     key_of(&create(&cluster.broker(1), name, settings).await, 0)
 }
 

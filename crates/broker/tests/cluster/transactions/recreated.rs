@@ -15,7 +15,6 @@ async fn version_one_continues_in_a_recreated_topic_until_the_transaction_ends()
     let broker = cluster.broker(1);
     let old = key_of(&create_topic(&broker, "orders", 1).await, 0);
     let other = key_of(&create_topic(&broker, "other", 1).await, 0);
-    cluster.at_newest_level().await;
     let mut producer = Producer::start(&cluster, "t", Version::One).await;
     producer.write(&cluster, old, "old").await.unwrap();
     assert_eq!(

@@ -7,7 +7,7 @@ use floe_broker::{Broker, NodeConfig, Repair, RepairError, repair, survive};
 use floe_env::Env;
 use floe_metadata::{offsets_partition_of, transaction_partition_of};
 use floe_model::TransactionOutcome::{Abort, Commit};
-use floe_model::{ErrorCode, Level, NodeId, Offset, RaftGroupId};
+use floe_model::{ErrorCode, NodeId, Offset, RaftGroupId};
 use floe_rpc::PartitionKey;
 
 use super::failures::unreplicated;
@@ -32,15 +32,7 @@ fn small_segments(config: &mut NodeConfig) {
 }
 
 pub(crate) async fn started(count: u32) -> Cluster {
-    let cluster = Cluster::start_with(count, small_segments).await;
-    eventually("the newest feature level", async || {
-        let brokers = cluster.brokers();
-        brokers
-            .iter()
-            .all(|one| one.metadata_state().level() >= Level::BUDGETS_AND_REPAIR)
-    })
-    .await;
-    cluster
+    Cluster::start_with(count, small_segments).await
 }
 
 /// Stops all nodes once they have applied the same entries.

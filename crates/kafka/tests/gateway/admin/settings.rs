@@ -10,9 +10,7 @@ use floe_kafka_codec::messages::{
     ListConfigResourcesRequest,
 };
 
-use floe_model::Level;
-
-use crate::cluster::{Client, Cluster, eventually};
+use crate::cluster::{Client, Cluster};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -96,11 +94,6 @@ fn replace(resource_type: i8, name: &str, configs: &[(&str, Option<&str>)]) -> A
 #[tokio::test]
 async fn a_setting_is_reported_with_value_source_synonyms_type_and_meaning() {
     let cluster = Cluster::start(1).await;
-    // The number of settings grows with the feature level.
-    eventually("the newest feature level", async || {
-        cluster.broker(1).metadata_state().level() == Level::NEWEST
-    })
-    .await;
     cluster.make("topic", 1).await;
     let mut client = cluster.connect(1).await;
     let plain = one(&mut client, "retention.ms").await;
@@ -450,10 +443,6 @@ async fn a_throttle_of_moves_is_set_reported_and_taken_back() {
         "leader.replication.throttled.rate",
     ];
     let unlimited = i64::MAX.to_string();
-    eventually("a cluster that knows throttles", async || {
-        cluster.broker(1).metadata_state().level() >= Level::REASSIGNMENT
-    })
-    .await;
     // Node, operation, value; then what the node reports, and from where.
     let steps = [
         ("1", 0, Some("1000000"), "1000000", 2),

@@ -9,7 +9,6 @@ use floe_kafka_codec::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, SaslAuthenticateRequest,
     SaslHandshakeRequest,
 };
-use floe_model::Level;
 
 use crate::cluster::{Client, Cluster, eventually};
 
@@ -69,10 +68,6 @@ async fn try_to_log_in(client: &mut Client, name: &UserName) -> std::io::Result<
 async fn a_user_who_was_just_made_is_refused_nowhere() {
     let cluster = Cluster::start(3).await;
     cluster.make("orders", 1).await;
-    eventually("the level of users", async || {
-        cluster.broker(1).metadata_state().level() >= Level::ACCESS
-    })
-    .await;
     let administrator = Principal {
         is_local_administrator: true,
         ..Principal::anonymous([127, 0, 0, 1].into())

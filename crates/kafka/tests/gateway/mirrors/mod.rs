@@ -113,7 +113,6 @@ impl Site {
             gateways.insert(id, start_node(&mut nodes, id, &source).await);
         }
         nodes.ready().await;
-        nodes.at_newest_level().await;
         let seeds: Vec<_> = nodes
             .ids()
             .into_iter()

@@ -10,7 +10,6 @@ use floe_rpc::{PartitionKey, UpgradeCluster};
 
 use super::writer::{Writer, committed, keyed, on_any, settled};
 use crate::harness::{Cluster, eventually, key_of};
-use crate::producer_budget::at_level;
 use crate::retention::{create, lead, often};
 use crate::survival::{recover, start};
 
@@ -70,7 +69,6 @@ async fn assert_no_abort_is_visible(cluster: &Cluster, key: PartitionKey, segmen
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_abort_is_in_one_state_file_and_survives_the_loss_of_that_file() {
     let mut cluster = Cluster::start_with(1, small_segments).await;
-    at_level(&cluster, Level::BUDGETS_AND_REPAIR).await;
     let key = key_of(&create(&cluster.broker(1), "orders", &[]).await, 0);
     write_segments(&cluster, key, SEGMENTS).await;
     assert_eq!(growth(&cluster, SEGMENTS).await, 0);
@@ -125,7 +123,6 @@ async fn state_files_stay_complete_until_the_feature_level_rises() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_starts_from_a_snapshot_knows_all_readable_aborts() {
     let mut cluster = Cluster::start_with(3, small_segments).await;
-    at_level(&cluster, Level::BUDGETS_AND_REPAIR).await;
     let key = key_of(&create(&cluster.broker(1), "orders", &[]).await, 0);
     let away = NodeId(3);
     cluster.stop_node(away).await;
@@ -156,7 +153,6 @@ async fn a_replica_that_starts_from_a_snapshot_knows_all_readable_aborts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_transactions_wait_at_the_budget_until_records_are_deleted() {
     let cluster = Cluster::start_with(1, |config| config.aborted_bytes_max = 8 * 24).await;
-    at_level(&cluster, Level::BUDGETS_AND_REPAIR).await;
     let broker = cluster.broker(1);
     let key = key_of(&create(&broker, "orders", &[]).await, 0);
     let other = key_of(&create(&broker, "other", &[]).await, 0);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use floe_broker::api::{Error, Isolation};
 use floe_broker::{Broker, NodeConfig};
 use floe_model::TransactionOutcome::{Abort, Commit};
-use floe_model::{Level, NodeId, Offset, TransactionError};
+use floe_model::{NodeId, Offset, TransactionError};
 use floe_rpc::{KeySelection, Latest, PartitionKey};
 
 use super::writer::{Writer, committed, keyed, on_any, read, settled};
@@ -90,10 +90,6 @@ async fn compaction_keeps_what_a_repair_has_aborted_until_its_transaction_has_ti
     let mut cluster = Cluster::start_with(3, |config| {
         small_segments(config);
         config.transaction_timeout_max = Duration::from_millis(TIMEOUT_MS.into());
-    })
-    .await;
-    eventually("the newest feature level", async || {
-        cluster.broker(1).metadata_state().level() >= Level::BUDGETS_AND_REPAIR
     })
     .await;
     let key = key_of(&create(&cluster.broker(1), "table", &COMPACTED).await, 0);

@@ -16,7 +16,6 @@ use crate::survival::{back_up, recover, restore, start};
 use crate::transactions::repair::{PARTITION, damage, repaired, stop_all};
 
 async fn create_table(cluster: &Cluster, replication: u8) -> PartitionKey {
-    cluster.at_newest_level().await;
     let request = CreateTopic {
         name: topic_name("table"),
         partitions: 1,
