@@ -38,17 +38,6 @@ counted() {
   echo "$status" >>"$results/statuses"
 }
 
-# Runs each argument as a step, and shows the progress. An argument is a command whose words have no spaces.
-run_steps() {
-  local number=0 line
-  for line; do
-    number=$((number + 1))
-    printf '\n== Step %d of %d, after %s: %s\n' "$number" $# "$(elapsed)" "${line#counted }"
-    $line
-  done
-  has_finished=1
-}
-
 # Prints the totals from an exit trap, and exits with the status of the first failure. $1 is the script's own status.
 end_with_totals() {
   local status=${1:-$?} verdict=PASSED

@@ -195,7 +195,9 @@ real_faults() {
 # Runs the simulator with the remaining arguments, starting $1 seeds after the first.
 simulate() {
   [ "$(uname)" = Linux ] || { echo "SKIPPED the simulations with ${*:2}: they repeat only on Linux"; return; }
-  nice -n 19 scripts/jepsen sim --first-seed $((first_seed + $1)) "${@:2}" -o json
+
+  # At the lowest priority, the run would take hours on a machine that is busy with something else.
+  nice -n 5 scripts/jepsen sim --first-seed $((first_seed + $1)) "${@:2}" -o json
 }
 
 simulate_in_test_build() { FLOE_SIM_BIN=${FLOE_SIM_BIN:-$target/debug/examples/floe-sim} simulate "$@"; }
