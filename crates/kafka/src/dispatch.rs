@@ -218,7 +218,9 @@ pub(crate) async fn begin(
             | ApiKey::DescribeCluster
             | ApiKey::DescribeTopicPartitions
     );
-    if is_lookup && cx.broker().is_metadata_frozen() {
+    // After a response without brokers, librdkafka's admin client would not ask again.
+    let knows_no_broker = api == ApiKey::Metadata && cx.broker().cluster_id().is_none();
+    if knows_no_broker || (is_lookup && cx.broker().is_metadata_frozen()) {
         return std::future::ready(Answer::Close).boxed();
     }
     if api == ApiKey::Produce {

@@ -222,3 +222,18 @@ async fn a_topic_made_again_has_another_id_and_the_old_one_is_unknown() {
     assert_eq!(there.topics[0].name.as_deref(), Some("t"));
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_a_cluster_makes_the_client_reconnect() {
+    let mut nodes = floe_test_cluster::Cluster::stopped_on(tempfile::tempdir().unwrap(), 3, |_| {});
+    let config = nodes.config(floe_model::NodeId(1));
+    let env = floe_env::Env::real().unwrap();
+    let limits = floe_kafka::GatewayLimits::default();
+    let gateway = crate::server::start_with_gateway(&mut nodes, config, env, limits).await;
+
+    let mut client = crate::server::Client::connect(&gateway).await;
+    client.send(12, &MetadataRequest::default()).await;
+
+    assert!(client.frame().await.is_none());
+    nodes.stop().await;
+}

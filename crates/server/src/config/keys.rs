@@ -97,7 +97,7 @@ keys! {
          which enables new features and data formats, and prevents a rollback. With `auto`, the \
          cluster finalizes the upgrade after every node has run the new release for a day. With \
          `manual`, you run `floe cluster upgrade`. If any node is set to `manual`, the whole \
-         cluster waits for that command.";
+         cluster waits for that command, and a new one starts at level 1.";
     CLIENT = "listeners.client", Kind::Address, "127.0.0.1:9192",
         "The listen address for native clients, including the `floe` command.";
     CLIENT_ADVERTISED = "listeners.client_advertised", Kind::OptionalAddress, "",

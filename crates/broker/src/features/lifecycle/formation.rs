@@ -470,7 +470,8 @@ pub(crate) async fn ask_for_replica(
                 }
                 return Ok(Some(metadata_replica));
             }
-            Ok(Err(floe_metadata::MetadataRefusal::NotFormed)) => {}
+            // This is the controller's answer. Seeds that have not joined either would each take the whole timeout.
+            Ok(Err(floe_metadata::MetadataRefusal::NotFormed)) => return Ok(None),
             Ok(Err(refusal)) => seeds::handle_refusal(lifecycle, refusal)?,
             Ok(Ok(applied)) => tracing::error!(?applied, "unexpected result of a registration"),
             Err(error) => tracing::error!(%error, "could not decode the result of a registration"),

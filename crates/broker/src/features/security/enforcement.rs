@@ -88,6 +88,12 @@ fn is_founding(core: &Core) -> bool {
 async fn set_up(security: &Security, closes: bool) {
     let core = &security.core;
     let can_be_written = |level: Level| level >= Level::ACCESS;
+    if !can_be_written(core.feature_level()) {
+        tracing::warn!(
+            "no user can be created below feature level 4; upgrade all nodes, and run floe cluster upgrade --local DATA_DIR"
+        );
+    }
+
     core.metadata
         .wait_for(|view| can_be_written(view.state.level()))
         .await;
