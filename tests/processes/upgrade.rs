@@ -167,6 +167,17 @@ async fn transactions_need_the_upgrade_and_the_released_client_reads_only_commit
     cluster.start(1);
     let early = client.transactional_producer("one").build().await;
     assert_eq!(early.unwrap_err().kind(), ErrorKind::InvalidInput);
+
+    // A restarted node is ready before its coordinators are elected.
+    floe_testkit::eventually("all coordinators", async || {
+        client
+            .admin()
+            .transactions(false)
+            .await
+            .unwrap()
+            .is_complete
+    })
+    .await;
     let advice = ["require feature level 8", "cluster upgrade"];
     refused(&cluster.floe(&["transaction", "list"]), 0, &advice);
     for command in ["describe", "abort"] {

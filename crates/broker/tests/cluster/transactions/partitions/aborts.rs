@@ -40,6 +40,11 @@ async fn write_segments(cluster: &Cluster, key: PartitionKey, count: usize) -> V
 fn state_files(cluster: &Cluster, node: NodeId) -> Vec<PathBuf> {
     let group = cluster.broker(node.0).status().partitions[0].raft_group;
     let dir = cluster.data_dir(node).join(format!("p/{:016x}", group.0));
+    // The directory appears only when the first entries are copied from the journal.
+    if !dir.exists() {
+        return Vec::new();
+    }
+
     let files = std::fs::read_dir(dir).unwrap();
     let mut files: Vec<_> = files.map(|file| file.unwrap().path()).collect();
     files.retain(|path| path.extension().is_some_and(|end| end == "state"));
@@ -134,7 +139,7 @@ async fn a_replica_that_starts_from_a_snapshot_knows_all_readable_aborts() {
     eventually("purged logs", || async {
         [1, 2]
             .iter()
-            .all(|id| state_files(&cluster, NodeId(*id)).len() <= 3)
+            .all(|id| (1..=3).contains(&state_files(&cluster, NodeId(*id)).len()))
     })
     .await;
     for _from_the_snapshot_and_from_its_own_files in 0..2 {
