@@ -123,7 +123,10 @@ omit_step() {
     add_result "$result"
     SECONDS=$((SECONDS + $(cat "$result/seconds")))
   else
-    echo "NOT RUN ${plan[$1]} ($2)" >>"$job_dir/remarks"
+    # A reason that applies to a whole suite is given once.
+    local remark="NOT RUN ${plan[$1]%%:*} ($2)"
+    [ "$2" != 'stopped early' ] || remark="NOT RUN ${plan[$1]} ($2)"
+    grep -qxF "$remark" "$job_dir/remarks" || echo "$remark" >>"$job_dir/remarks"
     is_incomplete=1
   fi
 }

@@ -26,24 +26,24 @@ SLOW_PROCESS_TESTS='
 suite quick daily '~15' '(Python)' 'The workspace, five process tests, three Kafka clients, real faults and five simulations' \
   test_tools 'uncounted '{build_programs,build_tests} quick_processes 'beside_cluster unit' 'uncounted await_job clients' \
   'real_faults 5 power-cut,kill' 'uncounted await_job '{simulations,repeated_simulation}
-suite more-processes daily '~20' '(root)' 'The process tests that CI adds to quick: all but the upgrades and the slowest' \
+suite more-processes daily 11 '(root)' 'The process tests that CI adds to quick: all but the upgrades and the slowest' \
   'with_programs more_processes'
-suite unit daily '~10' '' "The workspace's tests, without real processes" \
+suite unit daily 12 '' "The workspace's tests, without real processes" \
   unit
-suite cluster daily '~25' '(root) (git)' "The client's doctests, processes and upgrade" \
+suite cluster daily 13 '(root) (git)' "The client's doctests, processes and upgrade" \
   'with_releases cluster'
-suite all daily '~35' '(root) (git)' 'The suites unit and cluster' \
+suite all daily 25 '(root) (git)' 'The suites unit and cluster' \
   unit 'with_releases cluster'
 
 suite dependencies full '~10' '' 'Licenses, banned crates and security advisories, with cargo-deny' \
   dependencies
 suite tools full '<1' 'Python' "This script, the tests' isolation and the benchmark tools" \
   test_tools
-suite workspace full '~10' '' "The suite unit, beside a cluster for the client's examples" \
+suite workspace full 12 '' "The suite unit, beside a cluster for the client's examples" \
   'with_programs beside_cluster unit'
-suite processes full '~20' '(root)' 'Commands and real nodes that are killed, paused and restarted' \
+suite processes full 12 '(root)' 'Commands and real nodes that are killed, paused and restarted' \
   'with_programs processes --skip upgrade::'
-suite upgrade full '~5' '(git)' 'Upgrades from the first and the previous release; building them once adds ~45 minutes' \
+suite upgrade full 1 '(git)' 'Upgrades from the first and the previous release; building them once adds ~45 minutes' \
   'build_release '{"FLOE_RELEASED_BIN $FIRST_RELEASE","FLOE_PREVIOUS_BIN $PREVIOUS_RELEASE"} 'with_releases processes upgrade::'
 suite clients full '~45' 'Python (apt)' 'All Kafka clients, also with TLS, authentication and ACLs' \
   'with_programs scripts/test-clients --install'{,' --closed'}

@@ -98,7 +98,7 @@ class Runner(unittest.TestCase):
     def test_a_full_run_continues_after_a_failure_and_a_missing_tool_and_resumes_both(self) -> None:
         (self.target / "rare-tool").rename(self.target / "fail-a")
         self.assertEqual(self.run_script("--full", "--first-seed", "7"), "101 FAILED: 4 passed, 1 failed, 0 skipped")
-        self.assertEqual((self.steps, self.not_run), (["a", "b", "d"], ["second: check c (needs rare-tool)"]))
+        self.assertEqual((self.steps, self.not_run), (["a", "b", "d"], ["second (needs rare-tool)"]))
 
         (self.target / "fail-a").unlink()
         self.assertEqual(self.run_script("--full", "--resume"), "1 INCOMPLETE: 6 passed, 0 failed, 0 skipped")
@@ -124,7 +124,7 @@ class Runner(unittest.TestCase):
         self.run_script("--full", "third")
 
         self.assertEqual(self.run_script("--full", "--resume", "first"), "101 FAILED: 4 passed, 1 failed, 0 skipped")
-        self.assertEqual((self.steps, self.not_run), (["a", "b"], ["second: check c (not selected)"]))
+        self.assertEqual((self.steps, self.not_run), (["a", "b"], ["second (not selected)"]))
 
     def test_changed_sources_cannot_resume(self) -> None:
         self.run_script("--full")
