@@ -40,6 +40,10 @@ class Steps(unittest.TestCase):
             (self.dir / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, self.dir / name)
 
+        # Between releases, the changelog begins with changes that have no version yet.
+        changelog = self.dir / "CHANGELOG.md"
+        changelog.write_text(re.sub(r"(?ms)^## Unreleased\n.*?(?=^## )", "", changelog.read_text()))
+
         self.dist = self.dir / "target/dist"
         self.dist.mkdir(parents=True)
         for architecture, machine in MACHINES.items():
