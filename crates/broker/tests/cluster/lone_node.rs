@@ -2,7 +2,7 @@
 
 use floe_access::{AccessEdit, Operation, Phase, Principal, Resource, UserName};
 use floe_broker::NodeConfig;
-use floe_model::{Level, NodeId};
+use floe_model::{Level, NodeId, RaftGroupId};
 
 use crate::harness::{Cluster, create_topic, eventually};
 
@@ -41,6 +41,17 @@ async fn a_node_that_restarted_alone_tells_everybody_how_the_cluster_is_and_serv
     cluster.start_node(NodeId(1)).await;
     let broker = cluster.broker(1);
     assert_eq!(broker.access_phase(), None, "it may be closed by now");
+
+    // During the replay, the metadata can be from before the cluster was closed, so the node shows nothing.
+    eventually("the end of the replay", async || {
+        let is_open = broker
+            .replicas()
+            .iter()
+            .any(|replica| replica.id() == RaftGroupId::METADATA);
+        is_open && broker.sees(&anonymous, Operation::Describe, Resource::Cluster)
+    })
+    .await;
+
     let orders = Resource::Topic("orders");
     for seen in [Resource::Cluster, orders] {
         let may_look = broker

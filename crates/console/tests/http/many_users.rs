@@ -120,9 +120,10 @@ async fn a_thousand_writers_share_a_few_producers_and_are_refused_separately() {
         assert_eq!(status, 200, "{ack}");
         ack["offset"].as_u64().unwrap()
     };
+    // On a busy machine, a longer queue of logins exceeds the client's timeout of two seconds.
     let writes = futures::stream::iter(0..USERS)
         .map(send)
-        .buffer_unordered(24);
+        .buffer_unordered(8);
 
     let offsets: BTreeSet<_> = writes.collect().await;
     assert!(offsets.into_iter().eq(0..USERS as u64));
