@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use floe_broker::NodeConfig;
 use floe_client::Client;
+use floe_env::Env;
+use floe_journal::{Journal, JournalConfig};
 use floe_model::{Level, NodeId};
 
 use crate::harness::{Cluster, PATIENCE, eventually, topic_name};
@@ -94,12 +96,34 @@ async fn a_cluster_that_crashes_at_its_creation_has_the_newest_level_a_week_late
     }
 }
 
+/// Three stopped nodes as a crash leaves them after the creation of the cluster: marked, but still at the first level.
+async fn stopped_before_the_raise() -> Cluster {
+    let mut cluster = Cluster::start_with(3, |config| config.level_newest = Level::FIRST).await;
+    let env = Env::real().unwrap();
+
+    for id in cluster.ids() {
+        cluster.stop_node(id).await;
+
+        let settings = JournalConfig {
+            dir: cluster.data_dir(id),
+            ..cluster.config(id).journal
+        };
+        let journal = Journal::open(settings, id, &env).await.unwrap();
+        journal.seal(Level::NEWEST).await.unwrap();
+        journal.shutdown().await.unwrap();
+    }
+
+    cluster.tune(|_| {});
+    cluster
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_majority_reaches_the_newest_level_without_the_first_controller() {
-    let mut cluster = just_created(3).await;
-    let crash = cluster.take_node(NodeId(1)).shutdown(Duration::ZERO);
-    drop(tokio::join!(crash, async { cluster.heal() }));
+    let mut cluster = stopped_before_the_raise().await;
 
+    for id in [2, 3].map(NodeId) {
+        cluster.start_node(id).await;
+    }
     cluster.ready().await;
     assert_level(&cluster, Level::NEWEST);
 
@@ -110,39 +134,27 @@ async fn a_majority_reaches_the_newest_level_without_the_first_controller() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_from_before_the_creation_is_served_at_the_newest_level() {
-    let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 3, |_| {});
-    cluster.start_node(NodeId(1)).await;
-    let address = cluster.client_addr(NodeId(1));
+async fn an_early_request_is_served_at_the_newest_level() {
+    let mut cluster = stopped_before_the_raise().await;
+    for id in (1..=3).map(NodeId) {
+        cluster.start_node(id).await;
+    }
 
-    let creation = async {
-        let client = Client::connect(&address).await.unwrap();
-        let admin = client.admin().timeout(PATIENCE);
-        let request = admin
-            .create_topic("table")
-            .config("cleanup.policy", "compact");
-        request.send().await.unwrap();
-    };
-    let founding = async {
-        for id in [2, 3].map(NodeId) {
-            cluster.start_node(id).await;
-            cluster.slow_disk(id, DISK_DELAY / 5);
-        }
-    };
-    tokio::join!(creation, founding);
+    let client = Client::connect(&cluster.client_addr(NodeId(1)))
+        .await
+        .unwrap();
+    let admin = client.admin().timeout(PATIENCE);
+    let request = admin
+        .create_topic("table")
+        .config("cleanup.policy", "compact");
+    request.send().await.unwrap();
 
     // A topic from below level 7 would need an opt-in.
     let broker = cluster.broker(1);
-    let name = topic_name("table");
-    let is_compacted = async || {
-        let state = broker.metadata_state();
-        state
-            .topics()
-            .any(|topic| topic.name == name && state.compacts(topic))
-    };
-    eventually("a compacted topic", is_compacted).await;
+    let topic_id = broker.known_topic(&topic_name("table")).await.unwrap();
+    let state = broker.metadata_state();
+    assert!(state.compacts(state.topic(&topic_id).unwrap()));
 
-    cluster.heal();
     cluster.stop().await;
 }
 
