@@ -18,6 +18,8 @@ impl Broker {
     pub fn readiness(&self) -> Vec<NotReadyReason> {
         let core = self.core();
         let mut reasons = Vec::new();
+
+        // Read this first, so that the state below is not from before the initial feature level.
         let is_founded = core.metadata.is_founded();
         // Compare the node's whole registration, because metadata that is still being replayed may contain the
         // registration from an earlier start of this node.

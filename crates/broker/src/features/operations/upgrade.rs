@@ -128,7 +128,8 @@ fn supported_by(core: &Core, node: NodeId) -> Option<Level> {
 
 /// The highest feature level that all these nodes support, or `None` if one of them is unreachable.
 pub(crate) fn supported_by_all(core: &Core, nodes: impl Iterator<Item = NodeId>) -> Option<Level> {
-    nodes.map(|node| supported_by(core, node)).min().flatten()
+    let levels: Option<Vec<Level>> = nodes.map(|node| supported_by(core, node)).collect();
+    levels?.into_iter().min()
 }
 
 impl Operations {

@@ -62,7 +62,8 @@ async fn pending_level(core: &Core, state: &State) -> Option<Level> {
     // A first controller of an older release marks no directory in advance, and raises the level in steps.
     if is_founding_process && marked < core.config.level_newest {
         let founders: Vec<NodeId> = founders.iter().map(|(node, _)| *node).collect();
-        return agreed_level(core, &founders).await.max(Some(marked));
+        let agreed = agreed_level(core, &founders).await.unwrap_or(marked);
+        return Some(agreed.max(marked));
     }
 
     (is_founding_process || state.level() == Level::FIRST).then_some(marked)
