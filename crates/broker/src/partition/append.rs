@@ -20,10 +20,6 @@ use super::sequencer::{NewBatch, SequencedBatch, Sequencer, Verification};
 use super::{Partition, Verifier};
 use crate::error::Error;
 
-/// How long produce requests are held while a newly elected leader is not ready to serve. After this time the requests
-/// are refused, and the clients look for another leader.
-const EARLY_LIMIT: Duration = Duration::from_millis(500);
-
 /// The batches of one request on their way into the log of a partition.
 pub(crate) struct PendingAppend {
     partition: Arc<Partition>,
@@ -167,7 +163,7 @@ impl Partition {
             let mut role = partition.raft.watch_role();
             let ready = role.wait_for(|role| role.state != RoleState::Leader { ready: false });
             // If the wait times out, the leader is still not ready, and the held requests are refused below.
-            drop(tokio::time::timeout(EARLY_LIMIT, ready).await);
+            drop(tokio::time::timeout(partition.early_limit, ready).await);
 
             let mut sequencer = partition.sequencer.lock();
             partition.sequence_early(&mut sequencer);

@@ -42,7 +42,7 @@ use floe_model::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, RaftGroupId, Sequence, TopicIdPartition,
     TopicName,
 };
-use floe_raft::{Proposal, ProposeError, RaftGroup, Role, RoleState};
+use floe_raft::{Proposal, ProposeError, RaftConfig, RaftGroup, Role, RoleState};
 use floe_remote::Manifest;
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
@@ -111,6 +111,9 @@ pub(crate) struct Partition {
     sequencer: Mutex<Sequencer>,
     /// Wakes the task that proposes queued batches to Raft, when another entry can be proposed.
     queued: Notify,
+    /// How long produce requests are held while a newly elected leader is not ready to serve. After this time the
+    /// requests are refused, and the clients look for another leader.
+    early_limit: Duration,
     /// A cache of the topic settings that produced batches must satisfy. The number is the metadata's layout version
     /// when the cache was filled. That version changes with every change of topic settings.
     policy: Mutex<Option<(u64, Arc<ProducePolicy>)>>,
@@ -136,6 +139,7 @@ impl Partition {
         env: Env,
         tasks: TaskTracker,
         append_seconds: Histogram,
+        suspect_after: Duration,
     ) -> Arc<Self> {
         let sequencer =
             Mutex::new(Sequencer::charged_to(&account).with_base_term(raft.base_term()));
@@ -147,6 +151,8 @@ impl Partition {
             account,
             sequencer,
             queued: Notify::new(),
+            // The followers do not replace a leader sooner. A shorter setting does not make the first commit faster.
+            early_limit: suspect_after.max(RaftConfig::SUSPECT_AFTER),
             policy: Mutex::default(),
             announcer: news::Announcer::default(),
             metadata,

@@ -69,6 +69,7 @@ pub(super) async fn open(
                 env,
                 tasks,
                 append_seconds,
+                core.config.raft.suspect_after,
             );
             core.remote.note_opened(group);
             core.partitions.insert(Arc::clone(&partition));
