@@ -348,8 +348,9 @@ async fn a_node_that_is_no_seed_joins_and_takes_replicas() {
         "it knows topics from before it came"
     );
     create_topic(&broker, "after", 8).await;
-    let held = broker.status().partitions.len();
-    assert!(held > 0, "replicas are spread over the fourth, too");
+    // The other replicas can elect the leaders before this node has opened its own.
+    let has_replicas = async || !broker.status().partitions.is_empty();
+    eventually("replicas on the fourth, too", has_replicas).await;
     fourth
         .shutdown(std::time::Duration::from_secs(9))
         .await

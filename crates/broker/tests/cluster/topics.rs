@@ -27,21 +27,12 @@ async fn a_node_that_heard_nothing_lately_deletes_the_topic_that_has_the_name_no
         .delete_topic(topic_name("orders"))
         .await
         .unwrap();
-    let again = CreateTopic {
-        name: topic_name("orders"),
-        partitions: 1,
-        replication: None,
-        configs: BTreeMap::new(),
-        if_not_exists: false,
-        timeout_ms: 500,
-        topic_id: None,
-    };
-    // Whether it has a leader in time does not matter here.
-    let _made = at_controller.create_topic(again).await;
-    eventually("the topic that was made anew", || async {
-        at_controller.topic_named(&topic_name("orders")).is_some()
-    })
-    .await;
+    // The topic needs no leader here, but a short timeout could cancel the request before it is proposed.
+    let exists = async || at_controller.topic_named(&topic_name("orders")).is_some();
+    tokio::select! {
+        _ = create_topic(&at_controller, "orders", 1) => {}
+        () = eventually("the topic that was made anew", exists) => {}
+    }
     let now = at_controller.topic_named(&topic_name("orders")).unwrap();
     if let Ok(deleted) = at_deaf.delete_topic(topic_name("orders")).await {
         assert_eq!(deleted, now.topic_id, "of the two lives of the name");
@@ -191,6 +182,11 @@ async fn a_topic_is_altered_deleted_and_made_again() {
 async fn leaders_move_where_they_are_told() {
     let cluster = Cluster::start(3).await;
     let topic = create_topic(&cluster.broker(1), "orders", 3).await;
+    for broker in cluster.brokers() {
+        // A node looks up the topic of an election in its own metadata, which may lag.
+        let knows_topic = async || broker.topic_named(&topic.name).is_some();
+        eventually("the topic on every node", knows_topic).await;
+    }
     let all_to = |to| ElectLeaders {
         topic: Some(topic_name("orders")),
         partition: None,

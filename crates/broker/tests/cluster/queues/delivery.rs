@@ -127,8 +127,14 @@ async fn at_the_limit_on_open_records_a_reopening_applies_completely_or_not_at_a
     queue.fill(18).await;
     queue.drain().await;
 
-    let admin = queue.client.admin().timeout(Duration::from_secs(2));
     for (first, fits) in [(0, true), (6, true), (12, false)] {
+        // Only the request that does not fit is meant to reach its timeout.
+        let timeout = if fits {
+            PATIENCE
+        } else {
+            Duration::from_secs(2)
+        };
+        let admin = queue.client.admin().timeout(timeout);
         let offsets: Vec<_> = (first..first + 6).map(Offset).collect();
         let reopened = admin.reopen_records(
             QUEUE,

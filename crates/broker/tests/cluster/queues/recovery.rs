@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::survival::{back_up, recover, restore, start};
-use crate::tiered::backups::{backed_up, backup_with, restored};
+use crate::tiered::backups::{backed_up, backup_with_progress, restored};
 use crate::tiered::{ONLY_REMOTE, all_remote};
 use crate::transactions::repair::{ALL, PARTITION, damage, repaired, start_all, started, stop_all};
 
@@ -108,7 +108,7 @@ async fn a_queue_reads_from_the_bucket_and_a_restore_continues_at_its_first_unfi
             _ => job.ack().await.unwrap(),
         }
     }
-    let backup = backup_with(&cluster, &[(TOPIC, 10)]).await;
+    let backup = backup_with_progress(&cluster, &[(TOPIC, 10)]).await;
     let copy = restored(&cluster, backup, 1, crate::tiered::tiered).await;
     assert_eq!(
         Queue::connect(&copy, queue.key).await.drain().await,
@@ -125,7 +125,7 @@ async fn a_topic_restore_continues_a_queue_at_its_first_unfinished_record() {
     queue.fill(6).await;
     assert_eq!(queue.drain().await.len(), 6);
     queue.fill(4).await;
-    backup_with(&cluster, &[(TOPIC, 10)]).await;
+    backup_with_progress(&cluster, &[(TOPIC, 10)]).await;
 
     let admin = queue.client.admin();
     admin.delete_topic(TOPIC).await.unwrap();

@@ -32,6 +32,20 @@ pub(crate) fn bucket_of(cluster: &Cluster) -> FolderBucket {
 
 /// Waits for a backup that has these end offsets of these topics, and that was begun two rounds from now.
 pub(crate) async fn backup_with(cluster: &Cluster, ends: &[(&str, i64)]) -> BackupId {
+    await_backup(cluster, ends, None).await
+}
+
+/// Like [`backup_with`], but the backup also has the current progress of all groups and queues. A periodic backup waits
+/// only a quarter of its interval for the committed offsets, and otherwise keeps older ones or none.
+pub(crate) async fn backup_with_progress(cluster: &Cluster, ends: &[(&str, i64)]) -> BackupId {
+    await_backup(cluster, ends, Some(now_ms())).await
+}
+
+async fn await_backup(
+    cluster: &Cluster,
+    ends: &[(&str, i64)],
+    offsets_after_ms: Option<i64>,
+) -> BackupId {
     let (bucket, after_ms) = (bucket_of(cluster), now_ms() + 800);
     let search = async {
         loop {
@@ -44,7 +58,12 @@ pub(crate) async fn backup_with(cluster: &Cluster, ends: &[(&str, i64)]) -> Back
             else {
                 continue;
             };
-            let saved = Restore::load(&bucket, newest).await.unwrap().partitions();
+            let restore = Restore::load(&bucket, newest).await.unwrap();
+            if offsets_after_ms.is_some() && restore.summary().offsets_at_ms <= offsets_after_ms {
+                continue;
+            }
+
+            let saved = restore.partitions();
             let has = |&(name, end): &(&str, i64)| {
                 saved
                     .iter()
@@ -168,7 +187,7 @@ async fn a_restore_brings_back_records_tables_and_offsets_beside_the_running_clu
     commit(&cluster, &orders, Claimant::Standalone, 17)
         .await
         .unwrap();
-    let earlier = backup_with(&cluster, &[("orders", 80), ("state", 80)]).await;
+    let earlier = backup_with_progress(&cluster, &[("orders", 80), ("state", 80)]).await;
     let earlier_table = table(&cluster, state).await;
     write(&cluster, key, 40..50).await;
     put_keys(&cluster, state, 80..95).await;
@@ -220,7 +239,7 @@ async fn an_unchanged_cluster_uploads_only_its_backups() {
         0,
     );
     put_keys(&cluster, state, 0..50).await;
-    let backup = backup_with(&cluster, &[("state", 50)]).await;
+    let backup = backup_with_progress(&cluster, &[("state", 50)]).await;
     let chunks = || {
         files_in(&beside_nodes(&cluster, "bucket").join(format!("{}/chunks", backup.cluster))).len()
     };

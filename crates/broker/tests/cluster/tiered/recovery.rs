@@ -6,7 +6,8 @@ use floe_model::NodeId;
 use floe_rpc::{BackupMethod, Severity};
 
 use super::backups::{
-    DELAY, backed_up, backup_with, bucket_of, files_in, put_keys, restored, swept, table,
+    DELAY, backed_up, backup_with, backup_with_progress, bucket_of, files_in, put_keys, restored,
+    swept, table,
 };
 use super::*;
 use crate::compaction::EAGER;
@@ -277,12 +278,20 @@ async fn a_restored_cluster_sweeps_its_ancestors_folder_only_after_a_takeover() 
     // The restored cluster abandons these records.
     write(&original, key, 50..55).await;
     backup_with(&original, &[("orders", 70)]).await;
-    let copy = restored(&original, backup, 1, swept).await;
+
+    // A backup counts as recent for three of the copy's intervals. One slow round of the original outlasts short ones.
+    let mut copy = restored(&original, backup, 1, tiered).await;
     let broker = copy.broker(1);
     write(&copy, key, 30..40).await;
     broker.delete_records(key, Some(Offset(21))).await.unwrap();
     let refusal = broker.take_over_bucket().await.unwrap_err().to_string();
     assert!(refusal.contains("has just written a backup"), "{refusal}");
+
+    drop(broker);
+    copy.stop_node(NODE).await;
+    copy.tune(swept);
+    survival::start(&mut copy).await;
+    let broker = copy.broker(1);
 
     original.stop_node(NODE).await;
     let folder = beside_nodes(&original, "bucket").join(backup.cluster.to_string());
@@ -344,6 +353,10 @@ async fn the_status_says_what_a_restore_would_lose() {
     )
     .await
     .unwrap();
+    for node in cluster.brokers() {
+        // This waits until the node has applied the change. A leader that lags would upload the next batch.
+        node.node_states().await.unwrap();
+    }
     backup_with(&cluster, &[]).await;
     write(&cluster, key, 10..11).await;
     let expected = [
@@ -420,7 +433,7 @@ async fn a_restore_gives_up_only_what_depends_on_a_lost_object() {
     let mut cluster = Cluster::start_with(1, backed_up).await;
     let key = key_of(&create(&cluster.broker(1), "orders", &ONLY_REMOTE).await, 0);
     write(&cluster, key, 0..30).await;
-    let backup = backup_with(&cluster, &[("orders", 60)]).await;
+    let backup = backup_with_progress(&cluster, &[("orders", 60)]).await;
     cluster.stop_node(NODE).await;
     let is_last = |it: &PathBuf| it.to_str().unwrap().contains(&format!("-{:020}-", 60));
     let last = objects(&cluster).into_iter().find(is_last).unwrap();

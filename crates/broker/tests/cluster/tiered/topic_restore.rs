@@ -6,7 +6,8 @@ use floe_model::{Level, NodeId, PartitionIndex, TopicId};
 use floe_rpc::{RestoreTopic, TopicRestore};
 
 use super::backups::{
-    backed_up, backup_with, bucket_of, files_in, put_keys, restored, swept, table,
+    backed_up, backup_with, backup_with_progress, bucket_of, files_in, put_keys, restored, swept,
+    table,
 };
 use super::*;
 use crate::compaction::EAGER;
@@ -130,7 +131,7 @@ async fn an_earlier_backup_rewinds_only_this_topic_even_in_a_group_with_members(
     commit(&cluster, &other, Claimant::Standalone, 1)
         .await
         .unwrap();
-    let earlier = backup_with(&cluster, &[("orders", 20)]).await;
+    let earlier = backup_with_progress(&cluster, &[("orders", 20)]).await;
 
     // The cache keeps these records, whose offsets the restored topic uses again.
     write(&cluster, key_of(&orders, 0), 90..95).await;
@@ -263,7 +264,7 @@ async fn a_missing_object_must_be_accepted_and_lowers_the_committed_offset() {
     commit(&cluster, &orders, Claimant::Standalone, 40)
         .await
         .unwrap();
-    backup_with(&cluster, &[("orders", 40)]).await;
+    backup_with_progress(&cluster, &[("orders", 40)]).await;
     admin.delete_topic("orders").await.unwrap();
     std::fs::remove_file(record_objects(&cluster).pop().unwrap()).unwrap();
 
