@@ -7,8 +7,8 @@ use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use floe_broker::Broker;
-use floe_model::{NodeId, RaftGroupId};
-use floe_rpc::{CreateTopic, Severity, TopicInfo, TopicsRequest};
+use floe_model::{NodeId, Offset, RaftGroupId};
+use floe_rpc::{CreateTopic, PartitionKey, Severity, TopicInfo, TopicsRequest};
 
 use crate::findings::{finding, found};
 use crate::harness::{Cluster, batch, create_topic, eventually, key_of, topic_name};
@@ -36,6 +36,15 @@ pub(crate) async fn create_replicated(
         topic_id: None,
     };
     broker.create_topic(request).await.unwrap()
+}
+
+/// Waits until a node has opened its replica and committed up to `end`. An acknowledgement proves that only of a majority.
+pub(crate) async fn await_replica(broker: &Broker, key: PartitionKey, end: Offset) {
+    eventually("the replica to catch up", || async {
+        let ends = broker.log_ends(key);
+        ends.is_some_and(|ends| ends.high_watermark >= end)
+    })
+    .await;
 }
 
 fn leaderless(topics: &[TopicInfo]) -> Vec<String> {
@@ -164,6 +173,7 @@ async fn a_damaged_replica_does_not_count_towards_the_majority() {
         .await;
     let nodes = leader_first(&cluster, &topic).await;
     let (damaged, failed) = (nodes[1], nodes[2]);
+    await_replica(&cluster.broker(damaged.0), key_of(&topic, 0), Offset(1)).await;
     cluster.stop_node(damaged).await;
     let segment = cluster.segments(damaged, PARTITION).pop().unwrap();
     let file = std::fs::OpenOptions::new().write(true).open(segment);
@@ -187,6 +197,12 @@ async fn an_isolated_node_still_directs_kafka_clients_to_the_other_nodes() {
     assert_unavailable(&cluster, &[]).await;
     let nodes = leader_first(&cluster, &topic).await;
     let isolated = cluster.broker(nodes[1].0);
+    // A node that does not know the topic yet also shows nothing as unavailable.
+    eventually("the follower to know the leader", || async {
+        let known = isolated.topic_named(&topic.name);
+        known.is_some_and(|known| known.partitions[0].leader == Some(nodes[0]))
+    })
+    .await;
     cluster.cut_off(nodes[1]);
     // The peers time out one after the other, and the node counts as isolated only after the second.
     eventually("only Kafka clients to be given a leader", || async {

@@ -45,12 +45,11 @@ async fn a_node_whose_clock_is_days_ahead_stamps_and_deletes_by_the_time_of_the_
     let stamped = [("message.timestamp.type", "LogAppendTime")];
     let stamped = create(&cluster.broker(1), "stamped", &stamped).await;
     let (broker, key) = (cluster.broker(wrong.0), key_of(&orders, 0));
-    eventually("the node to lead", || async {
-        let leads = cluster.leader(key).await.0 == wrong;
-        if !leads {
-            lead(&broker, wrong).await;
-        }
-        leads
+    // An election can move one partition without the other. Only node 1 is certain to know both topics.
+    eventually("the node to lead both topics", || async {
+        lead(&cluster.broker(1), wrong).await
+            && cluster.leader(key).await.0 == wrong
+            && cluster.leader(key_of(&stamped, 0)).await.0 == wrong
     })
     .await;
     eventually("the node to stamp by the others' time", || async {

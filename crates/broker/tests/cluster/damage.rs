@@ -14,6 +14,7 @@ use floe_model::{ErrorCode, Level, LogIndex, NodeId, Offset, RaftGroupId, Replic
 use floe_raft::RaftGroup;
 use floe_rpc::{PartitionKey, Severity};
 
+use crate::availability::await_replica;
 use crate::findings::finding;
 use crate::harness::{Cluster, PATIENCE, batch, create_topic, eventually, fetch, key_of, read_all};
 
@@ -64,6 +65,7 @@ async fn a_damaged_replica_is_replaced_from_its_peers() {
     let others = cluster.ids().into_iter().filter(|id| *id != leader);
     let others: Vec<_> = others.collect();
     let (damaged, other) = (others[0], others[1]);
+    await_replica(&cluster.broker(damaged.0), key, Offset(10)).await;
     let former = placed(&cluster.broker(damaged.0), PARTITION, damaged);
     cluster.stop_node(damaged).await;
     rot(

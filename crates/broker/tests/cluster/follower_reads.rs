@@ -13,7 +13,7 @@ use floe_record::{BatchBuilder, Compression, Record, StampedBatch};
 use floe_rpc::PartitionKey;
 
 use crate::harness::{
-    Cluster, batch, create_topic, eventually, fetch, fetch_request, key_of, produce_with,
+    Cluster, PATIENCE, batch, create_topic, eventually, fetch, fetch_request, key_of, produce_with,
     send_produce,
 };
 
@@ -55,6 +55,27 @@ impl Replicas {
         replies.unwrap().remove(0)
     }
 
+    /// Reads once the follower has a lease. It has none for a while after a renewal that took more than a second.
+    async fn leased_read(
+        &self,
+        offset: i64,
+        isolation: Isolation,
+        wait_ms_max: u32,
+    ) -> PartitionRead {
+        let served = async {
+            loop {
+                let read = self.read(offset, isolation, wait_ms_max).await;
+                if !matches!(read.outcome, Err(Error::NotLeader(_))) {
+                    return read;
+                }
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(PATIENCE, served)
+            .await
+            .expect("a lease")
+    }
+
     /// The offset after the records that the follower returns.
     async fn read_end(&self, offset: i64, wait_ms_max: u32) -> Result<i64, Error> {
         let read = self.read(offset, Isolation::ReadUncommitted, wait_ms_max);
@@ -93,7 +114,9 @@ async fn a_follower_with_readers_serves_each_record_without_the_commit_delay() {
     for offset in 1..=21 {
         it.cluster.produce(it.key, &batch(&["next"], None)).await;
         let committed_at = Instant::now();
-        assert_eq!(it.read_end(offset, 20_000).await, Ok(offset + 1));
+        let read = it.leased_read(offset, Isolation::ReadUncommitted, 20_000);
+        let batches = read.await.outcome.unwrap();
+        assert_eq!(batches.last().unwrap().next_offset(), Offset(offset + 1));
         delays.push(committed_at.elapsed());
     }
     // A delayed commit position would leave at the next multiple of 200 ms, or later.
@@ -232,14 +255,14 @@ async fn a_follower_respects_the_last_stable_offset_and_lists_aborted_transactio
     let it = Replicas::start().await;
     let (coordinator, producer) = open_transaction(&it).await;
     it.until_served(1).await;
-    let held = it.read(0, Isolation::ReadCommitted, 0).await;
+    let held = it.leased_read(0, Isolation::ReadCommitted, 0).await;
     let ends = (held.last_stable_offset, held.high_watermark);
     assert_eq!(ends, (Offset(1), Offset(2)));
     let read_end = held.outcome.unwrap().last().map(StampedBatch::next_offset);
     assert_eq!(read_end, Some(Offset(1)));
 
     let (woken, ended) = tokio::join!(
-        it.read(1, Isolation::ReadCommitted, 20_000),
+        it.leased_read(1, Isolation::ReadCommitted, 20_000),
         coordinator.end_transaction(producer, TransactionOutcome::Abort, true),
     );
     ended.unwrap();

@@ -155,6 +155,20 @@ async fn committed(cluster: &Cluster, key: PartitionKey) -> Option<Offset> {
     found.first().map(|one| one.offset)
 }
 
+/// Reads as `owner`, and returns the number of batches. A leader fails the read with a retriable error if the controller
+/// takes more than a second to confirm the ownership.
+async fn read_as(cluster: &Cluster, key: PartitionKey, owner: &Ownership) -> Result<usize, Error> {
+    let ask = |broker: Broker| {
+        let mut request = fetch_request(key, Offset(0), 0);
+        request.parts[0].owner = Some(owner.clone());
+        async move {
+            let mut replies = broker.fetch(request.into()).await?;
+            replies.remove(0).outcome.map(|batches| batches.len())
+        }
+    };
+    somewhere(cluster, ask).await
+}
+
 /// Heartbeats until together the members own every partition once and nobody is to move.
 async fn settle(cluster: &Cluster, members: &mut [&mut Member], topic: &TopicInfo) {
     let settled = async {
@@ -243,15 +257,20 @@ async fn a_member_paused_past_its_session_can_neither_commit_nor_read() {
     let mut zombie = Member::new("zombie", 2_000);
     zombie.join(&cluster).await;
     settle(&cluster, &mut [&mut zombie], &topic).await;
-    let (_, leader) = cluster.leader(key).await;
-    let mut read = fetch_request(key, Offset(0), 0);
-    read.parts[0].owner = Some(zombie.owner(key));
-    let replies = leader.fetch(read.clone().into()).await.unwrap();
-    assert_eq!(
-        replies[0].outcome.as_ref().unwrap().len(),
-        1,
-        "an owner reads"
-    );
+    let ownership = zombie.owner(key);
+    // The short session must not expire during a slow read.
+    let heartbeats = async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            if let Err(failure) = zombie.beat(&cluster).await {
+                return failure;
+            }
+        }
+    };
+    tokio::select! {
+        read = read_as(&cluster, key, &ownership) => assert_eq!(read, Ok(1), "an owner reads"),
+        failure = heartbeats => panic!("a heartbeat failed: {failure:?}"),
+    }
 
     let mut heir = Member::new("heir", SESSION_MS);
     heir.join(&cluster).await;
@@ -266,12 +285,9 @@ async fn a_member_paused_past_its_session_can_neither_commit_nor_read() {
         ErrorCode::FencedToken
     );
     assert_eq!(code(zombie.beat(&cluster).await), ErrorCode::UnknownMember);
-    let (_, leader) = cluster.leader(key).await;
-    let replies = leader.fetch(read.clone().into()).await.unwrap();
-    assert_eq!(code(replies[0].outcome.clone()), ErrorCode::FencedToken);
-    read.parts[0].owner = Some(heir.owner(key));
-    let replies = leader.fetch(read.into()).await.unwrap();
-    assert_eq!(replies[0].outcome.as_ref().unwrap().len(), 1);
+    let stale = read_as(&cluster, key, &ownership).await;
+    assert_eq!(code(stale), ErrorCode::FencedToken);
+    assert_eq!(read_as(&cluster, key, &heir.owner(key)).await, Ok(1));
     assert_eq!(committed(&cluster, key).await, None);
     cluster.stop().await;
 }
@@ -330,6 +346,8 @@ async fn an_empty_group_can_be_deleted_and_a_full_one_cannot() {
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
     let broker = cluster.broker(1);
     let mut a = Member::new("a", SESSION_MS);
+    // A node can be ready before its coordinators serve, and this read waits for them.
+    assert_eq!(committed(&cluster, key_of(&topic, 0)).await, None);
     assert_eq!(
         code(broker.delete_group(a.group.clone()).await),
         ErrorCode::UnknownGroup

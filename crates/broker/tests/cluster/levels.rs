@@ -169,6 +169,10 @@ async fn directories_of_level_3_open_and_take_users_once_the_level_rises() {
         "{refused}"
     );
     upgrade(&cluster, 1, &[]).await.unwrap();
+    eventually("node 2 to apply the new level", || async {
+        broker.metadata_state().level() == Level::NEWEST
+    })
+    .await;
     let anonymous = Principal::anonymous([127, 0, 0, 1].into());
     let refused = cluster.broker(2).alter_access(&anonymous, edits()).await;
     assert!(matches!(refused, Err(Error::Denied(_))));

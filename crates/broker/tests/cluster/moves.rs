@@ -14,6 +14,7 @@ use floe_rpc::{PartitionKey, ProducerIdentity, TopicInfo};
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 
+use crate::availability::await_replica;
 use crate::harness::{
     Cluster, PATIENCE, batch, code, create_topic, eventually, key_of, read_all, topic_name,
 };
@@ -144,11 +145,13 @@ fn replica(broker: &Broker) -> RaftGroup {
 async fn a_change_of_voters_that_stopped_half_way_is_ended_by_the_next_leader() {
     let cluster = Cluster::start(3).await;
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
-    let (leader, broker) = cluster.leader(key_of(&topic, 0)).await;
+    let key = key_of(&topic, 0);
+    let (leader, broker) = cluster.leader(key).await;
     let raft = replica(&broker);
     let epoch = raft.role().serving_epoch().unwrap();
     let all = raft.voters();
     let heir = *all.iter().find(|one| one.node_id != leader).unwrap();
+    await_replica(&cluster.broker(heir.node_id.0), key, Offset(0)).await;
     // Removing a single voter would need no joint consensus.
     let alone = BTreeSet::from([raft.replica_id()]);
     let mut change = std::pin::pin!(raft.change_membership(epoch, alone));
@@ -182,11 +185,13 @@ async fn a_change_of_voters_that_stopped_half_way_is_ended_by_the_next_leader() 
 async fn a_change_of_voters_that_nobody_reported_is_undone_by_the_next_leader() {
     let cluster = Cluster::start(3).await;
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
-    let (leader, broker) = cluster.leader(key_of(&topic, 0)).await;
+    let key = key_of(&topic, 0);
+    let (leader, broker) = cluster.leader(key).await;
     let raft = replica(&broker);
     let epoch = raft.role().serving_epoch().unwrap();
     let all = raft.voters();
     let heir = *all.iter().find(|one| one.node_id != leader).unwrap();
+    await_replica(&cluster.broker(heir.node_id.0), key, Offset(0)).await;
     let two = BTreeSet::from([raft.replica_id(), heir.replica_id]);
     raft.change_membership(epoch, two).await.unwrap();
     eventually("another leader", async || {

@@ -228,9 +228,10 @@ async fn replicas_of_a_failed_node_are_rebuilt_on_other_nodes() {
     ordered(&cluster.broker(1), dead, NodeOrder::Stay).await;
     cluster.kill_node(dead).await;
     eventually("three copies elsewhere", async || {
-        let topic = cluster.brokers()[0]
-            .topic_named(&topic_name("orders"))
-            .unwrap();
+        // If node 1 has failed, the next one may not know the topic yet.
+        let Some(topic) = cluster.brokers()[0].topic_named(&topic_name("orders")) else {
+            return false;
+        };
         topic.partitions.iter().all(|partition| {
             !partition.replicas.contains(&dead) && partition.alive_replicas.len() == 3
         })
