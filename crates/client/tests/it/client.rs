@@ -216,7 +216,7 @@ async fn groups_of_a_coordinator_that_cannot_be_asked_are_said_to_be_missing() {
         let names = list.groups.iter().map(|group| group.group.to_string());
         names.collect::<Vec<_>>()
     };
-    let all = admin.groups().await.unwrap();
+    let all = client.admin().groups().await.unwrap();
     assert_eq!(names(&all), ["on-1", "on-2", "on-3"]);
     assert_eq!((all.coordinators, all.silent.len()), (3, 0));
     cluster.kill(2);

@@ -181,18 +181,16 @@ async fn gets_and_watches_count_against_the_consumer_quota() {
     alter(served, vec![quota, reading]).await;
     for name in ["ann", "bob"] {
         let table = client_of(served, name).await.table("couriers").await;
-        let table = table.unwrap().timeout(Duration::from_millis(1500));
+        let table = table.unwrap().timeout(LIMIT);
         assert!(table.get("a").await.unwrap().is_some());
         match name {
             "ann" => assert!(table.get("large").await.unwrap().is_some()),
             _ => drop(hear(&mut secured.listen(name, "key=large").await, "vvv").await),
         }
         // Partitions without the key still respond. Otherwise this would last until the quota is available again.
-        assert_eq!(
-            table.clone().timeout(LIMIT).get("absent").await.unwrap(),
-            None
-        );
-        let refusal = table.get("a").await.unwrap_err();
+        assert_eq!(table.get("absent").await.unwrap(), None);
+        let hasty = table.timeout(Duration::from_millis(1500));
+        let refusal = hasty.get("a").await.unwrap_err();
         assert!(refusal.is_retriable(), "{refusal}");
         assert!(refusal.to_string().contains("quota"), "{name}: {refusal}");
     }

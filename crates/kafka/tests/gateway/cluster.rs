@@ -1,6 +1,7 @@
 //! A test cluster with a gateway on every node.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use floe_broker::api::{ElectLeaders, PartitionKey, Produce, ProducePart};
@@ -34,7 +35,9 @@ impl Cluster {
     pub(crate) async fn start_with(count: u32, tune: fn(&mut NodeConfig)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut nodes = floe_test_cluster::Cluster::stopped_on(dir, count, |config| {
-            config.default_partitions = 2
+            config.default_partitions = 2;
+            // After a slow first election, a leader would return to its preferred node in the middle of a test.
+            config.controller.leaders_return_after = Duration::from_secs(120);
         });
         let mut gateways = BTreeMap::new();
         for id in 1..=count {
@@ -47,6 +50,14 @@ impl Cluster {
             );
         }
         nodes.ready().await;
+
+        // A ready node may not have applied the registrations of the others. This request waits until it has.
+        for broker in nodes.brokers() {
+            eventually("current metadata", async || {
+                Box::pin(broker.node_states()).await.is_ok()
+            })
+            .await;
+        }
         Self { gateways, nodes }
     }
 

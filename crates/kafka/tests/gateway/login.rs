@@ -281,14 +281,18 @@ async fn a_login_ends_and_is_made_anew_by_the_same_user_in_the_same_way() {
     let mut client = server.connect_as("alice").await;
     let too_soon = client.shake(1, scram.name()).await;
     assert_eq!(too_soon, KafkaError::ILLEGAL_SASL_STATE);
-    tokio::time::sleep(Duration::from_millis(1100)).await;
-    assert_eq!(client.log_in(scram, "alice", "alice").await, None);
+
+    // A late renewal leaves most of the new session for the last request.
+    let remaining = Duration::from_millis(500);
+    tokio::time::sleep(lifetime - remaining).await;
     let refused = other.log_in(scram, "bob", "bob").await;
     let (code, _) = refused.unwrap();
     assert_eq!(code, KafkaError::SASL_AUTHENTICATION_FAILED);
     assert!(other.is_closed().await);
+    assert_eq!(client.log_in(scram, "alice", "alice").await, None);
+
     // The new login counts from its own beginning.
-    tokio::time::sleep(lifetime - Duration::from_secs(1)).await;
+    tokio::time::sleep(remaining).await;
     client.call(12, &MetadataRequest::default()).await;
     idle.send(12, &MetadataRequest::default()).await;
     assert!(idle.is_closed().await);

@@ -8,7 +8,7 @@ use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 use floe_raft::{OnFullDisk, Proposal, ProposeError, RaftConfig, RoleState};
 use tokio::time::Instant;
 
-use crate::cluster::{AppliedLog, TestCluster, until};
+use crate::cluster::{AppliedLog, TestCluster, generous_timeouts, until};
 
 const GROUP: RaftGroupId = RaftGroupId(1000);
 
@@ -30,16 +30,21 @@ fn patient(node: NodeId) -> RaftConfig {
     }
 }
 
-/// Starts a cluster whose group has committed "before". Returns it with the state machines and the
-/// leader.
-async fn led(
-    count: u32,
-) -> (
+/// A cluster with its state machines and its leader.
+type LedCluster = (
     TestCluster,
     BTreeMap<NodeId, AppliedLog>,
     (NodeId, LeaderEpoch),
-) {
-    let cluster = TestCluster::start_with(count, RaftConfig::new).await;
+);
+
+/// Starts a cluster with production's timeouts, whose group has committed "before".
+async fn led(count: u32) -> LedCluster {
+    led_with(count, RaftConfig::new).await
+}
+
+/// Tests that need no detection of a silent node pass generous timeouts, so that a busy machine fences no leader.
+async fn led_with(count: u32, config: fn(NodeId) -> RaftConfig) -> LedCluster {
+    let cluster = TestCluster::start_with(count, config).await;
     let machines = cluster.open(GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "before").await;
     let leader = cluster.leader(GROUP).await;
@@ -146,7 +151,7 @@ async fn a_new_group_elects_without_a_live_founder_that_never_opens_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_that_nobody_waits_for_leaves_a_group_that_can_be_written() {
-    let (mut cluster, _, (leader, _)) = led(3).await;
+    let (mut cluster, _, (leader, _)) = led_with(3, generous_timeouts).await;
     let target = others(leader)[0];
     cluster.kill(target);
     let transfer = cluster.group(leader, GROUP);
@@ -170,7 +175,7 @@ async fn commits_under_a_cut(cluster: &TestCluster, cut: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_own_journal_hangs_commits_with_the_two_others() {
-    let (cluster, _, (leader, _)) = led(3).await;
+    let (cluster, _, (leader, _)) = led_with(3, generous_timeouts).await;
     cluster.disks[&leader].hang();
     cluster.propose(GROUP, "during").await;
 }
@@ -215,7 +220,7 @@ async fn a_leader_whose_disk_keeps_hanging_is_replaced_unless_it_is_the_only_rep
 /// Control connections work and the peers are reached, but nothing commits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_proposals_hang_in_the_journals_withdraws() {
-    let (cluster, _, (leader, epoch)) = led(3).await;
+    let (cluster, _, (leader, epoch)) = led_with(3, generous_timeouts).await;
     let stuck = [leader, others(leader)[0]];
     for node in stuck {
         cluster.disks[&node].hang();
@@ -281,7 +286,7 @@ async fn a_new_leader_that_cannot_update_its_only_follower_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_on_a_saturated_disk_waits_longer_for_its_followers() {
-    let cluster = TestCluster::start_with(3, patient).await;
+    let cluster = TestCluster::start(3).await;
     cluster.open(GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "before").await;
     let (leader, epoch) = cluster.leader(GROUP).await;
@@ -336,17 +341,15 @@ async fn a_cut_off_follower_of_a_group_with_timers_comes_back_without_deposing_i
 /// Openraft drops the responders of what it has not committed when it stops.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proposal_whose_leader_stops_has_an_unknown_outcome() {
-    let (cluster, _, (leader, epoch)) = led(3).await;
+    let (cluster, _, (leader, epoch)) = led_with(3, generous_timeouts).await;
     for other in others(leader) {
         cluster.disks[&other].hang();
     }
     let group = cluster.group(leader, GROUP);
+    let before = group.log().last_log_id();
     let command = Proposal::Control(bytes::Bytes::from_static(b"waits"), OnFullDisk::Accept);
     let waiting = tokio::spawn(group.propose(epoch, command));
-    let written = || {
-        let end = group.log().durable_log_id()?;
-        (end.index > floe_model::LogIndex(2)).then_some(())
-    };
+    let written = || (group.log().durable_log_id() > before).then_some(());
     until("the leader to have it", written).await;
     let raft = cluster.nodes[&leader].raft.clone();
     cluster.nodes[&leader]
@@ -359,7 +362,7 @@ async fn a_proposal_whose_leader_stops_has_an_unknown_outcome() {
 /// With openraft's default leases, an idle leader would refuse writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_leader_still_accepts_writes() {
-    let cluster = TestCluster::start_with(3, patient).await;
+    let cluster = TestCluster::start(3).await;
     cluster.open(GROUP, LogKind::Data).await;
     let leader = cluster.leader(GROUP).await;
     // Longer than the vote timeout (2 s) that openraft would derive a lease from.
@@ -410,7 +413,7 @@ async fn a_stopped_group_in_a_live_node_gets_another_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_moves_on_request_and_at_shutdown() {
-    let (cluster, _, (leader, epoch)) = led(3).await;
+    let (cluster, _, (leader, epoch)) = led_with(3, generous_timeouts).await;
     let target = others(leader)[0];
     let begun = Instant::now();
     let next_epoch = loop {
@@ -518,7 +521,7 @@ async fn a_former_leader_that_missed_a_transfer_to_itself_follows_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_moves_while_writes_go_on() {
-    let (cluster, machines, (leader, epoch)) = led(3).await;
+    let (cluster, machines, (leader, epoch)) = led_with(3, generous_timeouts).await;
     let group = cluster.group(leader, GROUP);
     let writes = tokio::spawn(async move {
         let mut acked = 0;

@@ -304,6 +304,11 @@ async fn a_flood_stops_at_the_bounds() {
         let padding = vec![0; padding_bytes];
         let sent = flood(&mut stream, |id| produce(id, &padding)).await;
         assert!(sent > 8, "the socket's buffers take some");
+        // The flood also ends if the server gets no CPU for a while.
+        eventually("the handlers to start", async || {
+            running.load(Ordering::Relaxed) >= most
+        })
+        .await;
         assert_eq!(running.load(Ordering::Relaxed), most);
         check(&bystander).await;
     }

@@ -452,6 +452,14 @@ async fn a_node_that_does_not_coordinate_says_so_where_each_version_looks() {
         elsewhere
     );
 
+    // This node may learn of the coordinator later than node 1.
+    let broker = cluster.broker(coordinator % 3 + 1);
+    crate::cluster::eventually("a known coordinator", async || {
+        let group = floe_model::GroupName::new(GROUP).unwrap();
+        broker.coordinator_of(group).await.is_ok()
+    })
+    .await;
+
     // A transactional id has the coordinator of the group with the same name.
     let transactional = FindCoordinatorRequest {
         key: GROUP.to_owned(),

@@ -237,7 +237,21 @@ async fn leadership_returns_to_the_preferred_replica_on_request() {
     let index = floe_model::PartitionIndex(0);
     let (preferred, _) = cluster.broker(1).preferred_leader(&name, index).unwrap();
     let mut client = cluster.connect(1).await;
-    cluster.move_leader("topic", 0, preferred.0 % 3 + 1).await;
+
+    // Any replica may have won the first election of the other partition.
+    crate::cluster::eventually("the preferred leader of partition 1", async || {
+        elect(&mut client, 0, Some(vec![1])).await == [(1, KafkaError::ELECTION_NOT_NEEDED)]
+    })
+    .await;
+
+    let other = floe_model::NodeId(preferred.0 % 3 + 1);
+    cluster.move_leader("topic", 0, other.0).await;
+    crate::cluster::eventually("node 1 to know the new leader", async || {
+        let partition = cluster.broker(1).partition_of(&name, index);
+        partition.is_some_and(|it| it.leader == Some(other))
+    })
+    .await;
+
     let unclean = elect(&mut client, 1, Some(vec![0])).await;
     assert_eq!(unclean, [(0, KafkaError::ELECTION_NOT_NEEDED)]);
     let move_back = async {

@@ -185,9 +185,10 @@ async fn a_fetch_session_reports_a_new_last_stable_offset_once() {
 
 #[tokio::test]
 async fn a_transaction_that_outlives_its_timeout_is_aborted_and_cannot_commit() {
-    for protocol in [TV1, TV2] {
+    let run = async |protocol| {
         let (server, mut client) = start().await;
-        let mut producer = Producer::with_timeout(&mut client, ID, protocol, 1_000).await;
+        // The record must be written before the timeout, even if adding its partition is slow.
+        let mut producer = Producer::with_timeout(&mut client, ID, protocol, 2_500).await;
         producer.send(&mut client, "t").await;
         until_stable(&mut client, "t", 2).await;
         let read = fetch(&mut client, "t", 0, READ_COMMITTED).await;
@@ -195,7 +196,8 @@ async fn a_transaction_that_outlives_its_timeout_is_aborted_and_cannot_commit() 
         let refused = producer.end(&mut client, true).await;
         assert_eq!(refused, KafkaError::PRODUCER_FENCED);
         server.stop().await;
-    }
+    };
+    tokio::join!(Box::pin(run(TV1)), Box::pin(run(TV2)));
 }
 
 /// Flink commits a transaction again when it restores from a checkpoint.
