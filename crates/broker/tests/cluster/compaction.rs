@@ -54,7 +54,7 @@ async fn put(cluster: &Cluster, key: PartitionKey, pairs: &[(&str, Option<&str>)
 }
 
 /// The log of the only partition on a node.
-fn log_of(broker: &Broker) -> Option<RaftGroupLog> {
+pub(crate) fn log_of(broker: &Broker) -> Option<RaftGroupLog> {
     let group = broker.status().partitions.first()?.raft_group;
     let replica = broker
         .replicas()

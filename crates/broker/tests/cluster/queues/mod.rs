@@ -243,8 +243,9 @@ async fn an_idle_queue_writes_nothing_and_is_whole_after_eight_days() {
     );
     queue.fill(1).await;
     queue.drain().await;
-    let log_bytes = || crate::retention::replicas(&cluster).remove(0).size_bytes;
-    let before = log_bytes();
+    // The segment's size would not do, because applied entries reach the segment later.
+    let log_end = || crate::compaction::log_of(&broker).unwrap().last_log_id();
+    let before = log_end();
     for _ in 0..3 {
         let mut idle = queue.consumer(8).await;
         assert!(
@@ -253,7 +254,7 @@ async fn an_idle_queue_writes_nothing_and_is_whole_after_eight_days() {
                 .is_err()
         );
     }
-    assert_eq!(log_bytes(), before);
+    assert_eq!(log_end(), before);
     queue.fill(1).await;
     for hours in 1..=8 * 24 {
         cluster.shift_wall_clock(NodeId(1), hours * 3_600_000);
