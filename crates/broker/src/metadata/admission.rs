@@ -11,8 +11,10 @@ use floe_access::{AccessChange, Permission};
 use floe_env::Clock;
 use floe_metadata::{Command, State};
 use floe_model::RequestId;
+use parking_lot::Mutex;
 
 use super::budget::{Budget, Grower, Reservation};
+use super::view::MetadataWatch;
 use crate::config::limits::StateLimits;
 use crate::error::{Error, StateKind};
 
@@ -24,6 +26,23 @@ pub(crate) struct Admission {
     replicas: Budget,
     topics: Budget,
     access: Budget,
+    /// Held while a command is measured, and while reservations end. Otherwise an earlier command could be missing from
+    /// both the measured state and the reservations.
+    turn: Arc<Mutex<()>>,
+}
+
+/// The reservations of one command. They must be kept until the command has been applied.
+#[must_use]
+pub(crate) struct Admitted {
+    reservations: Vec<Reservation>,
+    turn: Arc<Mutex<()>>,
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        let _turn = self.turn.lock();
+        self.reservations.clear();
+    }
 }
 
 impl Admission {
@@ -33,19 +52,35 @@ impl Admission {
             replicas: budget(StateKind::Replicas),
             topics: budget(StateKind::Topics),
             access: budget(StateKind::Access),
+            turn: Arc::default(),
         }
     }
 
-    /// Reserves what `command` would add to `state`.
+    /// Reserves what `command` would add to the current metadata. Returns `None` if no budget applies to it.
     pub(crate) fn admit(
+        &self,
+        metadata: &MetadataWatch,
+        request: Option<RequestId>,
+        command: Command,
+    ) -> Result<Option<Admitted>, Error> {
+        if !can_grow(&command) {
+            return Ok(None);
+        }
+
+        let _turn = self.turn.lock();
+        let reservations = self.reserve_for(&metadata.state(), request, command)?;
+        Ok(Some(Admitted {
+            reservations,
+            turn: Arc::clone(&self.turn),
+        }))
+    }
+
+    fn reserve_for(
         &self,
         state: &State,
         request: Option<RequestId>,
         command: Command,
-    ) -> Result<Vec<Reservation<'_>>, Error> {
-        if !can_grow(&command) {
-            return Ok(Vec::new());
-        }
+    ) -> Result<Vec<Reservation>, Error> {
         let of_access = match only_denies(&command) {
             true => Grower::Existing,
             false => Grower::New,
@@ -79,7 +114,7 @@ impl Admission {
         &self,
         state: &State,
         next: &State,
-    ) -> Result<Vec<Reservation<'_>>, Error> {
+    ) -> Result<Vec<Reservation>, Error> {
         self.reserve(state, next, Grower::New)
     }
 
@@ -88,7 +123,7 @@ impl Admission {
         state: &State,
         next: &State,
         of_access: Grower,
-    ) -> Result<Vec<Reservation<'_>>, Error> {
+    ) -> Result<Vec<Reservation>, Error> {
         let fullest = fullest_grown(state, next);
         let sizes = |of: fn(&State) -> usize| (of(state) as u64, of(next) as u64);
         let topics = sizes(State::topics_bytes);

@@ -37,7 +37,7 @@ pub(crate) struct Budget {
     limit: u64,
     clock: Arc<dyn Clock>,
     next_warning: Mutex<Duration>,
-    usage: Mutex<Usage>,
+    usage: Arc<Mutex<Usage>>,
 }
 
 #[derive(Default)]
@@ -50,14 +50,14 @@ struct Usage {
 
 /// Growth that is admitted. It must be kept until the command has been applied.
 #[must_use]
-pub(crate) struct Reservation<'a> {
-    budget: &'a Budget,
+pub(crate) struct Reservation {
+    usage: Arc<Mutex<Usage>>,
     growth: u64,
 }
 
-impl Drop for Reservation<'_> {
+impl Drop for Reservation {
     fn drop(&mut self) {
-        self.budget.usage.lock().reserved -= self.growth;
+        self.usage.lock().reserved -= self.growth;
     }
 }
 
@@ -68,7 +68,7 @@ impl Budget {
             limit: kind.limit(limits),
             clock,
             next_warning: Mutex::default(),
-            usage: Mutex::default(),
+            usage: Arc::default(),
         }
     }
 
@@ -112,13 +112,13 @@ impl Budget {
         used: u64,
         growth: u64,
         grower: Grower,
-    ) -> Result<Reservation<'_>, Error> {
+    ) -> Result<Reservation, Error> {
         let limit = self.limit_for(used, grower);
         let mut usage = self.usage.lock();
         self.check_within(limit, used, usage.reserved, growth)?;
         usage.reserved += growth;
         Ok(Reservation {
-            budget: self,
+            usage: Arc::clone(&self.usage),
             growth,
         })
     }
@@ -133,7 +133,7 @@ impl Budget {
         used: u64,
         temporary: u64,
         growth: u64,
-    ) -> Result<Reservation<'_>, Error> {
+    ) -> Result<Reservation, Error> {
         let free = self.limit.saturating_sub(used);
         let free = free.max(self.reserve_size().saturating_sub(temporary));
         let mut usage = self.usage.lock();
@@ -143,7 +143,7 @@ impl Budget {
         }
         usage.reserved += growth;
         Ok(Reservation {
-            budget: self,
+            usage: Arc::clone(&self.usage),
             growth,
         })
     }

@@ -12,16 +12,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_access::Phase;
+use floe_env::Env;
 use floe_metadata::{Command, MetadataEffect, MetadataRefusal};
 use floe_model::{LogId, LogIndex, NodeId, RaftGroupId, RequestId};
 use floe_raft::{
-    CallError, Member, OnFullDisk, Proposal, ProposeError, RaftGroup, RaftNode, ReadIndexError,
+    AppliedEntry, CallError, Member, OnFullDisk, Proposal, ProposeError, RaftGroup, RaftNode,
+    ReadIndexError,
 };
 use floe_rpc::{
     ClusterReply, ClusterRequest, LeaderHint, MetadataGroup, MetadataReplica, Payload, WaitTarget,
 };
 use parking_lot::RwLock;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
+use super::admission::Admitted;
 use super::view::{MetadataView, MetadataWatch};
 use super::{Admission, closing_fence};
 use crate::error::{Error, timed_out};
@@ -59,6 +64,9 @@ pub(crate) struct ControllerClient {
     /// This node's replica of the metadata group, while one is running.
     group: RwLock<Option<RaftGroup>>,
     pub(crate) admission: Admission,
+    env: Env,
+    tasks: TaskTracker,
+    stop: CancellationToken,
 }
 
 impl ControllerClient {
@@ -67,6 +75,9 @@ impl ControllerClient {
         raft: RaftNode,
         view: MetadataWatch,
         admission: Admission,
+        env: Env,
+        tasks: TaskTracker,
+        stop: CancellationToken,
     ) -> Self {
         Self {
             node_id,
@@ -74,6 +85,9 @@ impl ControllerClient {
             view,
             group: RwLock::default(),
             admission,
+            env,
+            tasks,
+            stop,
         }
     }
 
@@ -208,14 +222,38 @@ impl ControllerClient {
         let group = self.group().ok_or(Error::NotController(None))?;
         let role = group.role();
         let epoch = role.serving_epoch().ok_or_else(|| self.not_controller())?;
-        let _reserved = self.admission.admit(&self.view.state(), request, decoded)?;
-        match group
-            .propose(epoch, Proposal::Control(command, OnFullDisk::Accept))
-            .await
-        {
+
+        let admitted = self.admission.admit(&self.view, request, decoded)?;
+        let proposed = group.propose(epoch, Proposal::Control(command, OnFullDisk::Accept));
+        let outcome = match admitted {
+            Some(admitted) => self.keep_until_applied(admitted, proposed).await,
+            None => proposed.await,
+        };
+
+        match outcome {
             Ok(applied) => Ok((applied.log_id.index, applied.outcome)),
             Err(ProposeError::NotLeader { .. }) => Err(self.not_controller()),
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Awaits a proposal in a task, because its entry is applied even if the caller gives up. Raft's limit on unanswered
+    /// proposals bounds these tasks.
+    async fn keep_until_applied(
+        &self,
+        admitted: Admitted,
+        proposed: impl Future<Output = Result<AppliedEntry, ProposeError>> + Send + 'static,
+    ) -> Result<AppliedEntry, ProposeError> {
+        let stop = self.stop.clone();
+        let keep = async move {
+            let outcome = stop.run_until_cancelled(proposed).await;
+            drop(admitted);
+            outcome
+        };
+
+        match self.env.spawn.task(self.tasks.track_future(keep)).await {
+            Ok(Some(outcome)) => outcome,
+            Ok(None) | Err(_) => Err(ProposeError::Unknown),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The budgets of replicated state: growth is refused, and everything else goes on.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use floe_access::{
     AccessEdit, Acl, AclHost, NamePattern, Permission, Principal, ResourceKind, UserName,
@@ -265,6 +266,27 @@ async fn topics_that_are_created_through_all_nodes_at_once_stay_within_the_limit
     let topic_id = created[0].as_ref().unwrap().topic_id;
     brokers[1].delete_topic_with_id(topic_id).await.unwrap();
     create_topic(&brokers[2], "next", 2).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_creation_counts_against_the_limit_after_its_caller_has_given_up() {
+    let cluster = Cluster::start_with(1, |config| config.state_limits.replicas = 3).await;
+    let broker = cluster.broker(1);
+    let write_delay = Duration::from_millis(200);
+    cluster.slow_disks(write_delay);
+
+    let abandoned = broker.make_topic(plan("first", 2), CARRY_OUT);
+    drop(tokio::time::timeout(write_delay / 4, abandoned).await);
+    let second = broker.make_topic(plan("second", 2), CARRY_OUT).await;
+
+    // On a busy machine, the first request may end before it is proposed.
+    match broker.topic_named(&topic_name("first")) {
+        Some(_) => assert_eq!(refused_kind(second), StateKind::Replicas),
+        None => drop(second.unwrap()),
+    }
+
+    cluster.slow_disks(Duration::ZERO);
     cluster.stop().await;
 }
 

@@ -132,7 +132,7 @@ impl Coordinator {
     }
 
     /// Reserves the memory for the offsets that a command would add.
-    fn admit(&self, command: &offsets::Command) -> Result<Option<Reservation<'_>>, Error> {
+    fn admit(&self, command: &offsets::Command) -> Result<Option<Reservation>, Error> {
         let copied: Vec<_>;
         let (group, offsets) = match command {
             offsets::Command::CopyOffsets { group, offsets, .. } => {

@@ -81,7 +81,7 @@ impl TransactionCoordinator {
     }
 
     /// Reserves the memory for the transactional id or the participants that an action would add.
-    fn admit(&self, id: &TransactionalId, action: &Action) -> Result<Reservation<'_>, Error> {
+    fn admit(&self, id: &TransactionalId, action: &Action) -> Result<Reservation, Error> {
         let state = self.state.transactions.lock();
         let used = state.size_bytes() as u64;
         let growth = state.growth_bytes(id, action) as u64;
