@@ -1,20 +1,20 @@
 //! Starts and stops nodes on free loopback ports and in a temporary directory.
 
 mod faults;
+mod producing;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use floe_broker::{Broker, Node, NodeConfig, NodeFailure, RaftTimings, Seed, start_node};
 use floe_env::{Env, Faults, ReservedPort};
-use floe_model::{NodeId, Offset, RaftGroupId};
+use floe_model::{NodeId, RaftGroupId};
 use floe_rpc::{ClientConnection, PartitionKey, connect_client};
 use floe_testkit::{GENEROUS_FENCE_AFTER, GENEROUS_SUSPECT_AFTER};
 use futures::future::BoxFuture;
 use tempfile::TempDir;
 
-use crate::{end_of, produce};
+use crate::end_of;
 
 /// Nothing here takes longer, however slow the machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -287,25 +287,6 @@ impl Cluster {
             tokio::time::timeout(PATIENCE, search)
                 .await
                 .expect("a leader")
-        })
-    }
-
-    /// Produces to whoever leads until it is acknowledged.
-    pub fn produce<'a>(&'a self, key: PartitionKey, batch: &'a Bytes) -> BoxFuture<'a, Offset> {
-        Box::pin(async move {
-            let patience = async {
-                loop {
-                    for broker in self.brokers() {
-                        match produce(&broker, key, batch.clone()).await {
-                            Ok(offset) => return offset,
-                            Err(failure) if failure.is_retriable() => {}
-                            Err(failure) => panic!("produce failed: {failure:?}"),
-                        }
-                    }
-                    tokio::time::sleep(Duration::from_millis(5)).await;
-                }
-            };
-            tokio::time::timeout(PATIENCE, patience).await.unwrap()
         })
     }
 

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use floe_broker::{Broker, NodeConfig};
-use floe_model::{LeaderEpoch, NodeId};
+use floe_model::{LeaderEpoch, NodeId, Offset};
 use floe_rpc::{ElectLeaders, Severity};
 
 use crate::availability::{create_replicated, has_metric};
 use crate::findings::{finding, found};
 use crate::harness::{
-    Cluster, batch, create_topic, eventually, key_of, production_timeouts, topic_name,
+    Cluster, batch, create_topic, eventually, key_of, production_timeouts, read_all, topic_name,
 };
 
 /// Longer than the usual timeout of an append, and than the usual interval between elections.
@@ -190,5 +190,26 @@ async fn leaders_stay_when_all_disks_stall_and_resume_a_second_apart() {
         eventually("the disk to resume", has_resumed).await;
         assert_eq!(roles(&broker), before);
     }
+    cluster.stop().await;
+}
+
+/// Most tests count the records that they wrote with `Cluster::produce`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_harness_does_not_repeat_a_batch_that_commits_after_its_timeout() {
+    let cluster = Cluster::start(1).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let record = batch(&["same"], None);
+    cluster.produce(key, &record).await;
+
+    let request_timeout = Duration::from_secs(5);
+    cluster.slow_disks(request_timeout + SLOW / 2);
+    let heal = async {
+        tokio::time::sleep(request_timeout).await;
+        cluster.heal();
+    };
+    let (offset, ()) = tokio::join!(cluster.produce(key, &record), heal);
+
+    assert_eq!(offset, Offset(1));
+    assert_eq!(read_all(&cluster, key).await.len(), 2);
     cluster.stop().await;
 }
