@@ -162,7 +162,7 @@ fn the_doctor_names_a_partition_without_a_leader_and_the_node_to_start() {
             format!("node.id={id}"),
             format!("listeners.peer={}", peers[id - 1]),
         );
-        Node::start(4096, &[&id, &peer, &seeds])
+        Node::start(1024, &[&id, &peer, &seeds])
     };
     let (first, second) = (start(1), start(2));
     first.ready();
@@ -215,7 +215,7 @@ fn the_doctor_names_a_console_where_everybody_can_change_things() {
         "listeners.http=0.0.0.0:0",
         "listeners.http_advertised=127.0.0.1:1",
     ];
-    let exposed = Node::start(4096, &[wide.as_slice(), &["http.changes=true"]].concat());
+    let exposed = Node::start(1024, &[wide.as_slice(), &["http.changes=true"]].concat());
     exposed.ready();
     let names = |node: &Node| {
         let diagnosis = node.json(&["doctor"]);
@@ -223,7 +223,7 @@ fn the_doctor_names_a_console_where_everybody_can_change_things() {
         findings.contains("console_exposed")
     };
     assert!(names(&exposed));
-    let shown_only = Node::start(4096, &wide);
+    let shown_only = Node::start(1024, &wide);
     shown_only.ready();
     assert!(!names(&shown_only));
 }
@@ -234,7 +234,7 @@ fn readiness_doctor_and_status_name_the_seed_that_a_new_cluster_waits_for() {
     let [own, missing] = ports.each_ref().map(|port| port.addr().to_string());
     let seeds = format!("cluster.seeds=1@{own},2@{missing}");
     let node = Node::start(
-        4096,
+        1024,
         &["node.id=1", &format!("listeners.peer={own}"), &seeds],
     );
     eventually_blocking("readiness names the seed", || {
@@ -262,7 +262,7 @@ fn a_node_that_cannot_be_checked_makes_neither_the_doctor_nor_the_status_report_
     // The node works, but nobody listens at the address that it advertises.
     let nowhere = ReservedPort::any().unwrap();
     let node = Node::start(
-        4096,
+        1024,
         &[&format!("listeners.client_advertised={}", nowhere.addr())],
     );
     node.ready();

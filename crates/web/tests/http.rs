@@ -273,7 +273,11 @@ fn is_open(stream: &mut Stream) -> bool {
 #[tokio::test]
 async fn no_crowd_of_streaming_polling_or_silent_clients_keeps_out_a_probe() {
     const CROWD: usize = 520;
+    if floe_env::open_files_hard_limit() < 4_096 {
+        return floe_testkit::skip("this needs a hard limit of 4,096 open files");
+    }
     floe_env::lift_open_files_limit().unwrap();
+
     let (server, env) = serve().await;
     let addr = server.local_addr().to_string();
 

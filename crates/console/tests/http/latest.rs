@@ -83,6 +83,10 @@ async fn a_key_is_read_and_a_prefix_is_listed_in_pages() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_of_keys_exceed_the_connection_limit_and_end_with_their_topic() {
+    if floe_env::open_files_hard_limit() < 4_096 {
+        return floe_testkit::skip("this needs a hard limit of 4,096 open files");
+    }
+
     let (served, producer) = serve_table(&["a"]).await;
     // Each stream takes two file descriptors in this process.
     floe_env::lift_open_files_limit().unwrap();

@@ -100,6 +100,10 @@ async fn deny(served: &TestServer, user: &str, operation: Operation) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_writers_share_a_few_producers_and_are_refused_separately() {
+    if floe_env::open_files_hard_limit() < 4_096 {
+        return floe_testkit::skip("this needs a hard limit of 4,096 open files");
+    }
+
     // The budget has room for about 100 producers, and the node for the clients of 128 users.
     let served = &start(|config| {
         config.producer_state_bytes_max = 32 << 10;
@@ -131,6 +135,10 @@ async fn a_thousand_writers_share_a_few_producers_and_are_refused_separately() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_users_keep_their_watches_until_their_own_rights_end() {
+    if floe_env::open_files_hard_limit() < 10_240 {
+        return floe_testkit::skip("this needs a hard limit of 10,240 open files");
+    }
+
     let served = start(|_| {}).await;
     assert_eq!(write(&served, "ann", "first").await.0, 200);
     let mut streams = watches(&served, USERS).await;
@@ -213,6 +221,10 @@ async fn a_write_is_not_mistaken_for_the_retry_of_a_cancelled_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_users_of_several_consoles_leave_native_connections_for_other_clients() {
+    if floe_env::open_files_hard_limit() < 4_096 {
+        return floe_testkit::skip("this needs a hard limit of 4,096 open files");
+    }
+
     const CONNECTIONS: usize = 600;
     let mut served = start(|config| config.client_connections_max = CONNECTIONS).await;
     let broker = served.node.broker();

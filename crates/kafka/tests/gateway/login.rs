@@ -212,6 +212,11 @@ async fn a_deleted_user_is_disconnected_and_a_new_password_leaves_connections_al
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_can_connect_despite_any_number_of_unauthenticated_connections() {
+    if floe_env::open_files_hard_limit() < 4_096 {
+        return floe_testkit::skip("this needs a hard limit of 4,096 open files");
+    }
+    floe_env::lift_open_files_limit().unwrap();
+
     let server = Server::start().await;
     server.close(&["alice"]).await;
     let mut connections = Vec::new();

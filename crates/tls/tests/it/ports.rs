@@ -280,6 +280,11 @@ async fn renewed_files_are_used_and_worse_ones_are_left() {
 /// Connections that send nothing, or only part of a handshake, do not affect other clients.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_gets_in_beside_a_thousand_broken_handshakes() {
+    if floe_env::open_files_hard_limit() < 4_096 {
+        return floe_testkit::skip("this needs a hard limit of 4,096 open files");
+    }
+    floe_env::lift_open_files_limit().unwrap();
+
     let files = Files::new();
     files.put(&files.sign("127.0.0.1", 0));
     let tls = files.load("node.pem", "node.key", Mode::Required);
