@@ -6,7 +6,9 @@ mod producing;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_broker::{Broker, Node, NodeConfig, NodeFailure, RaftTimings, Seed, start_node};
+use floe_broker::{
+    Broker, ControllerTimings, Node, NodeConfig, NodeFailure, RaftTimings, Seed, start_node,
+};
 use floe_env::{Env, Faults, ReservedPort};
 use floe_model::{NodeId, RaftGroupId};
 use floe_rpc::{ClientConnection, PartitionKey, connect_client};
@@ -168,6 +170,8 @@ impl Cluster {
         config.journal.prewrite = false;
         config.raft.suspect_after = GENEROUS_SUSPECT_AFTER;
         config.raft.fence_after = GENEROUS_FENCE_AFTER;
+        // After a slow first election, a leader would return to its preferred node in the middle of a test.
+        config.controller.leaders_return_after = Duration::from_secs(120);
         config.classic_groups.initial_rebalance_delay_ms = 0;
         // Most records here are of the year 1970, and few tests are about their age.
         config.retention_check = FOR_GOOD;
@@ -302,11 +306,12 @@ impl Cluster {
     }
 }
 
-/// Restores production's Raft timeouts, for a test that shows when a failover does or does not happen.
+/// Restores production's timeouts of leadership, for a test that shows when a failover does or does not happen.
 pub fn production_timeouts(config: &mut NodeConfig) {
     let defaults = RaftTimings::default();
     config.raft.suspect_after = defaults.suspect_after;
     config.raft.fence_after = defaults.fence_after;
+    config.controller.leaders_return_after = ControllerTimings::default().leaders_return_after;
 }
 
 /// Shows what the nodes log, to who sets `FLOE_LOG`.

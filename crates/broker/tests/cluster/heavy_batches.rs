@@ -84,7 +84,8 @@ async fn send_growing_requests(cluster: &Cluster, key: PartitionKey, heavy: &Byt
     let light = batch(&["light"], None);
     let epoch = send(&light, 1).await.leader_epoch;
 
-    let mut count = 8;
+    // Validation has a low priority, so on a busy machine one batch can already take long enough.
+    let mut count = 1;
     loop {
         let began = Instant::now();
         let (first, second) = futures::join!(send(heavy, count), send(&light, 1));

@@ -1,7 +1,6 @@
 //! A test cluster with a gateway on every node.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use floe_broker::api::{ElectLeaders, PartitionKey, Produce, ProducePart};
@@ -36,8 +35,6 @@ impl Cluster {
         let dir = tempfile::tempdir().unwrap();
         let mut nodes = floe_test_cluster::Cluster::stopped_on(dir, count, |config| {
             config.default_partitions = 2;
-            // After a slow first election, a leader would return to its preferred node in the middle of a test.
-            config.controller.leaders_return_after = Duration::from_secs(120);
         });
         let mut gateways = BTreeMap::new();
         for id in 1..=count {
