@@ -263,7 +263,10 @@ async fn a_trim_moves_the_log_start_for_every_reader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaders_of_many_partitions_are_spread_evenly() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_with(3, |config| {
+        config.controller = floe_broker::ControllerTimings::default();
+    })
+    .await;
     let (broker, limit) = (&cluster.broker(1), 4 * PATIENCE);
     let plan = floe_broker::api::TopicPlan {
         name: topic_name("orders"),
