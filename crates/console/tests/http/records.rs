@@ -165,8 +165,7 @@ async fn live_records_leave_connections_for_probes_however_many_watch() {
     let mut one_too_many = listen(&served).await;
     let refusal = hear(&mut one_too_many, "event: end").await;
     assert!(refusal.starts_with("HTTP/1.1 200"), "{refusal}");
-    // The server closes an idle connection after five seconds, and the probe must not depend on that.
-    let alive = tokio::time::timeout(Duration::from_secs(4), served.request("GET", "/livez"));
+    let alive = tokio::time::timeout(Duration::from_secs(1), served.request("GET", "/livez"));
     assert!(alive.await.unwrap().0.contains("200"));
     let producer = served.client().await.producer("orders").build().await;
     let producer = producer.unwrap();
