@@ -306,7 +306,7 @@ impl Cluster {
     }
 }
 
-/// Restores production's timeouts of leadership, for a test that shows when a failover does or does not happen.
+/// Restores production's leadership timeouts, for a test that shows when a failover does or does not happen.
 pub fn production_timeouts(config: &mut NodeConfig) {
     let defaults = RaftTimings::default();
     config.raft.suspect_after = defaults.suspect_after;
