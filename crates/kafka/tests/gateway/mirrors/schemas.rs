@@ -39,6 +39,7 @@ struct ModelSubject {
     versions: Vec<RegisteredSchema>,
     is_deleted: bool,
     level: Option<Compatibility>,
+    first_version_reads: usize,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -111,6 +112,10 @@ impl SourceRegistry for Model {
     }
 
     fn read<'a>(&'a self, subject: &'a Subject, number: u32) -> RegistryRead<'a, SourceVersion> {
+        self.edit(subject.as_str(), |it| {
+            it.first_version_reads += usize::from(number == 1);
+        });
+
         let found = self.0.lock()[subject].versions[number as usize - 1].clone();
         Box::pin(ready(Ok(SourceVersion {
             id: found.id,
@@ -268,6 +273,27 @@ async fn conflicts_are_reported_and_overwrite_nothing() {
             .is_ok_and(|it| it.1.id == SchemaId(3))
     })
     .await;
+    old.stop(new).await;
+}
+
+/// An import that overlaps the permanent deletion of its subject would make the source's live version a deleted one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renumbered_version_is_not_imported_again_while_its_number_is_taken() {
+    let (old, new, model) = with_registry().await;
+    new.register("both").await;
+    model.add("both", 3, &[]);
+    model.add("both", 4, &[]);
+    new.add(Vec::new()).await.unwrap();
+    new.status_says("version 1 of 'both' has another id").await;
+
+    let reads = || model.0.lock()[&subject("both")].first_version_reads;
+    let reads_before = reads();
+    for id in [5, 6, 7] {
+        model.add("other", id, &[]);
+        new.receives_schema(id).await;
+    }
+
+    assert_eq!(reads(), reads_before);
     old.stop(new).await;
 }
 

@@ -32,7 +32,7 @@ type Placed = Result<u32, Refusal>;
 pub(super) struct Attempt {
     id: SchemaId,
     placed: Placed,
-    /// This cluster's registry at that time.
+    /// This cluster's registry before the attempt, because a change during it may remove the reason for a refusal.
     local: Weak<Schemas>,
 }
 
@@ -199,13 +199,16 @@ impl Pass<'_> {
             .get(&wanted.number)?;
         let local = self.local();
 
+        let version = |number| local.version(wanted.subject, number);
         let holds = match attempt.placed {
-            Ok(number) if number == wanted.number => local
-                .version(wanted.subject, number)
-                .is_some_and(|version| {
-                    version.id == attempt.id && (version.is_deleted || !wanted.is_deleted)
-                }),
-            _ => attempt.local.ptr_eq(&Arc::downgrade(&local)),
+            Ok(number) if number == wanted.number => version(number)
+                .is_some_and(|it| it.id == attempt.id && (it.is_deleted || !wanted.is_deleted)),
+            // A repeated import could overlap the deletion that frees the number, and take it as a deleted version.
+            Ok(number) => {
+                version(number).is_some_and(|it| it.id == attempt.id)
+                    && version(wanted.number).is_some_and(|it| it.id != attempt.id)
+            }
+            Err(_) => attempt.local.ptr_eq(&Arc::downgrade(&local)),
         };
         if holds {
             Some(attempt.placed.clone())
@@ -228,6 +231,8 @@ impl Pass<'_> {
 
             let found = self.source.read(wanted.subject, wanted.number).await?;
             self.reserve_ids(found.id).await?;
+
+            let local = Arc::downgrade(&self.local());
             let placed = match found.content {
                 Ok(content) => self.import(wanted, content).await?,
                 Err(why) => Err(Refusal::Source(why)),
@@ -236,7 +241,7 @@ impl Pass<'_> {
             let attempt = Attempt {
                 id: found.id,
                 placed: placed.clone(),
-                local: Arc::downgrade(&self.local()),
+                local,
             };
             self.known.highest_id = self.known.highest_id.max(found.id.0);
             self.known
