@@ -46,8 +46,10 @@ impl Level {
     pub const SCHEMAS: Self = Self(16);
     /// Adds consistent backups, the restore of single topics, and stricter checks of a node's files.
     pub const CONSISTENT_BACKUPS: Self = Self(17);
+    /// The replica sets of new partitions vary, and balancing takes traffic into account.
+    pub const LARGE_CLUSTERS: Self = Self(18);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::CONSISTENT_BACKUPS;
+    pub const NEWEST: Self = Self::LARGE_CLUSTERS;
 }
 
 // `floe-client` re-exports `Level`, so the released names remain as aliases.
