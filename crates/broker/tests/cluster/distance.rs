@@ -1,6 +1,7 @@
 //! A produce request takes little more than one round trip between distant nodes. The nodes run in simulated time.
 
 mod net;
+mod reassignments;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,61 +2,54 @@
 //!
 //! This is how a reassignment is executed. The leader adds each new replica as a learner, promotes it to a voter
 //! once it has caught up, removes the old replicas, and reports the result to the controller. In the metadata
-//! group, the chosen nodes are voters and all other nodes are learners.
+//! group, the chosen nodes are voters and all other nodes are learners. Each group advances at its own pace, so one
+//! that waits for a slow node does not hold up the others.
 //!
 //! A removed replica is deleted as soon as the reassignment is reported as complete, so no later leader may add it
 //! again. Two invariants ensure that:
-//! - A leader acts only on metadata that it has confirmed since it became the leader.
+//! - A leader acts only on metadata that is at least as new as what it has confirmed since it became the leader.
 //! - A leader reports completion only after a majority has confirmed that it is still the leader.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::{
     Command, LayoutChanges, LayoutCursor, MembershipReport, Replica, ReplicaSet, State,
 };
-use floe_model::{Backoff, LeaderEpoch, LogIndex, NodeId, RaftGroupId, ReplicaId};
+use floe_model::{LeaderEpoch, LogIndex, NodeId, RaftGroupId, ReplicaId};
 use floe_raft::survivor::history_of;
 use floe_raft::{ChangeError, Member, RaftGroup, Voter};
-use futures::stream::{self, StreamExt as _};
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::{Notify, Semaphore};
 
 use crate::core::Core;
 use crate::metadata::METADATA_TIMEOUT;
 
-/// How many Raft groups are reconfigured concurrently.
+/// How many Raft groups take a step at the same time. A group that waits for a learner does not count.
 const CONCURRENT: usize = 32;
-/// The initial and the maximum interval between checks while a change is pending. The interval grows while a node
-/// is unreachable.
-const PROGRESS: Duration = Duration::from_millis(100);
-const PROGRESS_MAX: Duration = Duration::from_secs(2);
-/// How long this node waits after becoming the leader of a Raft group before it checks the group's membership. Many
-/// groups change leaders together when a node fails or returns, and the delay lets one check cover them all.
-const ELECTION_BATCH_DELAY: Duration = Duration::from_millis(50);
+/// The shortest pause between two steps, which is about the time that an empty learner needs for one synced append.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// The longest pause, at which thousands of groups can wait for an unreachable node at little cost.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The timeout of one step of a Raft membership change. A step that takes longer is canceled and retried.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many entries a learner may still lack when it is promoted to a voter.
 const CAUGHT_UP_ENTRIES: u64 = 100;
 
-/// A Raft group whose membership this node must change as its leader in `epoch`.
-struct PendingGroup {
-    group: RaftGroupId,
-    epoch: LeaderEpoch,
-}
-
 /// Reconfigures groups whenever the metadata changes or this node becomes a leader, until the future is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
-    let mut metadata = core.metadata.clone();
+    let turns = Semaphore::new(CONCURRENT);
     let mut cursor = LayoutCursor::default();
-    // The Raft groups whose membership may differ from the membership that the metadata requires.
-    let mut suspects = BTreeSet::new();
-    let mut backoff = Backoff::new(PROGRESS, PROGRESS_MAX);
+    // Both have one entry for each group that is being reconfigured.
+    let mut wakeups: BTreeMap<RaftGroupId, Arc<Notify>> = BTreeMap::new();
+    let mut running = FuturesUnordered::new();
 
     loop {
         // Collect the Raft groups that this node has begun to lead before reading the metadata, so that the metadata is
         // recent enough to contain all of those groups.
-        suspects.extend(core.cluster.role_changes.take_newly_led());
-        let state = metadata.seen();
+        let mut suspects = core.cluster.role_changes.take_newly_led();
+        let state = core.metadata.state();
         match cursor.advance(&state) {
             LayoutChanges::Unknown => {
                 let hosted = state.hosted_by(core.config.node_id);
@@ -65,97 +58,92 @@ pub(crate) async fn run(core: Arc<Core>) {
             LayoutChanges::Only { groups, .. } => suspects.extend(groups),
         }
         core.count_examined(suspects.len());
+        suspects.insert(RaftGroupId::METADATA);
 
-        let pending = pending_groups(&core, &state, &suspects);
-        suspects = pending.iter().map(|pending| pending.group).collect();
-        let is_done = reconfigure_all(&core, pending).await;
-
-        let layout_version = state.layout_version();
-        let changed = async {
-            let layout = metadata.wait_for(|view| view.state.layout_version() != layout_version);
-            tokio::select! {
-                _ = layout => {}
-                () = core.cluster.role_changes.elected() => tokio::time::sleep(ELECTION_BATCH_DELAY).await,
+        for group in suspects {
+            if let Some(wakeup) = wakeups.get(&group) {
+                wakeup.notify_one();
+            } else if pending_epoch(&core, &state, group).is_some() {
+                let wakeup = Arc::clone(wakeups.entry(group).or_default());
+                running.push(reconfigure(&core, &turns, group, wakeup));
             }
-        };
-        if is_done {
-            changed.await;
-            backoff.reset();
-            continue;
         }
 
-        // A timeout is expected here.
-        match tokio::time::timeout(backoff.delay(), changed).await {
-            Ok(()) => backoff.reset(),
-            Err(_) => backoff.grow(),
+        let layout_version = state.layout_version();
+        let new_layout = core
+            .metadata
+            .wait_for(|view| view.state.layout_version() != layout_version);
+        tokio::select! {
+            biased;
+            Some(finished) = running.next() => {
+                wakeups.remove(&finished);
+            }
+            _ = new_layout => {}
+            () = core.cluster.role_changes.elected() => {}
         }
     }
 }
 
-/// Returns the Raft groups that this node leads and whose membership needs work.
+/// The epoch in which this node leads `group`, if it does and the group's membership needs work.
 ///
 /// A group needs work if a membership change is unfinished. A group also needs work if the membership that the metadata
 /// requires differs from the actual membership, or from the membership last reported to the controller.
-fn pending_groups(
-    core: &Core,
-    state: &State,
-    suspects: &BTreeSet<RaftGroupId>,
-) -> Vec<PendingGroup> {
-    let partitions = suspects
-        .iter()
-        .filter(|&&group| group != RaftGroupId::METADATA)
-        .filter_map(|&group| state.replica_set(group))
-        .filter(|set| set.kept_on(core.config.node_id).is_some());
-
+fn pending_epoch(core: &Core, state: &State, group: RaftGroupId) -> Option<LeaderEpoch> {
+    let set = state.replica_set(group)?;
     // Until the cluster is formed, the metadata group has no target membership.
-    let metadata = if state.formation().is_some() {
-        state.replica_set(RaftGroupId::METADATA)
+    let has_target = if group == RaftGroupId::METADATA {
+        state.formation().is_some()
     } else {
-        None
+        set.kept_on(core.config.node_id).is_some()
     };
-
-    let mut pending = Vec::new();
-    for set in partitions.chain(metadata) {
-        let group = set.raft_group;
-        let Some(raft) = core.raft.group(group) else {
-            continue;
-        };
-        let Some(epoch) = raft.role().serving_epoch() else {
-            continue;
-        };
-
-        let wanted = TargetMembership::of(state, set);
-        let is_done =
-            has_voters(&raft, &wanted) && set.moving.is_none() && is_reported(&wanted, set);
-        if !is_done {
-            pending.push(PendingGroup { group, epoch });
-        }
+    if !has_target {
+        return None;
     }
-    pending
+
+    let raft = core.raft.group(group)?;
+    let epoch = raft.role().serving_epoch()?;
+
+    let wanted = TargetMembership::of(state, set);
+    let is_done = has_voters(&raft, &wanted) && set.moving.is_none() && is_reported(&wanted, set);
+    (!is_done).then_some(epoch)
 }
 
-/// Advances the reconfiguration of each group, and returns whether all of them are complete.
-async fn reconfigure_all(core: &Core, pending: Vec<PendingGroup>) -> bool {
-    if pending.is_empty() {
-        return true;
-    }
-    let Ok(state) = core.confirmer.confirm(METADATA_TIMEOUT / 4).await else {
-        return false;
-    };
+/// Takes steps for as long as `group` needs work from this node, and then returns it. `wakeup` announces that the
+/// group's target or leadership may have changed.
+async fn reconfigure(
+    core: &Core,
+    turns: &Semaphore,
+    group: RaftGroupId,
+    wakeup: Arc<Notify>,
+) -> RaftGroupId {
+    let mut confirmed_in = None;
+    let mut changed_at = core.env.clock.now();
 
-    let state = &state;
-    stream::iter(pending)
-        .map(|PendingGroup { group, epoch }| async move {
-            let step = step(core, state, group, epoch);
-            // A step that hangs must not delay the other groups.
-            tokio::time::timeout(STEP_TIMEOUT + 4 * core.controller.disk_patience(), step)
-                .await
-                .unwrap_or(false)
-        })
-        .buffer_unordered(CONCURRENT)
-        // Unlike `all`, `fold` does not stop at the first unfinished group.
-        .fold(true, async |all, done| all && done)
-        .await
+    loop {
+        let Some(epoch) = pending_epoch(core, &core.metadata.state(), group) else {
+            return group;
+        };
+
+        // The semaphore is never closed.
+        let turn = turns.acquire().await;
+        if confirmed_in == Some(epoch) || core.confirmer.confirm(METADATA_TIMEOUT / 4).await.is_ok()
+        {
+            confirmed_in = Some(epoch);
+
+            // A step that hangs must give up its turn. The box saves memory while a group only waits.
+            let limit = STEP_TIMEOUT + 4 * core.controller.disk_patience();
+            drop(tokio::time::timeout(limit, Box::pin(step(core, group, epoch))).await);
+        }
+        drop(turn);
+
+        // Watching a learner's progress would add work to every append. Instead, the pause grows with the time that has
+        // passed, so that it lengthens a reassignment of any size by at most a quarter.
+        let elapsed = core.env.clock.now().saturating_sub(changed_at);
+        let pause = (elapsed / 4).clamp(PAUSE_MIN, PAUSE_MAX);
+        if tokio::time::timeout(pause, wakeup.notified()).await.is_ok() {
+            changed_at = core.env.clock.now();
+        }
+    }
 }
 
 /// The membership that the metadata requires for one Raft group.
@@ -249,16 +237,8 @@ pub(crate) fn is_metadata_settled(core: &Core, state: &State) -> bool {
     has_voters(&raft, &TargetMembership::of(state, set))
 }
 
-/// The number of Raft groups in which the replica on `node` should be a voter but has not been reported as one.
-pub(crate) fn not_voting_yet(state: &State, node: NodeId) -> usize {
-    state
-        .hosted_by(node)
-        .chain(state.replica_set(RaftGroupId::METADATA))
-        .filter(|set| awaits_promotion(state, set, node))
-        .count()
-}
-
-fn awaits_promotion(state: &State, set: &ReplicaSet, node: NodeId) -> bool {
+/// Whether the replica on `node` should be a voter but has not been reported as one.
+pub(crate) fn awaits_promotion(state: &State, set: &ReplicaSet, node: NodeId) -> bool {
     let Some(id) = set.replica_on(node).map(|replica| replica.replica_id) else {
         return false;
     };
@@ -282,43 +262,36 @@ enum Progress {
     Waiting,
 }
 
-/// Advances the reconfiguration of one group, and returns whether this node has nothing left to do for it.
-async fn step(core: &Core, state: &State, group: RaftGroupId, epoch: LeaderEpoch) -> bool {
+/// Advances the reconfiguration of one group as far as is possible now. The caller must have confirmed the metadata
+/// since this node became the leader in `epoch`.
+async fn step(core: &Core, group: RaftGroupId, epoch: LeaderEpoch) {
+    let state = core.metadata.state();
+    // The leadership or the target may have changed while the group waited for its turn.
+    if pending_epoch(core, &state, group) != Some(epoch) {
+        return;
+    }
     let Some(set) = state.replica_set(group) else {
-        return true;
+        return;
     };
     let Some(raft) = core.raft.group(group) else {
-        return true;
+        return;
     };
-    // This node is no longer the leader, so the next leader continues the change.
-    if raft.role().serving_epoch() != Some(epoch) {
-        return true;
-    }
 
-    let wanted = TargetMembership::of(state, set);
+    let wanted = TargetMembership::of(&state, set);
     tracing::debug!(%group, %epoch, "changing the membership");
     let outcome = match change(core, &raft, epoch, &wanted).await {
         Ok(Progress::Reached) => {
             let reassignment = set.moving.as_ref().map(|moving| moving.number);
             report(core, &raft, epoch, reassignment).await
         }
-        Ok(Progress::LeadershipTransferred) => Ok(true),
-        Ok(Progress::Waiting) => promote_early(core, &raft, epoch, set, &wanted)
-            .await
-            .map(|()| false),
+        Ok(Progress::LeadershipTransferred) => Ok(()),
+        Ok(Progress::Waiting) => promote_early(core, &raft, epoch, set, &wanted).await,
         Err(error) => Err(error),
     };
 
     match outcome {
-        Ok(is_done) => is_done,
-        Err(ChangeError::ShuttingDown) => true,
-        // Raft also returns `NotLeader` while this node's leadership is merely in doubt. If this node still leads in
-        // the same epoch, no role change will trigger another check, so the step must be retried.
-        Err(ChangeError::NotLeader { .. }) => raft.role().serving_epoch() != Some(epoch),
-        Err(error) => {
-            tracing::info!(%group, %error, "could not change the membership; retrying");
-            false
-        }
+        Ok(()) | Err(ChangeError::ShuttingDown | ChangeError::NotLeader { .. }) => {}
+        Err(error) => tracing::info!(%group, %error, "could not change the membership; retrying"),
     }
 }
 
@@ -515,19 +488,19 @@ pub(crate) fn is_caught_up(member: &Member, end: LogIndex) -> bool {
         .is_some_and(|matching| matching.index.0 + CAUGHT_UP_ENTRIES >= end.0)
 }
 
-/// Reports the Raft group's current membership to the controller, and that `reassignment`, if any, is complete. Returns
-/// whether the controller has recorded the report.
+/// Reports the Raft group's current membership to the controller, and that `reassignment`, if any, is complete. If the
+/// report is not recorded, the group still needs work, so its next step reports again.
 async fn report(
     core: &Core,
     raft: &RaftGroup,
     epoch: LeaderEpoch,
     reassignment: Option<u64>,
-) -> Result<bool, ChangeError> {
+) -> Result<(), ChangeError> {
     // A majority must confirm that this node is still the leader.
     let group = raft.id();
     if let Err(error) = raft.read_index().await {
         tracing::info!(%group, %error, "could not report the membership; retrying");
-        return Ok(false);
+        return Ok(());
     }
 
     let members = raft.settled_members().await?;
@@ -551,11 +524,8 @@ async fn report(
             membership,
         },
     };
-    match core.controller.propose(&command, METADATA_TIMEOUT).await {
-        Ok(_) => Ok(true),
-        Err(error) => {
-            tracing::info!(%group, %error, "could not report the membership; retrying");
-            Ok(false)
-        }
+    if let Err(error) = core.controller.propose(&command, METADATA_TIMEOUT).await {
+        tracing::info!(%group, %error, "could not report the membership; retrying");
     }
+    Ok(())
 }

@@ -20,6 +20,7 @@ const QUEUED_MAX: usize = 1024;
 pub(super) struct DelayedNet {
     listeners: Arc<Mutex<BTreeMap<SocketAddr, mpsc::Sender<Connection>>>>,
     round_trip: Arc<Mutex<Duration>>,
+    round_trips_by_listener: Arc<Mutex<BTreeMap<SocketAddr, Duration>>>,
 }
 
 impl DelayedNet {
@@ -28,12 +29,29 @@ impl DelayedNet {
         *self.round_trip.lock() = round_trip;
     }
 
-    async fn relay(self, mut from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>) {
+    /// Overrides the round trip of the connections to one listener.
+    pub(super) fn set_round_trip_to(&self, listener: SocketAddr, round_trip: Duration) {
+        self.round_trips_by_listener
+            .lock()
+            .insert(listener, round_trip);
+    }
+
+    fn round_trip_to(&self, listener: SocketAddr) -> Duration {
+        let own = self.round_trips_by_listener.lock().get(&listener).copied();
+        own.unwrap_or_else(|| *self.round_trip.lock())
+    }
+
+    async fn relay(
+        self,
+        listener: SocketAddr,
+        mut from: ReadHalf<DuplexStream>,
+        mut to: WriteHalf<DuplexStream>,
+    ) {
         let (sender, mut chunks) = mpsc::channel(QUEUED_MAX);
         let read = async move {
             let mut buffer = vec![0; BUFFER_BYTES];
             while let Ok(count @ 1..) = from.read(&mut buffer).await {
-                let due = Instant::now() + *self.round_trip.lock() / 2;
+                let due = Instant::now() + self.round_trip_to(listener) / 2;
                 if sender.send((due, buffer[..count].to_vec())).await.is_err() {
                     return;
                 }
@@ -71,8 +89,8 @@ impl Net for DelayedNet {
 
             let (from_client, to_client) = tokio::io::split(client_side);
             let (from_server, to_server) = tokio::io::split(server_side);
-            tokio::spawn(self.clone().relay(from_client, to_server));
-            tokio::spawn(self.clone().relay(from_server, to_client));
+            tokio::spawn(self.clone().relay(peer_addr, from_client, to_server));
+            tokio::spawn(self.clone().relay(peer_addr, from_server, to_client));
             Ok(connection(client))
         })
     }
