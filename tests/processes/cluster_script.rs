@@ -43,6 +43,8 @@ fn help_is_an_answer_and_wrong_usage_is_not() {
         &["up", "1"],
         &["up", "--nodes", "0"],
         &["up", "--nodes", ""],
+        &["up", "--racks", "0"],
+        &["down", "--racks", "3"],
         &["up", "--dir", "--chaos"],
         &["up", "--dir", "a\"b"],
         &["up", "--base-port", "65000"],
@@ -71,6 +73,24 @@ fn running_nodes_are_not_said_to_allow_chaos_when_they_do_not() {
     cluster.down();
     assert!(cluster.try_script(&["up", "--chaos"]).status.success());
     assert!(allows_chaos(&cluster));
+}
+
+#[test]
+fn racks_are_chosen_for_a_new_cluster_and_outlast_a_restart() {
+    let cluster = Cluster::up(1);
+    let server = cluster.servers();
+    let (_, port) = server.rsplit_once(':').unwrap();
+    let up = ["up", "--nodes", "1", "--racks", "3", "--base-port", port];
+    assert_eq!(cluster.try_script(&up).status.code(), Some(1));
+
+    assert!(cluster.try_script(&["clean"]).status.success());
+    assert!(cluster.try_script(&up).status.success());
+    cluster.kill(1);
+    cluster.start(1);
+
+    let listed = cluster.floe(&["node", "list", "-o", "json"]);
+    let nodes: serde_json::Value = serde_json::from_slice(&listed.stdout).unwrap();
+    assert_eq!(nodes[0]["rack"], "rack-1");
 }
 
 #[test]
