@@ -42,6 +42,7 @@ class Cluster:
         self.binary, self.directory, self.base_port = binary, directory, base_port
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
         self.settings = ["cluster.name=drill"]
+        self.racks: dict[int, str] = {}
         self.tests_failover = False
         self.client_options: list[str] = []
         self.mounts: list[Path] = []
@@ -70,6 +71,7 @@ class Cluster:
             "cluster.seeds=" + ",".join(f"{seed}@{self.address(seed, 'peer')}" for seed in seeds),
             f"storage.data_dir={self.data_directory(node)}",
             *(f"listeners.{listener}={self.address(node, listener)}" for listener in LISTENERS),
+            *([f"node.rack={self.racks[node]}"] if node in self.racks else []),
             *self.settings,
         ]
 
@@ -170,16 +172,15 @@ class Cluster:
         self.ask("bench", "produce", "--topic", topic, *size, "--in-flight", "32 MiB")
 
     @contextmanager
-    def writing(self, title: str) -> Iterator[dict[str, float]]:
+    def writing(self, title: str, records_per_s: int = 1000) -> Iterator[dict[str, float]]:
         """Runs `floe bench latency` during the `with` block, and then stores its report in the yielded dictionary."""
         began, ended = self.directory / "began", self.directory / "ended"
         began.unlink(missing_ok=True)
         ended.unlink(missing_ok=True)
         os.mkfifo(ended)
         wait = "{ touch began; cat; } <ended"
-        command = self.command(
-            "bench", "latency", "--topic", LIVE_TOPIC, "--partitions", 12, "--exec", wait, "-o", "json"
-        )
+        load = ["--topic", LIVE_TOPIC, "--partitions", 12, "--rate", records_per_s]
+        command = self.command("bench", "latency", *load, "--exec", wait, "-o", "json")
         report: dict[str, float] = {}
         with subprocess.Popen(command, cwd=self.directory, stdout=subprocess.PIPE) as bench:
             with open(ended, "r+b", buffering=0):

@@ -6,6 +6,7 @@ import signal
 import sys
 import tempfile
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from launcher.cluster import CheckFailure, Cluster
@@ -71,6 +72,34 @@ TABLE_DRILLS: dict[str, Callable[[Cluster, Options], None]] = {
 SUMMARIES = {name: drill.__doc__ for name, drill in [*DRILLS.items(), *TABLE_DRILLS.items()]}
 
 
+def run_on_new_cluster(name: str, base_port: int, drill: Callable[[Cluster], None]) -> bool:
+    """Returns whether the drill has passed. Of its cluster, only the logs remain."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    # Avoid /tmp, which may be a tmpfs.
+    target = Path(__file__).parents[3] / "target" / "drills"
+    target.mkdir(parents=True, exist_ok=True)
+
+    with tempfile.TemporaryDirectory(dir=target) as directory:
+        cluster = Cluster(os.path.abspath(os.environ["FLOE_BIN"]), Path(directory), base_port)
+        try:
+            drill(cluster)
+        except CheckFailure as failure:
+            print(f"scripts/bench: {name}: {failure}; the logs are in {target}", file=sys.stderr)
+            return False
+        finally:
+            cluster.end()
+            for log in Path(directory).glob("*.log"):
+                log.replace(target / f"{name}-{log.name}")
+    return True
+
+
+def run_named(name: str, options: Options, cluster: Cluster) -> None:
+    if name in TABLE_DRILLS:
+        TABLE_DRILLS[name](cluster, options)
+    else:
+        DRILLS[name](cluster)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(
         prog="scripts/bench drills",
@@ -83,27 +112,12 @@ def main() -> int:
     options = parser.parse_args()
     if unknown := set(options.drills) - set(SUMMARIES):
         parser.error(f"unknown drill {' '.join(unknown)}; the drills are: {' '.join(SUMMARIES)}")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    # Avoid /tmp, which may be a tmpfs.
-    target = Path(__file__).parents[3] / "target" / "drills"
-    target.mkdir(parents=True, exist_ok=True)
+
     outcome = 0
     for name in options.drills or SUMMARIES:
         print(f"== {name}: {SUMMARIES[name]}", flush=True)
-        with tempfile.TemporaryDirectory(dir=target) as directory:
-            cluster = Cluster(os.path.abspath(os.environ["FLOE_BIN"]), Path(directory), options.base_port)
-            try:
-                if name in TABLE_DRILLS:
-                    TABLE_DRILLS[name](cluster, read_options(options))
-                else:
-                    DRILLS[name](cluster)
-            except CheckFailure as failure:
-                print(f"scripts/bench drills: {name}: {failure}; the logs are in {target}", file=sys.stderr)
-                outcome = 1
-            finally:
-                cluster.end()
-                for log in Path(directory).glob("*.log"):
-                    log.replace(target / f"{name}-{log.name}")
+        if not run_on_new_cluster(name, options.base_port, partial(run_named, name, read_options(options))):
+            outcome = 1
     return outcome
 
 

@@ -60,6 +60,7 @@ struct Report {
     p50_ms: f64,
     p99_ms: f64,
     p999_ms: f64,
+    max_ms: f64,
     errors: u64,
     nodes: Vec<NodeCost>,
 }
@@ -129,6 +130,7 @@ impl Report {
             p50_ms: tally.quantile_ms(0.5),
             p99_ms: tally.quantile_ms(0.99),
             p999_ms: tally.quantile_ms(0.999),
+            max_ms: tally.quantile_ms(1.0),
             errors: tally.errors,
             nodes,
         }
@@ -143,6 +145,7 @@ impl Report {
             ("p50", format!("{:.2} ms", self.p50_ms)),
             ("p99", format!("{:.2} ms", self.p99_ms)),
             ("p99.9", format!("{:.2} ms", self.p999_ms)),
+            ("max", format!("{:.2} ms", self.max_ms)),
             ("errors", self.errors.to_string()),
         ];
         lines.extend(self.nodes.iter().map(|node| {
@@ -220,6 +223,7 @@ mod tests {
             "p50_ms",
             "p99_ms",
             "p999_ms",
+            "max_ms",
             "errors",
             "nodes",
         ];

@@ -1,0 +1,1 @@
+"""The drills of scripts/bench large-clusters."""
