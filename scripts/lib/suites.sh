@@ -70,9 +70,10 @@ suite browser full '~10' 'Python (apt)' "The console and the demo's map in Chrom
   'with_programs scripts/test-browser --install'
 suite faults full '~2' 'Linux (root)' 'Kills, network faults and power cuts of real nodes' \
   'with_programs real_faults 12 kill,cut,power-cut,reset'
-suite simulations full '~90' 'Linux' '316 simulated clusters under faults' \
+suite simulations full '~100' 'Linux' '358 simulated clusters under faults' \
   build_optimized_simulator 'simulate_optimized '{0,50,100,150,200,250}' --seeds 50' \
-  'simulate 0 --seeds 12 --seconds 6 --scenarios days' 'simulate 300 --seeds 4 --twice'
+  'simulate 0 --seeds 12 --seconds 6 --scenarios days' 'simulate 300 --seeds 4 --twice' \
+  'simulate_optimized '{'0 --seeds 40','40 --seeds 2 --twice'}' --seconds 16 --scenarios zones'
 suite mutants full '~90' 'Linux git' 'The simulator finds each planted bug' \
   'planted_bugs '{1..12}/12
 suite apps-mutants full '~20' 'git' "The app server's tests find each planted bug" \

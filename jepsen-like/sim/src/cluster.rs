@@ -21,7 +21,7 @@ use floe_raft::RaftGroup;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::book::{Book, now};
+use crate::book::Book;
 use crate::bucket::SimBucket;
 use crate::machine;
 use crate::net::{Links, SimNet};
@@ -38,6 +38,9 @@ const DISK_BYTES: u64 = 256 << 20;
 /// How long a node may take to stop when asked.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 
+/// The zones, which the nodes know as their racks.
+pub const ZONES: [u32; 3] = [1, 2, 3];
+
 const CLIENT_PORT: u16 = 9192;
 const PEER_PORT: u16 = 9292;
 const KAFKA_PORT: u16 = 9092;
@@ -47,6 +50,7 @@ const KAFKA_PORT: u16 = 9092;
 pub struct Server {
     node_id: u32,
     nodes: u32,
+    seed_nodes: Vec<u32>,
     limits: Limits,
     vfs: SimVfs,
     bucket: Option<SimBucket>,
@@ -60,6 +64,8 @@ pub struct Server {
 
 #[derive(Default)]
 struct Life {
+    /// Whether the operator has added the machine, although it is not a seed node.
+    is_added: bool,
     broker: Option<Broker>,
     clock: Option<Arc<SimClock>>,
     /// Holds the process of this life still.
@@ -154,6 +160,7 @@ impl Server {
         Self {
             node_id,
             nodes: plan.nodes,
+            seed_nodes: plan.seed_nodes(),
             limits: plan.limits,
             vfs,
             bucket: None,
@@ -179,6 +186,32 @@ impl Server {
     /// The host name.
     pub fn name(&self) -> String {
         node_name(self.node_id)
+    }
+
+    /// Whether the node may run. A seed node always may.
+    pub fn is_installed(&self) -> bool {
+        self.is_seed() || self.life.lock().is_added
+    }
+
+    /// Lets the supervisor start the node.
+    pub fn install(&self) {
+        self.life.lock().is_added = true;
+    }
+
+    /// Whether this node must stay connected to `other`, because both are seeds or both are in its metadata.
+    pub fn has_peer(&self, other: &Self) -> bool {
+        if self.is_seed() && other.is_seed() {
+            return true;
+        }
+
+        self.broker().is_some_and(|broker| {
+            let state = broker.metadata_state();
+            state.node(self.node_id()).is_some() && state.node(other.node_id()).is_some()
+        })
+    }
+
+    fn is_seed(&self) -> bool {
+        self.seed_nodes.contains(&self.node_id)
     }
 
     /// Runs the process until it fails or is stopped, or the machine crashes.
@@ -483,7 +516,7 @@ impl Server {
             node_id: NodeId(node),
             peer_addr: format!("{}:{PEER_PORT}", node_name(node)),
         };
-        config.seeds = (1..=self.nodes).map(seed).collect();
+        config.seeds = self.seed_nodes.iter().copied().map(seed).collect();
         // Purge a trimmed log within seconds, so that a replica that was down needs a snapshot.
         config.retention_check = Duration::from_millis(500);
         // Scrub so often that damage is found during the run, also in files that no client reads.
@@ -504,12 +537,17 @@ impl Server {
     }
 }
 
-/// The rack of a node. Each node has its own, so that racks do not restrict the placement of replicas.
+/// The zone of a node. Nodes take the zones in turn, so in a cluster of three each node has its own.
+pub fn zone_of(node: u32) -> u32 {
+    ZONES[(node as usize + ZONES.len() - 1) % ZONES.len()]
+}
+
+/// The name of a node's zone.
 pub fn rack_of(node: u32) -> String {
-    format!("rack-{node}")
+    format!("rack-{}", zone_of(node))
 }
 
 /// What a clock that is right shows.
 pub fn wall_now_ms() -> i64 {
-    i64::try_from((machine::EPOCH + now() + calendar::skipped()).as_millis()).unwrap_or(i64::MAX)
+    i64::try_from((machine::EPOCH + calendar::elapsed()).as_millis()).unwrap_or(i64::MAX)
 }

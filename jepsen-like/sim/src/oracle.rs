@@ -15,6 +15,7 @@ mod quorums;
 mod replacements;
 mod states;
 mod transactions;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,7 +26,7 @@ use floe_model::{NodeId, Offset, RaftGroupId, ReplicaId};
 use floe_raft::{Ballot, LogProgress, RaftGroup, RaftGroupLog, Role};
 
 use crate::book::Book;
-use crate::cluster::Server;
+use crate::cluster::{Server, ZONES};
 use crate::signals::Signals;
 use crate::workload::TOPIC;
 
@@ -38,6 +39,8 @@ pub use quorums::required_progress;
 use replacements::Replacements;
 use states::States;
 pub use transactions::{open_transaction, unfinished_transactions};
+pub use zones::GroupKind;
+use zones::Zones;
 
 /// Replicated state is expensive to read, so it is compared only in every n-th check.
 const STATES_PERIOD: u64 = 20;
@@ -55,6 +58,8 @@ pub struct Oracle {
     backoff: Backoff,
     manifests: Manifests,
     replacements: Replacements,
+    /// The spread of the Raft groups. It is observed only if zones have several nodes.
+    pub zones: Zones,
     /// The Raft groups of the topic's partitions.
     partitions: BTreeMap<u32, RaftGroupId>,
     /// For each partition, the highest high watermark that any replica has had.
@@ -99,7 +104,10 @@ impl Oracle {
         }
         self.backoff.look(now, servers, book);
         self.leaders.compare(now, &self.nodes, book);
-        self.logs.compare(&self.nodes, book);
+        self.logs.compare(&self.nodes, servers, book);
+        if has_large_zones(servers) {
+            self.zones.look(servers, book);
+        }
         self.check_acknowledged(signals, book);
         for broker in servers.iter().filter_map(Server::broker) {
             transactions::check_stable_offsets(&broker, book);
@@ -126,6 +134,7 @@ impl Oracle {
         let migrated: BTreeSet<RaftGroupId> = ours
             .filter(|(partition, _)| signals.has_migrated(**partition))
             .map(|(_, group)| *group)
+            .chain(self.zones.moved.iter().copied())
             .collect();
         if let Some(bucket) = servers.first().and_then(Server::bucket) {
             let brokers: Vec<_> = servers.iter().filter_map(Server::broker).collect();
@@ -264,13 +273,8 @@ impl Oracle {
             observed.replicas.insert(group, seen);
         }
         if self.partitions.is_empty() {
-            let status = broker.status();
-            let ours = status
-                .partitions
-                .iter()
-                .filter(|one| one.topic.as_str() == TOPIC);
-            let found = ours.map(|one| (one.partition.0, one.raft_group));
-            self.partitions = found.collect();
+            let found = quorums::partitions(&broker.metadata_state(), TOPIC);
+            self.partitions = found.into_iter().collect();
         }
     }
 
@@ -297,6 +301,11 @@ impl Oracle {
             }
         }
     }
+}
+
+/// Whether zones have several nodes, so that most nodes do not vote in a given Raft group.
+fn has_large_zones(servers: &[Server]) -> bool {
+    servers.len() > ZONES.len()
 }
 
 /// Records the final high watermark of a replica that was closed or has crashed.

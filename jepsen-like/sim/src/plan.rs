@@ -7,12 +7,14 @@ mod generator;
 mod limits;
 mod liveness;
 mod scenario;
+mod zones;
 
 use serde::{Deserialize, Serialize};
 
 pub use limits::{Limits, pick};
 pub use liveness::{Backlog, LivenessPlan};
 pub use scenario::{Bias, Episode, FileKind, Scenario};
+pub use zones::{TimedEvent, ZoneEvent, ZonePlan};
 
 /// All faults of a run, in order of time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +27,7 @@ pub struct NemesisPlan {
     pub length_ms: u64,
     /// The faults.
     pub faults: Vec<TimedFault>,
-    /// The number of faults that must land for the run to count: thirty per minute.
+    /// The number of faults that must land for the run to count: thirty per minute, or one per round of `zones`.
     pub faults_min: u64,
     /// Whether all nodes lose power once more before the final reading.
     pub final_power_cut: bool,
@@ -44,6 +46,19 @@ pub struct NemesisPlan {
     /// The only node whose disk may be replaced, or may lose votes and log ends.
     #[serde(default)]
     pub fragile: Option<u32>,
+    /// The seed nodes and the events of the scenario `zones`.
+    #[serde(default)]
+    pub zones: Option<ZonePlan>,
+}
+
+impl NemesisPlan {
+    /// The nodes that found the cluster.
+    pub fn seed_nodes(&self) -> Vec<u32> {
+        match &self.zones {
+            Some(zones) => zones.seed_nodes.clone(),
+            None => (1..=self.nodes).collect(),
+        }
+    }
 }
 
 /// One fault with its time.
@@ -95,6 +110,18 @@ pub enum Fault {
     PowerCutAll {
         /// Whether random sectors of the unsynced data survive.
         torn: bool,
+    },
+    /// All nodes of a zone crash at once.
+    CrashZone {
+        /// The zone.
+        zone: u32,
+        /// Whether the machines lose power, rather than only their processes.
+        is_power_cut: bool,
+    },
+    /// A zone is cut off from the other zones. Its nodes still reach each other, and clients reach them.
+    CutZone {
+        /// The zone.
+        zone: u32,
     },
     /// No messages between two nodes.
     Cut {
@@ -287,6 +314,11 @@ impl Fault {
             Self::Stop { .. } => "stop",
             Self::PowerCut { .. } => "power-cut",
             Self::PowerCutAll { .. } => "power-cut-all",
+            Self::CrashZone {
+                is_power_cut: true, ..
+            } => "power-cut-zone",
+            Self::CrashZone { .. } => "kill-zone",
+            Self::CutZone { .. } => "cut-zone",
             Self::Cut { .. } => "cut",
             Self::CutOneWay { .. } => "cut-one-way",
             Self::Isolate { .. } => "isolate",
@@ -361,7 +393,11 @@ mod tests {
                 _ => false,
             };
             assert!(!plan().faults.iter().any(cut_from_itself));
-            assert!(plan().faults.len() >= 20, "thirty and some a minute");
+            if bias.scenario == Scenario::Zones {
+                assert!(plan().faults.len() >= 3, "one outage per round");
+            } else {
+                assert!(plan().faults.len() >= 20, "thirty and some a minute");
+            }
             let is_in_time = |timed: &TimedFault| timed.at_ms < plan().length_ms;
             assert!(plan().faults.iter().all(is_in_time));
         }

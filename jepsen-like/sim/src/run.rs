@@ -2,7 +2,7 @@
 //!
 //! The phases are setup, faults (which one of the [`episodes`] may interrupt), [`liveness`] (only a majority is healed), convergence (everything is healed,
 //! and every partition must acknowledge again in bounded time), stop, an optional power cut of all nodes, and
-//! the final read. The scenario `backup` has phases of its own, in [`disasters`].
+//! the final read. The scenarios `backup` and `zones` have phases of their own, in [`disasters`] and [`zones`].
 
 mod days;
 mod disasters;
@@ -12,6 +12,7 @@ mod recovery;
 mod repair;
 mod tiered;
 mod transactions;
+mod zones;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,7 +32,7 @@ use crate::machine;
 use crate::nemesis::{Machines, Nemesis};
 use crate::net::Links;
 use crate::oracle::Oracle;
-use crate::plan::{Bias, Episode, Fault, NemesisPlan, Scenario};
+use crate::plan::{Bias, Episode, Fault, NemesisPlan, Scenario, ZonePlan};
 use crate::signals::{Phase, Signals};
 use crate::verdict::Verdict;
 use crate::workload::transactions::{
@@ -108,7 +109,9 @@ impl Run {
         stage.stops_at_trouble = self.stops_at_trouble;
 
         let has_history = self.plan.scenario.has_history();
-        let played = if has_history {
+        let played = if let Some(zones) = &self.plan.zones {
+            stage.play_zones(&mut sim, self, zones)
+        } else if has_history {
             stage.play(&mut sim, self)
         } else {
             stage.play_disasters(&mut sim, &self.plan)
@@ -157,7 +160,11 @@ impl Run {
         let seen = ["kafka-batch", "kafka-commit"];
         let mut minimums: BTreeMap<String, u64> = seen.map(|what| (what.to_owned(), least)).into();
         minimums.insert("transaction-commit".to_owned(), CLIENTS.into());
-        minimums.insert("follower-fetch".to_owned(), (self.plan.nodes > 1).into());
+
+        // A leader redirects a consumer only to a follower in another zone.
+        let zones = self.plan.zones.as_ref();
+        let can_redirect = self.plan.nodes > 1 && zones.is_none_or(ZonePlan::starts_in_all_zones);
+        minimums.insert("follower-fetch".to_owned(), can_redirect.into());
         minimums
     }
 
@@ -253,11 +260,14 @@ fn start_servers(
         .collect();
     for server in &servers {
         let name = server.name();
+        links.set_process_down(&name, !server.is_installed());
         let server = server.clone();
         sim.host(name, move || {
             let server = server.clone();
             async move {
-                server.live().await;
+                if server.is_installed() {
+                    server.live().await;
+                }
                 Ok(())
             }
         });
@@ -323,6 +333,11 @@ async fn direct(workload: &Workload, env: &Env, servers: &[Server]) {
     tokio::join!(churning, storm(workload, env));
     workload.signals.until(Phase::Drain).await;
     compare_replicas(&workload.book, servers, DRAIN_LIMIT).await;
+    read_everything(workload, env).await;
+}
+
+/// Performs the final read of the main topic and of its groups' offsets.
+async fn read_everything(workload: &Workload, env: &Env) {
     let client = connect(&workload.seeds, env).await;
     if !drain(workload, &client, &[GROUP, KAFKA_GROUP], DRAIN_LIMIT).await {
         let what = "the final read did not complete";
@@ -367,7 +382,9 @@ impl Stage {
         };
         if plan.scenario.has_history() {
             start_clients(sim, rng, &links, &workload);
-            start_other_clients(sim, rng, &links, workload.clone(), servers.clone());
+            if plan.zones.is_none() {
+                start_other_clients(sim, rng, &links, workload.clone(), servers.clone());
+            }
         }
         let machines = Machines {
             servers: servers.clone(),
@@ -433,11 +450,7 @@ impl Stage {
             self.check_liveness(sim, liveness)?;
         }
         self.converge(sim, plan)?;
-        self.signals.enter(Phase::Stop);
-        if !self.until(sim, STOP_LIMIT, |_, _| signals.finished() == CLIENTS)? {
-            self.book.trouble("a client did not stop".to_owned());
-        }
-        self.await_transactions(sim)?;
+        self.stop_clients(sim)?;
         self.await_healing(sim)?;
         self.settle(sim)?;
         if plan.final_power_cut {
@@ -494,6 +507,16 @@ impl Stage {
             ));
         }
         Ok(())
+    }
+
+    /// Stops the clients, and requires their transactions to end.
+    fn stop_clients(&mut self, sim: &mut Sim<'_>) -> turmoil::Result {
+        let signals = self.signals.clone();
+        signals.enter(Phase::Stop);
+        if !self.until(sim, STOP_LIMIT, |_, _| signals.finished() == CLIENTS)? {
+            self.book.trouble("a client did not stop".to_owned());
+        }
+        self.await_transactions(sim)
     }
 
     /// Requires all replicas to become equal after the writes have stopped.

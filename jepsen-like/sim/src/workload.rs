@@ -29,8 +29,9 @@ mod tables_compared;
 mod throttle;
 mod trim;
 mod zombie;
+pub mod zones;
 
-pub use bytes_compared::compare_replicas;
+pub use bytes_compared::{compare_logs, compare_replicas};
 pub use churn::churn;
 pub use hoard::{hoard, hoard_producers};
 pub use kafka::{GroupProtocol, KAFKA_GROUP, transactions};
@@ -68,6 +69,8 @@ pub const TOPIC: &str = "log";
 /// The group of the native consumers.
 pub const GROUP: &str = "tally";
 
+/// The replication factor of a topic, if the cluster has enough nodes.
+const REPLICATION: u32 = 3;
 /// The session timeout of a native consumer. It is short, so that faults outlast it.
 const SESSION: Duration = Duration::from_secs(3);
 /// The delay before a failed operation is retried.
@@ -88,7 +91,7 @@ pub struct Workload {
     pub signals: Signals,
     /// The network, for workers that provoke a race between nodes.
     pub links: Links,
-    /// The number of nodes, which is also the replication factor.
+    /// The number of nodes. Except in the scenario `zones`, it is also the replication factor.
     pub nodes: u32,
     /// Addresses of all nodes.
     pub seeds: String,

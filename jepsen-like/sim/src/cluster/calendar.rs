@@ -4,24 +4,29 @@
 //! clock. Pending timers and the times in the history do not advance.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use floe_env::{Clock, SimClock};
 
-/// The length of a leap. Replicated state ages by at most this much with one log entry.
+/// The usual length of a leap. Replicated state ages by at most this much with one log entry.
 pub const HOUR: Duration = Duration::from_secs(3_600);
 
-static LEAPS: AtomicU32 = AtomicU32::new(0);
+static SKIPPED_S: AtomicU64 = AtomicU64::new(0);
 
-/// Advances all clocks by an hour.
-pub fn leap() {
-    LEAPS.fetch_add(1, Ordering::Relaxed);
+/// Advances all clocks by the whole seconds of `time`.
+pub fn leap(time: Duration) {
+    SKIPPED_S.fetch_add(time.as_secs(), Ordering::Relaxed);
 }
 
 /// The time that all leaps have skipped.
 pub fn skipped() -> Duration {
-    HOUR * LEAPS.load(Ordering::Relaxed)
+    Duration::from_secs(SKIPPED_S.load(Ordering::Relaxed))
+}
+
+/// The time since the start of the run, including the leaps.
+pub fn elapsed() -> Duration {
+    crate::book::now() + skipped()
 }
 
 /// Makes `inner` follow all later leaps.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use turmoil::Sim;
 
-use crate::cluster::{Server, client_name, is_node_name, node_name};
+use crate::cluster::{Server, client_name, is_node_name, node_name, zone_of};
 use crate::net::{Impairment, Links};
 use crate::plan::{Fault, Victim};
 use crate::signals::Signals;
@@ -131,6 +131,9 @@ impl Machines {
                 let all: Vec<u32> = self.nodes().collect();
                 self.crash(sim, &all, Some(torn))
             }
+            F::CrashZone { zone, is_power_cut } => {
+                self.crash(sim, &self.nodes_in(zone), is_power_cut.then_some(true))
+            }
             F::TornWrite { victim } => self.crash(sim, &[self.resolve(victim)], Some(true)),
             F::Wipe { node } => self.switch_off_to_wipe(sim, node),
             F::Rot {
@@ -158,6 +161,7 @@ impl Machines {
             | F::DiskSlow { .. }
             | F::SyncFailsOnce { .. } => self.land_on_disk(sim, fault),
             F::Cut { a, b } => self.cut_pair(sim, a, b),
+            F::CutZone { zone } => self.cut_zone(sim, zone),
             F::CutOneWay { from, to } => self.cut_direction(sim, from, to),
             F::CutClient { client, node } => self.cut_client(sim, client, node),
             F::Isolate { victim } => self.isolate(sim, self.resolve(victim), true, true),
@@ -315,6 +319,10 @@ impl Machines {
     /// The numbers of the nodes.
     pub fn nodes(&self) -> std::ops::RangeInclusive<u32> {
         1..=u32::try_from(self.servers.len()).unwrap_or(0)
+    }
+
+    fn nodes_in(&self, zone: u32) -> Vec<u32> {
+        self.nodes().filter(|node| zone_of(*node) == zone).collect()
     }
 
     fn server(&self, node: u32) -> &Server {

@@ -28,7 +28,7 @@ impl Backoff {
             for to in servers.iter().filter(|to| to.node() != from.node()) {
                 let pair = (from.node(), to.node());
                 let (attempts, is_open) = from.dials_to(to);
-                if is_open || !from.works() {
+                if is_open || !from.works() || !from.has_peer(to) {
                     self.idle.remove(&pair);
                     continue;
                 }

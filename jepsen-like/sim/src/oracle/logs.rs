@@ -1,12 +1,14 @@
 //! Checks log matching, leader completeness, and that every committed entry is on the disks of a majority.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use floe_model::{LogId, LogIndex, RaftGroupId};
+use floe_model::{LogId, LogIndex, NodeId, RaftGroupId};
 use floe_raft::RoleState;
 
-use super::{ObservedNode, ObservedReplica};
+use super::zones::voting_nodes;
+use super::{ObservedNode, ObservedReplica, has_large_zones};
 use crate::book::Book;
+use crate::cluster::Server;
 
 /// The number of committed entries per Raft group that are kept for comparison.
 const KEPT: usize = 64;
@@ -36,7 +38,12 @@ impl Logs {
         self.compared
     }
 
-    pub(super) fn compare(&mut self, nodes: &BTreeMap<u32, ObservedNode>, book: &Book) {
+    pub(super) fn compare(
+        &mut self,
+        nodes: &BTreeMap<u32, ObservedNode>,
+        servers: &[Server],
+        book: &Book,
+    ) {
         let mut fresh: BTreeMap<RaftGroupId, LogId> = BTreeMap::new();
         for (&group, observed) in all(nodes) {
             let Some(applied) = observed.progress.applied else {
@@ -61,7 +68,7 @@ impl Logs {
             }
         }
         for (group, committed) in fresh {
-            check_majority(group, committed, nodes, book);
+            check_majority(group, committed, nodes, servers, book);
         }
         for (&group, observed) in all(nodes) {
             self.compared += 1;
@@ -106,17 +113,17 @@ fn check_prefix(group: RaftGroupId, observed: &ObservedReplica, committed: LogId
     }
 }
 
-/// Checks that a majority of the replicas has a committed entry on disk. A replica that has not been observed
+/// Checks that a majority of the voters has a committed entry on disk. A replica that has not been observed
 /// yet is assumed to have it.
 fn check_majority(
     group: RaftGroupId,
     committed: LogId,
     nodes: &BTreeMap<u32, ObservedNode>,
+    servers: &[Server],
     book: &Book,
 ) {
-    let (mut lack, mut count) = (Vec::new(), 0);
+    let mut lack = Vec::new();
     for node in nodes.values() {
-        count += 1;
         let observed = node.replicas.get(&group).or(node.before.get(&group));
         let Some(observed) = observed else { continue };
         let progress = observed.log.progress();
@@ -127,9 +134,40 @@ fn check_majority(
             lack.push(observed.node);
         }
     }
-    if 2 * (count - lack.len()) <= count {
+    if lack.is_empty() {
+        return;
+    }
+
+    let is_on_majority = if has_large_zones(servers) {
+        // The voters may be changing, so the configuration of any running replica counts.
+        let replicas = servers.iter().filter_map(|server| server.replica(group));
+        let mut voter_sets = replicas.flat_map(|replica| voting_nodes(&replica));
+        voter_sets.any(|voters| has_majority_without(&voters, &lack))
+    } else {
+        2 * lack.len() < nodes.len()
+    };
+    if !is_on_majority {
         book.trouble(format!(
             "{group}: {committed:?} is committed and not on the disks of {lack:?}"
         ));
+    }
+}
+
+fn has_majority_without(voters: &BTreeSet<u32>, absent: &[NodeId]) -> bool {
+    let absent_voters = absent.iter().filter(|node| voters.contains(&node.0));
+    2 * absent_voters.count() < voters.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_voters_count_toward_a_majority() {
+        let voters = BTreeSet::from([1, 2, 3]);
+
+        assert!(has_majority_without(&voters, &[3, 4, 5, 6, 7].map(NodeId)));
+        assert!(!has_majority_without(&voters, &[2, 3].map(NodeId)));
+        assert!(!has_majority_without(&BTreeSet::new(), &[]));
     }
 }

@@ -1,4 +1,4 @@
-//! Derives a fault plan from a seed.
+//! Derives a fault plan from a seed. The scenario `zones` has a generator of its own.
 //!
 //! Invariants:
 //! - The fault rate varies by seed, but is at least thirty per minute.
@@ -10,7 +10,7 @@ use floe_env::Rng;
 
 use super::{
     Bias, Episode, Fault, FileKind, Limits, LivenessPlan, NemesisPlan, Scenario, TimedFault,
-    Victim, pick,
+    Victim, pick, zones,
 };
 
 const NODES: u32 = 3;
@@ -88,6 +88,10 @@ impl NemesisPlan {
             faults: bias,
             scenario,
         } = bias;
+        if scenario == Scenario::Zones {
+            return zones::draw(rng, length_ms);
+        }
+
         let is_rotten = match scenario {
             Scenario::Ordinary | Scenario::Tiered => rng.chance(0.2) || bias.contains(&"rot"),
             _ => scenario == Scenario::Damage,
@@ -149,6 +153,7 @@ impl NemesisPlan {
             scenario,
             episode: Episode::draw(rng, scenario),
             fragile: generator.rotten,
+            zones: None,
         }
     }
 }

@@ -105,8 +105,8 @@ impl Limits {
             Scenario::Damage | Scenario::Deletions | Scenario::Repair => {
                 limits.partition_segment_bytes = pick(rng, &[16 * KIB, 32 * KIB, 128 * KIB]);
             }
-            // The episode waits until all replicas are rebuilt.
-            Scenario::Survive => limits.throttle_bytes_per_s = None,
+            // Replicas must be rebuilt or moved before the faults end.
+            Scenario::Survive | Scenario::Zones => limits.throttle_bytes_per_s = None,
             Scenario::Backup => {
                 limits.throttle_bytes_per_s = None;
                 limits.bucket_throttles = rng.chance(0.7);

@@ -35,6 +35,8 @@ pub enum Scenario {
     Backup,
     /// Segments with unsynced entries are deleted on all nodes.
     Deletions,
+    /// Nine nodes in three zones have outages of whole zones instead of the ordinary faults.
+    Zones,
 }
 
 impl Scenario {
@@ -129,6 +131,7 @@ impl Episode {
             | Scenario::Deletions
             | Scenario::Days
             | Scenario::Tiered
+            | Scenario::Zones
             | Scenario::Backup => {
                 return None;
             }

@@ -152,7 +152,7 @@ impl Stage {
     }
 
     /// Ends a run that cannot continue.
-    fn give_up(&self, sim: &Sim<'_>, why: &str) -> turmoil::Result {
+    pub(super) fn give_up(&self, sim: &Sim<'_>, why: &str) -> turmoil::Result {
         self.book.at(sim.elapsed()).trouble(why);
         Err(FirstTrouble.into())
     }

@@ -14,25 +14,32 @@ use crate::verdict::Fnv64;
 /// Bytes of one read.
 const READ_BYTES: usize = 1 << 20;
 
-/// Reads every committed entry of every replica that is open.
+/// Compares the logs and the tables of all replicas.
 pub async fn compare_replicas(book: &Book, servers: &[Server], limit: Duration) {
     let comparing = async {
-        let mut first: BTreeMap<(RaftGroupId, LogIndex), (u64, String)> = BTreeMap::new();
-        for server in servers {
-            let Some(broker) = server.broker() else {
-                continue;
-            };
-            for raft in broker.replicas() {
-                if !compare(book, &server.name(), raft.log(), &mut first).await {
-                    return;
-                }
-            }
+        if compare_logs(book, servers).await {
+            compare_tables(book, servers).await;
         }
-        compare_tables(book, servers).await;
     };
     if tokio::time::timeout(limit, comparing).await.is_err() {
         book.doubt("the replicas were not compared to the end".to_owned());
     }
+}
+
+/// Reads every committed entry of every replica that is open. Returns `false` after reporting a difference.
+pub async fn compare_logs(book: &Book, servers: &[Server]) -> bool {
+    let mut first: BTreeMap<(RaftGroupId, LogIndex), (u64, String)> = BTreeMap::new();
+    for server in servers {
+        let Some(broker) = server.broker() else {
+            continue;
+        };
+        for raft in broker.replicas() {
+            if !compare(book, &server.name(), raft.log(), &mut first).await {
+                return false;
+            }
+        }
+    }
+    true
 }
 
 async fn compare(

@@ -54,7 +54,7 @@ pub async fn run(workload: &Workload, env: &Env, has_paused: impl Fn()) -> Check
         let hours = least + u32::try_from(env.rng.below(4))?;
         for _ in 0..hours {
             tokio::time::sleep(CHECKS).await;
-            calendar::leap();
+            calendar::leap(HOUR);
             hourly.send(Record::new("hour")).await?;
         }
         has_paused();

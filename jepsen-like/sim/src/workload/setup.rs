@@ -41,7 +41,8 @@ pub(super) async fn keep_little_locally(client: &Client, rng: &Rng) {
     }
 }
 
-async fn create(client: &Client, topic: &str, partitions: u32, replication: u32) {
+/// Creates a topic unless it exists, however long it takes.
+pub(super) async fn create(client: &Client, topic: &str, partitions: u32, replication: u32) {
     loop {
         let request = client.admin().create_topic(topic);
         let request = request.partitions(partitions).replication(replication);

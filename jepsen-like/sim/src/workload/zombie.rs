@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use super::caller::{Caller, TIMEOUT};
 use super::{RETRY, TOPIC, Workload};
+use crate::cluster::calendar;
 use crate::signals::{Phase, Progress};
 
 /// The group of both members.
@@ -77,9 +78,11 @@ impl Driver<'_> {
             self.follow(&mut zombie, deadline).await?;
         }
         let begun = Instant::now();
+        let protected_until = calendar::elapsed() + REVOKE_LIMIT / 2;
         let mut successor = self.join(format!("successor-{round}")).await?;
         while begun.elapsed() < OVERLAP {
-            self.hold_partitions(&zombie, &mut successor, begun).await?;
+            self.hold_partitions(&zombie, &mut successor, protected_until)
+                .await?;
         }
         let former = zombie.held.clone();
         let deadline = Instant::now() + STEP_LIMIT;
@@ -109,7 +112,7 @@ impl Driver<'_> {
         &mut self,
         zombie: &Member,
         successor: &mut Member,
-        begun: Instant,
+        protected_until: Duration,
     ) -> Option<()> {
         self.beat(zombie).await.ok()?;
         let given = self.beat(successor).await.ok()?;
@@ -117,7 +120,7 @@ impl Driver<'_> {
         // If the zombie is still a member now, it has been one throughout.
         self.beat(zombie).await.ok()?;
         let is_shared = |key: &&PartitionKey| zombie.held.contains_key(key);
-        if begun.elapsed() < REVOKE_LIMIT / 2
+        if calendar::elapsed() < protected_until
             && let Some(key) = successor.held.keys().find(is_shared)
         {
             self.workload.book.trouble(format!(

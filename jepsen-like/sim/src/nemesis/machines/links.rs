@@ -19,6 +19,20 @@ impl Machines {
         self.cut(sim, target, vec![(a.clone(), b.clone()), (b, a)])
     }
 
+    /// Cuts the links between the nodes of a zone and all other nodes.
+    pub(super) fn cut_zone(&self, sim: &Sim<'_>, zone: u32) -> FaultOutcome {
+        let inside = self.nodes_in(zone);
+        let mut cuts = Vec::new();
+
+        for other in self.nodes().filter(|node| !inside.contains(node)) {
+            for &node in &inside {
+                cuts.push((node_name(node), node_name(other)));
+                cuts.push((node_name(other), node_name(node)));
+            }
+        }
+        self.cut(sim, format!("zone {zone}"), cuts)
+    }
+
     /// No messages in one direction.
     pub(super) fn cut_direction(&self, sim: &Sim<'_>, from: u32, to: u32) -> FaultOutcome {
         let (from, to) = (node_name(from), node_name(to));

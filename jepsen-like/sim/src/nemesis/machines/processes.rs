@@ -116,8 +116,12 @@ impl Machines {
         }
     }
 
-    /// Starts a node whose process does not run.
+    /// Starts a node whose process does not run, if it is installed.
     pub fn start(&self, sim: &mut Sim<'_>, node: u32) {
+        if !self.server(node).is_installed() {
+            return;
+        }
+
         let name = node_name(node);
         if sim.is_host_running(name.as_str()) {
             // The process is still stopping. The supervisor restarts it once it has exited.

@@ -70,7 +70,8 @@ async fn follow(workload: &Workload, env: &Env, place: Place, reported: &Cell<Of
         }
         let fetched = poll(&mut router, process, place, position).await;
         position = fetched.as_ref().map_or(position, Fetched::next_offset);
-        let now = env.clock.now();
+        // Unlike the clock of `env`, this time does not leap.
+        let now = crate::book::now();
         match fetched.filter(|_| router.is_redirected) {
             None => behind = None,
             Some(fetched) => {

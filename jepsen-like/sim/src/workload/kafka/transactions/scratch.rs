@@ -12,6 +12,7 @@ use floe_kafka_codec::messages::{
 
 use super::router::Target;
 use super::session::{Instance, Session};
+use crate::workload::REPLICATION;
 
 /// The topic, which has one partition.
 pub const TOPIC: &str = "txn-scratch";
@@ -42,11 +43,12 @@ pub async fn write(
 }
 
 async fn create(session: &mut Session<'_>) {
+    let replication = REPLICATION.min(session.router.wire.nodes);
     let request = CreateTopicsRequest {
         topics: vec![CreatableTopic {
             name: TOPIC.to_owned(),
             num_partitions: 1,
-            replication_factor: i16::try_from(session.router.wire.nodes).unwrap_or(1),
+            replication_factor: i16::try_from(replication).unwrap_or(1),
             ..CreatableTopic::default()
         }],
         timeout_ms: TIMEOUT_MS,
