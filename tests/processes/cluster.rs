@@ -56,6 +56,22 @@ impl Cluster {
         Self::up_with(nodes, true, &binary(), Timeouts::Production)
     }
 
+    /// Like `up`, with the nodes assigned in turn to `rack-1`, `rack-2` and so on.
+    pub(crate) fn up_in_racks(nodes: u16, racks: u16) -> Self {
+        let cluster = Self::new(nodes, false, &binary(), Timeouts::Generous);
+        let [nodes, racks, port] = [nodes, racks, cluster.ports.base()].map(|it| it.to_string());
+        cluster.script(&[
+            "up",
+            "--nodes",
+            &nodes,
+            "--racks",
+            &racks,
+            "--base-port",
+            &port,
+        ]);
+        cluster
+    }
+
     /// Nodes that start from now on also have these settings, each as `section.key=value`.
     pub(crate) fn set(&mut self, settings: &[String]) {
         self.settings = settings.to_vec();
@@ -67,7 +83,13 @@ impl Cluster {
     }
 
     fn up_with(nodes: u16, allows_chaos: bool, build: &Path, timeouts: Timeouts) -> Self {
-        let cluster = Self {
+        let cluster = Self::new(nodes, allows_chaos, build, timeouts);
+        cluster.up_again();
+        cluster
+    }
+
+    fn new(nodes: u16, allows_chaos: bool, build: &Path, timeouts: Timeouts) -> Self {
+        Self {
             dir: TempDir::new().unwrap(),
             ports: PortBlock::reserve(nodes),
             nodes,
@@ -75,9 +97,7 @@ impl Cluster {
             build: build.to_owned(),
             timeouts,
             settings: Vec::new(),
-        };
-        cluster.up_again();
-        cluster
+        }
     }
 
     pub(crate) fn kill(&self, node: u32) {

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::ledger::{Workload, connect};
+use crate::process;
 
 const TOPIC: &str = "ledger";
 
@@ -60,4 +61,72 @@ async fn a_node_is_drained_and_removed_under_load() {
     succeeds(&cluster, &["cluster", "balance", "-o", "json"]);
     workload.progress(300).await;
     workload.verify().await;
+}
+
+/// Waits until `floe doctor` prints all these texts.
+fn await_doctor(cluster: &Cluster, texts: &[&str]) {
+    floe_testkit::eventually_blocking(&texts.join(", "), || {
+        let output = cluster.floe(&["doctor"]);
+        let printed = String::from_utf8_lossy(&output.stdout);
+        texts.iter().all(|text| printed.contains(text))
+    });
+}
+
+#[test]
+fn doctor_judges_each_rack_and_its_command_gives_a_lost_one_up() {
+    // Nodes 1 and 4 are in rack-1.
+    let cluster = Cluster::up_in_racks(5, 3);
+    succeeds(&cluster, &["topic", "create", TOPIC, "-o", "json"]);
+    await_doctor(
+        &cluster,
+        &[
+            "'rack-1' may fail",
+            "'rack-2' may fail",
+            "'rack-3' may fail",
+        ],
+    );
+
+    let give_up = ["node", "drain", "--rack", "rack-1", "-o", "json"];
+    process::refused(&cluster.floe(&give_up[..4]), 1, &["node 1 is running"]);
+    process::refused(
+        &cluster.floe(&["node", "drain", "--rack", "x"]),
+        3,
+        &["no rack 'x'"],
+    );
+
+    cluster.kill(1);
+    cluster.kill(4);
+    await_doctor(
+        &cluster,
+        &[
+            "node drain --rack 'rack-1'",
+            "'rack-3' must not fail: too few replicas",
+        ],
+    );
+
+    // The nodes notice the outage at different moments.
+    floe_testkit::eventually_blocking("the drain", || cluster.floe(&give_up).status.success());
+    for node in listed(&cluster) {
+        assert_eq!(node["copies"] == 0, node["rack"] == "rack-1", "{node}");
+    }
+
+    await_doctor(
+        &cluster,
+        &[
+            "'rack-2' must not fail: it has at least half",
+            "'rack-3' may fail",
+        ],
+    );
+    let output = cluster.floe(&["doctor", "-o", "json"]);
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["racks"][0]["alive"], false, "{report}");
+    assert_eq!(report["racks"][1]["may_fail"], false, "{report}");
+
+    succeeds(
+        &cluster,
+        &[
+            "node", "drain", "--rack", "rack-1", "--cancel", "-o", "json",
+        ],
+    );
+    await_doctor(&cluster, &["node drain --rack 'rack-1'"]);
 }

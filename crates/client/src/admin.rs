@@ -55,10 +55,10 @@ pub use floe_rpc::{
     NodeState, NodeStats, ObservedGroup, ObservedPosition, ObservedProducer, ObservedRebalances,
     OpenTransaction, PROTOCOL_VERSION, PartitionInfo, PartitionKey, PartitionRestore, PlannedMove,
     PositionsPage, PositionsRequest, QueueDescription, QueueProgress, QueueSetting, QueueTopic,
-    QuotaInfo, RemoteStatus, Severity, SourceProblem, SourceReport, StopVerdict, StoreHealth,
-    StricterCleanup, StuckCopy, TopicBackup, TopicDefault, TopicDefaultEdits, TopicInfo,
-    TopicRestore, TopicSetting, TrafficSample, TransactionInfo, TransactionPhase, UnreadQuery,
-    UnreadRecord, UpgradeCluster, UserInfo,
+    QuotaInfo, RackTolerance, RemoteStatus, Severity, SourceProblem, SourceReport, StopVerdict,
+    StoreHealth, StricterCleanup, StuckCopy, TopicBackup, TopicDefault, TopicDefaultEdits,
+    TopicInfo, TopicRestore, TopicSetting, TrafficSample, TransactionInfo, TransactionPhase,
+    UnreadQuery, UnreadRecord, UpgradeCluster, UserInfo,
 };
 
 use std::time::Duration;

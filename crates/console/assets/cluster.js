@@ -65,6 +65,17 @@ function Problem({ findings }) {
 const Findings = ({ findings }) => findings.length > 0 && html`
   <ul class="findings card">${byRemedy(findings).map((group) => html`<${Problem} findings=${group} />`)}</ul>`;
 
+function Rack({ rack }) {
+  const isGood = rack.alive && rack.may_fail;
+  return html`<li><i aria-hidden="true" class=${isGood ? "good" : "warning"}>${isGood ? "●" : "▲"}</i> ${marks(rack.what)}</li>`;
+}
+
+const Racks = ({ racks }) => racks?.length > 0 && html`
+  <section class="card">
+    <div class="title"><h2>Racks</h2></div>
+    <ul class="findings">${racks.map((rack) => html`<${Rack} key=${rack.rack} rack=${rack} />`)}</ul>
+  </section>`;
+
 /** The columns of a group list, shared with the groups page. */
 export const GROUP_COLUMNS = [
   { title: "Group", cell: (row) => html`<a href=${groupLink(row.group)}>${name(row.group)}</a>` },
@@ -103,6 +114,7 @@ export const cluster = {
         <div class="title"><h1>Nodes</h1>${!isRestricted && html`<a href=${url("/backups")}>Backups</a><a href=${url("/mirrors")}>Mirrors</a>`}${isUneven && html`<button class="plain" onClick=${() => open("leaders")}>Elect preferred leaders …</button>`}</div>
         <ul class="nodes">${cluster.nodes.map((node) => html`<${NodeCard} key=${node.id} cluster=${cluster} node=${node} />`)}</ul>
       </section>
+      <${Racks} racks=${cluster.diagnosis.racks} />
       <div class="halves">
         <section class="card">
           <div class="title"><h2>Consumer groups by lag</h2><a href=${url("/groups")}>${cluster.groups_total > cluster.groups.length ? `all ${count(cluster.groups_total)}` : "all"}</a></div>

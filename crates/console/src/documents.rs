@@ -13,6 +13,7 @@ mod duplicate_keys;
 mod group;
 mod mirror;
 mod queue;
+mod rack;
 mod record;
 mod remote;
 mod subject;
@@ -31,6 +32,7 @@ pub use group::{
 };
 pub use mirror::{MirrorDocument, MirrorPartitionRow, MirrorTopicRow};
 pub use queue::{QueueCounts, QueueDocument, QueuePartitionRow, QueueSettingRow};
+pub use rack::RackRow;
 pub use record::{HeaderRow, RecordRow};
 pub use remote::{RemoteDocument, TopicBackupRow};
 pub use subject::SubjectRow;

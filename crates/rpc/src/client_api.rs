@@ -42,7 +42,7 @@ pub use clients::{
     UnreadQuery, UnreadRecord,
 };
 pub use detail::{Excerpt, FailureDetail, RecordPlaces, WaitTarget};
-pub use findings::{FindingReport, NodeFindings, Severity};
+pub use findings::{FindingReport, NodeFindings, RackTolerance, Severity};
 pub use floe_model::ProducerIdentity;
 pub use group::{
     AssignedPartition, Assignor, CommitOffsets, CommittedOffset, FetchOffsets, GroupDescription,
@@ -400,4 +400,6 @@ pub trait ClientApi {
     async fn mirror_omissions(name: MirrorName) -> Result<Vec<String>, Failure>;
     /// Checks whether a topic could be created. It changes nothing.
     async fn validate_topic(request: CreateTopic) -> Result<(), Failure>;
+    /// Whether each rack may fail now, as this node sees the cluster.
+    async fn rack_tolerance() -> Result<Vec<RackTolerance>, Failure>;
 }

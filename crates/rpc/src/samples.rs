@@ -477,6 +477,7 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 topic_id: None,
             },
         },
+        R::RackTolerance {},
     ]
 }
 

@@ -203,6 +203,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::Chaos(answer) => answer.as_ref().err(),
         R::UpgradeCluster(answer) => answer.as_ref().err(),
         R::Findings(answer) => answer.as_ref().err(),
+        R::RackTolerance(answer) => answer.as_ref().err(),
         R::Mirrors(answer) => answer.as_ref().err(),
         R::SchemaRegistry(answer) => answer.as_ref().err(),
         R::CheckSource(answer) => answer.as_ref().err(),

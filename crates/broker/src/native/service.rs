@@ -15,12 +15,12 @@ use floe_rpc::{
     MarkRedrive, MovePlan, NodeFindings, NodeSetting, NodeState, NodeStats, OpenTransaction,
     OrderMoves, PartitionKey, PositionsPage, PositionsRequest, Produce, ProducePartReply,
     ProducerIdentity, QueueAcknowledge, QueueClaim, QueueClaimed, QueueDescription, QueueFetch,
-    QueueHeartbeat, QueuePurge, QueueRecords, QueueRedrive, QueueRedriven, QueueReopen, RecordTime,
-    RecordTimes, RedriveMark, RemoteStatus, ReplicaSize, ResetQueue, SessionFetch, SessionRecords,
-    SetReplication, StageOffsets, StopVerdict, StricterCleanups, TopicDefault, TopicDefaultEdits,
-    TopicInfo, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest, TrafficSample,
-    TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UnreadQuery, UnreadRecord,
-    UpgradeCluster,
+    QueueHeartbeat, QueuePurge, QueueRecords, QueueRedrive, QueueRedriven, QueueReopen,
+    RackTolerance, RecordTime, RecordTimes, RedriveMark, RemoteStatus, ReplicaSize, ResetQueue,
+    SessionFetch, SessionRecords, SetReplication, StageOffsets, StopVerdict, StricterCleanups,
+    TopicDefault, TopicDefaultEdits, TopicInfo, TopicSetting, TopicSettingsRequest, Topics,
+    TopicsRequest, TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim,
+    UnreadQuery, UnreadRecord, UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -234,6 +234,11 @@ impl ClientApi for ClientService {
     async fn findings(self, _: Context) -> Result<NodeFindings, Failure> {
         let broker = self.with(Operation::Describe, CLUSTER).await?;
         Ok(broker.findings())
+    }
+
+    async fn rack_tolerance(self, _: Context) -> Result<Vec<RackTolerance>, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        Ok(broker.rack_tolerance().await?)
     }
 
     async fn describe_access(

@@ -34,6 +34,7 @@ mod offset_expiry;
 mod overload;
 mod producer_budget;
 mod queues;
+mod rack_outages;
 mod recreated_topics;
 mod released;
 mod restarts;

@@ -37,6 +37,8 @@ const FORMAT_14: &[u8] = include_bytes!("format-14.tar.zst");
 const FORMAT_15: &[u8] = include_bytes!("format-15.tar.zst");
 /// Three stopped nodes of commit b27b8dd, and their bucket: a tiered topic, a compacted one, and a consumer group.
 const FORMAT_16: &[u8] = include_bytes!("format-16.tar.zst");
+/// Three stopped nodes of commit 2872bbd: two topics that the state machine has placed, one of them with three records.
+const FORMAT_17: &[u8] = include_bytes!("format-17.tar.zst");
 
 /// As the nodes were configured.
 fn as_they_were(config: &mut NodeConfig) {
@@ -117,6 +119,47 @@ fn table_key(cluster: &Cluster) -> PartitionKey {
         topic_id: topic.topic_id,
         partition: topic.partitions[0].index,
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_17_open_whole_and_keep_their_placement_through_an_upgrade() {
+    let assert_unchanged = async |cluster: &Cluster| {
+        let released = [
+            [2, 3, 1],
+            [3, 2, 1],
+            [1, 2, 3],
+            [2, 3, 1],
+            [3, 2, 1],
+            [1, 3, 2],
+        ];
+        for broker in cluster.brokers() {
+            let topic = broker.topic_named(&topic_name("orders")).unwrap();
+            let placed: Vec<_> = topic.partitions.into_iter().map(|it| it.replicas).collect();
+            assert_eq!(placed, released.map(|set| set.map(floe_model::NodeId)));
+        }
+        assert_eq!(digest(cluster, "orders").await, (3, 0xe71f_a219_0541_574b));
+    };
+
+    let mut cluster = Cluster::start_on(unpacked(FORMAT_17), 3, with_small_journal).await;
+    assert_eq!(cluster.broker(1).feature_level(), Level::CONSISTENT_BACKUPS);
+    assert_unchanged(&cluster).await;
+
+    eventually("the upgrade", async || {
+        let upgrade = UpgradeCluster {
+            without: Vec::new(),
+            is_question: false,
+        };
+        cluster.broker(1).upgrade_cluster(upgrade).await.is_ok()
+    })
+    .await;
+    await_newest_level(&cluster).await;
+
+    // A restart replays the creation of the topics.
+    cluster.kill_node(floe_model::NodeId(3)).await;
+    cluster.start_node(floe_model::NodeId(3)).await;
+    cluster.ready().await;
+    assert_unchanged(&cluster).await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,6 +14,8 @@ use floe_client::{
 use floe_model::ordering::OrderBy as _;
 use serde::Serialize;
 
+use super::RackRow;
+
 /// The timeout for asking one node which problems it has detected. The node may be unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The findings that describe how the cluster is configured, and not a failure.
@@ -44,6 +46,8 @@ pub struct Diagnosis {
     pub findings: Vec<FindingRow>,
     /// Running nodes that could not be checked.
     pub unknown: Vec<UncheckedNode>,
+    /// Whether each rack may fail, or `None` if that is unknown.
+    pub racks: Option<Vec<RackRow>>,
 }
 
 /// A finding: a problem in the cluster that one or more nodes reported.
@@ -156,8 +160,11 @@ impl Diagnosis {
         // request for its findings, so it is already listed in `unknown`.
         let levels = levels.map(|cluster| cluster.nodes).unwrap_or_default();
         unknown.extend(without_lag_reports(&levels, &told));
+        let racks = Box::pin(RackRow::ask(&admin, nodes, &told)).await;
+
         let is_unseen = told.is_empty();
         let mut diagnosis = Self::of(told, unknown, here);
+        diagnosis.racks = racks;
         if is_unseen {
             diagnosis.add_unreachable(nodes, here);
         }
@@ -293,6 +300,7 @@ impl Diagnosis {
             warnings: count(Severity::Warning),
             findings,
             unknown,
+            racks: None,
         }
     }
 
@@ -309,7 +317,7 @@ impl Diagnosis {
         rows.any(|row| names.contains(&row.finding.as_str()))
     }
 
-    /// Formats the detected problems as text, with two lines per problem.
+    /// Formats the detected problems as text, with two lines per problem, followed by one line per rack.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
@@ -329,6 +337,7 @@ impl Diagnosis {
         if lines.is_empty() {
             lines.push("no problems found".to_owned());
         }
+        lines.extend(self.racks.iter().flatten().map(|rack| rack.what.clone()));
         lines
     }
 }

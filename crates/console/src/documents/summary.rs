@@ -272,6 +272,7 @@ mod tests {
             warnings: 0,
             findings: findings.iter().map(row).collect(),
             unknown: Vec::new(),
+            racks: None,
         }
     }
 

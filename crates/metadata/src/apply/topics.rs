@@ -359,7 +359,7 @@ pub(super) fn place(
     replication: usize,
     raft_groups: &[RaftGroupId],
 ) -> Result<Vec<ReplicaSet>, MetadataRefusal> {
-    let placed = placement::place(&candidates(state), replication, raft_groups);
+    let placed = placement::place(&candidates(state), replication, raft_groups, state.level());
     assign_replicas(state, placed, raft_groups)
 }
 
@@ -391,27 +391,42 @@ pub(super) fn assign_replicas(
     Ok(sets)
 }
 
-/// Chooses live nodes for the replicas of new partitions, with the preferred leader first. Returns
-/// `None` if too few nodes are alive or the request is invalid.
+/// Chooses the nodes of new partitions while some nodes are impaired, with the preferred leader first. Returns `None` if
+/// too few nodes are healthy or the request is invalid.
+///
+/// With `keeps_spread`, impaired nodes get a minority of the replicas if the partitions would otherwise depend on one
+/// rack. Nothing then has to move when those nodes recover.
 #[must_use]
 pub fn place_on_live_nodes(
     state: &State,
     partitions: u32,
     replication: Option<u32>,
-    is_alive: impl Fn(NodeId) -> bool,
+    keeps_spread: bool,
+    is_healthy: impl Fn(NodeId) -> bool,
 ) -> Option<Vec<Vec<NodeId>>> {
     let (replication, _) = replication_of(state, replication);
-    let mut candidates = candidates(state);
-    candidates.retain(|candidate| is_alive(candidate.node_id));
-    let is_possible = (1..=candidates.len() as u32).contains(&replication)
-        && (1..=TOPIC_PARTITIONS_MAX).contains(&partitions);
-    let raft_groups = next_raft_groups(state, partitions).ok();
-    let raft_groups = raft_groups.filter(|_| is_possible)?;
-    Some(placement::place(
-        &candidates,
-        replication as usize,
-        &raft_groups,
-    ))
+    let replication = replication as usize;
+    let (healthy, impaired): (Vec<_>, Vec<_>) = candidates(state)
+        .into_iter()
+        .partition(|candidate| is_healthy(candidate.node_id));
+    if !(1..=healthy.len()).contains(&replication)
+        || !(1..=TOPIC_PARTITIONS_MAX).contains(&partitions)
+    {
+        return None;
+    }
+
+    let raft_groups = next_raft_groups(state, partitions).ok()?;
+    let level = state.level();
+    if keeps_spread {
+        return placement::place_with_impaired(
+            &healthy,
+            impaired,
+            replication,
+            &raft_groups,
+            level,
+        );
+    }
+    Some(placement::place(&healthy, replication, &raft_groups, level))
 }
 
 /// The nodes that may receive new replicas, which excludes draining nodes.

@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use floe_model::{ClusterId, Incarnation, Level, NodeUuid};
+use proptest::prelude::*;
 
 use super::*;
 use crate::{Command, NodeRegistration, apply};
@@ -135,4 +136,111 @@ fn successors_come_from_the_racks_that_vote_least() {
         "rack b has no vote but the lost one"
     );
     assert_eq!(settle(&mut state, &all).len(), 3);
+}
+
+/// A cluster whose racks are named by letters, one letter per node.
+struct Site {
+    state: State,
+    racks: Vec<char>,
+}
+
+impl Site {
+    fn new(founders: u32, racks: &str) -> Self {
+        Self {
+            state: cluster(founders, racks.len() as u32),
+            racks: racks.chars().collect(),
+        }
+    }
+
+    /// The nodes while those of the racks in `lost` are lost.
+    fn nodes(&self, lost: &str) -> Vec<Candidate> {
+        let mut nodes = candidates(&self.state);
+        for (node, &rack) in nodes.iter_mut().zip(&self.racks) {
+            node.rack = Some(rack.to_string());
+            node.is_lost = lost.contains(rack);
+            node.is_settled = !node.is_lost;
+        }
+        nodes
+    }
+
+    /// Applies all steps, and returns the sorted racks of the voters.
+    fn settle(&mut self, nodes: &[Candidate]) -> String {
+        let voters = settle(&mut self.state, nodes).into_iter();
+        let mut racks: Vec<char> = voters.map(|id| self.racks[id as usize - 1]).collect();
+        racks.sort_unstable();
+        racks.into_iter().collect()
+    }
+
+    fn settle_without(&mut self, lost: &str) -> String {
+        let nodes = self.nodes(lost);
+        self.settle(&nodes)
+    }
+}
+
+#[test]
+fn seeds_in_one_rack_give_up_their_majority_if_that_helps() {
+    assert_eq!(Site::new(3, "aaabbcc").settle_without(""), "aabbc");
+    assert_eq!(Site::new(3, "aaabc").settle_without(""), "abc");
+    assert_eq!(Site::new(5, "aaabc").settle_without(""), "abc");
+    assert_eq!(Site::new(3, "aaab").settle_without(""), "aaa");
+}
+
+#[test]
+fn a_lost_rack_keeps_one_vote_until_it_is_drained() {
+    let mut site = Site::new(5, "abcabcabc");
+    assert_eq!(site.settle_without("c"), "aabbc");
+    assert_eq!(site.settle_without("a"), "abbcc");
+    assert_eq!(next(&site.state, &site.nodes("")), None);
+
+    let mut nodes = site.nodes("a");
+    for node in &mut nodes {
+        node.stays = !node.is_lost;
+    }
+    assert_eq!(site.settle(&nodes), "bbbcc");
+}
+
+#[test]
+fn a_quorum_without_a_spare_vote_gives_up_its_spread_until_the_rack_has_settled() {
+    let mut site = Site::new(3, "abca");
+    assert_eq!(site.settle_without("c"), "aab");
+
+    let mut nodes = site.nodes("");
+    nodes[2].is_settled = false;
+    assert_eq!(site.settle(&nodes), "aab");
+    assert_eq!(site.settle_without(""), "abc");
+}
+
+#[test]
+fn the_quorum_does_not_shrink_to_voters_that_are_unreachable() {
+    let site = Site::new(5, "aaabc");
+    let mut nodes = site.nodes("");
+    nodes[4].is_settled = false;
+
+    assert_eq!(next(&site.state, &nodes), None);
+}
+
+proptest! {
+    /// `settle` fails if the steps do not end.
+    #[test]
+    fn no_rack_has_a_majority_after_any_history(
+        racks in "[a-d]{0,5}abc",
+        founders in 1_u32..=3,
+        history in proptest::collection::vec(proptest::collection::vec(0_u8..6, 8), 0..4),
+    ) {
+        let mut site = Site::new(founders, &racks);
+        for conditions in history {
+            let mut nodes = site.nodes("");
+            for (node, condition) in nodes.iter_mut().zip(conditions) {
+                node.is_lost = condition == 0;
+                node.is_settled = condition > 1;
+                node.stays = condition != 2;
+            }
+            site.settle(&nodes);
+        }
+
+        let voters = site.settle_without("");
+        for rack in voters.chars() {
+            prop_assert!(2 * voters.matches(rack).count() < voters.len(), "{}", voters);
+        }
+    }
 }

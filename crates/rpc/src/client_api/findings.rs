@@ -16,6 +16,17 @@ pub struct NodeFindings {
     pub findings: Vec<FindingReport>,
 }
 
+/// Whether the cluster tolerates the loss of one rack.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RackTolerance {
+    /// The rack's name.
+    pub rack: String,
+    /// Whether any of its nodes is running.
+    pub is_running: bool,
+    /// Why something is unavailable without the rack, as sentences without the final period. If there are none, it may fail.
+    pub obstacles: Vec<String>,
+}
+
 /// One problem that a node has detected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindingReport {

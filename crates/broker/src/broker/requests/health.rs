@@ -1,8 +1,9 @@
 //! The methods of [`Broker`] for budgets and findings, which `features/health/` reports.
 
-use floe_rpc::NodeFindings;
+use floe_rpc::{NodeFindings, RackTolerance};
 
 use crate::broker::Broker;
+use crate::error::Error;
 use crate::report::budget::GatewayBudget;
 
 impl Broker {
@@ -31,5 +32,13 @@ impl Broker {
     #[must_use]
     pub fn findings(&self) -> NodeFindings {
         self.features.health.findings()
+    }
+
+    /// Whether each rack may fail now, ordered by name.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn rack_tolerance(&self) -> Result<Vec<RackTolerance>, Error> {
+        self.features.health.rack_tolerance().await
     }
 }

@@ -11,6 +11,7 @@ mod liveness;
 pub(crate) mod log_positions;
 pub(crate) mod node_facts;
 pub(super) mod peer_facts;
+mod placement;
 pub(super) mod reports;
 mod role_changes;
 

@@ -138,10 +138,12 @@ impl TopicRestores {
         let partitions = u32::try_from(draft.topic.partitions.len()).unwrap_or(u32::MAX);
 
         for replication in (1..=draft.topic.replication).rev() {
-            let placed = place_on_live_nodes(state, partitions, Some(replication), |node| {
-                self.core.can_host_new_partitions(node)
-            })
-            .or_else(|| place_on_live_nodes(state, partitions, Some(replication), |_| true));
+            let placed = self
+                .core
+                .place_around_faults(state, partitions, Some(replication))
+                .or_else(|| {
+                    place_on_live_nodes(state, partitions, Some(replication), true, |_| true)
+                });
             if let Some(nodes) = placed {
                 draft.plan.report.replication = replication;
                 return Ok(nodes);

@@ -122,7 +122,9 @@ impl TopicCatalog {
         let placed = placed.and_then(|(topic, count)| {
             let present = u32::try_from(topic.partitions.len()).ok()?;
             let added = count.checked_sub(present)?;
-            let nodes = self.assign_to_reachable_nodes(&state, added, Some(topic.replication))?;
+            let nodes = self
+                .core
+                .place_around_faults(&state, added, Some(topic.replication))?;
             Some((count, nodes))
         });
         match placed {

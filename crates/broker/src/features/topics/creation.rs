@@ -131,7 +131,10 @@ impl TopicCatalog {
             if_not_exists,
         };
         let state = self.core.metadata.state();
-        let assign = || self.assign_to_reachable_nodes(&state, topic.partitions, topic.replication);
+        let assign = || {
+            self.core
+                .place_around_faults(&state, topic.partitions, topic.replication)
+        };
         Ok(match plan.nodes.or_else(assign) {
             Some(nodes) => Command::CreateTopicAt { topic, nodes },
             None => Command::CreateTopic(topic),

@@ -1,4 +1,4 @@
-//! The steps that all changes of topics share: placing replicas, and dry runs.
+//! The steps that all changes of topics share: proposals and dry runs.
 //!
 //! Invariant: a dry run applies the real command to a copy of confirmed metadata, so it fails exactly when the
 //! command would.
@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::{Command, MetadataEffect, State, apply, place_on_live_nodes};
-use floe_model::{NodeId, TopicId};
+use floe_metadata::{Command, MetadataEffect, State, apply};
+use floe_model::TopicId;
 use futures::future::BoxFuture;
 
 use super::TopicCatalog;
@@ -47,23 +47,6 @@ impl TopicCatalog {
             .into()),
             false => Ok(()),
         }
-    }
-
-    /// Assigns the replicas of new partitions to reachable nodes only. This applies when some node is unreachable and
-    /// enough reachable nodes remain. A partition that starts with a replica on an unreachable node may be unable to
-    /// elect a leader.
-    pub(super) fn assign_to_reachable_nodes(
-        &self,
-        state: &State,
-        partitions: u32,
-        replication: Option<u32>,
-    ) -> Option<Vec<Vec<NodeId>>> {
-        let is_reachable = |node| self.core.can_host_new_partitions(node);
-        let mut nodes = state.nodes().map(|node| node.registration.node_id);
-        if nodes.all(is_reachable) {
-            return None;
-        }
-        place_on_live_nodes(state, partitions, replication, is_reachable)
     }
 
     /// Proposes `command` and returns the resulting metadata. In a dry run, the command is applied to a copy of the

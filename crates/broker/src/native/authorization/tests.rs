@@ -81,6 +81,7 @@ fn expected(request: &Request) -> Answer {
         | Request::CurrentTopic { .. }
         | Request::UpgradeCluster { .. }
         | Request::Findings { .. }
+        | Request::RackTolerance { .. }
         | Request::NodeStates { .. }
         | Request::OrderMoves { .. }
         | Request::SetReplication { .. }
@@ -307,6 +308,7 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
             },
         },
         Request::Findings {},
+        Request::RackTolerance {},
         Request::NodeStates {},
         Request::OrderMoves {
             request: OrderMoves {

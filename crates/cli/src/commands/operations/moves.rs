@@ -69,16 +69,33 @@ pub(crate) async fn show(
     order: &Reassignment,
     output: &OutputArgs,
 ) -> Result<(), CommandError> {
+    let plan = preview(connection, order).await?;
+    print_plan(connection, &plan, output).await
+}
+
+/// The replica moves that a reassignment would cause. Fails if it could not finish.
+pub(crate) async fn preview(
+    connection: &Connection,
+    order: &Reassignment,
+) -> Result<MovePlan, CommandError> {
     let plan = connection.working_admin().planned_moves(order.what).await;
     let plan = plan.map_err(|error| connection.explain(&error))?;
     refuse_stuck(connection, order, &plan)?;
+    Ok(plan)
+}
+
+pub(crate) async fn print_plan(
+    connection: &Connection,
+    plan: &MovePlan,
+    output: &OutputArgs,
+) -> Result<(), CommandError> {
     let throttle = throttle(connection).await;
-    say(summary(&plan, throttle));
+    say(summary(plan, throttle));
     let document = PlanDocument {
         moves: plan.moves.iter().map(MoveRow::new).collect(),
         moves_total: plan.moves_total,
         bytes: plan.bytes,
-        seconds: seconds(&plan, throttle),
+        seconds: seconds(plan, throttle),
     };
     let mut out = Stdout::new();
     match output.output {
@@ -98,14 +115,34 @@ pub(crate) async fn carry_out(
     connect: &ConnectArgs,
     output: &OutputArgs,
 ) -> Result<(), CommandError> {
+    let plan = start(connection, order).await?;
+    follow(connection, order, &plan, connect.timeout).await?;
+    print_moved(&plan, output)
+}
+
+/// Starts a reassignment, and returns its replica moves.
+pub(crate) async fn start(
+    connection: &Connection,
+    order: &Reassignment,
+) -> Result<MovePlan, CommandError> {
     let plan = connection.working_admin().order_moves(order.what).await;
     let plan = plan.map_err(|error| {
         let is_unknown = error.is_outcome_unknown();
         connection.explain(&error).unknown_if(is_unknown)
     })?;
     refuse_stuck(connection, order, &plan)?;
+    Ok(plan)
+}
+
+/// Waits until a reassignment is complete, the user interrupts, or `limit` has passed.
+pub(crate) async fn follow(
+    connection: &Connection,
+    order: &Reassignment,
+    plan: &MovePlan,
+    limit: Option<Duration>,
+) -> Result<(), CommandError> {
     let throttle = throttle(connection).await;
-    say(summary(&plan, throttle));
+    say(summary(plan, throttle));
     let left = |what: &str| {
         CommandError::new(ExitStatus::Partial, what)
             .at("the reassignment continues in the cluster")
@@ -115,9 +152,13 @@ pub(crate) async fn carry_out(
     tokio::select! {
         waited = wait(connection, order, plan.bytes) => waited?,
         () = signals.next() => return Err(left("interrupted before the reassignment finished")),
-        () = patience(connect.timeout) => return Err(left("the reassignment did not finish in time")),
+        () = patience(limit) => return Err(left("the reassignment did not finish in time")),
     }
     say(&order.done);
+    Ok(())
+}
+
+pub(crate) fn print_moved(plan: &MovePlan, output: &OutputArgs) -> Result<(), CommandError> {
     let mut out = Stdout::new();
     if output.output == OutputForm::Json {
         out.json(&serde_json::json!({ "moved": plan.moves_total, "bytes": plan.bytes }))?;
@@ -136,6 +177,10 @@ pub(crate) async fn cancel(
         let is_unknown = error.is_outcome_unknown();
         return Err(connection.explain(&error).unknown_if(is_unknown));
     }
+    print_cancelled(output, done)
+}
+
+pub(crate) fn print_cancelled(output: &OutputArgs, done: &str) -> Result<(), CommandError> {
     say(done);
     let mut out = Stdout::new();
     if output.output == OutputForm::Json {

@@ -1,6 +1,7 @@
 //! `floe node`: lists, drains and decommissions nodes, and runs the hooks of a container.
 
 mod hooks;
+mod rack;
 mod stopped;
 
 use std::time::Duration;
@@ -69,8 +70,11 @@ pub(crate) struct ListArgs {
 #[derive(Args, Debug)]
 pub(crate) struct DrainArgs {
     /// ID of the node
-    #[arg(value_name = "NODE")]
-    node: u32,
+    #[arg(value_name = "NODE", required_unless_present = "rack")]
+    node: Option<u32>,
+    /// Give up a lost rack: drain all its nodes, which must be unreachable
+    #[arg(long, value_name = "NAME", conflicts_with = "node")]
+    rack: Option<String>,
     /// Cancel the drain; replicas that are still being moved stay on this node
     #[arg(long, conflicts_with = "dry_run")]
     cancel: bool,
@@ -178,7 +182,10 @@ async fn show_disk_problems(connection: &Connection, nodes: &[NodeInfo], rows: &
 
 async fn drain(args: DrainArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
-    let node = args.node;
+    let Some(node) = args.node else {
+        return Box::pin(rack::drain(&connection, &args)).await;
+    };
+
     check_node(&connection, node).await?;
     let here = connection.here();
     let order = |order| MoveOrder::Node {

@@ -159,7 +159,7 @@ fn new_replicas_avoid_dead_nodes_while_there_are_others() {
     let state = formed(4);
     let alive = |node: NodeId| node != NodeId(2);
     for replication in [None, Some(1), Some(3)] {
-        let nodes = place_on_live_nodes(&state, 12, replication, alive).unwrap();
+        let nodes = place_on_live_nodes(&state, 12, replication, true, alive).unwrap();
         assert_eq!(nodes.len(), 12);
         for nodes in &nodes {
             assert_eq!(nodes.len(), replication.unwrap_or(3) as usize);
@@ -176,6 +176,34 @@ fn new_replicas_avoid_dead_nodes_while_there_are_others() {
         apply(&mut state.clone(), Command::CreateTopicAt { topic, nodes }).unwrap();
     }
     // There are too few live nodes, or the request is invalid anyway.
-    assert_eq!(place_on_live_nodes(&state, 1, Some(4), alive), None);
-    assert_eq!(place_on_live_nodes(&state, 0, None, alive), None);
+    assert_eq!(place_on_live_nodes(&state, 1, Some(4), true, alive), None);
+    assert_eq!(place_on_live_nodes(&state, 0, None, true, alive), None);
+}
+
+#[test]
+fn an_absent_rack_gets_new_replicas_until_it_is_given_up() {
+    let mut state = formed(4);
+    let level = floe_model::Level::NEWEST;
+    apply(&mut state, Command::RaiseLevel { level, at_ms: 3 }).unwrap();
+    for (id, rack) in [(1, "a"), (2, "a"), (3, "b"), (4, "c")] {
+        let mut node = node(id, id as u8);
+        node.rack = Some(rack.to_owned());
+        register(&mut state, node).unwrap();
+    }
+
+    let absent = NodeId(4);
+    let on_absent = |state: &State, keeps_spread| {
+        let sets =
+            place_on_live_nodes(state, 6, None, keeps_spread, |node| node != absent).unwrap();
+        sets.iter().filter(|set| set.contains(&absent)).count()
+    };
+    assert_eq!(on_absent(&state, true), 6);
+    assert_eq!(on_absent(&state, false), 0);
+
+    let drain = Command::SetDesiredState {
+        node_id: absent,
+        desired: crate::DesiredNodeState::Drain,
+    };
+    apply(&mut state, drain).unwrap();
+    assert_eq!(on_absent(&state, true), 0);
 }

@@ -55,6 +55,8 @@ pub(crate) enum Finding {
         /// How many racks the cluster has.
         rack_count: usize,
     },
+    /// All nodes of this rack are unreachable, and the others could take over their replicas.
+    RackUnreachable(String),
     /// Several running nodes advertise the same address.
     DuplicateAddress {
         /// The listener, as it is named in the configuration.
@@ -195,6 +197,7 @@ impl Finding {
             | Self::ProducersLimited(_)
             | Self::BudgetFilling { .. }
             | Self::QuorumInOneRack { .. }
+            | Self::RackUnreachable(_)
             | Self::DuplicateAddress { .. }
             | Self::ListenerMissing(_)
             | Self::DataInMemory(_)
@@ -225,6 +228,7 @@ impl Finding {
             Self::BackPressure(_) => "back_pressure",
             Self::BudgetFilling { .. } => "budget_filling",
             Self::QuorumInOneRack { .. } => "quorum_in_one_rack",
+            Self::RackUnreachable(_) => "rack_unreachable",
             Self::DuplicateAddress { .. } => "duplicate_address",
             Self::ListenerMissing(_) => "listener_missing",
             Self::DataInMemory(_) => "data_in_memory",
@@ -273,6 +277,7 @@ impl Finding {
             | Self::CannotCommit(_)
             | Self::LinkDown(..)
             | Self::QuorumInOneRack { .. }
+            | Self::RackUnreachable(_)
             | Self::DuplicateAddress { .. }
             | Self::ListenerMissing(_)
             | Self::AtRisk(_)

@@ -33,6 +33,7 @@ pub(super) fn of(finding: &Finding) -> Message {
             groups,
             rack_count,
         } => quorum_in_one_rack(rack, groups, *rack_count),
+        Finding::RackUnreachable(rack) => rack_unreachable(rack),
         Finding::DuplicateAddress {
             listener,
             address,
@@ -132,10 +133,19 @@ fn quorum_in_one_rack(rack: &str, groups: &Names, rack_count: usize) -> Message 
         ),
         _ => Message::new(
             what,
-            "spread the replicas over the racks; a metadata vote moves when its node is drained",
+            "the metadata and the group coordinators spread automatically over running nodes; to spread the partitions",
         ),
     }
     .command("floe cluster balance")
+}
+
+fn rack_unreachable(rack: &str) -> Message {
+    let escaped = rack.replace('\'', r"'\''");
+    Message::new(
+        format!("all nodes of rack '{rack}' are unreachable"),
+        "start them; if the rack is permanently lost, give it up, which re-creates its replicas in the other racks",
+    )
+    .command(format!("floe node drain --rack '{escaped}'"))
 }
 
 fn duplicate_address(listener: &str, address: &str, sharing: &[NodeId]) -> Message {
