@@ -38,7 +38,7 @@ impl Broker {
     ///
     /// # Errors
     /// The node is stopping.
-    pub async fn rack_tolerance(&self) -> Result<Vec<RackTolerance>, Error> {
-        self.features.health.rack_tolerance().await
+    pub fn rack_tolerance(&self) -> impl Future<Output = Result<Vec<RackTolerance>, Error>> {
+        self.features.health.rack_tolerance()
     }
 }
