@@ -166,6 +166,12 @@ impl RaftGroup {
         }
     }
 
+    /// Whether the group has recently been written. The metadata and the offsets partitions always count as busy.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.core.now() < self.replica.busy_until()
+    }
+
     /// Whether the other voters can elect a leader and commit without this node's disk.
     #[must_use]
     pub fn can_others_take_over(&self) -> bool {
@@ -306,6 +312,7 @@ impl RaftGroup {
         let permits = self.acquire_permits(size_bytes)?;
 
         self.core.note_waiting(&self.replica);
+        self.core.note_written(&self.replica, self.core.now());
         if matches!(proposal, Proposal::Data(_)) {
             let catch_up = &self.core.recovery.catch_up;
             catch_up.produced(self.id(), size_bytes as u64);

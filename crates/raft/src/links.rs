@@ -170,14 +170,10 @@ impl Links {
                 drop(changed.changed().await);
                 continue;
             };
-            let mut state = link.state();
-            let is_up = state.wait_for(|state| matches!(state, LinkState::Up { .. }));
             tokio::select! {
-                up = is_up => if up.is_ok() { return link },
-                _ = changed.changed() => continue,
+                () = link.up() => return link,
+                _ = changed.changed() => {}
             }
-            // The link was shut down, so wait for its replacement.
-            drop(changed.changed().await);
         }
     }
 }

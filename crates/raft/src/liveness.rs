@@ -20,6 +20,7 @@ mod log_checks;
 mod longer_logs;
 mod own_writes;
 mod peers;
+mod priority;
 mod queue;
 mod slow_disks;
 mod start_checks;
@@ -38,6 +39,8 @@ pub use detector::NodeHealth;
 pub(crate) use group_view::RaftGroupFacts;
 use group_view::RaftGroupView;
 use own_writes::OwnWrites;
+use priority::ElectionQueue;
+pub(crate) use priority::{ActionBatch, Priority, RunningActions};
 pub use slow_disks::SlowDisks;
 use start_checks::StartChecks;
 
@@ -67,8 +70,10 @@ pub(crate) struct Liveness {
     own: OwnClaims,
     groups: BTreeMap<RaftGroupId, RaftGroupView>,
     by_leader: BTreeMap<NodeId, BTreeSet<RaftGroupId>>,
-    queue: BTreeSet<(Duration, RaftGroupId)>,
+    queue: ElectionQueue,
     heartbeats: BTreeSet<(Duration, RaftGroupId)>,
+    /// When the last of the heartbeats for restarted peers is due.
+    last_paced_heartbeat: Duration,
     /// Pairs of a peer and a Raft group that the peer still claims to lead, although this node knows a later leader
     /// epoch.
     former_leaders: BTreeSet<(NodeId, RaftGroupId)>,
@@ -135,8 +140,9 @@ impl Liveness {
             own: OwnClaims::default(),
             groups: BTreeMap::new(),
             by_leader: BTreeMap::new(),
-            queue: BTreeSet::new(),
+            queue: ElectionQueue::default(),
             heartbeats: BTreeSet::new(),
+            last_paced_heartbeat: Duration::ZERO,
             former_leaders: BTreeSet::new(),
             unchecked: BTreeMap::new(),
             start_checks: StartChecks::new(config.checks_start),
@@ -148,21 +154,6 @@ impl Liveness {
             slow_disks: SlowDisks::default(),
             own_writes: OwnWrites::default(),
         }
-    }
-}
-
-/// Moves the next check of `group` to the time `to`, or cancels it.
-fn move_queued(
-    queue: &mut BTreeSet<(Duration, RaftGroupId)>,
-    group: RaftGroupId,
-    view: &mut RaftGroupView,
-    to: Option<Duration>,
-) {
-    if let Some(at) = std::mem::replace(&mut view.queued, to) {
-        queue.remove(&(at, group));
-    }
-    if let Some(at) = to {
-        queue.insert((at, group));
     }
 }
 

@@ -5,6 +5,7 @@ mod beats;
 mod compacted;
 pub(crate) mod core;
 mod corruption;
+pub(crate) mod demand;
 mod divergence;
 mod elections;
 pub(crate) mod healing;
@@ -13,9 +14,11 @@ mod opening;
 mod peer_listener;
 mod progress;
 pub(crate) mod rejoin;
+mod retries;
 mod service;
 pub(crate) mod snapshot_inbox;
 mod start_checks;
+mod stopping;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +31,7 @@ use floe_model::{ClusterId, LeaderEpoch, Level, NodeId, NodeUuid, RaftGroupId};
 use floe_rpc::{
     ClusterReply, ClusterRequest, Failure, LinkError, LinkState, PeerIdentity, PeerTarget,
 };
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use self::core::NodeCore;
@@ -37,7 +40,7 @@ use crate::group::CAPACITY_POLL;
 use crate::links::Links;
 use crate::{
     CallError, NodeHealth, OpenRaftGroupError, PeerAddr, RaftConfig, RaftGroup, RaftGroupSpec,
-    RoleState, SlowDisks, StartError, StateMachine, disk,
+    SlowDisks, StartError, StateMachine, disk,
 };
 
 /// Handles the requests from other nodes that are not Raft messages, such as forwarded metadata
@@ -100,14 +103,10 @@ impl RaftNode {
         core.spawn(beats::run_ticks(core.clone()));
         core.spawn(elections::elect_leaders(core.clone()));
         core.spawn(progress::watch_progress(core.clone()));
-        let (stop, rejoining) = (core.stop.clone(), rejoin::rejoin_all(core.clone()));
-        core.spawn(async move { stop.run_until_cancelled(rejoining).await.unwrap_or(()) });
-        let (stop, wake_queue) = (core.stop.clone(), core.wake_queue.clone());
-        core.spawn(async move {
-            stop.run_until_cancelled(wake_queue.run())
-                .await
-                .unwrap_or(())
-        });
+        core.spawn_until_stop(rejoin::rejoin_all(core.clone()));
+        core.spawn_until_stop(demand::forward_requests(core.clone()));
+        let wake_queue = core.wake_queue.clone();
+        core.spawn_until_stop(async move { wake_queue.run().await });
         Ok(Self { core })
     }
 
@@ -442,25 +441,6 @@ impl RaftNode {
         })
     }
 
-    /// Transfers all leaderships to other live voters before a shutdown, waiting at most
-    /// `deadline`.
-    pub fn transfer_all(&self, deadline: Duration) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let leaders =
-                self.core.replicas().into_iter().filter(|replica| {
-                    matches!(replica.role.borrow().state, RoleState::Leader { .. })
-                });
-            let transfers = leaders.map(|replica| {
-                let group = RaftGroup::new(self.core.clone(), replica);
-                async move { group.transfer_away().await }
-            });
-            let all = join_all(transfers.collect::<Vec<_>>());
-            if tokio::time::timeout(deadline, all).await.is_err() {
-                tracing::warn!("some leader transfers did not finish before the shutdown deadline");
-            }
-        })
-    }
-
     /// Counts for the metrics page.
     #[must_use]
     pub fn metrics(&self) -> RaftMetrics {
@@ -477,27 +457,5 @@ impl RaftNode {
             suspected: healths.values().filter(|health| health.suspected).count(),
             proposal_bytes: self.core.config.node_proposal_bytes.saturating_sub(free),
         }
-    }
-
-    /// Stops all groups, links and tasks.
-    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            self.core.stop.cancel();
-            let groups = self
-                .core
-                .replicas()
-                .into_iter()
-                .map(|replica| replica.spec.group);
-            join_all(
-                groups
-                    .map(|group| self.core.close_group(group))
-                    .collect::<Vec<_>>(),
-            )
-            .await;
-            let links = self.core.links.set(BTreeMap::new());
-            join_all(links.stopped.into_iter().map(|(_, link)| link.shutdown())).await;
-            self.core.tasks.close();
-            self.core.tasks.wait().await;
-        })
     }
 }

@@ -23,6 +23,7 @@ use crate::binding::apply::{Applier, ApplyWatch};
 use crate::binding::direct_appends::{DirectAppends, Pause};
 use crate::binding::type_config::{RaftLogId, RaftVote, StoredMembership, Types};
 use crate::liveness::RaftGroupFacts;
+use crate::node::demand::WriteActivity;
 use crate::node::rejoin::Restraint;
 use crate::node::snapshot_inbox::SnapshotInbox;
 use crate::{RaftGroupSpec, Role, RoleState, Voter};
@@ -45,6 +46,7 @@ pub(crate) struct Signals {
     /// Whether an append from the leader has arrived since the last call of `take_leader_append`.
     led: AtomicBool,
     pub(crate) restraint: Restraint,
+    pub(crate) writes: WriteActivity,
     /// Whether the entries since the last snapshot are so large that the next one is due.
     has_log_grown: AtomicBool,
     /// The log index at which the log should start, if its entries are large. Otherwise 0.

@@ -319,6 +319,18 @@ impl PeerLink {
         self.shared.control.state()
     }
 
+    /// Whether the [state](Self::state) is up.
+    #[must_use]
+    pub fn is_up(&self) -> bool {
+        self.shared.control.is_up()
+    }
+
+    /// Waits until the link is up. Unlike with [`state`](Self::state), a failed attempt to connect wakes nobody, so
+    /// thousands of tasks can wait.
+    pub async fn up(&self) {
+        self.shared.control.up().await;
+    }
+
     /// Why the last handshakes of the data and bulk connections were refused, if they were. These connections are
     /// opened on demand, so they can be refused while an older control connection stays up.
     pub fn lazy_refusals(&self) -> impl Iterator<Item = Refusal> {

@@ -40,6 +40,9 @@ pub trait PeerApi {
     /// Reads from the receiver's files of a group, for a replica that heals its own. The `journal` crate encodes the
     /// request and the reply. Requires feature level 10.
     async fn read_stored(group: RaftGroupId, request: Payload) -> Payload;
+    /// Reports that clients of the sender are waiting for the leaders of these groups, which the receiver then opens and
+    /// elects first. The receiver must support feature level 18.
+    async fn request_leaders(groups: Vec<RaftGroupId>);
 }
 
 /// The sender and the recipient of a Raft message.

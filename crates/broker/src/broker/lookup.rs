@@ -137,18 +137,18 @@ impl Broker {
     #[must_use]
     pub fn topic_named(&self, name: &TopicName) -> Option<TopicInfo> {
         let state = self.core().metadata.state();
-        state
-            .topic_named(name)
-            .map(|topic| self.topic_info(&state, topic))
+        let topic = state.topic_named(name)?;
+        self.core().request_leaders_of(topic);
+        Some(self.topic_info(&state, topic))
     }
 
     /// Describes the topic with this id, which examines each of its partitions.
     #[must_use]
     pub fn topic_with_id(&self, topic_id: &TopicId) -> Option<TopicInfo> {
         let state = self.core().metadata.state();
-        state
-            .topic(topic_id)
-            .map(|topic| self.topic_info(&state, topic))
+        let topic = state.topic(topic_id)?;
+        self.core().request_leaders_of(topic);
+        Some(self.topic_info(&state, topic))
     }
 
     /// The names of all topics, in ascending order.

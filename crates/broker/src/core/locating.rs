@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use floe_metadata::{ClientListener, State};
+use floe_metadata::{ClientListener, State, Topic};
 use floe_model::{LeaderEpoch, NodeAddress, NodeId, RaftGroupId};
 use floe_rpc::{LeaderHint, PartitionKey};
 
@@ -23,12 +23,27 @@ pub(crate) enum Location {
 }
 
 impl Core {
+    /// Declares that a client has named this topic, so that its leaderless partitions are elected before others.
+    pub(crate) fn request_leaders_of(&self, topic: &Topic) {
+        let partitions = topic.partitions.iter();
+        let groups: Vec<_> = partitions.map(|one| one.replica_set.raft_group).collect();
+        self.raft.request_leaders(&groups);
+    }
+
+    /// Finds a partition for a client. If it has no leader, it is elected before others.
     pub(crate) fn locate(&self, key: PartitionKey) -> Location {
         if let Some(partition) = self.partitions.get(&key) {
+            if partition.role().serving_epoch().is_none() {
+                self.raft.request_leaders(&[partition.group()]);
+            }
             return Location::Here(partition);
         }
+
         match self.metadata.state().partition(&key) {
             Some(partition) => {
+                self.raft
+                    .request_leaders(&[partition.replica_set.raft_group]);
+
                 let leader = partition.replica_set.leader;
                 let hint = leader.filter(|leader| leader.node_id != self.config.node_id);
                 let epoch = hint.map_or(LeaderEpoch(0), |hint| hint.epoch);

@@ -13,7 +13,7 @@ use floe_metadata::NodeRegistration;
 use floe_model::Level;
 use floe_raft::{RaftConfig, RaftNode};
 use floe_rpc::{Levels, PeerIdentity};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 
 use self::peer_requests::PeerRequestHandler;
 use self::ports::{Ports, address_of};
@@ -191,7 +191,7 @@ impl Node {
     }
 
     /// Stops the node gracefully: refuses new requests, transfers leadership, finishes pending work and closes the
-    /// storage. This takes at most about `deadline`.
+    /// storage. This takes longer than about `deadline` only while the closing makes progress.
     ///
     /// # Errors
     /// The node is stopped, but not cleanly.
@@ -218,32 +218,51 @@ impl Node {
             core.tasks.close();
             let mut tasks_ended = tokio::time::timeout(deadline / 3, core.tasks.wait()).await;
 
-            // 4. Close the Raft groups and then the storage. A group that is waiting for space on a full disk ends
-            // only when the storage closes.
+            // 4. Close the Raft groups and the storage.
             core.partitions.clear();
             self.features.close();
             core.offsets_partitions.clear();
-
-            let close_timeout = (deadline / 3).max(CLOSE_LIMIT_MIN);
-            let raft = core.raft.clone();
-            let mut closing = raft.shutdown();
-            let raft_closed = tokio::time::timeout(close_timeout, &mut closing).await;
-            close_storage(core, deadline / 3).await?;
-            if raft_closed.is_err() {
-                drop(tokio::time::timeout(close_timeout, closing).await);
-            }
+            let is_raft_closed = close_raft_and_storage(core, deadline).await?;
 
             // Tasks that were waiting for a proposal can finish now that its Raft group is closed.
             if tasks_ended.is_err() {
                 tasks_ended = tokio::time::timeout(CLOSE_LIMIT_MIN, core.tasks.wait()).await;
             }
 
-            if tasks_ended.is_err() || raft_closed.is_err() {
+            if tasks_ended.is_err() || !is_raft_closed {
                 let deadline_ms = u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
                 return Err(ShutdownError::Deadline { deadline_ms });
             }
             Ok(())
         })
+    }
+}
+
+/// Closes the Raft groups and the storage, and returns whether all groups have ended.
+///
+/// The storage waits for the groups only briefly. Thousands of them take seconds, and a group that is waiting for space
+/// on a full disk ends only when the storage closes. After that, the wait continues only while more groups end.
+async fn close_raft_and_storage(core: &Core, deadline: Duration) -> Result<bool, ShutdownError> {
+    let patience = (deadline / 6).max(CLOSE_LIMIT_MIN);
+    let mut closing = core.raft.shutdown();
+    let mut storage = std::pin::pin!(close_storage(core, deadline / 3));
+    if tokio::time::timeout(patience, &mut closing).await.is_ok() {
+        return storage.await.map(|()| true);
+    }
+
+    match select(&mut closing, &mut storage).await {
+        Either::Left(((), storage)) => return storage.await.map(|()| true),
+        Either::Right((closed, _)) => closed?,
+    }
+
+    loop {
+        let open_before = core.raft.metrics().replicas;
+        if tokio::time::timeout(patience, &mut closing).await.is_ok() {
+            return Ok(true);
+        }
+        if core.raft.metrics().replicas == open_before {
+            return Ok(false);
+        }
     }
 }
 

@@ -206,6 +206,12 @@ impl RaftGroupLog {
         self.core.lock().tail.end().id
     }
 
+    /// The append time of the last entry. Elections do not change it, because their entries have no time of their own.
+    #[must_use]
+    pub fn last_appended_at_ms(&self) -> i64 {
+        self.core.lock().tail.end().appended_at_ms
+    }
+
     /// The last entry that is on disk.
     #[must_use]
     pub fn durable_log_id(&self) -> Option<LogId> {

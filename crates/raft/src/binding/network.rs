@@ -71,6 +71,9 @@ pub(crate) type NodePredicate = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 /// Reports how much the group's commits depend on the replica on a given node.
 pub(crate) type QuorumRoleOf = Arc<dyn Fn(NodeId) -> QuorumRole + Send + Sync>;
 
+/// Waits until the group may try again to replicate to a given node.
+pub(crate) type RetryTurn = Arc<dyn Fn(NodeId) -> BoxFuture<'static, ()> + Send + Sync>;
+
 type RpcResult<T> = Result<T, RPCError<Types>>;
 
 /// Creates the clients with which the local replica reaches the other replicas.
@@ -91,6 +94,7 @@ pub(crate) struct RaftGroupNetwork {
     pub(crate) purge_overdue: Predicate,
     /// Whether the local replica is running, and this replica is in its membership.
     pub(crate) is_member: ReplicaPredicate,
+    pub(crate) retry_turn: RetryTurn,
     /// Cancelled when the local replica is closed.
     pub(crate) closed: CancellationToken,
 }
@@ -117,10 +121,12 @@ impl RaftNetworkFactory<Types> for RaftGroupNetwork {
             term: term_of(self.store.log()),
             is_for_heartbeats: false,
             is_doubted: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
             may_request_votes: self.may_request_votes.clone(),
             quorum_role_of: self.quorum_role_of.clone(),
             purge_overdue: self.purge_overdue.clone(),
             is_member: self.is_member.clone(),
+            retry_turn: self.retry_turn.clone(),
             closed: self.closed.clone(),
         }
     }
@@ -154,10 +160,13 @@ pub(crate) struct ReplicaClient {
     /// Set when the follower lacks an entry that it has acknowledged. The leader then no longer trusts the follower's
     /// earlier acknowledgements.
     is_doubted: AtomicBool,
+    /// Whether the previous stream of appends ended with an error.
+    has_failed: AtomicBool,
     may_request_votes: NodePredicate,
     quorum_role_of: QuorumRoleOf,
     purge_overdue: Predicate,
     is_member: ReplicaPredicate,
+    retry_turn: RetryTurn,
     closed: CancellationToken,
 }
 
@@ -166,6 +175,22 @@ impl ReplicaClient {
         self.links
             .get(self.location.node_id)
             .ok_or_else(|| unreachable(&LinkError::Down))
+    }
+
+    /// Returns the link for a new stream of appends. After an outage or a failed stream, this waits for the group's turn.
+    ///
+    /// # Errors
+    /// See [`up`](Self::up).
+    async fn link_for_stream(&self) -> RpcResult<PeerLink> {
+        let node = self.location.node_id;
+        let is_down = self.links.get(node).is_none_or(|link| !link.is_up());
+        let has_failed = self.has_failed.swap(false, Ordering::Relaxed);
+
+        let link = self.up().await?;
+        if (is_down || has_failed) && !self.is_for_heartbeats {
+            (self.retry_turn)(node).await;
+        }
+        Ok(link)
     }
 
     /// Waits until the link is up.
@@ -348,6 +373,8 @@ impl RaftNetworkV2<Types> for ReplicaClient {
             if let Ok(Err(AppendError::Conflict { log_id, hint })) = &mut reply {
                 *hint = client.hint_for(from_raft(log_id));
             }
+            client.has_failed.store(reply.is_err(), Ordering::Relaxed);
+
             // An error or a conflict ends the stream and drops its input.
             let go_on = matches!(reply, Ok(Ok(_)));
             Some((reply, go_on.then_some(appends)))

@@ -9,7 +9,7 @@ use std::time::Duration;
 use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 
 use super::group_view::RaftGroupView;
-use super::{Effects, Liveness, move_queued};
+use super::{Effects, Liveness};
 
 impl Liveness {
     /// Whether this node may serve as the group's leader: it reaches a majority, its proposals make
@@ -38,7 +38,7 @@ impl Liveness {
             return false;
         };
         if leads && may_lead && view.fenced {
-            move_queued(&mut self.queue, group, view, Some(now));
+            self.queue.schedule(group, view, now, now);
         }
         view.fenced = leads && (view.fenced || !may_lead);
         let claim = (leads && !view.fenced).then_some(epoch);
@@ -84,7 +84,7 @@ impl Liveness {
         }
         if let Some(view) = self.groups.get_mut(&group) {
             view.fenced = false;
-            move_queued(&mut self.queue, group, view, None);
+            self.queue.cancel(group, view);
             self.own.set(group, Some(epoch));
         }
         self.check_invariants(group);

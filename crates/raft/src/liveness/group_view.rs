@@ -106,6 +106,12 @@ pub(crate) struct RaftGroupView {
     pub(crate) leader_incarnation: Option<Incarnation>,
     /// When the group's leadership is next checked, if it is in the election queue.
     pub(crate) queued: Option<Duration>,
+    /// Until when the group counts as recently written.
+    pub(crate) busy_until: Duration,
+    /// Until when a client counts as waiting for the group's leader.
+    pub(crate) requested_until: Duration,
+    /// Whether the queued check has already been postponed for another candidate.
+    pub(crate) is_postponed: bool,
     /// How often the other voters have rejected an election by replying that the leader is alive, counted since the
     /// group entered the election queue.
     pub(crate) refusals: u32,

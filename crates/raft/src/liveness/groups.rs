@@ -9,7 +9,7 @@ use floe_rpc::LogEnd;
 
 use super::group_view::{RaftGroupFacts, RaftGroupView};
 use super::longer_logs::LongerLogs;
-use super::{Liveness, QuorumRole, move_queued, schedule_heartbeat};
+use super::{Liveness, QuorumRole, schedule_heartbeat};
 
 impl Liveness {
     /// Starts monitoring a Raft group. If the group's log existed before this process started, `restarted_with` is the
@@ -26,6 +26,9 @@ impl Liveness {
                 since: Duration::ZERO,
                 leader_incarnation: None,
                 queued: None,
+                busy_until: Duration::ZERO,
+                requested_until: Duration::ZERO,
+                is_postponed: false,
                 refusals: 0,
                 heartbeat_at: None,
                 has_yielded: false,
@@ -44,7 +47,7 @@ impl Liveness {
         let Some(mut view) = self.groups.remove(&group) else {
             return;
         };
-        move_queued(&mut self.queue, group, &mut view, None);
+        self.queue.cancel(group, &mut view);
         schedule_heartbeat(&mut self.heartbeats, group, &mut view, None);
         if let Some(leader) = view.facts.leader {
             self.unindex(leader, group);

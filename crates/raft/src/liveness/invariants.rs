@@ -5,7 +5,7 @@
 
 use floe_model::RaftGroupId;
 
-use super::{Liveness, RaftGroupView};
+use super::{Liveness, Priority, RaftGroupView};
 
 impl Liveness {
     /// Panics in a debug build if a change of `group` has left the state inconsistent.
@@ -61,8 +61,7 @@ impl Liveness {
     /// What a group expects is in the queues. A leader always has a next heartbeat, which renews its lease.
     fn check_schedule(&self, group: RaftGroupId, view: &RaftGroupView) {
         assert!(
-            view.queued
-                .is_none_or(|at| self.queue.contains(&(at, group))),
+            view.queued.is_none_or(|at| self.queue.contains(group, at)),
             "group {group} is missing from the election queue: {view:?}"
         );
 
@@ -78,7 +77,8 @@ impl Liveness {
 
     /// The queues contain only what an open group expects.
     fn check_queue_heads(&self) {
-        if let Some(&(at, group)) = self.queue.first() {
+        let heads = Priority::ALL.map(|priority| self.queue.first(priority));
+        for (at, group) in heads.into_iter().flatten() {
             let expected = self.groups.get(&group).and_then(|view| view.queued);
             assert_eq!(expected, Some(at), "stale election of group {group}");
         }

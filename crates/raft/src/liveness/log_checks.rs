@@ -84,7 +84,8 @@ impl Liveness {
     pub(crate) fn logs_to_check(&self, node: NodeId, max: usize) -> Vec<LogEnd> {
         let groups = self.unchecked.get(&node).into_iter().flatten();
         let is_trusted = !self.is_held() && !self.must_check_start(node);
-        let groups = groups.filter(|&&group| is_trusted || group == RaftGroupId::METADATA);
+        // The metadata group has the lowest id.
+        let groups = groups.take_while(|&&group| is_trusted || group == RaftGroupId::METADATA);
         let ends = groups.filter_map(|group| self.groups.get(group)?.restarted_with);
         ends.take(max).collect()
     }

@@ -64,6 +64,11 @@ impl Liveness {
         end: Option<LogId>,
         now: Duration,
     ) -> bool {
+        // Another candidate may have been faster, and a higher term would depose it.
+        if !self.is_leaderless(group, now) {
+            return false;
+        }
+
         // The wait begins even without a majority. Otherwise it would only follow that of a restarted voter.
         let has_waited = self.may_elect(group, end, now);
         self.decide_candidacy(group, agreeing, is_log_shorter, now) && has_waited

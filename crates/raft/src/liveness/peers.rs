@@ -5,15 +5,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_model::{Incarnation, NodeId, NodeUuid};
+use floe_model::{Incarnation, NodeId, NodeUuid, RaftGroupId};
 use floe_rpc::{Beat, BeatReply, PeerIdentity};
 
 use super::claims::{PeerClaims, PeerKnowledge};
 use super::detector::{HealthChange, NodeHealth};
 use super::{Effects, Liveness, schedule_heartbeat};
 
-/// Spacing between the heartbeats that the groups send to a restarted peer.
-const HEARTBEAT_SPACING: Duration = Duration::from_micros(200);
+/// Spacing between the heartbeats that the groups send to restarted peers. It is several times their CPU time.
+const HEARTBEAT_SPACING: Duration = Duration::from_millis(1);
 
 impl Liveness {
     pub(crate) fn add_peer(&mut self, node: NodeId, now: Duration) {
@@ -155,10 +155,8 @@ impl Liveness {
         for change in changes {
             effects.health = true;
             match change {
-                HealthChange::Suspected(node) => self.doubt_groups_of(node, now),
-                HealthChange::Restarted(node) => {
+                HealthChange::Suspected(node) | HealthChange::Restarted(node) => {
                     self.doubt_groups_of(node, now);
-                    self.schedule_heartbeats_to(node, now);
                 }
                 HealthChange::Heard(_) => {}
                 HealthChange::Reach => self.update_fences(now, &mut effects.fences),
@@ -187,29 +185,24 @@ impl Liveness {
         }
     }
 
-    fn schedule_heartbeats_to(&mut self, node: NodeId, now: Duration) {
-        let mine: Vec<_> = self
-            .by_leader
-            .get(&self.me)
-            .into_iter()
-            .flatten()
-            .copied()
-            .collect();
-        let mut at = now;
-        for group in mine {
-            let Some(view) = self.groups.get_mut(&group) else {
-                continue;
-            };
-            if view
-                .facts
-                .members
-                .iter()
-                .any(|member| member.node_id == node)
-            {
-                at += HEARTBEAT_SPACING;
-                schedule_heartbeat(&mut self.heartbeats, group, view, Some(at));
-            }
-            self.check_invariants(group);
+    /// Records that a restarted peer has opened its replica of `group`, and has passed this node's check of its log. If
+    /// this node leads the group, a heartbeat then tells the replica what is committed.
+    pub(crate) fn note_reopened(&mut self, group: RaftGroupId, now: Duration) {
+        let Some(view) = self.groups.get_mut(&group) else {
+            return;
+        };
+        // Only a leader has a next heartbeat.
+        let Some(planned) = view.heartbeat_at else {
+            return;
+        };
+
+        // The replica accepts nothing until the result of the check has arrived.
+        let earliest = now + self.config.beat_interval;
+        let at = earliest.max(self.last_paced_heartbeat + HEARTBEAT_SPACING);
+        if at < planned {
+            self.last_paced_heartbeat = at;
+            schedule_heartbeat(&mut self.heartbeats, group, view, Some(at));
         }
+        self.check_invariants(group);
     }
 }

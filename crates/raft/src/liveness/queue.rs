@@ -3,7 +3,7 @@
 //! Each node tells its peers which Raft groups it leads, and in which epoch. Such a statement is called a *claim*. A
 //! group needs no attention if its known leader is alive and is the only live node that claims the group. Otherwise
 //! the group's leadership is *in doubt*, and the group waits in this queue for its next check. The queue is ordered by
-//! the time of that check.
+//! the group's [`Priority`], and then by the time of that check.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,9 +12,12 @@ use floe_model::{Backoff, LeaderEpoch, NodeId, RaftGroupId};
 
 use super::group_view::{RaftGroupFacts, RaftGroupView};
 use super::{
-    ASK_AGAIN, DueAction, Effects, FOUNDING_STAGGER, Liveness, SPREAD, STAGGER, move_queued,
+    ASK_AGAIN, DueAction, Effects, FOUNDING_STAGGER, Liveness, Priority, SPREAD, STAGGER,
     schedule_heartbeat,
 };
+
+/// How many groups one call checks. Thousands in a row may need no action, and the beats wait for the same lock.
+const CHECKS_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Doubt {
@@ -148,7 +151,7 @@ impl Liveness {
                 view.refusals = 0;
             }
             let at = view.queued.map_or(at, |queued| queued.min(at));
-            move_queued(&mut self.queue, group, view, Some(at));
+            self.queue.schedule(group, view, at, now);
         }
         self.check_invariants(group);
     }
@@ -177,20 +180,27 @@ impl Liveness {
 
     /// Returns up to `max` actions, such as elections and heartbeats, that are due at `now`. Groups whose leadership is
     /// still in doubt stay queued for a retry.
-    pub(crate) fn due(&mut self, now: Duration, max: usize) -> Vec<DueAction> {
+    pub(super) fn take_due(
+        &mut self,
+        priority: Priority,
+        now: Duration,
+        max: usize,
+    ) -> Vec<DueAction> {
         let mut due = Vec::new();
+        let mut checks = 0;
         while due.len() < max
-            && let Some(&(at, group)) = self.queue.first()
-            && at <= now
+            && checks < CHECKS_MAX
+            && let Some(group) = self.queue.pop_due(priority, now)
         {
-            self.queue.pop_first();
+            checks += 1;
             if let Some(what) = self.check_group(group, now) {
                 due.push(what);
             }
             self.check_invariants(group);
         }
+
         while due.len() < max
-            && let Some(&(at, group)) = self.heartbeats.first()
+            && let Some((at, group)) = self.first_heartbeat(priority)
             && at <= now
         {
             self.heartbeats.pop_first();
@@ -212,13 +222,21 @@ impl Liveness {
         due
     }
 
+    /// The next heartbeat with this priority. All have the highest one, because they wait for no reply.
+    pub(super) fn first_heartbeat(&self, priority: Priority) -> Option<(Duration, RaftGroupId)> {
+        let first = self.heartbeats.first().copied();
+        first.filter(|_| priority == Priority::Cluster)
+    }
+
     /// Checks a group that was taken from the queue, and requeues it if necessary.
     fn check_group(&mut self, group: RaftGroupId, now: Duration) -> Option<DueAction> {
         let view = self.groups.get_mut(&group)?;
         view.queued = None;
+        view.is_postponed = false;
+
         let view = self.groups.get(&group)?;
         let pause = self.config.election_retry + self.patience_for(view);
-        let retry = now + self.rng.jitter(pause, pause);
+        let retry = now + self.rng.jitter(pause, pause) + self.queue.retry_delay(group, view, now);
         let (again, due) = match self.leadership_doubt(group, view, now) {
             Doubt::None => return None,
             Doubt::Outdated(former) => (retry, Some(DueAction::Notify(group, former))),
@@ -242,7 +260,7 @@ impl Liveness {
             Doubt::Leaderless => return None,
         };
         if let Some(view) = self.groups.get_mut(&group) {
-            move_queued(&mut self.queue, group, view, Some(again));
+            self.queue.schedule(group, view, again, now);
         }
         due
     }
@@ -287,7 +305,7 @@ impl Liveness {
     fn yield_turn(&mut self, group: RaftGroupId, now: Duration) {
         if let Some(view) = self.groups.get_mut(&group) {
             let at = now + self.rng.jitter(2 * self.config.election_retry, STAGGER);
-            move_queued(&mut self.queue, group, view, Some(at));
+            self.queue.schedule(group, view, at, now);
         }
         self.check_invariants(group);
     }
@@ -300,8 +318,9 @@ impl Liveness {
         {
             let pause = Backoff::new(ASK_AGAIN, Duration::MAX).delay_after(view.refusals.min(16));
             view.refusals += 1;
-            let at = queued.min(now + self.rng.jitter(pause, pause));
-            move_queued(&mut self.queue, group, view, Some(at));
+            let delay = self.rng.jitter(pause, pause) + self.queue.retry_delay(group, view, now);
+            let at = queued.min(now + delay);
+            self.queue.schedule(group, view, at, now);
         }
         self.check_invariants(group);
     }
@@ -335,17 +354,23 @@ impl Liveness {
     pub(crate) fn campaign_now(&mut self, group: RaftGroupId, now: Duration) {
         if let Some(view) = self.groups.get_mut(&group) {
             view.longer_logs.is_awaited = true;
-            move_queued(&mut self.queue, group, view, Some(now));
+            self.queue.schedule(group, view, now, now);
         }
         self.check_invariants(group);
     }
 
-    pub(crate) fn next_due(&self) -> Option<Duration> {
-        let first = |queue: &BTreeSet<(Duration, RaftGroupId)>| queue.first().map(|(at, _)| *at);
-        match (first(&self.queue), first(&self.heartbeats)) {
-            (Some(a), Some(b)) => Some(a.min(b)),
-            (a, b) => a.or(b),
+    /// Postpones an overdue election, because this replica has just agreed to that of another candidate. In a backlog,
+    /// the turns of all voters have passed. This happens once per attempt, because that candidate may be unable to win.
+    pub(crate) fn note_other_candidate(&mut self, group: RaftGroupId, now: Duration) {
+        let at = now + self.config.election_retry + self.disk_patience(group);
+        if let Some(view) = self.groups.get_mut(&group)
+            && view.queued.is_some_and(|queued| queued <= now)
+            && !view.is_postponed
+        {
+            view.is_postponed = true;
+            self.queue.schedule(group, view, at, now);
         }
+        self.check_invariants(group);
     }
 
     pub(crate) fn facts(&self, group: RaftGroupId) -> Option<&RaftGroupFacts> {

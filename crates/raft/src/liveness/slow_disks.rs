@@ -15,7 +15,7 @@ use std::time::Duration;
 use floe_journal::WorkTime;
 use floe_model::{NodeId, RaftGroupId};
 
-use super::{Liveness, RaftGroupFacts, RaftGroupView, SPREAD, move_queued};
+use super::{Liveness, RaftGroupFacts, RaftGroupView, SPREAD};
 
 /// An election takes three consecutive writes, and each of them may wait for another one that is in progress.
 const WRITES_AWAITED: u32 = 6;
@@ -61,12 +61,12 @@ impl Liveness {
 
     /// Reschedules the elections that were postponed for a disk that is no longer slow.
     fn advance_elections(&mut self, now: Duration) {
-        for (at, group) in self.queue.clone() {
+        for (at, group) in self.queue.due_from(now + self.config.election_retry) {
             let turn = self.groups.get(&group).map(|view| self.turn(group, view));
             let turn = turn.unwrap_or_default() + self.config.election_retry;
             let due = now + self.rng.jitter(turn, SPREAD);
             if let Some(view) = self.groups.get_mut(&group) {
-                move_queued(&mut self.queue, group, view, Some(at.min(due)));
+                self.queue.schedule(group, view, at.min(due), now);
             }
         }
     }

@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod disks;
+mod priorities;
 mod restarts;
 
 use super::*;
@@ -21,6 +22,20 @@ impl Liveness {
     fn heard(&mut self, node: NodeId, of: Incarnation, now: Duration) {
         let changes = self.detector.heard(node, of, now);
         drop(self.after(changes, now));
+    }
+
+    /// Up to `max` due actions of any priority, however many are running.
+    fn due(&mut self, now: Duration, max: usize) -> Vec<DueAction> {
+        let mut due = Vec::new();
+        for priority in Priority::ALL {
+            let room = max - due.len();
+            due.extend(self.take_due(priority, now, room));
+        }
+        due
+    }
+
+    fn next_due(&self) -> Option<Duration> {
+        self.next_start(&RunningActions::default())
     }
 }
 
@@ -459,7 +474,7 @@ fn of_a_pair_with_nothing_to_tell_the_lower_id_beats_for_both() {
 }
 
 #[test]
-fn a_restarted_peers_groups_get_one_paced_heartbeat() {
+fn a_restarted_peers_groups_get_one_paced_heartbeat_once_they_are_open() {
     let mut liveness = liveness();
     for id in 0..10 {
         let group = RaftGroupId(1000 + id);
@@ -468,7 +483,16 @@ fn a_restarted_peers_groups_get_one_paced_heartbeat() {
     }
     assert_eq!(liveness.due(ms(1000), 100), []);
     liveness.heard(OTHER, Incarnation(2), ms(1000));
-    let due = liveness.due(ms(1010), 100);
+    assert_eq!(liveness.due(ms(2000), 100), []);
+
+    for id in 0..10 {
+        liveness.note_reopened(RaftGroupId(1000 + id), ms(2000));
+    }
+    let first_at = liveness.next_due().unwrap();
+    let mut due = liveness.due(first_at, 100);
+    assert_eq!(due.len(), 1);
+
+    due.extend(liveness.due(first_at + ms(10), 100));
     assert_eq!(due.len(), 10);
     assert!(due.iter().all(|due| matches!(due, DueAction::Heartbeat(_))));
     assert_eq!(liveness.due(ms(5000), 100), []);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use floe_journal::{LogKind, StoreStatus};
 use floe_model::NodeId;
+use floe_record::EntryKind;
 use floe_rpc::{AppendEntries, AppendOutcome, AppendReply, WireEntry};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture, join};
@@ -90,6 +91,11 @@ fn begin(
     if replica.signals.restraint.is_held() || !core.liveness.lock().may_accept_from(group, sender) {
         return AppendAttempt::Answered(AppendOutcome::Busy);
     }
+    let has_records = |entry: &WireEntry| entry.0.kind() == EntryKind::Data;
+    if request.entries.iter().any(has_records) {
+        core.note_written(&replica, now);
+    }
+
     // Drop entries that are corrupt or find no capacity, but still process the term and commit position. The leader
     // sends them again. Entries that waited inside openraft would fill the memory.
     let is_storable =

@@ -237,4 +237,9 @@ async fn check_logs(core: &NodeCore, node: NodeId, link: &PeerLink) {
     liveness.checked(node, answered.into_iter());
     drop(liveness);
     core.queue_wake.notify_one();
+
+    // The remaining replicas cannot vote either until they are checked.
+    if open.len() == CHECK_MAX {
+        core.beat_early.send_replace(());
+    }
 }

@@ -22,7 +22,9 @@ use tokio_util::task::TaskTracker;
 
 use super::ClusterHandler;
 use super::corruption::CorruptMessages;
+use super::demand::LeaderRequests;
 use super::peer_listener::PeerConnections;
+use super::retries::RetryTurns;
 use crate::binding::settings::openraft_config;
 use crate::binding::wake_queue::WakeQueue;
 use crate::links::Links;
@@ -57,6 +59,8 @@ pub(crate) struct NodeCore {
     pub(crate) changed_wake: Notify,
     /// Wakes the election task when the election queue may have changed.
     pub(crate) queue_wake: Notify,
+    pub(crate) leader_requests: LeaderRequests,
+    pub(crate) retry_turns: Mutex<RetryTurns>,
     /// Notified when a peer reports that the local metadata log has lost acknowledged entries.
     pub(crate) metadata_lost: Notify,
     /// Triggers a liveness beat ahead of the regular interval.
@@ -121,6 +125,8 @@ impl NodeCore {
             changed: Mutex::default(),
             changed_wake: Notify::new(),
             queue_wake: Notify::new(),
+            leader_requests: LeaderRequests::default(),
+            retry_turns: Mutex::default(),
             metadata_lost: Notify::new(),
             beat_early: watch::Sender::new(()),
             beat_turn: watch::Sender::new(()),
@@ -150,6 +156,12 @@ impl NodeCore {
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         // The task tracker joins the task, so the handle is not needed.
         drop(self.env.spawn.task(self.tasks.track_future(task)));
+    }
+
+    /// Spawns a task that is dropped when the node stops.
+    pub(crate) fn spawn_until_stop(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let stop = self.stop.clone();
+        self.spawn(async move { stop.run_until_cancelled(task).await.unwrap_or(()) });
     }
 
     pub(crate) fn openraft_config(&self, kind: LogKind, timers: bool) -> Arc<openraft::Config> {

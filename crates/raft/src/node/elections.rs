@@ -15,18 +15,12 @@ use floe_rpc::{AgreeLeaderless, LeaderlessQuestion, LeaderlessVerdict, Route};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::{Timeout, timeout};
+use tokio::time::timeout;
 
 use super::core::NodeCore;
 use crate::RoleState;
-use crate::liveness::DueAction;
+use crate::liveness::{ActionBatch, DueAction, Priority, RunningActions};
 
-/// The number of Raft groups for which this node asks the other voters together whether the leader has failed. One
-/// request per peer covers all of these groups.
-const PRE_VOTE_BATCH: usize = 16;
-/// The maximum number of concurrent elections. This many are enough to keep the nodes' write-ahead logs busy. If
-/// thousands of elections ran at once, all of them would finish late.
-const CONCURRENT_MAX: usize = 128;
 /// The timeout for asking a voter whether a group is leaderless.
 const AGREE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The timeout of one heartbeat, leadership confirmation or election.
@@ -35,7 +29,16 @@ const WORK_TIMEOUT: Duration = Duration::from_millis(500);
 const IDLE: Duration = Duration::from_secs(3600);
 
 /// The running actions. Each has a timeout, so that a stuck group does not block the others.
-type Actions<'a> = FuturesUnordered<Timeout<BoxFuture<'a, ()>>>;
+type Actions<'a> = FuturesUnordered<BoxFuture<'a, Step>>;
+
+/// The end of one action, or of the pre-vote of several campaigns.
+struct Step {
+    priority: Priority,
+    /// The number of actions that are over.
+    finished: usize,
+    /// The groups whose campaigns continue with an election.
+    candidates: Vec<RaftGroupId>,
+}
 
 /// One voter's answer to whether a group is leaderless.
 struct PreVote {
@@ -47,65 +50,81 @@ struct PreVote {
 /// Performs the actions that liveness has scheduled, until the node stops.
 pub(crate) async fn elect_leaders(core: Arc<NodeCore>) {
     let core = &*core;
-    let mut pre_votes = FuturesUnordered::new();
+    let mut running = RunningActions::default();
     let mut work = Actions::new();
 
     loop {
-        // Start everything that is due, as long as a whole batch fits.
-        let has_capacity = loop {
-            if (pre_votes.len() + 1) * PRE_VOTE_BATCH + work.len() > CONCURRENT_MAX {
-                break false;
-            }
-            let due = core.liveness.lock().due(core.now(), PRE_VOTE_BATCH);
-            if due.is_empty() {
-                break true;
-            }
+        // A pre-vote without a reachable voter waits for nothing, so thousands could follow each other.
+        tokio::task::consume_budget().await;
 
-            let leaderless = start_actions(core, due, &work);
-            if !leaderless.is_empty() {
-                pre_votes.push(pre_vote(core, leaderless));
-            }
-        };
+        let batch = core.liveness.lock().start_batch(&mut running, core.now());
+        if let Some(batch) = batch {
+            start_actions(core, batch, &work);
+            continue;
+        }
 
-        let next = core.liveness.lock().next_due();
+        let next = core.liveness.lock().next_start(&running);
         let wait = next.map_or(IDLE, |at| at.saturating_sub(core.now()));
         tokio::select! {
             () = core.stop.cancelled() => return,
-            Some(candidates) = pre_votes.next(), if !pre_votes.is_empty() => {
-                let elect = |group| timeout(WORK_TIMEOUT, elect(core, group).boxed());
-                work.extend(candidates.into_iter().map(elect));
+            Some(step) = work.next(), if !work.is_empty() => {
+                running.finish(step.priority, step.finished);
+                for group in step.candidates {
+                    work.push(last_step(step.priority, WORK_TIMEOUT, elect(core, group).boxed()));
+                }
             }
-            Some(_) = work.next(), if !work.is_empty() => {}
-            () = core.queue_wake.notified(), if has_capacity => {}
-            () = tokio::time::sleep(wait), if has_capacity => {}
+            () = core.queue_wake.notified() => {}
+            () = tokio::time::sleep(wait) => {}
         }
     }
 }
 
-/// Adds the `due` actions to `work`, except for campaigns. Returns their groups, which need a pre-vote first.
-fn start_actions<'a>(
-    core: &'a NodeCore,
-    due: Vec<DueAction>,
-    work: &Actions<'a>,
-) -> Vec<RaftGroupId> {
+/// Adds the actions to `work`. The campaigns among them share one pre-vote.
+fn start_actions<'a>(core: &'a NodeCore, batch: ActionBatch, work: &Actions<'a>) {
+    let ActionBatch { priority, actions } = batch;
+    let start = |limit: Duration, action: BoxFuture<'a, ()>| {
+        work.push(last_step(priority, limit, action));
+    };
+
     let mut leaderless = Vec::new();
-    for action in due {
+    for action in actions {
         match action {
             DueAction::Campaign(group) => leaderless.push(group),
-            DueAction::Heartbeat(group) => {
-                work.push(timeout(WORK_TIMEOUT, heartbeat(core, group).boxed()));
-            }
+            DueAction::Heartbeat(group) => start(WORK_TIMEOUT, heartbeat(core, group).boxed()),
             DueAction::Confirm(group) => {
                 // A follower answers only when its earlier entries are durable.
                 let limit = WORK_TIMEOUT + core.liveness.lock().disk_patience(group) / 2;
-                work.push(timeout(limit, confirm(core, group).boxed()));
+                start(limit, confirm(core, group).boxed());
             }
             DueAction::Notify(group, former) => {
-                work.push(timeout(WORK_TIMEOUT, notify(core, group, former).boxed()));
+                start(WORK_TIMEOUT, notify(core, group, former).boxed());
             }
         }
     }
-    leaderless
+
+    let campaigns = leaderless.len();
+    if campaigns > 0 {
+        let step = pre_vote(core, leaderless).map(move |candidates| Step {
+            priority,
+            finished: campaigns - candidates.len(),
+            candidates,
+        });
+        work.push(step.boxed());
+    }
+}
+
+/// Runs an action for at most `limit`. Its group is still queued, so a timeout needs no handling.
+fn last_step(
+    priority: Priority,
+    limit: Duration,
+    action: BoxFuture<'_, ()>,
+) -> BoxFuture<'_, Step> {
+    let step = timeout(limit, action).map(move |_| Step {
+        priority,
+        finished: 1,
+        candidates: Vec::new(),
+    });
+    step.boxed()
 }
 
 async fn heartbeat(core: &NodeCore, group: RaftGroupId) {

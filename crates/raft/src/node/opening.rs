@@ -218,6 +218,7 @@ impl NodeCore {
             quorum_role_of: Arc::new(quorum_role_of),
             purge_overdue: purge_overdue(log.clone(), signals.clone(), kept),
             is_member: self.membership_test_of(group, &signals),
+            retry_turn: self.retry_turn_of(group),
             closed: closed.clone(),
         };
         if !spec.founders.is_empty() {

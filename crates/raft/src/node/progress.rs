@@ -49,7 +49,7 @@ impl NodeCore {
     }
 
     /// Whether the replica waits for no commit.
-    fn is_quiet(&self, replica: &Replica) -> bool {
+    pub(super) fn is_quiet(&self, replica: &Replica) -> bool {
         replica.budget.available_permits() >= self.config.group_proposal_bytes
             && !replica.signals.is_unready.load(Ordering::SeqCst)
     }

@@ -148,10 +148,12 @@ impl PeerService {
             self.core.queue_wake.notify_one();
             return LeaderlessVerdict::LongerLog;
         }
-        match liveness.may_elect(group, request.last_log_id, now) {
-            true => LeaderlessVerdict::Agreed,
-            false => LeaderlessVerdict::MayNotVote,
+        if !liveness.may_elect(group, request.last_log_id, now) {
+            return LeaderlessVerdict::MayNotVote;
         }
+
+        liveness.note_other_candidate(group, now);
+        LeaderlessVerdict::Agreed
     }
 
     /// Whether a restarted replica has lost a vote or entries that it acknowledged to this node.
@@ -243,16 +245,14 @@ impl PeerApi for PeerService {
 
     async fn beat(self, _: Context, beat: Beat) -> BeatReply {
         let now = self.core.now();
-        let (reply, effects, is_due_earlier) = {
+        let (reply, effects, is_rescheduled) = {
             let mut liveness = self.core.liveness.lock();
-            let due = liveness.next_due();
+            let due = liveness.due_times();
             let (reply, effects) = liveness.beat(self.peer.node_id, &beat, now);
-            let due_now = liveness.next_due();
-            let earlier = due_now.is_some_and(|now| due.is_none_or(|due| now < due));
-            (reply, effects, earlier)
+            (reply, effects, liveness.due_times() != due)
         };
         self.core.carry_out(&effects);
-        if is_due_earlier {
+        if is_rescheduled {
             self.core.queue_wake.notify_one();
         }
         reply
@@ -266,8 +266,17 @@ impl PeerApi for PeerService {
     }
 
     async fn last_log_ids(self, _: Context, request: LastLogIds) -> LastLogIdsReply {
-        let lost = request.logs.iter().filter(|end| self.has_lost(end));
-        let damaged: Vec<RaftGroupId> = lost.map(|end| end.group).collect();
+        let now = self.core.now();
+        let mut damaged = Vec::new();
+        for end in &request.logs {
+            if self.has_lost(end) {
+                damaged.push(end.group);
+            } else {
+                self.core.liveness.lock().note_reopened(end.group, now);
+            }
+        }
+
+        self.core.queue_wake.notify_one();
         LastLogIdsReply { damaged }
     }
 
@@ -295,6 +304,12 @@ impl PeerApi for PeerService {
         match self.core.journal.group(group) {
             Some(log) => Box::pin(log.serve_peer(&request)).await.into(),
             None => Vec::new().into(),
+        }
+    }
+
+    async fn request_leaders(self, _: Context, groups: Vec<RaftGroupId>) {
+        for group in groups {
+            self.core.note_requested(group);
         }
     }
 }

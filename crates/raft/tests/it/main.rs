@@ -5,6 +5,7 @@
 
 mod cluster;
 mod corruption;
+mod demand;
 mod direct_appends;
 mod failover;
 mod levels;

@@ -46,6 +46,8 @@ pub(crate) struct LinkConnection {
     wanted: Notify,
     /// Notified to end the backoff, because the peer may be up again.
     redial: Notify,
+    /// Wakes its waiters when `state` has changed to up.
+    connected: Notify,
 }
 
 #[derive(Clone)]
@@ -74,11 +76,26 @@ impl LinkConnection {
             }),
             wanted: Notify::new(),
             redial: Notify::new(),
+            connected: Notify::new(),
         }
     }
 
     pub(crate) fn state(&self) -> watch::Receiver<LinkState> {
         self.state.subscribe()
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        matches!(*self.state.borrow(), LinkState::Up { .. })
+    }
+
+    pub(crate) async fn up(&self) {
+        loop {
+            let connected = self.connected.notified();
+            if self.is_up() {
+                return;
+            }
+            connected.await;
+        }
     }
 
     /// The reason, if either side refused the last handshake.
@@ -263,6 +280,7 @@ impl LinkConnection {
         self.status.send_replace(Status::Up(stub));
         let newest = identity.levels.newest;
         self.state.send_replace(LinkState::Up { identity });
+        self.connected.notify_waiters();
         let outgrown = async {
             // If the watch channel is closed, the feature level can no longer change, so wait
             // forever.

@@ -17,8 +17,15 @@ const TRANSFERS: usize = 64;
 const TRANSFERS_SLOW_DISK: usize = 192;
 
 impl Leadership {
-    /// Transfers the leadership of Raft groups to reachable nodes, and returns how many transfers succeeded.
-    pub(crate) async fn transfer_leaders(&self, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
+    /// Transfers the leadership of Raft groups to reachable nodes, and returns how many transfers succeeded. Busy
+    /// groups go first. The controller moves last, because it records the other transfers.
+    pub(crate) async fn transfer_leaders(&self, mut moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
+        moves.sort_by_cached_key(|&(group, _)| {
+            let raft = self.core.raft.group(group);
+            let is_busy = raft.is_some_and(|raft| raft.is_busy());
+            (group == RaftGroupId::METADATA, !is_busy)
+        });
+
         let me = self.core.config.node_id;
         // A slow disk is better only than a full one.
         let may_lead = |node| {

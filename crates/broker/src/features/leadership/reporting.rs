@@ -14,7 +14,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
 use super::Leadership;
-use crate::core::Core;
+use crate::core::{Core, Slices};
 use crate::error::NodeFailure;
 use crate::features::replicas::reconciler;
 use crate::metadata::METADATA_TIMEOUT;
@@ -39,7 +39,9 @@ pub(crate) async fn run(leadership: Arc<Leadership>) {
         let changed = tokio::select! {
             Some(failed_groups) = reporting.next() => failed_groups,
             changed = core.raft.changed() => {
+                let mut slices = Slices::default();
                 for &group in &changed {
+                    slices.visit(1).await;
                     role_changed(&leadership, group);
                 }
                 changed
@@ -53,20 +55,19 @@ pub(crate) async fn run(leadership: Arc<Leadership>) {
             continue;
         }
 
-        let leaders: Vec<_> = unreported
-            .iter()
-            .filter_map(|&group| Some((group, report(core, &state, group)?)))
-            .take(REPORT_GROUPS_MAX)
-            .collect();
-        if leaders.is_empty() {
-            unreported.clear();
-            continue;
+        // A group that needs no report is dropped, because its next role change adds it again.
+        let mut leaders = Vec::new();
+        while leaders.len() < REPORT_GROUPS_MAX
+            && let Some(group) = unreported.pop_first()
+        {
+            if let Some(report) = report(core, &state, group) {
+                leaders.push((group, report));
+            }
         }
 
-        for (group, _) in &leaders {
-            unreported.remove(group);
+        if !leaders.is_empty() {
+            reporting.push(report_all(core, leaders));
         }
-        reporting.push(report_all(core, leaders));
     }
 }
 

@@ -21,9 +21,9 @@ use futures::future::join;
 
 use super::Leadership;
 use super::deferral::Deferral;
-use crate::core::Core;
 use crate::core::cluster::fitness::{Fitness, fitness};
 use crate::core::cluster::node_facts;
+use crate::core::{Core, Slices};
 use crate::features::replicas::reconfiguration::is_caught_up;
 
 /// The interval between checks.
@@ -38,13 +38,19 @@ const ALL_MOVED_WITHIN: Duration = Duration::from_secs(3);
 /// because moving the node's replicas takes longer anyway.
 const DRAINED_PER_CHECK: usize = 20;
 
-/// Runs until it is dropped.
+/// Runs until the node begins to shut down.
 pub(crate) async fn run(leadership: Arc<Leadership>) {
     let core = &leadership.core;
     let mut before = Fitness::Fit;
     let mut deferral = Deferral::new(core.config.controller.leaders_return_after);
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        let draining = tokio::time::timeout(CHECK_INTERVAL, core.draining.cancelled());
+        if draining.await.is_ok() {
+            // The shutdown transfers the leaderships itself, and the peers must not hand them back.
+            node_facts::broadcast(core).await;
+            return;
+        }
+
         let now = fitness(core);
         if std::mem::replace(&mut before, now) != now {
             // Tell the peers first whether this node is able to lead. Otherwise they would transfer leadership back to
@@ -55,7 +61,7 @@ pub(crate) async fn run(leadership: Arc<Leadership>) {
         if now != Fitness::Fit && !is_shared_stall {
             leadership.chosen_groups.lock().clear();
         }
-        let mut moves = moves(&leadership, now);
+        let mut moves = moves(&leadership, now).await;
         let pending: BTreeSet<_> = moves.iter().map(|&(group, _)| group).collect();
         leadership.failures.retain(|group| pending.contains(&group));
         sample_disks(core, &mut deferral, !moves.is_empty());
@@ -122,16 +128,34 @@ async fn one_by_one(
 }
 
 /// The groups that this node should stop leading, each with its new leader.
-fn moves(leadership: &Leadership, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
-    let core = &leadership.core;
-    let state = core.metadata.state();
-    let groups: BTreeSet<RaftGroupId> = match fitness {
+async fn moves(leadership: &Leadership, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
+    let state = leadership.core.metadata.state();
+    let mut groups = movable_groups(&leadership.core, &state, fitness);
+    groups.remove(&RaftGroupId::METADATA);
+
+    let mut moves = Vec::new();
+    let mut slices = Slices::default();
+    for group in groups.into_iter().chain([RaftGroupId::METADATA]) {
+        slices.visit(1).await;
+        if let Some(target) = target_leader(leadership, &state, group, fitness) {
+            moves.push((group, target));
+        }
+        if fitness == Fitness::Leaving && moves.len() == DRAINED_PER_CHECK {
+            break;
+        }
+    }
+    moves
+}
+
+/// The groups that this node may have to give up if it leads them.
+fn movable_groups(core: &Core, state: &State, fitness: Fitness) -> BTreeSet<RaftGroupId> {
+    match fitness {
         // A healthy node gives up leadership only of the Raft groups whose preferred leader is another node.
         Fitness::Fit => {
             let offsets = state.offsets_partitions();
             let offsets = offsets.map(|one| one.replica_set.raft_group);
             let groups = offsets.chain(state.led_elsewhere());
-            groups.chain(core.unreported_leaders(&state)).collect()
+            groups.chain(core.unreported_leaders(state)).collect()
         }
         Fitness::Leaving
         | Fitness::DiskSlow
@@ -141,18 +165,6 @@ fn moves(leadership: &Leadership, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)
             let hosted = state.hosted_by(core.config.node_id);
             hosted.map(|set| set.raft_group).collect()
         }
-    };
-    let groups = groups.into_iter().filter(|&id| id != RaftGroupId::METADATA);
-    let groups = groups.chain([RaftGroupId::METADATA]);
-    let targets = groups
-        .filter_map(|group| Some((group, target_leader(leadership, &state, group, fitness)?)));
-    match fitness {
-        Fitness::Leaving => targets.take(DRAINED_PER_CHECK).collect(),
-        Fitness::Fit
-        | Fitness::DiskSlow
-        | Fitness::DiskFull
-        | Fitness::DiskHangs
-        | Fitness::Unfit => targets.collect(),
     }
 }
 

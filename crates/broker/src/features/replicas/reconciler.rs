@@ -6,6 +6,7 @@
 
 mod deletion;
 mod opening;
+mod order;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,13 +19,17 @@ use futures::stream::{self, StreamExt as _};
 
 pub(crate) use self::opening::reopen;
 use self::opening::{AssignedReplica, open};
+use self::order::OpeningOrder;
 use super::Replicas;
+use crate::core::Slices;
 use crate::features::replicas::throttle;
 use crate::metadata::METADATA_TIMEOUT;
 use crate::partition::{PartitionEvent, PartitionListener};
 
 /// How many replicas are opened or deleted concurrently. Concurrent operations share writes to the journal.
 const CONCURRENT: usize = 128;
+/// How many replicas are opened before other tasks and the network get their turn. They take a few milliseconds.
+const OPENED_PER_TURN: usize = 8;
 /// The interval between attempts after an error.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -170,12 +175,12 @@ impl Reconciler {
             .count_examined(topics.len() + groups.len());
         groups.retain(|group| !self.replicas.withheld.lock().contains(group));
 
-        self.apply_topic_settings(&topics);
+        self.apply_topic_settings(&topics).await;
 
         // Delete removed replicas first, because a new replica of the same group may be opened below.
         let are_removed_deleted = self.delete_left(state, &groups).await;
 
-        let missing = self.missing_replicas(state, &groups);
+        let missing = self.missing_replicas(state, &groups).await;
         let Some(unopened) = self.open_all(state, missing).await else {
             return false;
         };
@@ -186,16 +191,14 @@ impl Reconciler {
 
     /// Opens replicas concurrently, and reports the damaged ones. Returns how many need another attempt, or `None` if
     /// the node is shutting down.
-    async fn open_all(
-        &mut self,
-        state: &Arc<State>,
-        missing: Vec<AssignedReplica>,
-    ) -> Option<usize> {
+    async fn open_all(&mut self, state: &Arc<State>, mut missing: OpeningOrder) -> Option<usize> {
         let mut remaining = missing.len();
         self.replicas.unopened.send_replace(Some(remaining));
 
         let replicas = &self.replicas;
-        let mut openings = stream::iter(missing)
+        let in_order =
+            std::iter::from_fn(|| missing.pop(replicas.core.raft.take_requested_replicas()));
+        let mut openings = stream::iter(in_order)
             .map(|assigned| async move { (assigned, open(replicas, state, assigned).await) })
             .buffer_unordered(CONCURRENT);
 
@@ -212,6 +215,10 @@ impl Reconciler {
                     // Update the list of peers now. Opening many replicas takes a while, and nodes that have joined in
                     // the meantime need to connect.
                     follow_peers(&self.replicas);
+
+                    if remaining > 0 && remaining.is_multiple_of(OPENED_PER_TURN) {
+                        tokio::task::yield_now().await;
+                    }
                 }
                 // The other openings must finish, because one may be about to stop an outdated replica.
                 Err(OpenRaftGroupError::ShuttingDown) => is_stopping = true,
@@ -266,18 +273,24 @@ impl Reconciler {
 
     /// The replicas that are assigned to this node's disk but not open yet. A damaged replica that was already reported
     /// to the controller is omitted until the controller has assigned a new replica to replace it.
-    fn missing_replicas(
+    async fn missing_replicas(
         &mut self,
         state: &State,
         groups: &BTreeSet<RaftGroupId>,
-    ) -> Vec<AssignedReplica> {
+    ) -> OpeningOrder {
         let starts = self.replicas.core.journal.starts();
         self.forget_closed(groups, starts.outdated_below());
 
         let node_id = self.replicas.core.config.node_id;
         let disk = self.replicas.core.process.identity.node_uuid;
-        let mut missing = Vec::new();
-        for &group in groups.iter().filter(|&&id| id != RaftGroupId::METADATA) {
+        let mut missing = OpeningOrder::default();
+        let mut slices = Slices::default();
+        for &group in groups {
+            slices.visit(1).await;
+            if group == RaftGroupId::METADATA {
+                continue;
+            }
+
             let Some(assigned) = state
                 .replica_set(group)
                 .and_then(|set| set.kept_on(node_id))
@@ -294,11 +307,13 @@ impl Reconciler {
             }
 
             let previous = self.previous_replica(group);
-            missing.push(AssignedReplica {
+            let unopened = AssignedReplica {
                 group,
                 replica,
                 succeeds: previous.is_some_and(|previous| previous < replica),
-            });
+            };
+            let log = self.replicas.core.journal.group(group);
+            missing.insert(unopened, log.map(|log| log.last_appended_at_ms()));
         }
         missing
     }
@@ -343,9 +358,12 @@ impl Reconciler {
     }
 
     /// Applies the segment and compaction settings of these topics to their local replicas.
-    fn apply_topic_settings(&self, topics: &[&Topic]) {
+    async fn apply_topic_settings(&self, topics: &[&Topic]) {
         let core = &self.replicas.core;
+        let mut slices = Slices::default();
         for topic in topics {
+            slices.visit(topic.partitions.len()).await;
+
             let segment_bytes = topic.config.segment_bytes();
             let segment_ms = topic.config.segment_ms();
 

@@ -31,6 +31,7 @@ impl TopicCatalog {
             Some(names) => names
                 .iter()
                 .filter_map(|name| state.topic_named(name))
+                .inspect(|topic| self.core.request_leaders_of(topic))
                 .collect(),
             None => state.topics_by_name().collect::<Vec<_>>(),
         };

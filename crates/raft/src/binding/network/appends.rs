@@ -126,7 +126,7 @@ where
     pub(super) async fn next_reply(&mut self, client: &ReplicaClient) -> Option<Reply> {
         let link = match &self.link {
             Some(link) => link.clone(),
-            None => match client.up().await {
+            None => match client.link_for_stream().await {
                 Ok(link) => self.link.insert(link).clone(),
                 Err(error) => return Some(Err(error)),
             },

@@ -143,6 +143,7 @@ async fn client(env: &Env, addr: String, log: RaftGroupLog) -> ReplicaClient {
         quorum_role_of: Arc::new(|_| QuorumRole::Voter),
         purge_overdue: Arc::new(|| false),
         is_member: Arc::new(|_| true),
+        retry_turn: Arc::new(|_| Box::pin(std::future::ready(()))),
         closed: CancellationToken::new(),
     };
     let location = ReplicaLocation {
@@ -200,6 +201,32 @@ async fn the_input_of_appends_is_gone_once_a_reply_failed() {
     assert!(matches!(reply, Err(RPCError::Unreachable(_))));
     assert_eq!(Arc::strong_count(&held), 1, "the input lives on");
     assert!(replies.next().await.is_none());
+}
+
+/// How many of three streams in a row wait for a turn, if the link is up and each gets `outcome`.
+async fn turns_taken(outcome: AppendOutcome) -> u64 {
+    let mut pair = pair(outcome, log_of(0..12).await).await;
+    pair.client.links.up(NodeId(2)).await;
+
+    let turns = Arc::new(AtomicU64::new(0));
+    let counted = turns.clone();
+    pair.client.retry_turn = Arc::new(move |_| {
+        counted.fetch_add(1, Ordering::Relaxed);
+        Box::pin(std::future::ready(()))
+    });
+
+    for _ in 0..3 {
+        let mut replies = send(&mut pair.client, stream::iter([request(9, 10..12)])).await;
+        drop(next(replies.next()).await);
+    }
+    turns.load(Ordering::Relaxed)
+}
+
+#[tokio::test]
+async fn a_stream_waits_for_a_turn_only_after_a_failure() {
+    assert_eq!(turns_taken(AppendOutcome::Appended).await, 0);
+    assert_eq!(turns_taken(AppendOutcome::Conflict).await, 0);
+    assert_eq!(turns_taken(AppendOutcome::UnknownReplica).await, 2);
 }
 
 async fn vote(client: &mut ReplicaClient) {

@@ -11,6 +11,7 @@ use floe_model::RaftGroupId;
 use futures::stream::{self, StreamExt as _};
 
 use super::{CONCURRENT, Reconciler};
+use crate::core::Slices;
 use crate::metadata::METADATA_TIMEOUT;
 
 impl Reconciler {
@@ -23,10 +24,16 @@ impl Reconciler {
     ) -> bool {
         // Skip replicas whose deletion the controller is waiting for as part of a topic deletion. `delete_dead` deletes
         // those replicas and confirms their deletion to the controller.
-        let is_dead = |group| state.must_delete(self.replicas.core.config.node_id, group);
-        let groups = groups.iter().copied();
-        let left = groups.filter(|&group| !is_dead(group) && self.has_left(state, group));
-        let left: Vec<RaftGroupId> = left.collect();
+        let node_id = self.replicas.core.config.node_id;
+        let mut left = Vec::new();
+        let mut slices = Slices::default();
+        for &group in groups {
+            slices.visit(1).await;
+            if !state.must_delete(node_id, group) && self.has_left(state, group) {
+                left.push(group);
+            }
+        }
+
         let deleted = self.delete(&left).await;
         for group in &deleted {
             tracing::info!(%group, "deleted a replica that was removed from its group");
