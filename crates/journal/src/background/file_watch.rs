@@ -21,8 +21,12 @@ use crate::shared::Node;
 use crate::wal::restoration::check_journal_files;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How many files of logs are checked per interval, on average.
-const FILES_PER_INTERVAL: usize = 500;
+/// The checks aim to visit every file of the logs within this many intervals.
+const INTERVALS_PER_ROUND: usize = 30;
+/// The bounds on how many files of logs are checked per interval, on average. At the upper one, the checks use nearly as
+/// much CPU time as everything else in an idle node.
+const FILES_PER_INTERVAL_MIN: usize = 25;
+const FILES_PER_INTERVAL_MAX: usize = 500;
 /// How long a deletion is reported after it was last seen.
 const REPORTED_FOR: Duration = Duration::from_secs(3600);
 
@@ -44,15 +48,18 @@ impl Journal {
     /// The file that most recently disappeared while the store was open, if that happened within the last hour.
     #[must_use]
     pub fn deleted_file(&self) -> Option<PathBuf> {
-        let node = self.node();
-        let last = node.last_missing.lock();
-        let missing = last.as_ref()?;
-
-        (node.clock.now() < missing.seen_at + REPORTED_FOR).then(|| missing.path.clone())
+        self.node().deleted_file()
     }
 }
 
 impl Node {
+    fn deleted_file(&self) -> Option<PathBuf> {
+        let last = self.last_missing.lock();
+        let missing = last.as_ref()?;
+
+        (self.clock.now() < missing.seen_at + REPORTED_FOR).then(|| missing.path.clone())
+    }
+
     /// Whether `path` is known not to exist.
     pub(crate) fn is_missing(&self, path: &Path) -> bool {
         let opened = self.vfs.open(path, OpenMode::READ);
@@ -78,6 +85,10 @@ pub(super) struct FileWatch {
     next_group: u64,
     /// The files that were checked beyond the allowance of the past intervals.
     checked_files: usize,
+    /// The files that the current round has checked so far.
+    round_files: usize,
+    /// The files that the last complete round has checked.
+    last_round_files: Option<usize>,
 }
 
 impl FileWatch {
@@ -96,10 +107,24 @@ impl FileWatch {
         self.check_logs(node)
     }
 
-    fn check_logs(&mut self, node: &Node) -> Result<(), IoFailure> {
-        self.checked_files = self.checked_files.saturating_sub(FILES_PER_INTERVAL);
+    /// How many files to check in this interval. Every log counts as one file at least.
+    fn allowance(&self, logs: usize, has_seen_deletion: bool) -> usize {
+        match self.last_round_files {
+            Some(files) if !has_seen_deletion => {
+                let share = files.max(logs).div_ceil(INTERVALS_PER_ROUND);
+                share.clamp(FILES_PER_INTERVAL_MIN, FILES_PER_INTERVAL_MAX)
+            }
+            // The number of files is still unknown, or a cleanup job has probably deleted more of them.
+            Some(_) | None => FILES_PER_INTERVAL_MAX,
+        }
+    }
 
-        while self.checked_files < FILES_PER_INTERVAL {
+    fn check_logs(&mut self, node: &Node) -> Result<(), IoFailure> {
+        let logs = node.groups.lock().live.len();
+        let allowance = self.allowance(logs, node.deleted_file().is_some());
+        self.checked_files = self.checked_files.saturating_sub(allowance);
+
+        while self.checked_files < allowance {
             let next = {
                 let groups = node.groups.lock();
                 let mut later = groups.live.range(RaftGroupId(self.next_group)..);
@@ -107,11 +132,14 @@ impl FileWatch {
             };
             let Some(group) = next else {
                 self.next_group = 0;
+                self.last_round_files = Some(std::mem::take(&mut self.round_files));
                 break;
             };
 
             self.next_group = group.id.0.wrapping_add(1);
-            self.checked_files += group.check_files(node)?.max(1);
+            let files = group.check_files(node)?.max(1);
+            self.checked_files += files;
+            self.round_files += files;
         }
         Ok(())
     }
@@ -133,4 +161,25 @@ fn check_identity_files(node: &Node) -> Result<(), IoFailure> {
         node.starts.change(node, |_| {})?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_is_spread_over_half_a_minute_until_a_file_is_missing() {
+        let after_round_of = |files| FileWatch {
+            last_round_files: Some(files),
+            ..FileWatch::default()
+        };
+
+        assert_eq!(FileWatch::default().allowance(1000, false), 500);
+        assert_eq!(after_round_of(1000).allowance(1000, false), 34);
+        assert_eq!(after_round_of(100).allowance(100, false), 25);
+        assert_eq!(after_round_of(1000).allowance(1000, true), 500);
+        assert_eq!(after_round_of(6000).allowance(1000, false), 200);
+        assert_eq!(after_round_of(10).allowance(6000, false), 200);
+        assert_eq!(after_round_of(90_000).allowance(1000, false), 500);
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use floe_env::{CrashPlan, Env, OpenMode, SimVfs, Vfs as _};
 use floe_journal::repair::{GapPolicy, LogPlan, inspect, repair_with};
@@ -136,6 +137,26 @@ fn the_deleted_files_of_a_quiet_log_are_found_without_a_read_and_healed() {
             assert_eq!(one.journal.deleted_file(), None);
         });
     }
+}
+
+#[test]
+fn the_checks_continue_behind_many_other_logs_after_their_first_round() {
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let one = Replica::open(env, &vfs, LogKind::Data, 64).await.unwrap();
+        one.fill(3).await;
+        until(|| one.journal.metrics().checkpoints > 0).await;
+        let path = one.files(".log").remove(0);
+
+        for number in 1..=100 {
+            create(&one.journal, RaftGroupId(GROUP.0 - number)).await;
+        }
+        watching(&one.journal, tokio::time::sleep(Duration::from_secs(3))).await;
+
+        vfs.remove_file(&path).unwrap();
+        watching(&one.journal, until(|| one.journal.deleted_file().is_some())).await;
+        assert_eq!(one.journal.deleted_file(), Some(path));
+    });
 }
 
 #[test]
