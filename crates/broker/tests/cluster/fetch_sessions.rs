@@ -33,7 +33,7 @@ fn request(keys: &[PartitionKey], offset: i64, wait_ms_max: u32) -> wire::Fetch 
 
 /// Counts the partitions that a fetch looks at.
 #[derive(Default)]
-struct Counting(AtomicUsize);
+pub(crate) struct Counting(pub(crate) AtomicUsize);
 
 impl FetchProtocol for Counting {
     type Wanted = FetchPart;
@@ -72,7 +72,7 @@ async fn a_full_request_reads_only_the_partitions_that_have_changed() {
     };
 
     assert_eq!(count_reads().await, 20);
-    // A new cluster still changes its metadata, after which a fetch reads everything.
+    // A new cluster still changes its layout, after which a fetch reads everything.
     eventually("no read", async || count_reads().await == 0).await;
     cluster.produce(keys[7], &batch(&["a"], None)).await;
     eventually("one read", async || count_reads().await == 1).await;

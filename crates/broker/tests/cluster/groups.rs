@@ -7,13 +7,14 @@ use std::task::Poll;
 use std::time::Duration;
 
 use floe_broker::Broker;
-use floe_broker::api::Error;
+use floe_broker::api::{Error, Fetch, FetchOptions, FetchSession, Isolation, Source};
 use floe_model::{ErrorCode, GroupName, NodeId, Offset};
 use floe_rpc::{
     AssignedPartition, Assignor, CommitOffsets, CommittedOffset, FetchOffsets, GroupHeartbeat,
     GroupHeartbeatReply, GroupPhase, JoinGroup, LeaveGroup, Ownership, PartitionKey, TopicInfo,
 };
 
+use crate::fetch_sessions::Counting;
 use crate::harness::{
     Cluster, PATIENCE, batch, code, create_topic, eventually, fetch_request, key_of, no_epoch,
     topic_name,
@@ -467,5 +468,52 @@ async fn the_token_of_the_owner_is_refused_from_outside_the_group() {
     };
     assert_eq!(code(commit(&cluster, stale).await), ErrorCode::FencedToken);
     commit(&cluster, owner.commit(1)).await.unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebalance_leaves_a_fetch_session_quiet_but_still_fences_its_records() {
+    let cluster = Cluster::start(1).await;
+    let broker = cluster.broker(1);
+    let topic = create_topic(&broker, "orders", 1).await;
+    let key = key_of(&topic, 0);
+    let mut zombie = Member::new("zombie", 2_000);
+    zombie.join(&cluster).await;
+    settle(&cluster, &mut [&mut zombie], &topic).await;
+
+    let mut request = fetch_request(key, Offset(0), 0);
+    request.parts[0].owner = Some(zombie.owner(key));
+    let options = FetchOptions {
+        wait_ms_max: 0,
+        min_bytes: 1,
+        bytes_max: 1 << 20,
+        isolation: Isolation::ReadUncommitted,
+        source: Source::Leader,
+    };
+
+    // Returns the outcome for the partition if the fetch has examined it.
+    let mut session = FetchSession::default();
+    let mut fetch = async || {
+        let counting = Counting::default();
+        session.replace(Fetch::from(request.clone()).parts);
+        let reads = broker
+            .fetch_in_session(&counting, &mut session, options)
+            .await;
+
+        let mut outcome = None;
+        session.respond(reads, |_, read| outcome = Some(read.unwrap().outcome));
+        let examined = counting.0.into_inner();
+        outcome.filter(|_| examined > 0)
+    };
+    eventually("a quiet session", async || fetch().await.is_none()).await;
+
+    let mut heir = Member::new("heir", SESSION_MS);
+    heir.join(&cluster).await;
+    settle(&cluster, &mut [&mut heir], &topic).await;
+    assert_eq!(fetch().await, None);
+
+    cluster.produce(key, &batch(&["a"], None)).await;
+    eventually("news", async || fetch().await.is_some()).await;
+    assert_eq!(code(fetch().await.unwrap()), ErrorCode::FencedToken);
     cluster.stop().await;
 }

@@ -165,8 +165,10 @@ impl<'a, P: FetchProtocol> LongPoll<'a, P> {
             self.session.invalidate();
         }
 
+        let state = core.metadata.state();
         let conditions = Conditions {
-            metadata_version: core.metadata.state().version(),
+            layout_version: state.layout_version(),
+            access_version: state.access().version(),
             access_phase,
             isolation: self.options.isolation,
             source: self.options.source,

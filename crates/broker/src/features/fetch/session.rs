@@ -60,11 +60,13 @@ impl Wanted for FetchPart {
     }
 }
 
-/// What the results of all partitions depend on.
+/// What the results of all partitions depend on. Fencing tokens are not among this, because they protect only records,
+/// and a partition is admitted again before it returns any.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Conditions {
-    /// This covers ACLs, the names of topics, and fencing tokens.
-    pub(super) metadata_version: u64,
+    /// This covers the names, settings and replicas of topics.
+    pub(super) layout_version: u64,
+    pub(super) access_version: u64,
     pub(super) access_phase: Option<Phase>,
     pub(super) isolation: Isolation,
     pub(super) source: Source,
