@@ -1,6 +1,7 @@
 //! Keeps an hour of history from past snapshots, to compute rates, lag trends and stalled groups.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_client::{GroupName, Offset, PartitionKey, TopicId};
@@ -28,8 +29,7 @@ pub(crate) type ChartPoints = Vec<(i64, f64)>;
 /// What the console remembers between polls.
 #[derive(Default)]
 pub(crate) struct History {
-    /// The sum of each topic's end offsets.
-    topics: Timeline<HashMap<TopicId, i64>>,
+    topics: Timeline<TopicEnds>,
     /// The estimated rates of recently viewed topics, each with the time of the estimate.
     pub(crate) estimates: HashMap<TopicId, (Duration, ChartPoints)>,
     pub(crate) groups: HashMap<GroupName, GroupHistory>,
@@ -37,6 +37,33 @@ pub(crate) struct History {
     queues: HashMap<String, Timeline<u64>>,
     /// The timestamps of the groups' oldest unread records, by partition and committed offset.
     pub(crate) times: HashMap<(PartitionKey, Offset), OldestUnreadTimestamp>,
+}
+
+/// The sum of each topic's end offsets at one poll. An hour has about 150 of these, so they share the ids.
+#[derive(Clone)]
+struct TopicEnds {
+    /// In ascending order.
+    ids: Arc<[TopicId]>,
+    sums: Arc<[i64]>,
+}
+
+impl TopicEnds {
+    fn new(ends: HashMap<TopicId, i64>, previous: Option<&Self>) -> Self {
+        let ends = BTreeMap::from_iter(ends);
+        let ids = match previous {
+            Some(previous) if previous.ids.iter().eq(ends.keys()) => Arc::clone(&previous.ids),
+            Some(_) | None => ends.keys().copied().collect(),
+        };
+
+        Self {
+            ids,
+            sums: ends.into_values().collect(),
+        }
+    }
+
+    fn get(&self, topic: &TopicId) -> Option<&i64> {
+        self.sums.get(self.ids.binary_search(topic).ok()?)
+    }
 }
 
 /// The cached timestamp of the first record at or after a committed offset. It can change only when the partition's
@@ -120,7 +147,10 @@ impl History {
     /// Records the sum of each topic's end offsets. Also removes the history of consumer groups that have not been
     /// seen for a long time.
     pub(crate) fn note_ends(&mut self, now: Duration, ends: HashMap<TopicId, i64>) {
+        let previous = self.topics.recent.back().map(|(_, previous)| previous);
+        let ends = TopicEnds::new(ends, previous);
         self.topics.push(now, ends);
+
         self.estimates
             .retain(|_, (at, _)| now.saturating_sub(*at) < ESTIMATED);
         self.groups
@@ -277,6 +307,19 @@ mod tests {
         assert_eq!(memory.estimates.len(), 1);
         memory.note_ends(ESTIMATED + second(1), HashMap::new());
         assert!(memory.estimates.is_empty());
+    }
+
+    #[test]
+    fn samples_share_their_topic_ids_until_the_topics_change() {
+        let other = TopicId([0; 16]);
+        let first = TopicEnds::new(HashMap::from([(TOPIC, 1), (other, 2)]), None);
+        let same = TopicEnds::new(HashMap::from([(other, 4), (TOPIC, 3)]), Some(&first));
+        assert!(Arc::ptr_eq(&first.ids, &same.ids));
+        assert_eq!(same.get(&TOPIC), Some(&3));
+
+        let fewer = TopicEnds::new(HashMap::from([(TOPIC, 5)]), Some(&same));
+        assert_eq!(fewer.get(&TOPIC), Some(&5));
+        assert_eq!(fewer.get(&other), None);
     }
 
     #[test]

@@ -24,7 +24,7 @@ use tokio::sync::{Notify, OnceCell, watch};
 
 pub(crate) use self::offset_requests::ask_ends;
 pub use self::offset_requests::complete_start_offsets;
-use self::offset_requests::{Positions, ask_positions, sums};
+use self::offset_requests::{Positions, ask_positions, poll_offsets, sums};
 use self::traffic::Traffic;
 use crate::documents::{Diagnosis, NodeRow, Summary};
 use crate::history::History;
@@ -252,8 +252,7 @@ impl Poller {
         let reading = async {
             let positions = ask_positions(&admin, &cluster, &alive).await;
             let mut topics = admin.topics().await?;
-            complete_start_offsets(&admin, &alive, &mut topics).await;
-            let ends = ask_ends(&admin, &alive, &topics).await;
+            let ends = poll_offsets(&admin, &alive, &mut topics).await;
             Ok::<_, Error>((positions, topics, ends))
         };
         let health = self.node_health(&admin, &cluster, &alive);

@@ -41,6 +41,28 @@ impl Admin {
         Ok(answer.topics)
     }
 
+    /// Describes topics as the node at `addr` sees them, with the offsets of that node's own replicas. Topics that do not
+    /// exist are left out.
+    ///
+    /// # Errors
+    /// The node does not respond in time, or the client may not describe one of the topics.
+    pub async fn describe_topics_at(
+        &self,
+        addr: &str,
+        names: &[TopicName],
+    ) -> Result<Vec<TopicInfo>, Error> {
+        let ask = |call: Call| {
+            let request = TopicsRequest {
+                names: Some(names.to_vec()),
+                auto_create: false,
+            };
+            async move { call.api.topics(call.context, request).await }
+        };
+
+        let answer = self.client.ask_once(addr, self.timeout, ask).await?;
+        Ok(answer.topics)
+    }
+
     /// Describes one topic.
     ///
     /// # Errors

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use floe_client::{
     Admin, ClusterInfo, Error, ErrorKind, GroupListing, GroupPositions, NodeId, NodeInfo, Offset,
-    PartitionInfo, PartitionKey, PositionsRequest, TopicId, TopicInfo,
+    PartitionInfo, PartitionKey, PositionsRequest, TopicId, TopicInfo, TopicName,
 };
 
 /// The committed offsets of the groups whose coordinators answered.
@@ -179,6 +179,65 @@ pub async fn complete_start_offsets(admin: &Admin, alive: &[NodeInfo], topics: &
             }
         }
     }
+}
+
+/// Does the work of [`complete_start_offsets`] and [`ask_ends`] for a whole cluster. It takes the offsets from the leaders'
+/// descriptions of the topics, because a lookup would cost a round of Raft messages for each partition at every poll.
+pub(super) async fn poll_offsets(
+    admin: &Admin,
+    alive: &[NodeInfo],
+    topics: &mut [TopicInfo],
+) -> HashMap<PartitionKey, i64> {
+    let mut requests = Vec::new();
+    for (addr, keys) in doubtful(alive, topics, |info| info.high_watermark) {
+        requests.push(describe_at(admin, addr, names_of(topics, &keys), keys));
+    }
+    let answers = futures::future::join_all(requests).await;
+    let described: HashMap<PartitionKey, PartitionInfo> = answers.into_iter().flatten().collect();
+
+    let mut ends = HashMap::new();
+    for topic in topics {
+        for info in &mut topic.partitions {
+            let key = key_of(topic.topic_id, info);
+            let mut end = info.high_watermark;
+            if let Some(theirs) = described.get(&key)
+                && theirs.leader == info.leader
+            {
+                info.log_start_offset = theirs.log_start_offset.or(info.log_start_offset);
+                end = end.max(theirs.high_watermark);
+            }
+            ends.extend(end.map(|end| (key, end.0)));
+        }
+    }
+    ends
+}
+
+fn names_of(topics: &[TopicInfo], keys: &[PartitionKey]) -> Vec<TopicName> {
+    let ids: BTreeSet<TopicId> = keys.iter().map(|key| key.topic_id).collect();
+    let named = topics.iter().filter(|topic| ids.contains(&topic.topic_id));
+    named.map(|topic| topic.name.clone()).collect()
+}
+
+/// The partitions `keys` of the topics `names`, as the node at `addr` describes them if it responds.
+async fn describe_at(
+    admin: &Admin,
+    addr: &str,
+    names: Vec<TopicName>,
+    keys: Vec<PartitionKey>,
+) -> HashMap<PartitionKey, PartitionInfo> {
+    let topics = admin.describe_topics_at(addr, &names).await;
+    let wanted = BTreeSet::from_iter(keys);
+
+    let mut described = HashMap::new();
+    for topic in topics.unwrap_or_default() {
+        for info in topic.partitions {
+            let key = key_of(topic.topic_id, &info);
+            if wanted.contains(&key) {
+                described.insert(key, info);
+            }
+        }
+    }
+    described
 }
 
 /// The sum of each topic's end offsets. A topic is omitted if any of its end offsets is unknown.

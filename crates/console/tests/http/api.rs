@@ -3,6 +3,7 @@
 use floe_client::{Offset, Start, TopicName, TopicPartition};
 use floe_model::PartitionIndex;
 
+use super::latest_outages::{start_console, unreplicated_table};
 use super::*;
 
 /// Moves a group without members to an offset of partition 0.
@@ -312,4 +313,38 @@ async fn the_figures_of_a_group_agree_although_the_snapshot_is_older() {
         assert_eq!(last_point[1], 1.0, "{page}");
     }
     served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_list_of_topics_counts_records_that_only_other_nodes_store() {
+    let (cluster, client, _) = unreplicated_table().await;
+    let admin = client.admin();
+    let creation = admin.create_topic("orders").partitions(3).replication(1);
+    creation.send().await.unwrap();
+
+    let producer = client.producer("orders").build().await.unwrap();
+    for partition in 0..3 {
+        for value in ["deleted", "kept"] {
+            let record = Record::new(value).partition(partition);
+            producer.send(record).await.unwrap();
+        }
+        let trim = admin.trim("orders", PartitionIndex(partition), Offset(1));
+        trim.await.unwrap();
+    }
+
+    let (env, console) = start_console(&cluster).await;
+    let addr = console.local_addr();
+    let request =
+        format!("GET /api/v1/topics HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n\r\n");
+    floe_testkit::eventually("the records of all partitions", async || {
+        let mut stream = connect(&env, addr).await;
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let (_, body) = answer(&mut stream).await;
+        let list: Value = serde_json::from_str(&body).unwrap();
+        list["topics"][0]["records"] == 3
+    })
+    .await;
+
+    console.shutdown().await;
+    cluster.stop().await;
 }

@@ -8,7 +8,7 @@ use super::records::hear;
 use super::*;
 
 /// Starts three nodes with the table `t` of three unreplicated partitions, and also returns the host of partition 2.
-async fn unreplicated_table() -> (Cluster, Client, NodeId) {
+pub(super) async fn unreplicated_table() -> (Cluster, Client, NodeId) {
     let cluster = Cluster::start(3).await;
     let seeds: Vec<_> = cluster
         .ids()
@@ -38,7 +38,7 @@ async fn unreplicated_table() -> (Cluster, Client, NodeId) {
     (cluster, client, host)
 }
 
-async fn start_console(cluster: &Cluster) -> (Env, Console) {
+pub(super) async fn start_console(cluster: &Cluster) -> (Env, Console) {
     let (env, node) = (Env::real().unwrap(), cluster.ids()[0]);
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let options = ConsoleOptions {
