@@ -1,13 +1,9 @@
 //! This node's health endpoints for probes, service managers and Prometheus.
 
-use std::sync::Arc;
-
 use floe_access::Principal;
 use floe_broker::{AuditedChange, Broker};
-use floe_env::{Env, Spawn};
 use floe_web::{Document, Method, StatusCode};
 use serde_json::json;
-use tokio::sync::Mutex;
 
 /// Content type of the text that Prometheus scrapes.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -17,7 +13,6 @@ pub(crate) async fn answer(
     method: &Method,
     path: &str,
     broker: &Broker,
-    scrapes: &Scrapes,
     tells_reasons: bool,
     principal: Option<&Principal>,
 ) -> Document {
@@ -26,7 +21,7 @@ pub(crate) async fn answer(
         "/livez" | "/readyz" | "/metrics" if !is_read_only => Document::not_allowed("GET, HEAD"),
         "/livez" => livez(broker),
         "/readyz" => readyz(broker, tells_reasons),
-        "/metrics" => scrapes.answer(broker.clone()).await,
+        "/metrics" => metrics(broker).await,
         "/stopz" if is_read_only => stopz(broker, None).await,
         "/stopz" if method == Method::POST => stopz(broker, principal).await,
         "/stopz" => Document::not_allowed("GET, HEAD, POST"),
@@ -102,35 +97,12 @@ async fn stopz(broker: &Broker, claimed_by: Option<&Principal>) -> Document {
     }
 }
 
-/// Renders the metrics off the threads that serve requests, because that takes 0.1 s with 10,000 partitions.
-pub(crate) struct Scrapes {
-    /// The threads for file work could all be waiting for a hanging disk, which is when the metrics matter most.
-    thread: Spawn,
-    /// Held by the scrape in progress, so that abandoned ones do not pile up on the thread.
-    turn: Arc<Mutex<()>>,
-}
-
-impl Scrapes {
-    pub(crate) fn new(env: &Env) -> Self {
-        Self {
-            thread: env.spawn.clone().with_blocking_threads("floe-metrics", 1),
-            turn: Arc::default(),
-        }
-    }
-
-    async fn answer(&self, broker: Broker) -> Document {
-        let turn = Arc::clone(&self.turn).lock_owned().await;
-        let render = move || {
-            let _turn = turn;
-            broker.metrics_text()
-        };
-
-        match self.thread.blocking(render).await {
-            Ok(text) => Document::new(StatusCode::OK, METRICS_TYPE, text),
-            Err(error) => {
-                let failure = json!({ "error": error.to_string() });
-                Document::json(StatusCode::SERVICE_UNAVAILABLE, &failure)
-            }
+async fn metrics(broker: &Broker) -> Document {
+    match broker.scrape().await {
+        Ok(text) => Document::new(StatusCode::OK, METRICS_TYPE, text),
+        Err(error) => {
+            let failure = json!({ "error": error.to_string() });
+            Document::json(StatusCode::SERVICE_UNAVAILABLE, &failure)
         }
     }
 }

@@ -90,7 +90,6 @@ impl Console {
         let node = broker.clone();
         let pages = Pages {
             viewers: Viewers::new(broker.clone(), options, env, &stop, &tasks),
-            scrapes: health::Scrapes::new(env),
             broker,
         };
         let (assets, descriptors) = (Assets::new(files), node.config().client_descriptors.clone());
@@ -122,7 +121,6 @@ impl Console {
 struct Pages {
     broker: Broker,
     viewers: Viewers,
-    scrapes: health::Scrapes,
 }
 
 impl Pages {
@@ -149,7 +147,6 @@ impl Pages {
             method,
             path,
             &self.broker,
-            &self.scrapes,
             tells_reasons,
             principal.as_ref(),
         )

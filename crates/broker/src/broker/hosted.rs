@@ -1,12 +1,14 @@
 //! Describes the partition replicas on this node, for DescribeLogDirs, DescribeProducers and topic sizes.
 
+use std::sync::Arc;
+
 use floe_model::ordering::OrderBy as _;
 use floe_model::{PartitionIndex, TopicId, TopicName};
 use floe_rpc::{PartitionKey, ReplicaSize};
 
 use crate::broker::Broker;
 use crate::error::Error;
-use crate::partition::ActiveProducer;
+use crate::partition::{ActiveProducer, Partition};
 
 /// A replica on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,20 +38,30 @@ impl Broker {
         replicas
     }
 
-    /// The sizes of this node's replicas of the topics that `is_wanted` selects.
-    pub(crate) fn replica_sizes(
+    /// The sizes of this node's replicas of one topic or of all topics, as far as `is_visible` allows.
+    pub(crate) async fn replica_sizes(
         &self,
-        mut is_wanted: impl FnMut(TopicId, &TopicName) -> bool,
+        topic: Option<TopicId>,
+        mut is_visible: impl FnMut(TopicId, &TopicName) -> bool + Send,
     ) -> Vec<ReplicaSize> {
-        let partitions = self.core().partitions.all();
-        partitions
-            .iter()
-            .filter(|partition| is_wanted(partition.key.topic_id, &partition.topic))
-            .map(|partition| ReplicaSize {
-                key: partition.key,
-                size_bytes: partition.log().size_with_unwritten_bytes(),
-            })
-            .collect()
+        let core = self.core();
+        let mut sizes = Vec::new();
+        let add = |partition: &Arc<Partition>| {
+            if is_visible(partition.key.topic_id, &partition.topic) {
+                sizes.push(ReplicaSize {
+                    key: partition.key,
+                    size_bytes: partition.log().size_with_unwritten_bytes(),
+                });
+            }
+        };
+
+        if let Some(topic_id) = topic {
+            core.partitions.of_topic(topic_id).iter().for_each(add);
+        } else {
+            let _turn = core.listing_turn().await;
+            core.partitions.for_each(add).await;
+        }
+        sizes
     }
 
     /// The idempotent producers of a partition, according to the replica on this node.

@@ -46,7 +46,7 @@ impl Broker {
     }
 
     /// How many topics, Raft groups and consumer groups this node has examined in reaction to metadata changes, and how
-    /// many partitions for share fetches.
+    /// many partitions for readiness probes and share fetches.
     #[must_use]
     pub fn examined(&self) -> usize {
         self.core().examined.load(Ordering::Relaxed)

@@ -9,6 +9,7 @@ use floe_rpc::{PartitionInfo, PartitionKey, TopicInfo};
 
 use crate::broker::Broker;
 use crate::config::listeners::ListenerId;
+use crate::core::Slices;
 use crate::core::cluster::leaders::has_been_led;
 
 /// The offset range of a local partition replica.
@@ -118,19 +119,26 @@ impl Broker {
 
     /// All topics ordered by name. Partitions that have never had a leader are omitted, because a client that requested
     /// all topics would treat such a partition as a failure of the whole response.
-    #[must_use]
-    pub fn led_topics(&self) -> Vec<TopicInfo> {
+    pub async fn led_topics(&self) -> Vec<TopicInfo> {
+        let _turn = self.core().listing_turn().await;
         let state = self.core().metadata.state();
-        let topics = state.topics_by_name().filter_map(|topic| {
+
+        let mut slices = Slices::default();
+        let mut topics = Vec::new();
+        for topic in state.topics_by_name() {
+            slices.visit(topic.partitions.len()).await;
+
             // Keep only the partitions before the first one that has never had a leader. The list must have no gaps,
             // because clients use the partition count to assign keys to partitions.
             let partitions = topic.partitions.iter();
             let led = partitions.take_while(|one| has_been_led(one)).count();
-            let mut info = (led > 0).then(|| self.topic_info(&state, topic))?;
-            info.partitions.truncate(led);
-            Some(info)
-        });
-        topics.collect()
+            if led > 0 {
+                let mut info = self.topic_info(&state, topic);
+                info.partitions.truncate(led);
+                topics.push(info);
+            }
+        }
+        topics
     }
 
     /// Describes the topic with this name, which examines each of its partitions.

@@ -8,7 +8,6 @@ use floe_rpc::StoreHealth;
 use super::Broker;
 use crate::core::Core;
 use crate::features::lifecycle::seeds;
-use crate::features::replicas::reconfiguration;
 use crate::partition::Partition;
 use crate::report::status::{NodeStatus, NotReadyReason, PartitionStatus};
 
@@ -17,6 +16,7 @@ impl Broker {
     #[must_use]
     pub fn readiness(&self) -> Vec<NotReadyReason> {
         let core = self.core();
+        let health = &self.features.health;
         let mut reasons = Vec::new();
 
         // Read this first, so that the state below is not from before the initial feature level.
@@ -48,21 +48,24 @@ impl Broker {
             0 => {}
             remaining => reasons.push(NotReadyReason::DamagedReplicas { remaining }),
         }
-        let recovering = match *self.features.health.recovering_replicas.lock() {
+        let recovering = match *health.recovering_replicas.lock() {
             Some(replicas) => replicas,
-            None if reasons.is_empty() => state.hosted_by(core.config.node_id).count(),
+            None if reasons.is_empty() => replica_count(core, &state),
             None => 0,
         };
-        match recovering.max(reconfiguration::not_voting_yet(&state, core.config.node_id)) {
+        match recovering.max(health.not_voting_yet()) {
             0 => {}
             remaining => reasons.push(NotReadyReason::CatchingUp { remaining }),
         }
-        reasons.extend(lacks_leaders(core, &state));
+        // A node that can serve some of its partitions should still receive the traffic for those.
+        if let Some(partitions) = health.count_if_all_unavailable(&state) {
+            reasons.push(NotReadyReason::WithoutLeaders { partitions });
+        }
         reasons.extend(self.features.security.token_readiness());
         match core.store_health() {
             StoreHealth::Healthy => {}
             // A full disk refuses writes only for the partitions that this node leads.
-            StoreHealth::Full if core.led_partitions() == 0 => {}
+            StoreHealth::Full if !core.leads_partitions() => {}
             StoreHealth::Full => reasons.push(NotReadyReason::DiskFull),
             StoreHealth::Failed => reasons.push(NotReadyReason::StoreFailed),
         }
@@ -109,15 +112,15 @@ fn lacks_controller(core: &Core) -> Option<NotReadyReason> {
     })
 }
 
-/// Returns a reason for this node to report itself as not ready if all of the partitions that it hosts lack a
-/// leader. A node that can serve at least some partitions should still receive traffic for those partitions.
-fn lacks_leaders(core: &Core, state: &State) -> Option<NotReadyReason> {
-    let partitions = core.partitions.all();
-    let sets = partitions.iter().map(|partition| partition.group());
-    let sets: Vec<_> = sets.filter_map(|group| state.replica_set(group)).collect();
-    let is_led = sets.iter().any(|set| core.live_leader(set).is_some());
-    let partitions = sets.len();
-    (partitions > 0 && !is_led).then_some(NotReadyReason::WithoutLeaders { partitions })
+/// The number of this node's replicas, without that of the metadata.
+fn replica_count(core: &Core, state: &State) -> usize {
+    let node = core.config.node_id;
+    let offsets = state.offsets_partitions();
+    let offsets = offsets.filter(|one| one.replica_set.kept_on(node).is_some());
+
+    // A new replica is assigned before it is open, and one that is moving away is open but no longer assigned.
+    let assigned = state.load_of(node).replicas as usize;
+    offsets.count() + assigned.max(core.partitions.count())
 }
 
 fn status_of(core: &Core, partition: &Partition) -> PartitionStatus {

@@ -15,6 +15,8 @@ mod partitions;
 mod process;
 pub(crate) mod remote;
 mod request_metrics;
+mod scans;
+mod selection;
 mod serving;
 mod topics;
 mod warning_limit;
@@ -48,6 +50,9 @@ use self::partitions::Partitions;
 use self::process::Process;
 use self::remote::RemoteReads;
 use self::request_metrics::RequestMetrics;
+use self::scans::Scans;
+pub(crate) use self::scans::{SharedScan, Slices};
+pub(crate) use self::selection::Selection;
 pub use self::warning_limit::WarningLimit;
 use crate::config::NodeConfig;
 use crate::error::{NodeFailure, StateKind};
@@ -73,6 +78,7 @@ pub(crate) struct Core {
     pub(crate) fetch_budget: FetchBudget,
     /// A search by timestamp holds a permit while it has batches from the disk, which may wait for a compute thread.
     pub(crate) search_permits: tokio::sync::Semaphore,
+    scans: Scans,
     pub(crate) remote: Arc<RemoteReads>,
     pub(crate) metrics: RequestMetrics,
     pub(crate) process: Process,
@@ -80,7 +86,7 @@ pub(crate) struct Core {
     pub(crate) health: HealthReports,
     /// Limits the producers and the aborted transactions that the partition replicas hold.
     pub(crate) state_budgets: Arc<StateBudgets>,
-    /// How many topics, Raft groups and consumer groups were examined because the metadata changed.
+    /// How many topics, Raft groups and consumer groups were examined for metadata changes, probes and share fetches.
     pub(crate) examined: AtomicUsize,
     pub(crate) hooks: Arc<Hooks>,
     /// The reason why the node has failed and must stop, or `None` while the node has not failed.
@@ -131,6 +137,7 @@ impl Core {
             offsets_partitions: OffsetsPartitions::default(),
             fetch_budget: FetchBudget::new(config.answer_bytes_max),
             search_permits: tokio::sync::Semaphore::new(4 * env.spawn.cores()),
+            scans: Scans::new(&env.spawn),
             remote: RemoteReads::new(&config, &env, &tasks, &stop),
             metrics: RequestMetrics::default(),
             process: Process::new(&config, &env, identity, registration, recovered_in),

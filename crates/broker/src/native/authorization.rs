@@ -340,8 +340,8 @@ impl ClientService {
                 ..request.clone()
             };
             let there = self.broker.topics(only_look).await?.topics;
-            let is_there = |name: &TopicName| there.iter().any(|topic| topic.name == *name);
-            for name in names.iter().filter(|name| !is_there(name)) {
+            let there: BTreeSet<TopicName> = there.into_iter().map(|topic| topic.name).collect();
+            for name in names.iter().filter(|name| !there.contains(*name)) {
                 self.with_one(&to_create(name)).await?;
             }
         }

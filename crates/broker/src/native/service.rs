@@ -233,7 +233,7 @@ impl ClientApi for ClientService {
 
     async fn findings(self, _: Context) -> Result<NodeFindings, Failure> {
         let broker = self.with(Operation::Describe, CLUSTER).await?;
-        Ok(broker.findings())
+        Ok(Box::pin(broker.scan_findings()).await?)
     }
 
     async fn rack_tolerance(self, _: Context) -> Result<Vec<RackTolerance>, Failure> {
@@ -393,7 +393,7 @@ impl ClientApi for ClientService {
         _: Context,
         topic: Option<TopicId>,
     ) -> Result<Vec<ReplicaSize>, Failure> {
-        Ok(self.visible_sizes(topic))
+        Ok(Box::pin(self.visible_sizes(topic)).await)
     }
 
     async fn topic_settings(

@@ -50,14 +50,14 @@ impl ClientService {
 
     /// The sizes of this node's replicas of one topic or of all topics. Topics that the client may not describe are
     /// left out.
-    pub(super) fn visible_sizes(&self, topic: Option<TopicId>) -> Vec<ReplicaSize> {
+    pub(super) async fn visible_sizes(&self, topic: Option<TopicId>) -> Vec<ReplicaSize> {
         let mut is_visible = BTreeMap::new();
-        self.for_all().replica_sizes(|id, name| {
-            topic.is_none_or(|wanted| wanted == id)
-                && *is_visible
-                    .entry(id)
-                    .or_insert_with(|| self.sees_topic(name))
-        })
+        let sizes = self.for_all().replica_sizes(topic, |id, name| {
+            *is_visible
+                .entry(id)
+                .or_insert_with(|| self.sees_topic(name))
+        });
+        sizes.await
     }
 
     /// The effective settings of a topic, or `None` if the client may describe the topic but not its settings. That

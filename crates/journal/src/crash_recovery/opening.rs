@@ -320,6 +320,7 @@ fn adopt(node: &Arc<Node>, recovered: RecoveredRaftGroup, checkpointer: &mut Che
     } = recovered;
     if let Some(damage) = state.damage {
         tracing::error!(group = %id, %damage, "the log of a Raft group is damaged");
+        node.groups.lock().damaged.insert(id);
         node.work.want_checkpoint();
     }
 

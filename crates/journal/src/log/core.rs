@@ -494,6 +494,7 @@ impl RaftGroupCore {
         state.damage = Some(damage);
         drop(state);
         if let Ok(node) = self.node() {
+            node.groups.lock().damaged.insert(self.id);
             node.work.want_checkpoint();
         }
     }

@@ -5,7 +5,7 @@
 //! - The journal thread adds or removes a group immediately after its frame becomes durable, so a
 //!   checkpoint image always agrees with the frames that it replaces.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,6 +28,8 @@ pub(crate) struct RaftGroupTable {
     pub(crate) deleted: DeletedGroups,
     /// Raft groups that lost records in the journal, possibly including the record of their creation.
     pub(crate) lost: BTreeMap<RaftGroupId, Damage>,
+    /// Includes every live group that is damaged. The next listing drops those that were deleted or renewed since.
+    pub(crate) damaged: BTreeSet<RaftGroupId>,
 }
 
 impl RaftGroupTable {
@@ -50,15 +52,21 @@ impl Journal {
     /// is durably recorded, so that the damage is still known after a restart.
     #[must_use]
     pub fn damaged_groups(&self) -> Vec<(RaftGroupId, bool)> {
-        let groups = self.node().groups.lock();
+        let mut table = self.node().groups.lock();
+        let groups = &mut *table;
+
+        let mut all = BTreeMap::new();
+        for group in groups.damaged.iter().filter_map(|id| groups.live.get(id)) {
+            let state = group.lock();
+            if state.damage.is_some() {
+                all.insert(group.id, state.damage_recorded);
+            }
+        }
+        groups.damaged.retain(|id| all.contains_key(id));
+
         // A Raft group whose creation record was lost always counts as durably recorded, because the next startup
         // finds the loss again in the journal or in the last checkpoint.
-        let lost = groups.lost.keys().map(|id| (*id, true));
-        let damaged = groups.live.values().filter_map(|group| {
-            let state = group.lock();
-            state.damage.map(|_| (group.id, state.damage_recorded))
-        });
-        let all: BTreeMap<_, _> = damaged.chain(lost).collect();
+        all.extend(groups.lost.keys().map(|id| (*id, true)));
         all.into_iter().collect()
     }
 

@@ -40,7 +40,7 @@ pub(crate) async fn handle(
     };
     let mut topics = if wants_all {
         cx.broker().first_leaders(None, LEADERS_LIMIT).await;
-        let infos = cx.broker().led_topics();
+        let infos = cx.broker().led_topics().await;
         let seen = infos
             .iter()
             .filter(|info| cx.sees_topic(info.name.as_str()));

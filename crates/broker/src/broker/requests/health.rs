@@ -4,6 +4,7 @@ use floe_rpc::{NodeFindings, RackTolerance};
 
 use crate::broker::Broker;
 use crate::error::Error;
+use crate::features::health::findings_of_node;
 use crate::report::budget::GatewayBudget;
 
 impl Broker {
@@ -31,7 +32,22 @@ impl Broker {
     /// The problems that this node detects in itself and in the cluster, as `floe doctor` reports them.
     #[must_use]
     pub fn findings(&self) -> NodeFindings {
-        self.features.health.findings()
+        findings_of_node(self.core())
+    }
+
+    /// Like [`Self::findings`], but off the runtime's threads. Callers that wait at the same time share the work.
+    pub(crate) async fn scan_findings(&self) -> Result<NodeFindings, Error> {
+        let features = &self.features;
+        features.health.findings_scan.run(&features.core).await
+    }
+
+    /// Like [`Self::metrics_text`], but off the runtime's threads. Callers that wait at the same time share the work.
+    ///
+    /// # Errors
+    /// The runtime is shutting down.
+    pub async fn scrape(&self) -> Result<String, Error> {
+        let features = &self.features;
+        features.health.metrics_scan.run(&features.core).await
     }
 
     /// Whether each rack may fail now, ordered by name.

@@ -16,7 +16,7 @@ use floe_model::{LeaderEpoch, NodeId, RaftGroupId, ReplicaId};
 use floe_raft::RoleState;
 use floe_rpc::LinkState;
 
-use crate::core::Core;
+use crate::core::{Core, Selection, Slices};
 
 /// Whether a Raft group can serve requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +29,14 @@ pub(crate) struct Availability {
     pub(crate) epoch: LeaderEpoch,
 }
 
+/// The Raft groups whose replica on this disk is from before the disk's latest restore.
+#[derive(Default)]
+pub(super) struct OlderReplicas {
+    /// The first replica id after the restore for which the groups were selected.
+    below: Option<ReplicaId>,
+    groups: Selection,
+}
+
 impl Core {
     /// The outdated replicas that `state` assigns to this disk, apart from the metadata replica.
     pub(crate) fn outdated_replicas<'a>(
@@ -36,17 +44,25 @@ impl Core {
         state: &'a State,
     ) -> Vec<(&'a ReplicaSet, ReplicaId)> {
         let starts = self.journal.starts();
-        if starts.outdated_below().is_none() {
+        let Some(below) = starts.outdated_below() else {
             return Vec::new();
+        };
+
+        let mut older = self.cluster.older_replicas.lock();
+        if older.below.replace(below) != Some(below) {
+            older.groups = Selection::default();
         }
 
         let node_id = self.config.node_id;
         let disk = self.process.identity.node_uuid;
+        let groups = older.groups.update(self, state, |set| {
+            let replica = set.kept_on(node_id);
+            replica.is_some_and(|replica| replica.node_uuid == disk && replica.replica_id < below)
+        });
+
         let mut outdated = Vec::new();
-        for set in state.hosted_by(node_id) {
+        for set in groups.iter().filter_map(|&group| state.replica_set(group)) {
             if let Some(replica) = set.kept_on(node_id)
-                && replica.node_uuid == disk
-                && set.raft_group != RaftGroupId::METADATA
                 && starts.is_outdated(replica.replica_id)
             {
                 outdated.push((set, replica.replica_id));
@@ -217,11 +233,17 @@ impl Core {
     }
 
     /// The leaderships that other nodes may attribute to this node, although it no longer serves them.
-    pub(crate) fn resigned_leaderships(&self) -> BTreeSet<(RaftGroupId, LeaderEpoch)> {
+    pub(crate) async fn resigned_leaderships(&self) -> BTreeSet<(RaftGroupId, LeaderEpoch)> {
         let state = self.metadata.state();
         let mut resigned = BTreeSet::new();
 
-        for group in self.unreported_leaders(&state) {
+        let mut slices = Slices::default();
+        for group in self.cluster.role_changes.unconfirmed() {
+            slices.visit(1).await;
+            if self.confirm_leader(&state, group) {
+                continue;
+            }
+
             let Some(role) = self.raft.group(group).map(|raft| raft.role()) else {
                 continue;
             };

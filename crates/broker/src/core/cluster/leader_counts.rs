@@ -1,7 +1,7 @@
 //! Counts the partitions that each node leads, without scanning all partitions.
 //!
-//! Every metadata response of the native protocol contains these counts. They are based on the totals in the
-//! metadata, and corrected for the few groups whose leader has changed or resigned since.
+//! The counts are based on the totals in the metadata, and corrected for the groups whose leader has changed or resigned
+//! since. During a failover, those can be thousands.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +11,17 @@ use floe_model::{NodeId, RaftGroupId};
 use crate::core::Core;
 
 impl Core {
-    /// The number of partitions that each live node leads, as far as this node knows.
-    pub(crate) fn leader_counts(&self, state: &State) -> BTreeMap<NodeId, u64> {
+    /// The number of partitions that each live node leads according to the metadata.
+    pub(crate) fn reported_leader_counts(&self, state: &State) -> BTreeMap<NodeId, u64> {
         let nodes = state.nodes().map(|node| node.registration.node_id);
         let reported = |node| (node, state.load_of(node).reported_leaders);
         let alive = nodes.filter(|&node| self.is_running(node));
-        let mut counts: BTreeMap<NodeId, u64> = alive.map(reported).collect();
+        alive.map(reported).collect()
+    }
+
+    /// The number of partitions that each live node leads, as far as this node knows.
+    pub(crate) fn leader_counts(&self, state: &State) -> BTreeMap<NodeId, u64> {
+        let mut counts = self.reported_leader_counts(state);
         let mut changed = BTreeSet::from_iter(self.unreported_leaders(state));
         for received in self.health.reports.read().values() {
             let report = &received.report;
@@ -43,7 +48,15 @@ impl Core {
 
     /// The Raft groups for which the local replica and the metadata name different leaders.
     pub(crate) fn unreported_leaders(&self, state: &State) -> Vec<RaftGroupId> {
-        self.cluster.role_changes.unconfirmed(|group| {
+        let mut groups = self.cluster.role_changes.unconfirmed();
+        groups.retain(|&group| !self.confirm_leader(state, group));
+        groups
+    }
+
+    /// Whether the local replica and the metadata name the same leader. If so, they are not compared again until the
+    /// replica's role changes.
+    pub(super) fn confirm_leader(&self, state: &State, group: RaftGroupId) -> bool {
+        self.cluster.role_changes.confirm_if(group, || {
             state.replica_set(group).is_some_and(|set| {
                 let reported = set
                     .leader

@@ -8,11 +8,12 @@ use super::availability::is_voter;
 use crate::core::Core;
 
 impl Core {
-    /// How many partitions this node serves as their leader.
-    pub(crate) fn led_partitions(&self) -> usize {
-        let partitions = self.partitions.all().into_iter();
-        let led = partitions.filter(|one| one.role().serving_epoch().is_some());
-        led.count()
+    /// Whether this node serves any partition as its leader.
+    pub(crate) fn leads_partitions(&self) -> bool {
+        self.cluster.role_changes.leads_any(|group| {
+            let partition = self.partitions.by_group(group);
+            partition.is_some_and(|partition| partition.role().serving_epoch().is_some())
+        })
     }
 
     /// Whether a replica is in sync: a healthy voter that does not lag behind `leader`.

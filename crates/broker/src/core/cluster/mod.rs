@@ -17,6 +17,9 @@ mod role_changes;
 
 use std::sync::atomic::AtomicBool;
 
+use parking_lot::Mutex;
+
+use self::availability::OlderReplicas;
 use self::full_disk::FullDisk;
 use self::role_changes::RoleChanges;
 use super::PeerFacts;
@@ -26,6 +29,7 @@ pub(crate) struct ClusterState {
     pub(crate) peer_facts: PeerFacts,
     pub(crate) role_changes: RoleChanges,
     pub(crate) full_disk: FullDisk,
+    older_replicas: Mutex<OlderReplicas>,
     /// Whether this node cannot use the bucket although another node can.
     pub(crate) lacks_bucket: AtomicBool,
 }

@@ -16,6 +16,8 @@ pub(crate) struct RoleChanges {
     /// the groups out of this set.
     newly_led: Mutex<BTreeSet<RaftGroupId>>,
     elected: Notify,
+    /// The groups that this node served as their leader after their last change.
+    led: Mutex<BTreeSet<RaftGroupId>>,
     /// The groups whose local replica may know a newer leader than the metadata.
     unconfirmed: Mutex<BTreeSet<RaftGroupId>>,
 }
@@ -25,14 +27,23 @@ impl RoleChanges {
     pub(crate) fn note(&self, group: RaftGroupId, is_leader: bool) {
         self.unconfirmed.lock().insert(group);
         if is_leader {
+            self.led.lock().insert(group);
             self.newly_led.lock().insert(group);
             self.elected.notify_one();
+        } else {
+            self.led.lock().remove(&group);
         }
     }
 
     /// Records that a replica was closed.
     pub(crate) fn forget(&self, group: RaftGroupId) {
         self.unconfirmed.lock().remove(&group);
+        self.led.lock().remove(&group);
+    }
+
+    /// Whether `is_wanted` holds for a group that this node led after its last change.
+    pub(crate) fn leads_any(&self, is_wanted: impl Fn(RaftGroupId) -> bool) -> bool {
+        self.led.lock().iter().copied().any(is_wanted)
     }
 
     /// Resolves when this node has begun to lead a group. Only one task may wait.
@@ -44,15 +55,19 @@ impl RoleChanges {
         std::mem::take(&mut *self.newly_led.lock())
     }
 
-    /// Returns the Raft groups whose local replica may know a newer leader than the metadata. Groups for which
-    /// `is_confirmed` returns true are first removed from that set. The set stays locked during the call, so that a
-    /// concurrent role change is not lost.
-    pub(crate) fn unconfirmed(
-        &self,
-        is_confirmed: impl Fn(RaftGroupId) -> bool,
-    ) -> Vec<RaftGroupId> {
+    /// The Raft groups whose local replica may know a newer leader than the metadata.
+    pub(crate) fn unconfirmed(&self) -> Vec<RaftGroupId> {
+        self.unconfirmed.lock().iter().copied().collect()
+    }
+
+    /// Removes `group` from the unconfirmed groups if `agrees` holds, and returns whether it does. The set stays locked
+    /// during the call, so that a concurrent role change is not lost.
+    pub(crate) fn confirm_if(&self, group: RaftGroupId, agrees: impl FnOnce() -> bool) -> bool {
         let mut groups = self.unconfirmed.lock();
-        groups.retain(|&group| !is_confirmed(group));
-        groups.iter().copied().collect()
+        let is_confirmed = agrees();
+        if is_confirmed {
+            groups.remove(&group);
+        }
+        is_confirmed
     }
 }

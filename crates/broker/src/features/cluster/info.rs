@@ -1,8 +1,10 @@
 //! Describes the cluster and this node to clients.
 
+use std::collections::BTreeMap;
+
 use floe_metadata::{ClientListener, State};
-use floe_model::RaftGroupId;
 use floe_model::limits::OFFSETS_PARTITIONS;
+use floe_model::{NodeId, RaftGroupId};
 use floe_rpc::{ClusterInfo, MetadataGroup, NodeInfo, NodeStats};
 
 use super::Cluster;
@@ -50,6 +52,12 @@ impl Cluster {
     /// This call does not fail at present.
     pub(crate) async fn node_stats(&self) -> Result<NodeStats, Error> {
         let core = &self.core;
+        let mut leaders: u32 = 0;
+        let counting = core.partitions.for_each(|partition| {
+            leaders += u32::from(partition.role().serving_epoch().is_some());
+        });
+        counting.await;
+
         let journal = core.journal.metrics();
         let replicas = core.partitions.count();
         let usage = core.env.spawn.process_usage().unwrap_or_default();
@@ -59,14 +67,23 @@ impl Cluster {
             rss_bytes: usage.resident_bytes,
             journal_syncs: journal.syncs,
             bytes_written: journal.journal_bytes_written + journal.segment_bytes_written,
-            leaders: u32::try_from(core.led_partitions()).unwrap_or(u32::MAX),
+            leaders,
             replicas: u32::try_from(replicas).unwrap_or(u32::MAX),
             store: core.store_health(),
         })
     }
 
     pub(crate) fn node_infos(&self, listener: ListenerId, state: &State) -> Vec<NodeInfo> {
-        let leaders = self.core.leader_counts(state);
+        self.node_infos_with(listener, state, &self.core.leader_counts(state))
+    }
+
+    /// Describes the nodes, given the number of partitions that each one leads.
+    pub(crate) fn node_infos_with(
+        &self,
+        listener: ListenerId,
+        state: &State,
+        leaders: &BTreeMap<NodeId, u64>,
+    ) -> Vec<NodeInfo> {
         let count = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
         let info = |node: &floe_metadata::NodeRecord| {
             let registration = &node.registration;

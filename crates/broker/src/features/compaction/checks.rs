@@ -13,7 +13,7 @@ use super::back_pressure::BackPressure;
 use super::cleaner::CleanerQueue;
 use super::plan::{Backlog, Plan, Rules};
 use super::{Compaction, cleaner, purge};
-use crate::core::{Core, Moment};
+use crate::core::{Core, Moment, Slices};
 use crate::features::retention::segments::exceeds_share;
 use crate::partition::{CompactionMarks, Control, Partition};
 
@@ -74,7 +74,9 @@ async fn schedule(compaction: &Compaction, queue: &CleanerQueue, back_pressure: 
         let moment = timer.tick().await;
         now_ms = moment.now_ms;
 
+        let mut slices = Slices::default();
         for groups in compaction.schedule.take_due(now_ms).chunks(CHECKS_AT_ONCE) {
+            slices.visit(groups.len()).await;
             let checks = groups
                 .iter()
                 .map(|group| check(compaction, queue, back_pressure, *group, moment));

@@ -18,14 +18,17 @@ use floe_rpc::{ClusterReply, ClusterRequest};
 use futures::future::join_all;
 
 use super::Health;
-use crate::core::Core;
 use crate::core::cluster::log_positions;
+use crate::core::{Core, Slices};
 
 /// The interval between checks while the node is not ready.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between checks when the only replicas that still have to catch up belong to partitions without a
 /// leader.
 const LEADERLESS_INTERVAL: Duration = Duration::from_secs(1);
+/// The least pause for each replica that the next check visits. A visit costs this node and its peers some microseconds,
+/// so most of their time remains for the elections and the recovery that the check waits for.
+const PAUSE_PER_REPLICA: Duration = Duration::from_micros(50);
 
 /// The replicas that have not caught up.
 #[derive(Default)]
@@ -50,16 +53,16 @@ pub(super) async fn run(health: Arc<Health>) {
     let mut was_ready = false;
     loop {
         let state = core.metadata.state();
-        recovery.forget_recovered(core, &state);
+        recovery.forget_recovered(core, &state).await;
         // Count the lagging replicas before asking the leaders for more commit indexes. If a partition elects its
         // leader after this node became ready, the local replica thus has one check interval to catch up before the
         // node reports itself as not ready again.
-        let overdue = recovery.replicas_with_target_and_leader(core, &state);
+        let overdue = recovery.replicas_with_target_and_leader(core, &state).await;
         let unanswered = recovery.learn_targets(core, &state).await;
-        recovery.forget_recovered(core, &state);
+        recovery.forget_recovered(core, &state).await;
         let remaining = match was_ready {
             true => overdue,
-            false => unanswered + recovery.replicas_with_target_and_leader(core, &state),
+            false => unanswered + recovery.replicas_with_target_and_leader(core, &state).await,
         };
         publish(remaining);
         was_ready |= remaining == 0;
@@ -67,11 +70,7 @@ pub(super) async fn run(health: Arc<Health>) {
             publish(0);
             return;
         }
-        let interval = match was_ready {
-            true => LEADERLESS_INTERVAL,
-            false => CHECK_INTERVAL,
-        };
-        tokio::time::sleep(interval).await;
+        tokio::time::sleep(recovery.pause(was_ready)).await;
     }
 }
 
@@ -99,28 +98,48 @@ impl Recovery {
         }
     }
 
+    /// The time until the next check.
+    fn pause(&self, was_ready: bool) -> Duration {
+        let interval = if was_ready {
+            LEADERLESS_INTERVAL
+        } else {
+            CHECK_INTERVAL
+        };
+
+        let replicas = self.without_target.len() + self.targets.len();
+        interval.max(PAUSE_PER_REPLICA * u32::try_from(replicas).unwrap_or(u32::MAX))
+    }
+
     /// Stops tracking each replica that has caught up, has become the leader of its Raft group, or was removed from
     /// this node.
-    fn forget_recovered(&mut self, core: &Core, state: &State) {
-        let follows = |group: RaftGroupId| {
-            let set = state.replica_set(group);
-            let leads = |raft: floe_raft::RaftGroup| raft.role().serving_epoch().is_some();
-            set.is_some_and(|set| set.replica_on(core.config.node_id).is_some())
-                && !core.raft.group(group).is_some_and(leads)
-        };
-        self.without_target.retain(|&group| follows(group));
-        self.targets.retain(|&group, target| {
+    async fn forget_recovered(&mut self, core: &Core, state: &State) {
+        let mut slices = Slices::default();
+        for group in std::mem::take(&mut self.without_target) {
+            slices.visit(1).await;
+            if follows(core, state, group) {
+                self.without_target.insert(group);
+            }
+        }
+
+        for (group, target) in std::mem::take(&mut self.targets) {
+            slices.visit(1).await;
             let progress = core.raft.group(group).map(|raft| raft.log().progress());
             let reached = progress.and_then(|at| at.durable.max(at.start).max(at.applied));
-            reached < Some(*target) && follows(group)
-        });
+            if reached < Some(target) && follows(core, state, group) {
+                self.targets.insert(group, target);
+            }
+        }
     }
 
     /// The number of local replicas that know the commit index they must reach, and have a leader to replicate from.
-    fn replicas_with_target_and_leader(&self, core: &Core, state: &State) -> usize {
-        let groups = self.targets.keys();
-        let led = groups.filter_map(|&group| reachable_leader(core, state, group));
-        led.count()
+    async fn replicas_with_target_and_leader(&self, core: &Core, state: &State) -> usize {
+        let mut slices = Slices::default();
+        let mut count = 0;
+        for &group in self.targets.keys() {
+            slices.visit(1).await;
+            count += usize::from(reachable_leader(core, state, group).is_some());
+        }
+        count
     }
 
     /// Asks the peers for the commit index that each local replica must reach, for the replicas that do not know that
@@ -128,13 +147,18 @@ impl Recovery {
     async fn learn_targets(&mut self, core: &Core, state: &State) -> usize {
         // Every peer with a replica is asked, because the leader may have changed a moment ago.
         let mut by_peer: BTreeMap<NodeId, Vec<RaftGroupId>> = BTreeMap::new();
-        let groups = self.without_target.iter();
-        for set in groups.filter_map(|&group| state.replica_set(group)) {
+        let mut slices = Slices::default();
+        for &group in &self.without_target {
+            slices.visit(1).await;
+            let Some(set) = state.replica_set(group) else {
+                continue;
+            };
             for replica in set.kept() {
                 let groups = by_peer.entry(replica.node_id).or_default();
                 groups.push(set.raft_group);
             }
         }
+
         by_peer.retain(|&peer, _| peer != core.config.node_id && core.is_alive(peer));
         let asked = by_peer.iter().map(|(&peer, groups)| async move {
             (peer, ask_for_targets(core, state, peer, groups).await)
@@ -149,10 +173,26 @@ impl Recovery {
                 self.targets.extend(commit.map(|commit| (group, commit)));
             }
         }
-        let groups = self.without_target.iter();
-        let leaders = groups.filter_map(|&group| reachable_leader(core, state, group));
-        leaders.filter(|leader| unanswered.contains(leader)).count()
+        if unanswered.is_empty() {
+            return 0;
+        }
+
+        let mut count = 0;
+        for &group in &self.without_target {
+            slices.visit(1).await;
+            let leader = reachable_leader(core, state, group);
+            count += usize::from(leader.is_some_and(|leader| unanswered.contains(&leader)));
+        }
+        count
     }
+}
+
+/// Whether this node has a replica of the group, and does not lead it.
+fn follows(core: &Core, state: &State, group: RaftGroupId) -> bool {
+    let set = state.replica_set(group);
+    let leads = |raft: floe_raft::RaftGroup| raft.role().serving_epoch().is_some();
+    set.is_some_and(|set| set.replica_on(core.config.node_id).is_some())
+        && !core.raft.group(group).is_some_and(leads)
 }
 
 fn reachable_leader(core: &Core, state: &State, group: RaftGroupId) -> Option<NodeId> {
@@ -187,4 +227,22 @@ async fn ask_for_targets(
     let is_led = |group: &&RaftGroupId| reachable_leader(core, state, **group) == Some(peer);
     let led = groups.iter().filter(is_led);
     Some(led.map(|&group| (group, None)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_visits_per_second_do_not_grow_with_the_replicas() {
+        let visits_per_s = |replicas: u64| {
+            let recovery = Recovery {
+                without_target: (0..replicas).map(RaftGroupId).collect(),
+                ..Recovery::default()
+            };
+            u128::from(replicas) * 1000 / recovery.pause(false).as_millis()
+        };
+
+        assert_eq!(visits_per_s(30_000), visits_per_s(1000));
+    }
 }

@@ -18,7 +18,6 @@ use floe_rpc::{FindingReport, NodeFindings};
 
 pub(crate) use self::finding::{Finding, MetadataVotes};
 pub(crate) use self::replicas::Survey;
-use super::Health;
 use crate::core::Core;
 use crate::features::health::budgets;
 use crate::report::findings::Findings;
@@ -29,18 +28,15 @@ impl Finding {
     }
 }
 
-impl Health {
-    /// The problems that this node detects in itself and in the cluster, as `floe doctor` reports them. Errors come
-    /// before warnings.
-    pub(crate) fn findings(&self) -> NodeFindings {
-        let core = &self.core;
-        let state = core.metadata.state();
-        let findings = all(core, &state, &Survey::of(core, &state));
-        NodeFindings {
-            node: core.config.node_id,
-            hears_controller: core.live_controller().is_some() && !core.is_cut_off(),
-            findings,
-        }
+/// The problems that this node detects in itself and in the cluster, as `floe doctor` reports them. Errors come before
+/// warnings.
+pub(crate) fn findings_of_node(core: &Core) -> NodeFindings {
+    let state = core.metadata.state();
+    let findings = all(core, &state, &Survey::of(core, &state));
+    NodeFindings {
+        node: core.config.node_id,
+        hears_controller: core.live_controller().is_some() && !core.is_cut_off(),
+        findings,
     }
 }
 

@@ -12,6 +12,7 @@ mod light_connections;
 pub(crate) mod metrics;
 mod peer_names;
 mod producer_limit;
+mod readiness;
 mod replica_lag;
 mod slow_disk;
 mod traffic;
@@ -22,16 +23,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use floe_metadata::State;
-use floe_model::NodeId;
-use floe_rpc::{HealthReport, TrafficSample};
+use floe_model::{NodeId, RaftGroupId};
+use floe_rpc::{HealthReport, NodeFindings, TrafficSample};
 use parking_lot::Mutex;
 
 use self::back_pressure::{BackPressure, CommitWaits};
 use self::findings::Finding;
+pub(crate) use self::findings::findings_of_node;
 use self::light_connections::{LightConnections, lightest_in_cluster};
 use self::producer_limit::{ProducerLimit, Sample, lowest_limit};
 use self::replica_lag::LagTracker;
-use crate::core::{Core, Feature};
+use crate::core::{Core, Feature, Selection, SharedScan};
 use crate::features::fetch::Fetching;
 use crate::features::produce::Producing;
 use crate::features::replicas::Replicas;
@@ -54,6 +56,12 @@ pub(crate) struct Health {
     /// The number of replicas on this node that have not caught up with their leaders since the node restarted. `None`
     /// until the node has counted them for the first time.
     pub(crate) recovering_replicas: Mutex<Option<usize>>,
+    /// The Raft groups in which this node's replica should be a voter, but has not been reported as one.
+    unpromoted: Mutex<Selection>,
+    /// A local partition that was available at the last search.
+    available_partition: Mutex<Option<RaftGroupId>>,
+    pub(crate) metrics_scan: SharedScan<String>,
+    pub(crate) findings_scan: SharedScan<NodeFindings>,
     /// Whether produce requests have been waiting for memory for many seconds.
     has_back_pressure: AtomicBool,
     /// The traffic counters of the last hour, oldest first.
@@ -74,6 +82,10 @@ impl Health {
             fetching: Arc::clone(fetching),
             replicas: Arc::clone(replicas),
             recovering_replicas: Mutex::default(),
+            unpromoted: Mutex::default(),
+            available_partition: Mutex::default(),
+            metrics_scan: SharedScan::new(metrics::render),
+            findings_scan: SharedScan::new(findings_of_node),
             has_back_pressure: AtomicBool::default(),
             traffic: Mutex::default(),
             http_watches: GatewayUsage::default(),
@@ -117,6 +129,10 @@ async fn sample(health: Arc<Health>) {
     loop {
         traffic::sample(&health);
         tokio::time::sleep(SAMPLE_INTERVAL).await;
+        health.find_available_partition().await;
+        let lagging = lag.sample(core).await;
+        let resigned = core.resigned_leaderships().await;
+
         let peers = core.peers().into_iter();
         disconnected_samples = peers
             .filter(|&peer| !core.is_connected(peer) && core.is_running(peer))
@@ -126,8 +142,8 @@ async fn sample(health: Arc<Health>) {
         let down = down.filter(|(_, samples)| **samples >= samples_max);
         let report = HealthReport {
             unreachable: down.map(|(&peer, _)| peer).collect(),
-            lagging: Arc::new(lag.sample(core)),
-            resigned: Arc::new(core.resigned_leaderships()),
+            lagging: Arc::new(lagging),
+            resigned: Arc::new(resigned),
             withheld: Arc::new(core.withheld_replicas()),
             producer_bytes_per_s: producer_limit.sample(Sample::of(core)),
             light_connection_bytes: light_connections.sample(

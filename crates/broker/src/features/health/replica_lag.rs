@@ -81,36 +81,48 @@ pub(super) struct LagTracker {
 
 impl LagTracker {
     /// Samples the progress of the followers in the Raft groups that this node leads, and returns the lagging replicas.
-    pub(super) fn sample(&mut self, core: &Core) -> BTreeSet<(RaftGroupId, NodeId)> {
+    pub(super) async fn sample(&mut self, core: &Core) -> BTreeSet<(RaftGroupId, NodeId)> {
         for led in self.groups.values_mut() {
             led.samples_unled += 1;
         }
-        for group in core.raft.groups() {
-            let role = group.role();
-            let leads = matches!(role.state, RoleState::Leader { .. } | RoleState::Fenced);
-            if !leads || group.id() == RaftGroupId::METADATA {
-                continue;
-            }
-            let fresh = || LedGroup {
-                epoch: role.epoch,
-                followers: Vec::new(),
-                complete_at: None,
-                samples_unled: 0,
-            };
-            let led = self.groups.entry(group.id()).or_insert_with(fresh);
-            if led.epoch != role.epoch {
-                *led = fresh();
-            }
-            led.sample(core, &group);
+
+        for replica in core.offsets_partitions.all() {
+            self.sample_if_led(core, &replica.raft);
         }
+        let sampling = core
+            .partitions
+            .for_each(|partition| self.sample_if_led(core, partition.raft()));
+        sampling.await;
+
         self.groups
             .retain(|_, led| led.samples_unled <= HANDOVER_SAMPLES);
         let mut lagging = BTreeSet::new();
         for (&group, led) in &self.groups {
-            let followers = led.followers.iter().filter(|(_, one)| one.is_lagging);
-            lagging.extend(followers.map(|&(node, _)| (group, node)));
+            if led.complete_at.is_none() {
+                let followers = led.followers.iter().filter(|(_, one)| one.is_lagging);
+                lagging.extend(followers.map(|&(node, _)| (group, node)));
+            }
         }
         lagging
+    }
+
+    fn sample_if_led(&mut self, core: &Core, group: &RaftGroup) {
+        let role = group.role();
+        if !matches!(role.state, RoleState::Leader { .. } | RoleState::Fenced) {
+            return;
+        }
+
+        let fresh = || LedGroup {
+            epoch: role.epoch,
+            followers: Vec::new(),
+            complete_at: None,
+            samples_unled: 0,
+        };
+        let led = self.groups.entry(group.id()).or_insert_with(fresh);
+        if led.epoch != role.epoch {
+            *led = fresh();
+        }
+        led.sample(core, group);
     }
 }
 

@@ -35,7 +35,7 @@ pub(super) async fn follow_metadata(queues: Arc<Queues>) {
             .as_ref()
             .is_none_or(|known| !Arc::ptr_eq(known, shares));
         if is_changed && !shares.is_unused() {
-            schedule_partitions(&queues, &state);
+            schedule_partitions(&queues, &state).await;
             known = Some(Arc::clone(shares));
         }
 
@@ -45,18 +45,19 @@ pub(super) async fn follow_metadata(queues: Arc<Queues>) {
 }
 
 /// Schedules every partition that this node leads and that has, or should have, state of share groups.
-fn schedule_partitions(queues: &Queues, state: &State) {
+async fn schedule_partitions(queues: &Queues, state: &State) {
     let shares = state.shares();
-    for partition in queues.core.partitions.all() {
+    let visits = queues.core.partitions.for_each(|partition| {
         if partition.serving_epoch().is_err() {
-            continue;
+            return;
         }
 
         let is_subscribed = shares.of_topic(&partition.key.topic_id).next().is_some();
         if is_subscribed || !partition.state().lock().shares.is_empty() {
             queues.changed.now(partition.group());
         }
-    }
+    });
+    visits.await;
 
     for leader in &queues.leader_states() {
         queues.changed.now(leader.partition.group());

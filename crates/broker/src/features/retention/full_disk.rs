@@ -43,7 +43,7 @@ pub(super) async fn run(core: Arc<Core>) {
         if !core.has_full_disk(core.config.node_id) {
             continue;
         }
-        for (leader, groups) in followed(&core) {
+        for (leader, groups) in followed(&core).await {
             for groups in groups.chunks(GROUPS_MAX) {
                 trim_like(&core, leader, groups.to_vec()).await;
             }
@@ -52,15 +52,17 @@ pub(super) async fn run(core: Arc<Core>) {
 }
 
 /// The partitions that have closed segments here, by leader. Leaders that do not know the request are left out.
-fn followed(core: &Core) -> BTreeMap<NodeId, Vec<RaftGroupId>> {
-    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
-    for partition in core.partitions.all() {
+async fn followed(core: &Core) -> BTreeMap<NodeId, Vec<RaftGroupId>> {
+    let mut by_leader = BTreeMap::<NodeId, Vec<RaftGroupId>>::new();
+    let visits = core.partitions.for_each(|partition| {
         if let Some(leader) = partition.raft().role().other_leader()
             && partition.log().segment_count() > 1
         {
             by_leader.entry(leader).or_default().push(partition.group());
         }
-    }
+    });
+    visits.await;
+
     by_leader.retain(|leader, _| {
         let process = core.raft.process_at(*leader);
         process.is_some_and(|it| it.levels.newest >= Level::WRITE_ONCE)

@@ -94,6 +94,9 @@ pub(crate) async fn run(retention: Arc<Retention>) {
 }
 
 async fn check(retention: &Retention, group: RaftGroupId, moment: Moment) {
+    // After a start or a failover, thousands of checks are due, and most have nothing to wait for.
+    tokio::task::consume_budget().await;
+
     let core = &retention.core;
     let Some(partition) = core.partitions.by_group(group) else {
         return retention.trims.forget(group);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use floe_model::{Level, RaftGroupId};
 use futures::StreamExt as _;
 
-use crate::core::Core;
+use crate::core::{Core, Slices};
 use crate::partition::LogHistory;
 use crate::partition::budget::{Pressure, pressures};
 
@@ -75,19 +75,22 @@ async fn evict(core: &Core) {
         if now >= noted_at + note_interval {
             noted_at = now;
             let mut former = std::mem::take(&mut histories);
-            for partition in core.partitions.all() {
+            let noting = core.partitions.for_each(|partition| {
                 partition.release_idle_memory();
                 let mut history = former.remove(&partition.group()).unwrap_or_default();
                 if partition.note_progress(&mut history, idle) {
                     histories.insert(partition.group(), history);
                 }
-            }
+            });
+            noting.await;
         }
         if !core.state_budgets.is_pressed() {
             continue;
         }
         let (none, mut evictions) = (LogHistory::default(), Vec::new());
+        let mut slices = Slices::default();
         for partition in core.partitions.all() {
+            slices.visit(1).await;
             let history = histories.get(&partition.group()).unwrap_or(&none);
             if let Some(command) = partition.eviction(history, idle) {
                 evictions.push(async move {

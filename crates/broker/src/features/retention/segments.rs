@@ -32,16 +32,29 @@ pub(super) const SEGMENTS: Budget = Budget {
 /// Counts the segments and limits the replicas. Runs until the future is dropped.
 pub(crate) async fn run(retention: Arc<Retention>) {
     let core = &retention.core;
+    let mut share = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let partitions = core.partitions.all();
-        let count = partitions.iter().map(|one| count_of(one) as u64).sum();
-        let share = share_at(core, count);
-        for partition in &partitions {
-            partition.log().limit_short_segments(share);
+        let count = limit_and_count(core, share).await;
+
+        let new_share = share_at(core, count);
+        if new_share != share {
+            share = new_share;
+            limit_and_count(core, share).await;
         }
         retention.segments.store(count, Ordering::Relaxed);
     }
+}
+
+/// Limits every replica to `share`, and returns the number of their segments.
+async fn limit_and_count(core: &Core, share: Option<usize>) -> u64 {
+    let mut count = 0;
+    let visits = core.partitions.for_each(|partition| {
+        partition.log().limit_short_segments(share);
+        count += count_of(partition) as u64;
+    });
+    visits.await;
+    count
 }
 
 /// Whether the node is at its budget, and the replica has more than an even share of it.

@@ -6,9 +6,13 @@ use floe_rpc::{PartitionInfo, TopicInfo, Topics, TopicsRequest};
 
 use super::TopicCatalog;
 use crate::config::listeners::ListenerId;
+use crate::core::Slices;
 use crate::core::cluster::availability::Availability;
 use crate::core::cluster::leaders::has_been_led;
 use crate::error::Error;
+
+/// A request for at most this many topics probably comes from a producer or a consumer, so it waits for no listing.
+const URGENT_TOPICS_MAX: usize = 64;
 
 impl TopicCatalog {
     /// The partitions, replicas and leaders of some or all topics.
@@ -26,22 +30,43 @@ impl TopicCatalog {
             self.find_missing(names, request.auto_create && creates)
                 .await?;
         }
-        let state = self.core.metadata.state();
-        let topics = match &request.names {
-            Some(names) => names
-                .iter()
-                .filter_map(|name| state.topic_named(name))
-                .inspect(|topic| self.core.request_leaders_of(topic))
-                .collect(),
-            None => state.topics_by_name().collect::<Vec<_>>(),
+
+        let names = request.names.as_deref();
+        let is_listing = names.is_none_or(|names| names.len() > URGENT_TOPICS_MAX);
+        let _turn = if is_listing {
+            Some(self.core.listing_turn().await)
+        } else {
+            None
         };
+
+        let state = self.core.metadata.state();
+        let mut slices = Slices::default();
+        let mut topics = Vec::new();
+        if let Some(names) = names {
+            for name in names {
+                let Some(topic) = state.topic_named(name) else {
+                    continue;
+                };
+                if is_listing {
+                    slices.visit(topic.partitions.len()).await;
+                } else {
+                    self.core.request_leaders_of(topic);
+                }
+                topics.push(self.native_topic_info(&state, topic));
+            }
+        } else {
+            for topic in state.topics_by_name() {
+                slices.visit(topic.partitions.len()).await;
+                topics.push(self.native_topic_info(&state, topic));
+            }
+        }
+
+        // Clients read only the addresses here, and ask most often during a failover, when exact counts are expensive.
+        let leaders = self.core.reported_leader_counts(&state);
         Ok(Topics {
             metadata_version: state.version(),
-            nodes: self.cluster.node_infos(listener, &state),
-            topics: topics
-                .into_iter()
-                .map(|topic| self.native_topic_info(&state, topic))
-                .collect(),
+            nodes: self.cluster.node_infos_with(listener, &state, &leaders),
+            topics,
         })
     }
 

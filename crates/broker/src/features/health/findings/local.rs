@@ -20,7 +20,7 @@ pub(crate) fn check_storage(health: &Health, state: &State) -> Vec<Finding> {
     let node = core.config.node_id;
     let mut findings = Vec::new();
     let status = core.journal.status().borrow().clone();
-    let mut store = check_store(node, core.led_partitions() > 0, &status);
+    let mut store = check_store(node, core.leads_partitions(), &status);
 
     // XFS creates inodes on demand, so it also reports none when it lacks space.
     let has_space = || core.disk_use().free_bytes > core.config.journal.disk_reserve_bytes;

@@ -325,13 +325,14 @@ pub(super) async fn follow_metadata(mirroring: Arc<Mirroring>) {
 
     loop {
         if mirrors.last_generation() > 0 && !Arc::ptr_eq(&known, &mirrors) {
-            for partition in mirroring.core.partitions.all() {
+            let visits = mirroring.core.partitions.for_each(|partition| {
                 if mirrors.topic(&partition.key.topic_id).is_some()
                     || partition.state().lock().mirror.is_some()
                 {
                     mirroring.changed.now(partition.group());
                 }
-            }
+            });
+            visits.await;
         }
 
         mirroring
