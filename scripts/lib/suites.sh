@@ -41,6 +41,8 @@ suite tools full '<1' 'Python' "This script, the tests' isolation and the benchm
   test_tools
 suite workspace full 12 '' "The suite unit, beside a cluster for the client's examples" \
   'with_programs beside_cluster unit'
+suite planner full '~15' '' 'Balancing and rack outages in a model of 100 nodes and 300,000 partitions' \
+  large_plans
 suite processes full 12 '(root)' 'Commands and real nodes that are killed, paused and restarted' \
   'with_programs processes --skip upgrade::'
 suite upgrade full 1 '(git)' 'Upgrades from the first and the previous release; building them once adds ~45 minutes' \
@@ -125,6 +127,8 @@ with_releases() {
 # --- Rust tests -----------------------------------------------------------------------------
 
 unit() { workspace test --no-fail-fast; }
+
+large_plans() { FLOE_TEST_PLANNER_PARTITIONS=300000 workspace test --lib plan::tests::large::a_hundred_nodes; }
 
 # Runs a command while a local cluster is up. The client's doctests and examples connect to that cluster.
 beside_cluster() (

@@ -407,6 +407,10 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
+            Self::SetDesiredState {
+                desired: DesiredNodeState::DrainLostRack | DesiredNodeState::RemoveLostRack,
+                ..
+            } => Level::LARGE_CLUSTERS,
             Self::RestoreTopic { .. }
             | Self::ExpireBackups { .. }
             | Self::CopyAcls { .. }

@@ -1,8 +1,8 @@
 //! Plans replica reassignments: which replicas move, to which nodes, and in which order.
 //!
-//! A plan is a pure function of the metadata, the nodes' health and the sizes of the replicas.
-//! Every controller therefore computes the same plan, and no plan is stored. The metadata holds
-//! only the desired state and the reassignments in progress.
+//! A plan is a pure function of the metadata, the nodes' health, and the sizes and traffic of the partitions. Any
+//! controller can therefore compute it, and no plan is stored. The metadata holds only the desired state and the
+//! reassignments in progress.
 //!
 //! The priorities are:
 //! 1. Replace the replicas on failed nodes, if they are one node or one rack. A larger outage may
@@ -10,17 +10,22 @@
 //!    replicas also get more.
 //! 2. Move replicas off draining nodes.
 //! 3. Move replicas off nearly full disks.
-//! 4. If balancing is enabled, even out racks, then disks, replica counts and preferred leaders.
+//! 4. Spread the offsets partitions over racks and nodes.
+//! 5. If balancing is enabled, even out the topics' partitions.
 //!
 //! Invariants:
-//! - The replicas of a group are on distinct nodes, and on as many racks as possible.
+//! - The replicas of a group are on distinct nodes.
+//! - A group that tolerates the loss of any rack still does after its move, unless the operator has given up a rack.
 //! - Optional moves skip a group that lacks a replica or is already being reassigned.
 //! - Planning terminates, because no step undoes another.
 
+mod backlog;
 mod balance;
 mod cluster_view;
 mod constraints;
 mod counts;
+mod partners;
+mod traffic;
 
 #[cfg(test)]
 mod tests;
@@ -30,13 +35,18 @@ use std::time::Duration;
 
 use floe_model::{NodeId, RaftGroupId};
 
-use self::cluster_view::ClusterView;
-use crate::{DesiredNodeState, State};
+pub use self::backlog::{Backlog, Situation};
+use self::cluster_view::{ClusterView, NEARLY_FULL};
+use crate::State;
+
+/// A forecast follows at most this many plans, which bounds its time. Each plan needs the disk space that the previous
+/// one has freed, so only nearly full disks take more than a few.
+const FORECAST_PLANS_MAX: usize = 256;
 
 /// The size in bytes of each known replica. A group's size is that of its largest replica.
 pub type Sizes = BTreeMap<RaftGroupId, BTreeMap<NodeId, u64>>;
 
-/// What is known of the nodes.
+/// What is known of the nodes, and how the controller is configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
     /// The condition of each node. A node without an entry neither gains nor loses replicas.
@@ -45,8 +55,13 @@ pub struct Facts {
     /// elsewhere.
     pub gone_after: Duration,
     /// Replaces `gone_after` with a shorter timeout in two cases: for replicas of offsets partitions, which are small,
-    /// and for nodes that a reassignment is moving a replica to.
+    /// and for nodes that a reassignment is moving a replica to. A node must also run this long before offsets
+    /// partitions spread to it by themselves.
     pub succeeded_after: Duration,
+    /// Whether a replica waits for its rack if moving it would give another rack a majority.
+    pub keeps_rack_spread: bool,
+    /// The bytes per second that each partition has received in the last minute. Idle partitions need no entry.
+    pub traffic: BTreeMap<RaftGroupId, u64>,
 }
 
 /// The health and disk usage of a node, as the controller sees them.
@@ -56,6 +71,8 @@ pub struct NodeCondition {
     pub is_reachable: bool,
     /// How long the node has been unreachable.
     pub unreachable_for: Duration,
+    /// How long the node's process has been running.
+    pub running_for: Duration,
     /// The size of the node's disk, or 0 if it is unknown.
     pub disk_size_bytes: u64,
     /// The free space on that disk.
@@ -77,8 +94,8 @@ pub struct Move {
     pub cause: Cause,
 }
 
-/// Why replicas move.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Why replicas move, from the most to the least urgent reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
     /// A node has failed.
     NodeGone,
@@ -92,14 +109,26 @@ pub enum Cause {
     DiskFull,
     /// The group's replicas could span more racks.
     Racks,
+    /// A node leads too much of the traffic.
+    Traffic,
     /// Other disks are emptier.
     Disks,
     /// Other nodes have fewer replicas.
     Replicas,
+    /// A node shares most of its partitions with one other node.
+    Partners,
     /// Preferred leaders are unevenly distributed.
     Leaders,
     /// The reassignment was already in progress when this plan was made.
     UnderWay,
+}
+
+impl Cause {
+    /// Whether the move only improves the spread or the balance.
+    #[must_use]
+    pub fn is_optional(self) -> bool {
+        (Self::Racks..=Self::Leaders).contains(&self)
+    }
 }
 
 /// The predicted reassignments until the cluster reaches its desired state.
@@ -149,6 +178,11 @@ pub enum Obstacle {
         /// The nodes.
         nodes: Vec<NodeId>,
     },
+    /// The only nodes that could receive the replica are in racks that have enough of the group's replicas.
+    #[error(
+        "moving it would give one rack a majority; its own rack needs another running node with disk space"
+    )]
+    RackSpread,
     /// No disk has enough space for the replica.
     #[error("no other node has disk space for its {} MiB", bytes >> 20)]
     NoSpace {
@@ -166,85 +200,49 @@ fn list(nodes: &[NodeId]) -> String {
     format!("node {}", ids.join(", "))
 }
 
-/// The reassignments to start now. Fewer are returned if the nodes are already busy with reassignments in progress.
+/// Plans all reassignments that need not wait for the end of another.
 #[must_use]
-pub fn next(state: &State, facts: &Facts, sizes: &Sizes) -> Vec<Move> {
-    ClusterView::of(state, facts, sizes).next()
+pub fn next(state: &State, facts: &Facts, sizes: &Sizes) -> Backlog {
+    let mut view = ClusterView::of(state, facts, sizes);
+    view.plan();
+    Backlog::of(&view)
 }
 
 /// Predicts all reassignments until the desired state is reached, assuming that the nodes do not
 /// change.
 #[must_use]
 pub fn forecast(state: &State, facts: &Facts, sizes: &Sizes) -> Forecast {
-    let mut limited = ClusterView::of(state, facts, sizes);
-    let mut unlimited = limited.clone();
-    unlimited.is_paced = false;
-    let forecast = simulate(&mut unlimited);
-
-    // The forecast above ignores the limit on concurrent reassignments. Simulating thousands of reassignments with that
-    // limit takes seconds, so do it only if disks may fill up, in which case their order matters.
-    let may_fill_up = unlimited
-        .nodes
-        .values()
-        .any(|node| node.filled() > cluster_view::OPTIONAL_MOVE_MAX);
-    if may_fill_up && !unlimited.is_balancing {
-        return simulate(&mut limited);
-    }
-    forecast
-}
-
-/// Simulates planning and completing reassignments until none are left.
-fn simulate(view: &mut ClusterView) -> Forecast {
+    let mut view = ClusterView::of(state, facts, sizes);
     let mut moves = view.under_way();
-    loop {
-        view.settle();
-        let next = view.next();
-        if next.is_empty() {
-            let stuck = view.stuck();
-            return Forecast { moves, stuck };
+    view.settle();
+
+    for _ in 0..FORECAST_PLANS_MAX {
+        view.plan();
+        let backlog = Backlog::of(&view);
+        if backlog.is_empty() {
+            break;
         }
-        moves.extend(next);
+        moves.extend(backlog.into_moves());
+        view.settle();
     }
+
+    let stuck = view.stuck();
+    Forecast { moves, stuck }
 }
 
-/// A cheap check, without replica sizes, of whether any replica might have to move.
+/// Whether any replica might have to move. The check needs no replica sizes, and visits no topic.
 #[must_use]
 pub fn has_cause(state: &State, facts: &Facts) -> bool {
-    let operations = state.operations();
-    let is_draining = operations
-        .desired_states
-        .values()
-        .any(|&desired| desired != DesiredNodeState::Stay);
+    let mut view = ClusterView::of_coordinators(state, facts, &Sizes::new());
+    let has_troubled_node = view.nodes.iter().any(|node| {
+        let has_partitions = state.load_of(node.id).replicas > 0;
+        let is_left = !node.stays || node.is_lost || node.is_gone;
+        (has_partitions && is_left) || node.filled() > NEARLY_FULL
+    });
+    if view.is_balancing || has_troubled_node {
+        return true;
+    }
 
-    let is_failed_or_full = |node: &NodeCondition| {
-        let used = node.disk_size_bytes.saturating_sub(node.disk_free_bytes);
-        node.unreachable_for >= facts.succeeded_after.min(facts.gone_after)
-            || cluster_view::parts(used, node.disk_size_bytes) > cluster_view::NEARLY_FULL
-    };
-
-    operations.is_balancing
-        || is_draining
-        || facts.nodes.values().any(is_failed_or_full)
-        || can_grow_offsets_partition(state)
-}
-
-/// Whether an offsets partition has too few replicas, although the cluster has enough nodes.
-fn can_grow_offsets_partition(state: &State) -> bool {
-    let wanted = constraints::COORDINATOR_REPLICAS;
-    state.nodes().count() >= wanted
-        && state
-            .offsets_partitions()
-            .any(|partition| partition.replica_set.replicas.len() < wanted)
-}
-
-/// Whether any reassignment is in progress whose nodes are all reachable.
-#[must_use]
-pub fn is_moving(state: &State, facts: &Facts) -> bool {
-    let is_reachable = |node: &NodeId| facts.nodes.get(node).is_some_and(|node| node.is_reachable);
-    let mut moving = state.replica_sets().filter(|set| set.moving.is_some());
-    moving.any(|set| {
-        set.replicas
-            .iter()
-            .all(|replica| is_reachable(&replica.node_id))
-    })
+    view.plan();
+    view.has_planned()
 }

@@ -128,6 +128,11 @@ pub enum ClusterRequest {
         /// The partition of the dead-letter topic.
         key: PartitionKey,
     },
+    /// Asks for the traffic of the receiver's replicas. The receiver must support feature level 18.
+    ListTraffic {
+        /// For pagination: the first group to list.
+        from: RaftGroupId,
+    },
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -196,6 +201,13 @@ pub enum ClusterReply {
     ShareHeartbeat(Payload),
     /// To `RedrivePosition`. It is 0 before the first redrive.
     RedrivePosition(Offset),
+    /// To `ListTraffic`.
+    Traffic {
+        /// The produced bytes per second in the last minute, sorted by group. Idle partitions are left out.
+        partitions: Vec<(RaftGroupId, u64)>,
+        /// The first group of the next page, if there is one.
+        next: Option<RaftGroupId>,
+    },
 }
 
 /// A leader's confirmation that a follower is in sync and may serve consumers.
@@ -405,6 +417,18 @@ mod tests {
         );
         let reply = ClusterReply::LogStarts(vec![(RaftGroupId(7), LeaderEpoch(0), Offset(2))]);
         assert_eq!(encoded(&reply)[..], [16, 1, 7, 0, 4]);
+    }
+
+    #[test]
+    fn traffic_has_fixed_bytes() {
+        let from = RaftGroupId(7);
+        assert_eq!(encoded(&ClusterRequest::ListTraffic { from })[..], [24, 7]);
+
+        let reply = ClusterReply::Traffic {
+            partitions: vec![(from, 100)],
+            next: Some(RaftGroupId(8)),
+        };
+        assert_eq!(encoded(&reply)[..], [22, 1, 7, 100, 1, 8]);
     }
 
     #[test]

@@ -132,6 +132,8 @@ pub struct NodeConfig {
     pub connections_per_address: Option<usize>,
     /// How long the controller waits before it reacts to nodes that fail or return.
     pub controller: ControllerTimings,
+    /// Whether replicas wait for an unavailable rack if another rack would otherwise get a majority of them.
+    pub keeps_rack_spread: bool,
     /// The highest feature level that the node supports. Only tests set it below the level of the build.
     pub level_newest: Level,
     /// Whether the cluster's feature level is raised only at an operator's request.
@@ -306,6 +308,7 @@ impl NodeConfig {
             client_descriptors: ClientDescriptors::default(),
             connections_per_address: None,
             controller: ControllerTimings::default(),
+            keeps_rack_spread: true,
             level_newest: Level::NEWEST,
             is_upgrade_manual: false,
             peer_guard: PeerGuard::Network,

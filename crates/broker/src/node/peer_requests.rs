@@ -105,6 +105,9 @@ impl ClusterHandler for PeerRequestHandler {
                 ClusterRequest::ListReplicas { from } => Ok(ClusterReply::Replicas(
                     inventory::local_inventory(core, from),
                 )),
+                ClusterRequest::ListTraffic { from } => {
+                    Ok(inventory::local_traffic(core, from).await)
+                }
                 ClusterRequest::LogPositions { groups } => {
                     let positions = log_positions::of_local_leaders(core, &groups);
                     Ok(ClusterReply::LogPositions(positions))

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::PartitionState;
+use super::producer::TrafficMeter;
 
 /// The memory of one producer in one replica, with five batches, its last marker and its places in the maps.
 pub(crate) const PRODUCER_BYTES: u64 = 256;
@@ -255,17 +256,19 @@ impl StateBudgets {
             aborts: Charge::of(&self.aborts, 0),
             share_bytes: Charge::of(&self.share_bytes, 0),
             _replica: Charge::of(&self.replicas, 1),
+            traffic: Mutex::default(),
         })
     }
 }
 
-/// The part of the node's budgets that one replica uses.
+/// The part of the node's budgets that one replica uses, and the traffic that it receives.
 pub(crate) struct ReplicaAccount {
     budgets: Arc<StateBudgets>,
     pub(super) producers: Charge,
     aborts: Charge,
     share_bytes: Charge,
     _replica: Charge,
+    pub(super) traffic: Mutex<TrafficMeter>,
 }
 
 impl ReplicaAccount {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use floe_model::{Level, Offset, RaftGroupId};
 use floe_raft::{CorruptState, ReportedVoters, StateMachine, UnreadableEntry};
-use floe_record::{Entry, EntryBody};
+use floe_record::{ENTRY_HEADER_BYTES, Entry, EntryBody};
 use parking_lot::Mutex;
 
 use super::budget::ReplicaAccount;
@@ -99,6 +99,14 @@ impl StateMachine for PartitionMachine {
         state.apply_decoded(entry, command);
         self.charge(&state);
         drop(state);
+
+        if let Some(account) = &self.account
+            && matches!(entry.body, EntryBody::Data(_))
+        {
+            let bytes = entry.encoded_len() - ENTRY_HEADER_BYTES;
+            let mut traffic = account.traffic.lock();
+            traffic.record(entry.appended_at_ms, bytes as u64);
+        }
 
         if is_silent {
             return Ok(Bytes::new());

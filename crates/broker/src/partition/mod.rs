@@ -310,6 +310,11 @@ impl Partition {
         self.sequencer.lock().fail_pending(now);
     }
 
+    /// The rate at which records were appended in the minute before `now_ms`, by the cluster's clock.
+    pub(crate) fn produced_bytes_per_s(&self, now_ms: i64) -> u64 {
+        self.account.traffic.lock().bytes_per_s(now_ms)
+    }
+
     /// The number of accepted batches that have no outcome yet.
     pub(crate) fn batches_waiting(&self) -> usize {
         self.sequencer.lock().batches_waiting()

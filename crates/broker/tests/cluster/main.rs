@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod availability;
+mod balancing;
 mod bootstrap;
 mod classic_groups;
 mod clocks;

@@ -14,7 +14,7 @@ use crate::harness::{Cluster, PATIENCE, create_topic, eventually, key_of, topic_
 use crate::moves::Writer;
 
 /// The controller acts on silent nodes after seconds.
-fn soon(config: &mut NodeConfig) {
+pub(crate) fn soon(config: &mut NodeConfig) {
     config.controller.succeeded_after = Duration::from_secs(1);
     config.controller.gone_after = Duration::from_secs(2);
 }
@@ -65,7 +65,7 @@ pub(crate) async fn drained(broker: &Broker, node: NodeId) {
 }
 
 /// Where the copies of each partition are.
-fn placed(broker: &Broker) -> Vec<Vec<NodeId>> {
+pub(crate) fn placed(broker: &Broker) -> Vec<Vec<NodeId>> {
     let topic = broker.topic_named(&topic_name("orders"));
     let partitions = topic.unwrap().partitions.into_iter();
     partitions.map(|partition| partition.replicas).collect()
@@ -238,9 +238,16 @@ async fn replicas_of_a_failed_node_are_rebuilt_on_other_nodes() {
     })
     .await;
     writer.write(&cluster).await;
+    drained(&cluster.brokers()[0], dead).await;
+
+    // Only coordinators return to the node by themselves.
     cluster.start_node(dead).await;
     cluster.ready().await;
-    drained(&cluster.broker(1), dead).await;
+    eventually("coordinators on the returned node", async || {
+        state_of(&cluster.broker(1), dead).await.unwrap().copies > 0
+    })
+    .await;
+    assert!(!placed(&cluster.broker(1)).concat().contains(&dead));
     writer.check(&cluster).await;
     cluster.stop().await;
 }

@@ -1,5 +1,4 @@
-//! Plans `floe cluster balance`: spreads replicas over racks, then evens out disk usage, replica
-//! counts and leader counts.
+//! Plans the optional reassignments: the spread of the offsets partitions, and `floe cluster balance`.
 //!
 //! Disk usage and replica counts can conflict. Counts take priority on disks that are at most half
 //! full, and disk usage takes priority above that. Counts are also evened out as long as all disks
@@ -8,129 +7,206 @@
 //! Balancing terminates, and a second run moves nothing, because every move improves one of these
 //! measures without worsening an earlier one:
 //! 1. the number of replica pairs that share a rack;
-//! 2. until all disks are equally full, the usage of those that are more than half full, fullest
+//! 2. the traffic that nodes lead beyond the tolerance;
+//! 3. until all disks are equally full, the usage of those that are more than half full, fullest
 //!    first;
-//! 3. the variance of replica counts;
-//! 4. the variance of disk usage;
-//! 5. the variance of preferred leader counts.
+//! 4. the variance of replica counts;
+//! 5. the variance of disk usage;
+//! 6. the variance of preferred leader counts.
+//!
+//! The exchanges of `partners.rs` may disturb the disks and the leader counts, so only the first passes make them.
 
-use std::collections::BTreeMap;
-
-use floe_model::NodeId;
+use floe_model::Level;
 use floe_model::ordering::OrderBy as _;
 
 use super::Cause;
 use super::cluster_view::{
-    ClusterView, HALF_FULL, Node, OPTIONAL_MOVE_MAX, RaftGroupPlacement, parts,
+    ClusterView, Group, HALF_FULL, Kind, NEARLY_FULL, Node, NodeIndex, OPTIONAL_MOVE_MAX, parts,
+    without,
 };
-use super::constraints::replaced;
-use super::counts::Counts;
+use super::constraints::TargetLimits;
 
 /// Disks count as equally full if their usage, in millionths of each disk's size, differs by at most this value.
 pub(super) const EVEN: u64 = 20_000;
 /// Replicas smaller than this are ignored when disk usage is balanced.
 pub(super) const BYTES_MIN: u64 = 1 << 20;
+/// Bounds the time for one plan. The next plan continues with whatever is left.
+const PASSES_MAX: usize = 32;
+/// A pass exchanges at most one replica of a partition, and a set of five may need four exchanges.
+const EXCHANGE_PASSES: usize = 4;
 
 impl ClusterView {
+    /// Evens out the offsets partitions. This needs no request, because they are small, and an operator cannot assign
+    /// them.
+    pub(super) fn spread_coordinators(&mut self) {
+        self.spread_over_racks(Kind::Coordinator, NEARLY_FULL);
+        self.even_replicas(Kind::Coordinator);
+        self.even_leaders(Kind::Coordinator);
+    }
+
+    /// Evens out the topics' partitions.
     pub(super) fn balance(&mut self) {
-        for index in 0..self.groups.len() {
-            if let Some(to) = self.over_racks(&self.groups[index]) {
-                self.begin(index, to, Cause::Racks);
+        self.mean_bytes_per_s = self.mean_traffic();
+        self.spread_over_racks(Kind::Partition, OPTIONAL_MOVE_MAX);
+
+        for pass in 0..PASSES_MAX {
+            let changes = self.changes;
+
+            self.even_disks();
+            self.even_replicas(Kind::Partition);
+            // Any node makes forecasts, and a controller of an earlier release would never start these moves.
+            if pass < EXCHANGE_PASSES && self.level >= Level::LARGE_CLUSTERS {
+                self.vary_partners();
             }
-        }
-        for step in [Self::even_disks, Self::even_replicas, Self::even_leaders] {
-            if self.has_planned() || self.is_held_up {
+
+            // Traffic comes this late so that leaders can use the replicas that move anyway.
+            self.even_traffic();
+            self.even_leaders(Kind::Partition);
+
+            if self.changes == changes {
                 return;
             }
-            step(self);
         }
     }
 
-    /// Looks for a replica that can move to a rack with at least two fewer of the Raft group's replicas than its
-    /// current rack. Returns the group's nodes after that move.
-    fn over_racks(&self, group: &RaftGroupPlacement) -> Option<Vec<NodeId>> {
-        let beside = |node: NodeId| {
-            let others = group.nodes.iter().copied().filter(|&one| one != node);
-            let others: Vec<NodeId> = others.collect();
-            let in_rack = self.nodes.get(&node).map(|one| self.in_rack(&others, one));
-            (in_rack.unwrap_or(0), others)
-        };
-        let filled = |node: &NodeId| self.nodes.get(node).map_or(0, Node::will_be_filled);
-        let source = group.nodes.iter().copied();
-        let source = source.max_by_key(|node| (beside(*node).0, filled(node)))?;
-        let (in_rack, others) = beside(source);
-        if in_rack == 0 || !self.is_whole_on(group, source) {
-            return None;
+    /// Whether an optional move of the replica on `source` leaves `target` with enough disk space and little enough
+    /// traffic.
+    pub(super) fn may_receive(&self, group: &Group, source: NodeIndex, target: NodeIndex) -> bool {
+        let node = &self.nodes[target];
+        node.is_settled
+            && node.has_space(group.bytes, OPTIONAL_MOVE_MAX)
+            && (group.nodes[0] != source || self.may_lead(group, target))
+    }
+
+    fn spread_over_racks(&mut self, kind: Kind, filled_max: u64) {
+        for index in self.groups_of(kind) {
+            while self.move_to_emptier_rack(index, filled_max) {}
         }
-        let is_allowed = |target: &Node| self.in_rack(&others, target) < in_rack;
-        let target = self.target(group, &others, OPTIONAL_MOVE_MAX, is_allowed)?;
-        Some(replaced(&group.nodes, source, target))
+    }
+
+    /// Moves a replica from the group's fullest rack to one with at least two fewer. Returns whether there was one.
+    fn move_to_emptier_rack(&mut self, index: usize, filled_max: u64) -> bool {
+        let group = &self.groups[index];
+        let in_rack = |node: NodeIndex| self.in_rack(&group.nodes, self.nodes[node].rack);
+        let source = group
+            .nodes
+            .iter()
+            .copied()
+            .filter(|&node| in_rack(node) > 1 && self.is_movable(group))
+            .max_by_key(|&node| (in_rack(node), self.load_rank(group.kind, node)));
+        let Some(source) = source else {
+            return false;
+        };
+
+        let limits = TargetLimits {
+            filled_max,
+            in_rack_max: in_rack(source) - 1,
+            must_be_settled: true,
+        };
+        let Some(target) = self.target(group, &without(&group.nodes, &[source]), limits) else {
+            return false;
+        };
+
+        self.replace(index, source, target, Cause::Racks);
+        true
     }
 
     /// Moves replicas off the fullest disk, largest replica first, as long as a move reduces the difference in usage
     /// between that disk and an emptier disk. Each replica is considered once.
     fn even_disks(&mut self) {
-        let mut left: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-        let mut indexes: Vec<usize> = (0..self.groups.len()).collect();
-        indexes.retain(|&index| self.groups[index].bytes >= BYTES_MIN);
-        indexes.order_by_key(|&index| self.groups[index].bytes);
-        for index in indexes {
-            for &node in &self.groups[index].nodes {
-                left.entry(node).or_default().push(index);
-            }
+        let mut sources = self.nodes_where(has_known_disk);
+        sources.retain(|&source| self.emptier_racks(source).contains(&true));
+        if sources.is_empty() {
+            return;
         }
-        let filled = |view: &Self, id: NodeId| {
-            let node = view.nodes.get(&id).filter(|node| takes_part(node));
-            node.map(Node::will_be_filled)
-        };
-        let mut counts = Counts::of_replicas(&self.groups);
-        loop {
-            let sources = left.iter_mut().filter(|(_, indexes)| !indexes.is_empty());
-            let fullest = sources.max_by_key(|(id, _)| (filled(self, **id), **id));
-            let Some((&source, indexes)) = fullest else {
-                return;
-            };
-            let Some(index) = indexes.pop() else { return };
-            if let Some(to) = self.to_emptier(&self.groups[index], source, &counts) {
-                self.begin_counted(index, to, Cause::Disks, &mut counts);
+
+        let mut untried = self.movable_partitions();
+        for &source in &sources {
+            untried[source].retain(|&index| self.groups[index].bytes >= BYTES_MIN);
+            untried[source].order_by_key(|&index| self.groups[index].bytes);
+        }
+
+        while let Some(&source) = sources
+            .iter()
+            .max_by_key(|&&node| self.nodes[node].will_be_filled())
+        {
+            if !self.move_to_emptier_disk(source, &mut untried[source]) {
+                sources.retain(|&node| node != source);
             }
         }
     }
 
-    /// The group's nodes after moving its replica from `source` to the emptiest suitable disk.
-    /// Returns `None` if no move narrows the gap in disk usage.
-    fn to_emptier(
-        &self,
-        group: &RaftGroupPlacement,
-        source: NodeId,
-        counts: &Counts,
-    ) -> Option<Vec<NodeId>> {
-        let full = self.nodes.get(&source).filter(|node| takes_part(node))?;
-        if !self.is_whole_on(group, source) {
+    /// For each node, the indexes of its partitions that an optional move may change, in ascending order.
+    pub(super) fn movable_partitions(&self) -> Vec<Vec<usize>> {
+        let mut hosted = vec![Vec::new(); self.nodes.len()];
+        for index in self.groups_of(Kind::Partition) {
+            let group = &self.groups[index];
+            if self.is_movable(group) {
+                for &node in &group.nodes {
+                    hosted[node].push(index);
+                }
+            }
+        }
+        hosted
+    }
+
+    /// Takes replicas from the end of `untried` until one can move off `source`. Returns whether one did.
+    fn move_to_emptier_disk(&mut self, source: NodeIndex, untried: &mut Vec<usize>) -> bool {
+        let emptier_racks = self.emptier_racks(source);
+
+        while let Some(index) = untried.pop() {
+            let group = &self.groups[index];
+            let target = self
+                .substitutes(group, source, |rack| emptier_racks[rack])
+                .into_iter()
+                .filter(|&target| self.narrows_disk_gap(group, source, target))
+                .min_by_key(|&node| (self.nodes[node].will_be_filled(), group.tie_breaker(node)));
+
+            if let Some(target) = target {
+                self.replace(index, source, target, Cause::Disks);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// For each rack, whether it has a disk that should take data from `source`.
+    fn emptier_racks(&self, source: NodeIndex) -> Vec<bool> {
+        let is_emptier = |&target: &NodeIndex| self.disk_gap(source, target).is_some();
+        let racks = self.racks.iter();
+        racks
+            .map(|rack| rack.takers.iter().any(is_emptier))
+            .collect()
+    }
+
+    /// How much fuller the disk of `source` is than that of `target`, if that is a reason to move data.
+    fn disk_gap(&self, source: NodeIndex, target: NodeIndex) -> Option<u64> {
+        let from = &self.nodes[source];
+        let to = &self.nodes[target];
+        let filled = from.will_be_filled();
+
+        let keeps_counts_even = from.replicas(Kind::Partition) > to.replicas(Kind::Partition);
+        if !has_known_disk(to) || (filled <= HALF_FULL && !keeps_counts_even) {
             return None;
         }
-        let others = group.nodes.iter().copied().filter(|&one| one != source);
-        let others: Vec<NodeId> = others.collect();
-        let in_rack = self.in_rack(&others, full);
-        let is_closer = |(id, node): &(&NodeId, &Node)| {
-            let gap = full.will_be_filled().saturating_sub(node.will_be_filled());
-            let shift = parts(group.bytes, full.size_bytes) + parts(group.bytes, node.size_bytes);
-            let keeps_counts_even = counts.total(group, source) > counts.total(group, **id);
-            gap > EVEN
-                && (keeps_counts_even || full.will_be_filled() > HALF_FULL)
-                && parts(group.bytes, node.size_bytes) < gap
-                && 2 * shift < 3 * gap
-                && takes_part(node)
-                && !group.nodes.contains(id)
-                && node.has_space(group.bytes, OPTIONAL_MOVE_MAX)
-                && self.in_rack(&others, node) <= in_rack
+
+        let gap = filled.saturating_sub(to.will_be_filled());
+        (gap > EVEN).then_some(gap)
+    }
+
+    fn narrows_disk_gap(&self, group: &Group, source: NodeIndex, target: NodeIndex) -> bool {
+        let Some(gap) = self.disk_gap(source, target) else {
+            return false;
         };
-        let closer = self.nodes.iter().filter(is_closer);
-        let emptiest = closer.min_by_key(|(id, node)| (node.will_be_filled(), **id));
-        emptiest.map(|(&target, _)| replaced(&group.nodes, source, target))
+
+        // A replica that reverses the gap must at least halve it.
+        let gained = parts(group.bytes, self.nodes[target].size_bytes);
+        let shift = gained + parts(group.bytes, self.nodes[source].size_bytes);
+        gained < gap && 2 * shift < 3 * gap && self.may_receive(group, source, target)
     }
 }
 
-pub(super) fn takes_part(node: &Node) -> bool {
-    node.stays && node.is_reachable && node.size_bytes > 0
+/// Whether the node takes part in the balance of disks.
+pub(super) fn has_known_disk(node: &Node) -> bool {
+    node.takes_load() && node.size_bytes > 0
 }

@@ -1,15 +1,21 @@
 //! The planner's model of the nodes and Raft groups, including running and newly planned
 //! reassignments.
 //!
-//! A planned reassignment is accounted for immediately: its bytes count against the target disk,
-//! and its load counts against the sending and receiving nodes, whose concurrency is limited.
+//! Nodes, racks and groups are identified by their indexes in the model, so that planning needs no look-ups. A group
+//! can be assigned many times while a plan is made, and then moves only once, to its last assignment.
+//!
+//! Invariants:
+//! - A node's totals include every planned reassignment.
+//! - Planned bytes count against the target disk at once, whereas the space that a move frees is not available to the
+//!   same plan. The moves of a plan are therefore safe in any order.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::ops::Range;
 
-use floe_model::{NodeId, RaftGroupId, TopicId};
+use floe_model::{Level, NodeId, RaftGroupId};
 
-use super::{Cause, Facts, Move, NodeCondition, Sizes};
+use super::{Cause, Facts, Move, Sizes};
+use crate::placement::scatter;
 use crate::{DesiredNodeState, Replica, ReplicaSet, State};
 
 /// Disk usage is measured in millionths of the disk's size.
@@ -23,10 +29,11 @@ pub(super) const HALF_FULL: u64 = WHOLE / 2;
 /// If the disk that a replica is moving to gets fuller than this, the replica is sent to another node instead.
 pub(super) const FULL: u64 = WHOLE / 100 * 95;
 
-/// The limit on the load that concurrent reassignments put on one node. It allows moving two large replicas or eight
-/// small replicas. Even moving a small replica costs a few synced writes and elections, which delay producers.
-const LOAD_MAX: u32 = 8;
-const SMALL_BYTES: u64 = 64 << 20;
+/// The replication factor of an offsets partition, once the cluster has enough nodes.
+pub(super) const COORDINATOR_REPLICAS: usize = 3;
+
+/// A position in [`ClusterView::nodes`].
+pub(super) type NodeIndex = usize;
 
 /// `bytes` in millionths of the disk's size, or 0 if the size is unknown.
 pub(super) fn parts(bytes: u64, size_bytes: u64) -> u64 {
@@ -37,40 +44,108 @@ pub(super) fn parts(bytes: u64, size_bytes: u64) -> u64 {
     }
 }
 
+/// The nodes of the assigned replicas that are not voters yet, or are damaged.
+pub(super) fn incomplete_replicas(state: &State, set: &ReplicaSet) -> Vec<NodeId> {
+    let votes = |replica: &Replica| match &set.membership {
+        Some(reported) => reported.voters.contains(&replica.replica_id),
+        None => set.founding.contains(replica),
+    };
+
+    set.replicas
+        .iter()
+        .filter(|replica| !votes(replica) || state.is_damaged(replica.replica_id))
+        .map(|replica| replica.node_id)
+        .collect()
+}
+
+/// What a Raft group stores. The two kinds are counted separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    /// An offsets partition, whose leader coordinates consumer groups.
+    Coordinator,
+    /// A partition of a topic.
+    Partition,
+}
+
 /// A node.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Node {
-    pub(super) rack: Option<String>,
+    pub(super) id: NodeId,
+    /// A position in [`ClusterView::racks`].
+    pub(super) rack: usize,
     /// Whether the node keeps its replicas, that is, it is not draining.
     pub(super) stays: bool,
+    /// Whether the operator has accepted that the node's replicas leave its rack.
+    pub(super) is_given_up: bool,
     pub(super) is_reachable: bool,
-    pub(super) unreachable_for: Duration,
+    /// Whether the node has been unreachable for [`Facts::succeeded_after`].
+    pub(super) is_lost: bool,
+    /// Whether the node has been unreachable for [`Facts::gone_after`].
+    pub(super) is_gone: bool,
+    /// Whether optional moves may add load to the node. A node in a crash loop gets none without a request.
+    pub(super) is_settled: bool,
     pub(super) size_bytes: u64,
     used_bytes: u64,
     /// Bytes that reassignments will still copy to this node.
     incoming_bytes: u64,
     /// About to be deleted.
     outgoing_bytes: u64,
-    pub(super) replicas: u64,
-    load: u32,
+    /// The assigned replicas of each [`Kind`].
+    replicas: [u64; 2],
+    /// The preferred leaderships of each [`Kind`].
+    leaders: [u64; 2],
+    /// The traffic of the partitions whose preferred leader this node is.
+    pub(super) led_bytes_per_s: u64,
 }
 
 impl Node {
-    fn new(rack: Option<String>, desired: DesiredNodeState, condition: NodeCondition) -> Self {
+    /// The node without its rack and its replicas.
+    pub(super) fn new(state: &State, facts: &Facts, id: NodeId) -> Self {
+        let condition = facts.nodes.get(&id).copied().unwrap_or_default();
+        let is_away = !condition.is_reachable;
+        let desired = state.desired_state(id);
+        let is_given_up = match desired {
+            DesiredNodeState::Stay => false,
+            DesiredNodeState::DrainLostRack | DesiredNodeState::RemoveLostRack => true,
+            // Earlier levels cannot record whether the request or the outage came first.
+            DesiredNodeState::Drain | DesiredNodeState::Remove => {
+                is_away && state.level() < Level::LARGE_CLUSTERS
+            }
+        };
+
         Self {
-            rack,
+            id,
+            rack: 0,
             stays: desired == DesiredNodeState::Stay,
+            is_given_up,
             is_reachable: condition.is_reachable,
-            unreachable_for: condition.unreachable_for,
+            is_lost: is_away && condition.unreachable_for >= facts.succeeded_after,
+            is_gone: is_away && condition.unreachable_for >= facts.gone_after,
+            is_settled: state.operations().is_balancing
+                || condition.running_for >= facts.succeeded_after,
             size_bytes: condition.disk_size_bytes,
             used_bytes: condition
                 .disk_size_bytes
                 .saturating_sub(condition.disk_free_bytes),
             incoming_bytes: 0,
             outgoing_bytes: 0,
-            replicas: 0,
-            load: 0,
+            replicas: [0; 2],
+            leaders: [0; 2],
+            led_bytes_per_s: 0,
         }
+    }
+
+    /// Whether the node can receive replicas and leaderships.
+    pub(super) fn takes_load(&self) -> bool {
+        self.stays && self.is_reachable
+    }
+
+    pub(super) fn replicas(&self, kind: Kind) -> u64 {
+        self.replicas[kind as usize]
+    }
+
+    pub(super) fn leaders(&self, kind: Kind) -> u64 {
+        self.leaders[kind as usize]
     }
 
     /// How full the disk is now.
@@ -80,8 +155,14 @@ impl Node {
 
     /// The disk usage after all running and planned reassignments have completed.
     pub(super) fn will_be_filled(&self) -> u64 {
-        let used = self.used_bytes + self.incoming_bytes;
-        parts(used.saturating_sub(self.outgoing_bytes), self.size_bytes)
+        self.filled_after(0, 0)
+    }
+
+    /// The same after a further change.
+    pub(super) fn filled_after(&self, added_bytes: u64, removed_bytes: u64) -> u64 {
+        let stored_bytes = self.used_bytes + self.incoming_bytes + added_bytes;
+        let left_bytes = stored_bytes.saturating_sub(self.outgoing_bytes + removed_bytes);
+        parts(left_bytes, self.size_bytes)
     }
 
     /// Whether the disk usage stays within `limit` after adding `bytes`. Space that pending deletions will free is not
@@ -92,305 +173,450 @@ impl Node {
     }
 }
 
+/// A rack. The nodes without one count as one rack.
+#[derive(Debug, Default)]
+pub(super) struct Rack {
+    pub(super) name: Option<String>,
+    /// The number of its nodes that are not draining, whether or not they are reachable.
+    pub(super) staying: usize,
+    /// Its nodes that can receive replicas.
+    pub(super) takers: Vec<NodeIndex>,
+}
+
 /// A Raft group.
-#[derive(Clone, Debug)]
-pub(super) struct RaftGroupPlacement {
+#[derive(Debug)]
+pub(super) struct Group {
     pub(super) raft_group: RaftGroupId,
-    /// Whether the group is an offsets partition, whose leader coordinates consumer groups.
-    pub(super) is_coordinator: bool,
-    /// The topic of a partition.
-    pub(super) topic: Option<TopicId>,
+    pub(super) kind: Kind,
     /// The assigned nodes, with the preferred leader first.
-    pub(super) nodes: Vec<NodeId>,
+    pub(super) nodes: Vec<NodeIndex>,
     /// The assigned nodes whose replica is not a voter yet, or is damaged.
-    incomplete: Vec<NodeId>,
+    pub(super) incomplete: Vec<NodeIndex>,
     pub(super) under_way: Option<UnderWay>,
+    pub(super) planned: Option<Planned>,
     /// The size of a complete replica.
     pub(super) bytes: u64,
-    /// The current size of each existing replica.
-    present: BTreeMap<NodeId, u64>,
-    leader: Option<NodeId>,
+    pub(super) bytes_per_s: u64,
+    /// The replicas that exist on a disk.
+    stored: Vec<StoredReplica>,
+    /// The last reported leader.
+    pub(super) leader: Option<NodeId>,
 }
 
-/// A move that has begun.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
+struct StoredReplica {
+    node: NodeIndex,
+    bytes: u64,
+}
+
+/// A move that had begun before the plan was made.
+#[derive(Debug)]
 pub(super) struct UnderWay {
     /// The nodes before.
-    pub(super) from: Vec<NodeId>,
-    pub(super) leaving: Vec<NodeId>,
+    pub(super) from: Vec<NodeIndex>,
+    pub(super) leaving: Vec<NodeIndex>,
 }
 
-impl RaftGroupPlacement {
-    fn new(state: &State, set: &ReplicaSet, sizes: &Sizes) -> Self {
-        let votes = |replica: &Replica| match &set.membership {
-            Some(reported) => reported.voters.contains(&replica.replica_id),
-            None => set.founding.contains(replica),
-        };
-        let lacks = |one: &&Replica| !votes(one) || state.is_damaged(one.replica_id);
-        let incomplete = set.replicas.iter().filter(lacks);
-        let under_way = set.moving.as_ref().map(|moving| UnderWay {
-            from: moving.from.clone(),
-            leaving: moving.leaving.iter().map(|one| one.node_id).collect(),
-        });
-        let present = sizes.get(&set.raft_group).cloned().unwrap_or_default();
-        Self {
-            raft_group: set.raft_group,
-            is_coordinator: set.raft_group < RaftGroupId::PARTITIONS_FIRST,
-            topic: state
-                .partition_of(set.raft_group)
-                .map(|(topic, _)| topic.topic_id),
-            nodes: set.replicas.iter().map(|one| one.node_id).collect(),
-            incomplete: incomplete.map(|one| one.node_id).collect(),
-            under_way,
-            bytes: present.values().copied().max().unwrap_or(0),
-            present,
-            leader: set.leader.map(|leader| leader.node_id),
+/// A move of the present plan.
+#[derive(Debug)]
+pub(super) struct Planned {
+    /// The nodes that the metadata assigns.
+    pub(super) from: Vec<NodeIndex>,
+    /// The most urgent of its reasons.
+    pub(super) cause: Cause,
+}
+
+impl Group {
+    /// Whether a reassignment is running or planned.
+    pub(super) fn is_reassigned(&self) -> bool {
+        self.under_way.is_some() || self.planned.is_some()
+    }
+
+    /// The nodes before the running and the planned reassignment.
+    pub(super) fn origin(&self) -> &[NodeIndex] {
+        match (&self.under_way, &self.planned) {
+            (Some(under_way), _) => &under_way.from,
+            (None, Some(planned)) => &planned.from,
+            (None, None) => &self.nodes,
         }
     }
 
-    /// The nodes to which the current reassignment adds a replica.
-    pub(super) fn added(&self) -> Vec<NodeId> {
-        let Some(under_way) = &self.under_way else {
-            return Vec::new();
-        };
-        let is_new = |node: &&NodeId| !under_way.from.contains(node);
-        self.nodes.iter().filter(is_new).copied().collect()
+    /// The nodes to which those reassignments add a replica.
+    pub(super) fn added(&self) -> Vec<NodeIndex> {
+        without(&self.nodes, self.origin())
+    }
+
+    /// The assigned nodes, and those that a running reassignment is leaving.
+    pub(super) fn holders(&self) -> impl Iterator<Item = NodeIndex> {
+        let leaving = self.under_way.iter().flat_map(|moving| &moving.leaving);
+        self.nodes.iter().chain(leaving).copied()
+    }
+
+    /// A number that breaks ties between nodes differently for each group, so that replica sets vary.
+    pub(super) fn tie_breaker(&self, node: NodeIndex) -> u64 {
+        scatter(self.raft_group.0, node as u64)
     }
 
     /// The number of bytes that `node` must still receive to have a complete replica.
-    fn lacking(&self, node: NodeId) -> u64 {
-        self.bytes
-            .saturating_sub(self.present.get(&node).copied().unwrap_or(0))
-    }
-
-    /// The replicas that are no longer assigned but still on disk, with their sizes.
-    fn surplus(&self) -> Vec<(NodeId, u64)> {
-        let present = self.present.iter().map(|(&node, &bytes)| (node, bytes));
-        present
-            .filter(|(node, _)| !self.nodes.contains(node))
-            .collect()
-    }
-
-    fn weight(&self) -> u32 {
-        match self.bytes < SMALL_BYTES {
-            true => 1,
-            false => LOAD_MAX / 2,
-        }
+    fn lacking(&self, node: NodeIndex) -> u64 {
+        let stored = self.stored.iter().find(|stored| stored.node == node);
+        self.bytes - stored.map_or(0, |stored| stored.bytes)
     }
 }
 
+/// The elements of `nodes` that are not in `excluded`.
+pub(super) fn without(nodes: &[NodeIndex], excluded: &[NodeIndex]) -> Vec<NodeIndex> {
+    let nodes = nodes.iter().copied();
+    nodes.filter(|node| !excluded.contains(node)).collect()
+}
+
 /// The cluster as the planner sees it.
-#[derive(Clone)]
+#[derive(Default)]
 pub(super) struct ClusterView {
-    pub(super) nodes: BTreeMap<NodeId, Node>,
-    pub(super) groups: Vec<RaftGroupPlacement>,
-    pub(super) gone_after: Duration,
-    pub(super) succeeded_after: Duration,
+    /// In order of their ids.
+    pub(super) nodes: Vec<Node>,
+    pub(super) racks: Vec<Rack>,
+    /// The offsets partitions, and then the partitions of one topic after the other.
+    pub(super) groups: Vec<Group>,
+    /// The number of offsets partitions.
+    coordinators: usize,
+    /// The groups of each topic.
+    topics: Vec<Range<usize>>,
+    pub(super) level: Level,
     pub(super) is_balancing: bool,
-    /// Whether the limit on concurrent reassignments per node applies.
-    pub(super) is_paced: bool,
-    /// The moves of the present round.
-    planned: Vec<Move>,
-    /// Whether a reassignment was postponed because its nodes are busy.
-    pub(super) is_held_up: bool,
+    pub(super) keeps_rack_spread: bool,
+    /// The traffic that each node would lead if it were even. It is set when balancing begins.
+    pub(super) mean_bytes_per_s: u64,
+    /// The groups that the present plan moves, in the order in which it first assigned them.
+    pub(super) planned: Vec<usize>,
+    /// Grows with every assignment.
+    pub(super) changes: u64,
 }
 
 impl ClusterView {
     pub(super) fn of(state: &State, facts: &Facts, sizes: &Sizes) -> Self {
-        let node = |node: &crate::NodeRecord| {
-            let node_id = node.registration.node_id;
-            let condition = facts.nodes.get(&node_id).copied().unwrap_or_default();
-            let rack = node.registration.rack.clone();
-            (
-                node_id,
-                Node::new(rack, state.desired_state(node_id), condition),
-            )
-        };
-        let sets = state.replica_sets();
-        let mut view = Self {
-            nodes: state.nodes().map(node).collect(),
-            groups: sets
-                .map(|set| RaftGroupPlacement::new(state, set, sizes))
-                .collect(),
-            gone_after: facts.gone_after,
-            succeeded_after: facts.succeeded_after,
-            is_balancing: state.operations().is_balancing,
-            is_paced: true,
-            planned: Vec::new(),
-            is_held_up: false,
-        };
-        for group in &view.groups {
-            for node in &group.nodes {
-                if let Some(node) = view.nodes.get_mut(node) {
-                    node.replicas += 1;
-                }
+        let mut view = Self::of_coordinators(state, facts, sizes);
+
+        for topic in state.topics() {
+            let first = view.groups.len();
+            for partition in &topic.partitions {
+                view.add_group(state, facts, sizes, &partition.replica_set, Kind::Partition);
             }
+            view.topics.push(first..view.groups.len());
         }
-        view.charge_all();
         view
+    }
+
+    /// The cluster without its topics.
+    pub(super) fn of_coordinators(state: &State, facts: &Facts, sizes: &Sizes) -> Self {
+        let mut view = Self {
+            level: state.level(),
+            is_balancing: state.operations().is_balancing,
+            keeps_rack_spread: facts.keeps_rack_spread,
+            ..Self::default()
+        };
+
+        for record in state.nodes() {
+            let node = Node::new(state, facts, record.registration.node_id);
+            view.add_node(node, record.registration.rack.clone());
+        }
+
+        for partition in state.offsets_partitions() {
+            let set = &partition.replica_set;
+            view.add_group(state, facts, sizes, set, Kind::Coordinator);
+        }
+        view.coordinators = view.groups.len();
+        view
+    }
+
+    fn add_node(&mut self, mut node: Node, rack_name: Option<String>) {
+        let known = self.racks.iter().position(|rack| rack.name == rack_name);
+        node.rack = known.unwrap_or(self.racks.len());
+        if known.is_none() {
+            self.racks.push(Rack {
+                name: rack_name,
+                ..Rack::default()
+            });
+        }
+
+        let rack = &mut self.racks[node.rack];
+        rack.staying += usize::from(node.stays);
+        if node.takes_load() {
+            rack.takers.push(self.nodes.len());
+        }
+        self.nodes.push(node);
+    }
+
+    fn add_group(
+        &mut self,
+        state: &State,
+        facts: &Facts,
+        sizes: &Sizes,
+        set: &ReplicaSet,
+        kind: Kind,
+    ) {
+        let under_way = set.moving.as_ref().map(|moving| UnderWay {
+            from: self.indexes_of(moving.from.iter().copied()),
+            leaving: self.indexes_of(moving.leaving.iter().map(|replica| replica.node_id)),
+        });
+
+        let mut stored = Vec::new();
+        let reported = sizes.get(&set.raft_group).into_iter();
+        for (&id, &bytes) in reported.flat_map(BTreeMap::iter) {
+            stored.extend(self.index_of(id).map(|node| StoredReplica { node, bytes }));
+        }
+
+        let group = Group {
+            raft_group: set.raft_group,
+            kind,
+            nodes: self.indexes_of(set.replicas.iter().map(|replica| replica.node_id)),
+            incomplete: self.indexes_of(incomplete_replicas(state, set)),
+            under_way,
+            planned: None,
+            bytes: stored.iter().map(|stored| stored.bytes).max().unwrap_or(0),
+            bytes_per_s: facts.traffic.get(&set.raft_group).copied().unwrap_or(0),
+            stored,
+            leader: set.leader.map(|leader| leader.node_id),
+        };
+        count(&mut self.nodes, &group, add);
+        self.groups.push(group);
+    }
+
+    fn index_of(&self, id: NodeId) -> Option<NodeIndex> {
+        self.nodes.binary_search_by_key(&id, |node| node.id).ok()
+    }
+
+    fn indexes_of(&self, ids: impl IntoIterator<Item = NodeId>) -> Vec<NodeIndex> {
+        ids.into_iter().filter_map(|id| self.index_of(id)).collect()
+    }
+
+    pub(super) fn ids_of(&self, nodes: &[NodeIndex]) -> Vec<NodeId> {
+        nodes.iter().map(|&node| self.nodes[node].id).collect()
+    }
+
+    pub(super) fn groups_of(&self, kind: Kind) -> Range<usize> {
+        match kind {
+            Kind::Coordinator => 0..self.coordinators,
+            Kind::Partition => self.coordinators..self.groups.len(),
+        }
+    }
+
+    /// The groups of each topic. The offsets partitions count as one topic.
+    pub(super) fn topics_of(&self, kind: Kind) -> Vec<Range<usize>> {
+        match kind {
+            Kind::Coordinator => vec![self.groups_of(kind)],
+            Kind::Partition => self.topics.clone(),
+        }
     }
 
     pub(super) fn has_planned(&self) -> bool {
         !self.planned.is_empty()
     }
 
-    /// The moves planned since the last call.
-    pub(super) fn take_planned(&mut self) -> Vec<Move> {
-        std::mem::take(&mut self.planned)
-    }
-
     /// The reassignments that were already in progress when the planner built this model of the cluster.
     pub(super) fn under_way(&self) -> Vec<Move> {
-        let moving = self.groups.iter().filter_map(|group| {
-            let under_way = group.under_way.as_ref()?;
-            let added = group.added();
-            (!added.is_empty() || !under_way.leaving.is_empty()).then(|| Move {
-                raft_group: group.raft_group,
-                from: under_way.from.clone(),
-                to: group.nodes.clone(),
-                bytes: added.iter().map(|&node| group.lacking(node)).sum(),
-                cause: Cause::UnderWay,
-            })
-        });
-        moving.collect()
+        let mut moves = Vec::new();
+        for group in &self.groups {
+            if let Some(under_way) = &group.under_way
+                && !(group.added().is_empty() && under_way.leaving.is_empty())
+            {
+                moves.push(self.describe(group, &under_way.from, &group.nodes, Cause::UnderWay));
+            }
+        }
+        moves
     }
 
-    pub(super) fn is_reachable(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|node| node.is_reachable)
+    pub(super) fn describe(
+        &self,
+        group: &Group,
+        from: &[NodeIndex],
+        to: &[NodeIndex],
+        cause: Cause,
+    ) -> Move {
+        let added = without(to, from).into_iter();
+        Move {
+            raft_group: group.raft_group,
+            from: self.ids_of(from),
+            to: self.ids_of(to),
+            bytes: added.map(|node| group.lacking(node)).sum(),
+            cause,
+        }
+    }
+
+    /// Whether a reassignment is in progress that has not lost any of its nodes.
+    pub(super) fn is_moving(&self) -> bool {
+        self.groups.iter().any(|group| {
+            group.under_way.is_some() && !group.nodes.iter().any(|&node| self.nodes[node].is_lost)
+        })
     }
 
     /// Whether the group's replica on `node` is a reachable, undamaged voter.
-    pub(super) fn is_up(&self, group: &RaftGroupPlacement, node: NodeId) -> bool {
-        self.is_reachable(node) && !group.incomplete.contains(&node)
+    pub(super) fn is_up(&self, group: &Group, node: NodeIndex) -> bool {
+        self.nodes[node].is_reachable && !group.incomplete.contains(&node)
+    }
+
+    /// Whether an optional move may change the group.
+    pub(super) fn is_movable(&self, group: &Group) -> bool {
+        // Without a request, offsets partitions that cannot tolerate a failure do not come to depend on further nodes.
+        let is_wanted = self.is_balancing || group.nodes.len() >= COORDINATOR_REPLICAS;
+        let planned = group.planned.as_ref();
+
+        is_wanted
+            && group.under_way.is_none()
+            && group.incomplete.is_empty()
+            && planned.is_none_or(|planned| planned.cause.is_optional())
+            && group
+                .nodes
+                .iter()
+                .all(|&node| self.nodes[node].takes_load())
     }
 
     /// The unreachable nodes whose replicas must catch up before the group's reassignment can end.
-    pub(super) fn awaited(&self, group: &RaftGroupPlacement) -> Vec<NodeId> {
+    pub(super) fn awaited(&self, group: &Group) -> Vec<NodeIndex> {
         let nodes = group.nodes.iter().copied();
         nodes
-            .filter(|&id| group.incomplete.contains(&id) && !self.is_reachable(id))
+            .filter(|node| group.incomplete.contains(node) && !self.nodes[*node].is_reachable)
             .collect()
     }
 
-    /// Plans a reassignment of the Raft group at `index` to the nodes `to`. The reassignment is postponed if a node
-    /// that would send or receive data is too busy.
-    pub(super) fn begin(&mut self, index: usize, to: Vec<NodeId>, cause: Cause) {
-        let group = &self.groups[index];
-        let added = to.iter().filter(|node| !group.nodes.contains(node));
-        let added: Vec<NodeId> = added.copied().collect();
-        if !added.iter().all(|&node| self.can_take(group, node)) {
-            self.is_held_up = true;
-            return;
-        }
-        let from = group.nodes.clone();
-        let (before, mut leaving) = match &group.under_way {
-            Some(under_way) => (under_way.from.clone(), under_way.leaving.clone()),
-            None => (from.clone(), Vec::new()),
-        };
-        leaving.extend(&from);
-        leaving.retain(|node| !to.contains(node));
-        for node in &to {
-            if let Some(node) = self.nodes.get_mut(node) {
-                node.replicas += 1;
+    /// How many of `nodes` are in `rack`.
+    pub(super) fn in_rack(&self, nodes: &[NodeIndex], rack: usize) -> usize {
+        let nodes = nodes.iter();
+        nodes.filter(|&&node| self.nodes[node].rack == rack).count()
+    }
+
+    /// Whether the replica on `source` can move to `rack` without worsening the group's spread over the racks.
+    pub(super) fn keeps_spread(&self, group: &Group, source: NodeIndex, rack: usize) -> bool {
+        let own = self.nodes[source].rack;
+        rack == own || self.in_rack(&group.nodes, rack) < self.in_rack(&group.nodes, own)
+    }
+
+    /// The nodes that could take over the replica on `source` without worsening the spread. Callers exclude whole racks
+    /// with `is_wanted_rack`, so that a balanced cluster does not cost a visit of every node for each replica.
+    pub(super) fn substitutes(
+        &self,
+        group: &Group,
+        source: NodeIndex,
+        is_wanted_rack: impl Fn(usize) -> bool,
+    ) -> Vec<NodeIndex> {
+        let mut substitutes = Vec::new();
+        for (index, rack) in self.racks.iter().enumerate() {
+            if is_wanted_rack(index) && self.keeps_spread(group, source, index) {
+                substitutes.extend_from_slice(&rack.takers);
             }
         }
-        for node in &from {
-            if let Some(node) = self.nodes.get_mut(node) {
-                node.replicas = node.replicas.saturating_sub(1);
-            }
-        }
+
+        substitutes.retain(|node| !group.nodes.contains(node));
+        substitutes
+    }
+
+    /// Plans to assign the group at `index` to the nodes `to`.
+    pub(super) fn assign(&mut self, index: usize, to: Vec<NodeIndex>, cause: Cause) {
         let group = &mut self.groups[index];
-        self.planned.push(Move {
-            raft_group: group.raft_group,
-            from,
-            to: to.clone(),
-            bytes: added.iter().map(|&node| group.lacking(node)).sum(),
-            cause,
-        });
-        group.nodes = to;
-        group.under_way = Some(UnderWay {
-            from: before,
-            leaving,
-        });
-        self.charge(index);
+        count(&mut self.nodes, group, subtract);
+
+        if let Some(under_way) = &mut group.under_way {
+            under_way.leaving.extend(&group.nodes);
+            under_way.leaving.retain(|node| !to.contains(node));
+        }
+
+        let from = std::mem::replace(&mut group.nodes, to);
+        if let Some(planned) = &mut group.planned {
+            planned.cause = planned.cause.min(cause);
+        } else {
+            group.planned = Some(Planned { from, cause });
+            self.planned.push(index);
+        }
+
+        count(&mut self.nodes, group, add);
+        self.changes += 1;
     }
 
-    /// Whether `node`, which would receive a replica, and the Raft group's leader, which would send the data, both have
-    /// capacity for another reassignment.
-    pub(super) fn can_take(&self, group: &RaftGroupPlacement, node: NodeId) -> bool {
-        let mut busy = [Some(node), group.leader].into_iter().flatten();
-        !self.is_paced
-            || busy.all(|node| {
-                let load = self.nodes.get(&node).map_or(0, |node| node.load);
-                load + group.weight() <= LOAD_MAX
-            })
+    /// Plans to move the replica on `source` to `target`, which takes its position in the list.
+    pub(super) fn replace(
+        &mut self,
+        index: usize,
+        source: NodeIndex,
+        target: NodeIndex,
+        cause: Cause,
+    ) {
+        let successor = |&node: &NodeIndex| if node == source { target } else { node };
+        let to = self.groups[index].nodes.iter().map(successor).collect();
+        self.assign(index, to, cause);
     }
 
-    /// Adds the disk space and the load of a reassignment to the totals of the nodes involved. If a node that receives
-    /// a replica is unreachable, only the disk space is added.
-    fn charge(&mut self, index: usize) {
-        let group = &self.groups[index];
-        let is_stuck = !self.awaited(group).is_empty();
-        for id in group.added() {
-            let goes_on = !is_stuck && self.is_reachable(id);
-            if let Some(node) = self.nodes.get_mut(&id) {
-                node.incoming_bytes += group.lacking(id);
-            }
-            for busy in [Some(id), group.leader].into_iter().flatten() {
-                if let Some(node) = self.nodes.get_mut(&busy).filter(|_| goes_on) {
-                    node.load += group.weight();
-                }
-            }
-        }
-        for (id, bytes) in group.surplus() {
-            if let Some(node) = self.nodes.get_mut(&id) {
-                node.outgoing_bytes += bytes;
-            }
-        }
-    }
-
-    fn charge_all(&mut self) {
-        for node in self.nodes.values_mut() {
-            (node.incoming_bytes, node.outgoing_bytes, node.load) = (0, 0, 0);
-        }
-        for index in 0..self.groups.len() {
-            self.charge(index);
+    /// Plans to make one of the group's nodes its preferred leader.
+    pub(super) fn prefer(&mut self, index: usize, leader: NodeIndex, cause: Cause) {
+        let mut to = self.groups[index].nodes.clone();
+        if let Some(position) = to.iter().position(|&node| node == leader) {
+            to.swap(0, position);
+            self.assign(index, to, cause);
         }
     }
 
     /// Simulates the completion of all reassignments, except those that move a replica to an unreachable node.
     pub(super) fn settle(&mut self) {
-        for index in 0..self.groups.len() {
-            let group = &self.groups[index];
+        self.planned.clear();
+
+        for group in self.groups.iter_mut().filter(|group| group.is_reassigned()) {
+            count(&mut self.nodes, group, subtract);
             let added = group.added();
-            let goes_on = added.iter().all(|&node| self.is_reachable(node));
-            let Some(under_way) = group.under_way.clone().filter(|_| goes_on) else {
-                continue;
-            };
-            for id in &added {
-                if let Some(node) = self.nodes.get_mut(id) {
-                    node.used_bytes += group.lacking(*id);
-                }
+            if added.iter().all(|&node| self.nodes[node].is_reachable) {
+                complete(&mut self.nodes, group, &added);
             }
-            let group = &mut self.groups[index];
-            for id in &under_way.leaving {
-                let deleted = group.present.remove(id).unwrap_or(0);
-                if let Some(node) = self.nodes.get_mut(id) {
-                    node.used_bytes = node.used_bytes.saturating_sub(deleted);
-                }
-            }
-            let bytes = group.bytes;
-            group.present.extend(added.iter().map(|&id| (id, bytes)));
-            group.under_way = None;
-            group.incomplete.retain(|node| !added.contains(node));
-            // An unknown leader stays unknown, or the forecast would pace the next moves differently from the plan.
-            if group
-                .leader
-                .is_some_and(|leader| !group.nodes.contains(&leader))
-            {
-                group.leader = group.nodes.first().copied();
-            }
+            group.planned = None;
+            count(&mut self.nodes, group, add);
         }
-        self.charge_all();
     }
+}
+
+/// Copies the group's data to the nodes in `added`, and deletes it from the nodes that are no longer assigned.
+fn complete(nodes: &mut [Node], group: &mut Group, added: &[NodeIndex]) {
+    for stored in std::mem::take(&mut group.stored) {
+        if group.nodes.contains(&stored.node) && !added.contains(&stored.node) {
+            group.stored.push(stored);
+        } else {
+            subtract(&mut nodes[stored.node].used_bytes, stored.bytes);
+        }
+    }
+
+    let bytes = group.bytes;
+    for &node in added {
+        nodes[node].used_bytes += bytes;
+        group.stored.push(StoredReplica { node, bytes });
+    }
+
+    let kept = without(&group.nodes, added);
+    group.incomplete.retain(|node| kept.contains(node));
+    group.under_way = None;
+}
+
+/// Calls `step` with each total of a node that the group contributes to, and with the contribution.
+fn count(nodes: &mut [Node], group: &Group, step: fn(&mut u64, u64)) {
+    let kind = group.kind as usize;
+    if let Some(&leader) = group.nodes.first() {
+        step(&mut nodes[leader].leaders[kind], 1);
+        step(&mut nodes[leader].led_bytes_per_s, group.bytes_per_s);
+    }
+
+    for &node in &group.nodes {
+        step(&mut nodes[node].replicas[kind], 1);
+        if !group.origin().contains(&node) {
+            step(&mut nodes[node].incoming_bytes, group.lacking(node));
+        }
+    }
+
+    for stored in &group.stored {
+        if !group.nodes.contains(&stored.node) {
+            step(&mut nodes[stored.node].outgoing_bytes, stored.bytes);
+        }
+    }
+}
+
+fn add(total: &mut u64, amount: u64) {
+    *total = total.saturating_add(amount);
+}
+
+fn subtract(total: &mut u64, amount: u64) {
+    *total = total.saturating_sub(amount);
 }

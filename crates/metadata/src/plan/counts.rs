@@ -9,256 +9,256 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use floe_model::{NodeId, TopicId};
-
 use super::Cause;
-use super::balance::{BYTES_MIN, EVEN, takes_part};
-use super::cluster_view::{
-    ClusterView, HALF_FULL, Node, OPTIONAL_MOVE_MAX, RaftGroupPlacement, parts,
-};
-use super::constraints::replaced;
+use super::balance::{BYTES_MIN, EVEN, has_known_disk};
+use super::cluster_view::{ClusterView, Group, HALF_FULL, Kind, Node, NodeIndex};
 
-/// The maximum number of preferred leader changes per round. Each costs a metadata command and a
-/// leader transfer.
-const LEADER_CHANGES_MAX: usize = 64;
-
-/// Replicas or preferred leaderships per node.
-#[derive(Default)]
-pub(super) struct Counts {
-    /// The number of replicas or preferred leaderships on each node. The `bool` in the key is `true` for offsets
-    /// partitions and `false` for topic partitions, which are counted separately.
-    totals: BTreeMap<(bool, NodeId), i64>,
-    by_topic: BTreeMap<(Option<TopicId>, NodeId), i64>,
-}
-
-impl Counts {
-    pub(super) fn of_replicas(groups: &[RaftGroupPlacement]) -> Self {
-        Self::of_first(groups, usize::MAX)
-    }
-
-    /// Counts the replicas per node, including only the first `positions` replicas of each Raft group. With a value of
-    /// 1, this counts preferred leaders.
-    fn of_first(groups: &[RaftGroupPlacement], positions: usize) -> Self {
-        let mut counts = Self::default();
-        for group in groups {
-            for &node in group.nodes.iter().take(positions) {
-                counts.add(group, node, 1);
-            }
-        }
-        counts
-    }
-
-    fn add(&mut self, group: &RaftGroupPlacement, node: NodeId, change: i64) {
-        *self.totals.entry((group.is_coordinator, node)).or_default() += change;
-        *self.by_topic.entry((group.topic, node)).or_default() += change;
-    }
-
-    /// The number of replicas or preferred leaderships that `node` has among the partitions of the same kind as
-    /// `group`. The two kinds are offsets partitions and topic partitions.
-    pub(super) fn total(&self, group: &RaftGroupPlacement, node: NodeId) -> i64 {
-        self.of_kind(group.is_coordinator, node)
-    }
-
-    fn of_kind(&self, is_coordinator: bool, node: NodeId) -> i64 {
-        let count = self.totals.get(&(is_coordinator, node));
-        count.copied().unwrap_or(0)
-    }
-
-    fn in_topic(&self, group: &RaftGroupPlacement, node: NodeId) -> i64 {
-        let count = self.by_topic.get(&(group.topic, node));
-        count.copied().unwrap_or(0)
-    }
-
-    /// Chooses, from `pairs` of a source node and a target node, the pair whose numbers of replicas or preferred
-    /// leaderships differ most. Counting only the topic of `group`, the source must have at least `topic_gap_min` more
-    /// than the target.
-    fn best(
-        &self,
-        group: &RaftGroupPlacement,
-        pairs: impl Iterator<Item = (NodeId, NodeId)>,
-        topic_gap_min: i64,
-        is_allowed: impl Fn(NodeId, NodeId) -> bool,
-    ) -> Option<(NodeId, NodeId)> {
-        let gaps = |(source, target): (NodeId, NodeId)| {
-            let total = self.total(group, source) - self.total(group, target);
-            let in_topic = self.in_topic(group, source) - self.in_topic(group, target);
-            (total, in_topic)
-        };
-        let useful = pairs.filter(|&pair| {
-            let (total, in_topic) = gaps(pair);
-            total >= 2 && in_topic >= topic_gap_min && is_allowed(pair.0, pair.1)
-        });
-        useful.max_by_key(|&pair| gaps(pair))
-    }
-}
-
-/// For each of three balancing passes, how many more of a topic's replicas or leaderships the source node must have
-/// than the target node. The first pass allows only moves that spread the topic more evenly, the second pass also
-/// allows moves that leave the topic equally even, and the third pass allows any move.
+/// For each of three stages, how many more of a topic's replicas or leaderships the source node must have than the
+/// target node. The first stage allows only moves that spread the topic more evenly, the second also allows moves that
+/// leave the topic equally even, and the third allows any move.
 const TOPIC_GAPS: [i64; 3] = [2, 1, i64::MIN];
 
-impl ClusterView {
-    /// Plans a move, unless its nodes are busy, and updates the replica counts.
-    pub(super) fn begin_counted(
-        &mut self,
-        index: usize,
-        to: Vec<NodeId>,
-        cause: Cause,
-        counts: &mut Counts,
-    ) {
-        let mut count = |group: &RaftGroupPlacement, change| {
-            for &node in &group.nodes {
-                counts.add(group, node, change);
-            }
-        };
-        count(&self.groups[index], -1);
-        self.begin(index, to, cause);
-        count(&self.groups[index], 1);
-    }
+/// What is evened out.
+#[derive(Clone, Copy)]
+enum Counted {
+    Replicas,
+    Leaders,
+}
 
-    pub(super) fn even_replicas(&mut self) {
-        let mut counts = Counts::of_replicas(&self.groups);
-        let targets = self.nodes.iter().filter(|(_, node)| takes_load(node));
-        let targets: Vec<NodeId> = targets.map(|(&id, _)| id).collect();
-        for topic_gap_min in TOPIC_GAPS {
-            for index in 0..self.groups.len() {
-                let group = &self.groups[index];
-                if !self.is_movable(group) {
-                    continue;
-                }
-                let pairs = group.nodes.iter().flat_map(|&source| {
-                    let free = targets.iter().filter(|node| !group.nodes.contains(node));
-                    free.map(move |&target| (source, target))
-                });
-                let fits = |source, target| self.fits(group, source, target);
-                if let Some((source, target)) = counts.best(group, pairs, topic_gap_min, fits) {
-                    let to = replaced(&group.nodes, source, target);
-                    self.begin_counted(index, to, Cause::Replicas, &mut counts);
-                }
-            }
-            if self.has_planned() || self.is_held_up {
-                return;
-            }
+impl Counted {
+    fn on(self, node: &Node, kind: Kind) -> u64 {
+        match self {
+            Self::Replicas => node.replicas(kind),
+            Self::Leaders => node.leaders(kind),
         }
     }
 
-    fn is_movable(&self, group: &RaftGroupPlacement) -> bool {
-        let first = group.nodes.first();
-        first.is_some_and(|&first| self.is_whole_on(group, first))
+    /// The nodes for which the group counts.
+    fn nodes(self, group: &Group) -> &[NodeIndex] {
+        match self {
+            Self::Replicas => &group.nodes,
+            Self::Leaders => group.nodes.get(..1).unwrap_or_default(),
+        }
+    }
+}
+
+/// One visit of all groups of a kind.
+struct Sweep {
+    counted: Counted,
+    topic_gap_min: i64,
+    /// The lowest count in each rack when the sweep began.
+    lowest: Vec<u64>,
+    /// Each node's count in the topic that is being visited.
+    in_topic: Vec<i64>,
+}
+
+/// A possible move of a replica or a leadership. Greater is better.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Shift {
+    gap: u64,
+    topic_gap: i64,
+    tie_breaker: u64,
+    source: NodeIndex,
+    target: NodeIndex,
+}
+
+/// A change of a group's preferred leader.
+#[derive(Clone, Copy)]
+struct Handover {
+    index: usize,
+    source: NodeIndex,
+    target: NodeIndex,
+}
+
+/// The groups that one node leads, listed under each of their followers.
+type LedGroups = BTreeMap<NodeIndex, Vec<usize>>;
+
+impl ClusterView {
+    pub(super) fn even_replicas(&mut self, kind: Kind) {
+        self.even_directly(kind, Counted::Replicas);
     }
 
-    /// Whether a replica can move without undoing the spread over racks or the balance of disks.
-    fn fits(&self, group: &RaftGroupPlacement, source: NodeId, target: NodeId) -> bool {
-        let (Some(from), Some(to)) = (self.nodes.get(&source), self.nodes.get(&target)) else {
-            return false;
+    pub(super) fn even_leaders(&mut self, kind: Kind) {
+        self.even_directly(kind, Counted::Leaders);
+        if self.is_uneven(kind, Counted::Leaders) {
+            self.even_through_chains(kind);
+        }
+    }
+
+    fn is_uneven(&self, kind: Kind, counted: Counted) -> bool {
+        let takers = self.nodes.iter().filter(|node| node.takes_load());
+        let counts = takers.map(|node| counted.on(node, kind));
+        counts.clone().max().unwrap_or(0) >= counts.min().unwrap_or(0) + 2
+    }
+
+    fn even_directly(&mut self, kind: Kind, counted: Counted) {
+        for topic_gap_min in TOPIC_GAPS {
+            while self.is_uneven(kind, counted) && self.sweep(kind, counted, topic_gap_min) {}
+        }
+    }
+
+    /// Changes each group at most once, so that new nodes mix with the old ones. Returns whether any group changed.
+    fn sweep(&mut self, kind: Kind, counted: Counted, topic_gap_min: i64) -> bool {
+        let lowest = self.racks.iter().map(|rack| {
+            let takers = rack.takers.iter();
+            let counts = takers.map(|&node| counted.on(&self.nodes[node], kind));
+            counts.min().unwrap_or(u64::MAX)
+        });
+        let mut sweep = Sweep {
+            counted,
+            topic_gap_min,
+            lowest: lowest.collect(),
+            in_topic: Vec::new(),
         };
-        let others = group.nodes.iter().copied().filter(|&one| one != source);
-        let others: Vec<NodeId> = others.collect();
-        let filled = to.will_be_filled() + parts(group.bytes, to.size_bytes);
+        let changes = self.changes;
+
+        for topic in self.topics_of(kind) {
+            sweep.in_topic = vec![0; self.nodes.len()];
+            for group in &self.groups[topic.clone()] {
+                for &node in counted.nodes(group) {
+                    sweep.in_topic[node] += 1;
+                }
+            }
+
+            for index in topic {
+                let best = self.best_shift(&self.groups[index], &sweep);
+                let Some(Shift { source, target, .. }) = best else {
+                    continue;
+                };
+
+                sweep.in_topic[source] -= 1;
+                sweep.in_topic[target] += 1;
+                match counted {
+                    Counted::Replicas => self.replace(index, source, target, Cause::Replicas),
+                    Counted::Leaders => self.prefer(index, target, Cause::Leaders),
+                }
+            }
+        }
+        self.changes > changes
+    }
+
+    /// The allowed move between the two nodes whose counts differ most.
+    fn best_shift(&self, group: &Group, sweep: &Sweep) -> Option<Shift> {
+        let count_of = |node: NodeIndex| sweep.counted.on(&self.nodes[node], group.kind);
+        let mut best = None;
+
+        for &source in sweep.counted.nodes(group) {
+            let count = count_of(source);
+            let has_fewer = |rack: usize| count.saturating_sub(sweep.lowest[rack]) >= 2;
+            let targets = match sweep.counted {
+                Counted::Replicas => self.substitutes(group, source, has_fewer),
+                Counted::Leaders => group.nodes[1..].to_vec(),
+            };
+
+            for target in targets {
+                let gap = count.saturating_sub(count_of(target));
+                let topic_gap = sweep.in_topic[source] - sweep.in_topic[target];
+                if gap < 2 || topic_gap < sweep.topic_gap_min {
+                    continue;
+                }
+
+                let shift = Some(Shift {
+                    gap,
+                    topic_gap,
+                    tie_breaker: group.tie_breaker(source) ^ group.tie_breaker(target),
+                    source,
+                    target,
+                });
+                let is_allowed = || match sweep.counted {
+                    Counted::Replicas => self.fits(group, source, target),
+                    Counted::Leaders => self.may_lead(group, target),
+                };
+                if shift > best && is_allowed() {
+                    best = shift;
+                }
+            }
+        }
+        best.filter(|_| self.is_movable(group))
+    }
+
+    /// Whether a replica can move without undoing the balance of disks or traffic.
+    fn fits(&self, group: &Group, source: NodeIndex, target: NodeIndex) -> bool {
+        let from = &self.nodes[source];
+        let filled = self.nodes[target].filled_after(group.bytes, 0);
         let disks_stay_even = || {
-            let left = from
-                .will_be_filled()
-                .saturating_sub(parts(group.bytes, from.size_bytes));
-            let disks = self.nodes.values().filter(|node| takes_part(node));
-            let usages = disks.map(Node::will_be_filled);
-            let (least, most) = usages.fold((left, filled), |(least, most), usage| {
-                (least.min(usage), most.max(usage))
-            });
-            most.saturating_sub(least) <= EVEN
+            let mut least = from.filled_after(0, group.bytes);
+            let mut most = filled;
+            let mut disks = self.nodes.iter().filter(|node| has_known_disk(node));
+            disks.all(|node| {
+                least = least.min(node.will_be_filled());
+                most = most.max(node.will_be_filled());
+                most - least <= EVEN
+            })
         };
-        self.in_rack(&others, to) <= self.in_rack(&others, from)
-            && to.has_space(group.bytes, OPTIONAL_MOVE_MAX)
-            && (group.bytes < BYTES_MIN
+
+        self.may_receive(group, source, target)
+            && (group.kind == Kind::Coordinator
+                || group.bytes < BYTES_MIN
                 || filled <= HALF_FULL
                 || filled < from.will_be_filled()
                 || disks_stay_even())
     }
 
-    pub(super) fn even_leaders(&mut self) {
-        let mut counts = Counts::of_first(&self.groups, 1);
-        let mut changes = 0;
-        for topic_gap_min in TOPIC_GAPS {
-            for index in 0..self.groups.len() {
-                if self.is_paced && changes == LEADER_CHANGES_MAX {
-                    return;
-                }
-                let group = &self.groups[index];
-                let pairs = self.leader_changes(group);
-                let best = counts.best(group, pairs, topic_gap_min, |_, _| true);
-                if let Some((source, target)) = best {
-                    counts.add(group, source, -1);
-                    counts.add(group, target, 1);
-                    self.prefer(index, target);
-                    changes += 1;
+    /// Shifts leaderships between nodes that share no suitable group, through the nodes in between.
+    fn even_through_chains(&mut self, kind: Kind) {
+        let mut led = vec![LedGroups::new(); self.nodes.len()];
+        for index in self.groups_of(kind) {
+            let group = &self.groups[index];
+            if let Some((&leader, followers)) = group.nodes.split_first()
+                && self.is_movable(group)
+            {
+                for &follower in followers {
+                    led[leader].entry(follower).or_default().push(index);
                 }
             }
-            if changes > 0 {
-                return;
-            }
         }
-        for is_coordinator in [false, true] {
-            for (index, node) in self.leader_chain(&counts, is_coordinator) {
-                self.prefer(index, node);
+
+        for start in 0..self.nodes.len() {
+            while let Some(chain) = self.leader_chain(kind, start, &mut led) {
+                for handover in chain {
+                    self.prefer(handover.index, handover.target, Cause::Leaders);
+                }
             }
         }
     }
 
-    /// The group's preferred leader, paired with each node that could replace it.
-    fn leader_changes<'a>(
-        &'a self,
-        group: &'a RaftGroupPlacement,
-    ) -> impl Iterator<Item = (NodeId, NodeId)> + 'a {
-        let is_movable = self.is_movable(group);
-        let followers = group.nodes.iter().skip(1);
-        followers
-            .filter(move |node| is_movable && self.nodes.get(node).is_some_and(takes_load))
-            .map(|&follower| (group.nodes[0], follower))
-    }
+    /// Finds the shortest chain of handovers from `start` to a node that leads at least two fewer groups. Groups that
+    /// can no longer be handed over are removed from `led`.
+    fn leader_chain(
+        &self,
+        kind: Kind,
+        start: NodeIndex,
+        led: &mut [LedGroups],
+    ) -> Option<Vec<Handover>> {
+        let mut reached: Vec<Option<Handover>> = vec![None; self.nodes.len()];
+        let mut queue = VecDeque::from([start]);
 
-    fn prefer(&mut self, index: usize, leader: NodeId) {
-        let mut to = self.groups[index].nodes.clone();
-        to.sort_by_key(|&node| node != leader);
-        self.begin(index, to, Cause::Leaders);
-    }
-
-    /// Finds a chain of preferred leader changes that shifts one leadership from a node that leads many Raft groups to
-    /// a node that leads few. A chain is needed when no group has replicas on both nodes. The change that gives the
-    /// less loaded node a leadership comes first in the result.
-    fn leader_chain(&self, counts: &Counts, is_coordinator: bool) -> Vec<(usize, NodeId)> {
-        let mut edges: BTreeMap<NodeId, BTreeMap<NodeId, usize>> = BTreeMap::new();
-        let groups = self.groups.iter().enumerate();
-        for (index, group) in groups.filter(|(_, group)| group.is_coordinator == is_coordinator) {
-            for (source, target) in self.leader_changes(group) {
-                edges.entry(source).or_default().insert(target, index);
+        while let Some(source) = queue.pop_front() {
+            if self.nodes[source].leaders(kind) + 2 <= self.nodes[start].leaders(kind) {
+                let chain = std::iter::successors(reached[source], |last| reached[last.source]);
+                return Some(chain.collect());
             }
-        }
-        let led = |node| counts.of_kind(is_coordinator, node);
-        for &start in edges.keys() {
-            // For each node that the search has visited: the Raft group whose leadership the node would take over, and
-            // the current preferred leader of that group.
-            let mut reached: BTreeMap<NodeId, (usize, NodeId)> = BTreeMap::new();
-            let mut queue = VecDeque::from([start]);
-            while let Some(mut node) = queue.pop_front() {
-                if led(node) + 2 <= led(start) {
-                    let mut chain = Vec::new();
-                    while let Some(&(index, giver)) = reached.get(&node) {
-                        chain.push((index, node));
-                        node = giver;
+
+            for (&target, indexes) in &mut led[source] {
+                if target == start || reached[target].is_some() {
+                    continue;
+                }
+
+                while let Some(&index) = indexes.last() {
+                    let group = &self.groups[index];
+                    if group.nodes[0] == source && self.may_lead(group, target) {
+                        reached[target] = Some(Handover {
+                            index,
+                            source,
+                            target,
+                        });
+                        queue.push_back(target);
+                        break;
                     }
-                    return chain;
-                }
-                for (&next, &index) in edges.get(&node).into_iter().flatten() {
-                    if next != start && !reached.contains_key(&next) {
-                        reached.insert(next, (index, node));
-                        queue.push_back(next);
-                    }
+                    indexes.pop();
                 }
             }
         }
-        Vec::new()
+        None
     }
-}
-
-fn takes_load(node: &Node) -> bool {
-    node.stays && node.is_reachable
 }

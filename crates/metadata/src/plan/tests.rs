@@ -1,8 +1,12 @@
 //! Test clusters that execute plans command by command, as the groups' leaders would.
 #![allow(clippy::unwrap_used)]
 
+mod balancing;
 mod clusters;
 mod constraints;
+mod large;
+mod pacing;
+mod racks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,6 +19,7 @@ use floe_model::{
 use super::{
     Cause, Facts, Forecast, Move, NodeCondition, Obstacle, Sizes, forecast, has_cause, next,
 };
+use crate::placement::scatter;
 use crate::{
     Command, DesiredNodeState, MembershipReport, NewTopic, NodeRegistration, Outcome, ReplicaSet,
     State, apply,
@@ -25,7 +30,15 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// A bound that detects endless planning. Every terminating plan needs fewer rounds.
 const ROUNDS_MAX: usize = 2000;
 
-/// A cluster at level 2, with disks of 1 TiB.
+const HEALTHY: NodeCondition = NodeCondition {
+    is_reachable: true,
+    unreachable_for: Duration::ZERO,
+    running_for: MINUTE,
+    disk_size_bytes: 1024 * GIB,
+    disk_free_bytes: 1024 * GIB,
+};
+
+/// A cluster with disks of 1 TiB.
 #[derive(Debug)]
 struct World {
     state: State,
@@ -36,29 +49,25 @@ struct World {
 impl World {
     /// Nodes 1, 2 and so on, in these racks.
     fn new(racks: &[Option<u8>]) -> Self {
-        let seeds = (1..).zip(racks).map(|(id, rack)| NodeRegistration {
-            node_id: NodeId(id),
-            node_uuid: NodeUuid([id as u8; 16]),
-            incarnation: Incarnation(1),
-            client_addr: String::new(),
-            peer_addr: String::new(),
-            kafka_addr: None,
-            http_addr: None,
-            rack: rack.map(|rack| format!("rack-{rack}")),
-        });
+        Self::at_level(racks, Level::NEWEST)
+    }
+
+    /// Nine nodes, of which every third is in the same rack.
+    fn in_three_racks() -> Self {
+        Self::new(&[1, 2, 3, 1, 2, 3, 1, 2, 3].map(Some))
+    }
+
+    fn at_level(racks: &[Option<u8>], level: Level) -> Self {
+        let seeds = (1..).zip(racks).map(|(id, &rack)| registration(id, rack));
         let seeds: Vec<_> = seeds.collect();
-        let condition = NodeCondition {
-            is_reachable: true,
-            unreachable_for: Duration::ZERO,
-            disk_size_bytes: 1024 * GIB,
-            disk_free_bytes: 1024 * GIB,
-        };
         let mut world = Self {
             state: State::new(),
             facts: Facts {
-                nodes: seeds.iter().map(|seed| (seed.node_id, condition)).collect(),
+                nodes: seeds.iter().map(|seed| (seed.node_id, HEALTHY)).collect(),
                 gone_after: 30 * MINUTE,
                 succeeded_after: MINUTE,
+                keeps_rack_spread: true,
+                traffic: BTreeMap::new(),
             },
             sizes: Sizes::new(),
         };
@@ -68,11 +77,19 @@ impl World {
             seeds,
             at_ms: 1,
         });
-        world.does(Command::RaiseLevel {
-            level: Level::REASSIGNMENT,
-            at_ms: 1,
-        });
+        world.does(Command::RaiseLevel { level, at_ms: 1 });
         world
+    }
+
+    /// Adds a node that has just started.
+    fn join(&mut self, rack: Option<u8>) -> NodeId {
+        let node = registration(self.facts.nodes.len() as u32 + 1, rack);
+        let node_id = node.node_id;
+        self.does(Command::RegisterNode { node, at_ms: 5 });
+
+        self.facts.nodes.insert(node_id, HEALTHY);
+        self.condition(node_id).running_for = Duration::ZERO;
+        node_id
     }
 
     fn apply(&mut self, command: Command) -> Outcome {
@@ -84,11 +101,11 @@ impl World {
     }
 
     /// Adds a topic with one partition of `bytes` bytes on each list of nodes.
-    fn add_topic(&mut self, tag: u8, partitions: &[&[u32]], bytes: u64) {
-        let first = self.groups().len();
+    fn add_topic(&mut self, tag: u32, partitions: &[&[u32]], bytes: u64) {
+        let first = self.state.next_raft_group.0;
         self.does(Command::CreateTopicAt {
             topic: NewTopic {
-                topic_id: TopicId([tag; 16]),
+                topic_id: TopicId(u128::from(tag).to_be_bytes()),
                 name: TopicName::new(format!("topic-{tag}")).unwrap(),
                 partitions: partitions.len() as u32,
                 replication: None,
@@ -98,7 +115,7 @@ impl World {
             },
             nodes: partitions.iter().map(|nodes| ids(nodes)).collect(),
         });
-        for raft_group in self.groups().split_off(first) {
+        for raft_group in (first..self.state.next_raft_group.0).map(RaftGroupId) {
             for node in self.nodes_of(raft_group) {
                 self.store(raft_group, node, bytes);
             }
@@ -110,6 +127,10 @@ impl World {
             .replica_sets()
             .map(|set| set.raft_group)
             .collect()
+    }
+
+    fn partitions(&self) -> Vec<RaftGroupId> {
+        self.groups().into_iter().filter(is_partition).collect()
     }
 
     fn set(&self, raft_group: RaftGroupId) -> &ReplicaSet {
@@ -143,13 +164,19 @@ impl World {
         (condition.is_reachable, condition.unreachable_for) = (false, unreachable_for);
     }
 
+    fn revive(&mut self, node: u32) {
+        let condition = self.condition(NodeId(node));
+        condition.is_reachable = true;
+        condition.unreachable_for = Duration::ZERO;
+    }
+
     fn set_desired(&mut self, node: u32, desired: DesiredNodeState) {
         let node_id = NodeId(node);
         self.does(Command::SetDesiredState { node_id, desired });
     }
 
     fn next(&self) -> Vec<Move> {
-        next(&self.state, &self.facts, &self.sizes)
+        next(&self.state, &self.facts, &self.sizes).into_moves()
     }
 
     fn forecast(&self) -> Forecast {
@@ -233,6 +260,55 @@ impl World {
         panic!("still moving after {ROUNDS_MAX} rounds");
     }
 
+    /// Runs `floe cluster balance`, checks that it moves exactly what it has announced, and returns those moves.
+    fn balance(&mut self) -> Vec<Move> {
+        self.does(Command::SetBalancing { is_on: true });
+        let announced = self.forecast().moves;
+
+        let mut left = &announced[..];
+        loop {
+            let moves = self.next();
+            if moves.is_empty() {
+                break;
+            }
+            left = left
+                .strip_prefix(&moves[..])
+                .expect("the moves were announced");
+            self.begin(&moves);
+            self.end_moves();
+        }
+        assert!(left.is_empty(), "{} moves were never made", left.len());
+
+        self.does(Command::SetBalancing { is_on: false });
+        announced
+    }
+
+    /// The traffic of the busiest preferred leader, as a percentage of the mean.
+    fn hottest_percent(&self) -> u64 {
+        let mut led = BTreeMap::<NodeId, u64>::new();
+        for (&group, bytes_per_s) in &self.facts.traffic {
+            *led.entry(self.nodes_of(group)[0]).or_default() += bytes_per_s;
+        }
+
+        let total: u64 = led.values().sum();
+        led.into_values().max().unwrap() * 100 * self.facts.nodes.len() as u64 / total
+    }
+
+    /// The groups that would have no majority without one of the racks.
+    fn unspread(&self) -> Vec<RaftGroupId> {
+        let rack = |node: NodeId| &self.state.node(node).unwrap().registration.rack;
+
+        let mut groups = self.groups();
+        groups.retain(|&group| {
+            let racks: Vec<_> = self.nodes_of(group).into_iter().map(rack).collect();
+            racks.iter().any(|lost| {
+                let in_rack = racks.iter().filter(|&other| other == lost).count();
+                2 * in_rack >= racks.len()
+            })
+        });
+        groups
+    }
+
     /// Groups that have a replica on the node.
     fn on(&self, node: NodeId) -> Vec<RaftGroupId> {
         self.state
@@ -246,6 +322,23 @@ impl World {
         let racks = nodes.map(|node| self.state.node(node).unwrap().registration.rack.clone());
         racks.collect::<BTreeSet<_>>().len()
     }
+}
+
+fn registration(id: u32, rack: Option<u8>) -> NodeRegistration {
+    NodeRegistration {
+        node_id: NodeId(id),
+        node_uuid: NodeUuid([id as u8; 16]),
+        incarnation: Incarnation(1),
+        client_addr: String::new(),
+        peer_addr: String::new(),
+        kafka_addr: None,
+        http_addr: None,
+        rack: rack.map(|rack| format!("rack-{rack}")),
+    }
+}
+
+fn is_partition(group: &RaftGroupId) -> bool {
+    *group >= RaftGroupId::PARTITIONS_FIRST
 }
 
 fn ids(nodes: &[u32]) -> Vec<NodeId> {

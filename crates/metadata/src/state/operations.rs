@@ -37,6 +37,19 @@ pub enum DesiredNodeState {
     Drain,
     /// The node is drained and then removed from the cluster.
     Remove,
+    /// `Drain`, requested while the node's whole rack was unreachable. The operator has thereby given up that rack, so the
+    /// replicas move even if another rack gets a majority of them. It requires feature level 18.
+    DrainLostRack,
+    /// The same for `Remove`.
+    RemoveLostRack,
+}
+
+impl DesiredNodeState {
+    /// Whether the node is removed from the cluster once it is drained.
+    #[must_use]
+    pub fn is_removal(self) -> bool {
+        matches!(self, Self::Remove | Self::RemoveLostRack)
+    }
 }
 
 /// A node's rate limits for replica recovery, in bytes per second.

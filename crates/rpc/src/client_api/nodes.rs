@@ -81,7 +81,7 @@ pub enum MoveOrder {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovePlan {
     /// Whether the requested operation is in effect. The operation is not started if any replica cannot be moved
-    /// off its node (see `stuck`).
+    /// off its node (see `stuck`). A dry run sets this only while a rebalance is in progress, from feature level 18.
     pub is_ordered: bool,
     /// The unfinished moves, in the order in which they start. A long list is truncated.
     pub moves: Vec<PlannedMove>,

@@ -98,6 +98,10 @@ keys! {
          cluster finalizes the upgrade after every node has run the new release for a day. With \
          `manual`, you run `floe cluster upgrade`. If any node is set to `manual`, the whole \
          cluster waits for that command, and a new one starts at level 1.";
+    KEEP_RACK_SPREAD = "cluster.keep_rack_spread", Kind::Bool, "true",
+        "Whether replicas [wait for an unavailable rack](operations.md#rack-outages) if another \
+         rack would otherwise get a majority of them. If false, they are re-created in the other \
+         racks, and only `floe cluster balance` spreads them again. Use the same value on all nodes.";
     CLIENT = "listeners.client", Kind::Address, "127.0.0.1:9192",
         "The listen address for native clients, including the `floe` command.";
     CLIENT_ADVERTISED = "listeners.client_advertised", Kind::OptionalAddress, "",

@@ -77,6 +77,7 @@ pub fn node_config(settings: &Settings) -> Result<NodeConfig, CommandError> {
         connections_per_address: Some(settings.number(&keys::CONNECTIONS_PER_ADDRESS) as usize)
             .filter(|&max| max > 0),
         controller: ControllerTimings::default(),
+        keeps_rack_spread: settings.flag(&keys::KEEP_RACK_SPREAD),
         level_newest: Level::NEWEST,
         is_upgrade_manual: settings.text(&keys::UPGRADE) == "manual",
         peer_guard: tls::peer_guard(settings)?,
@@ -187,6 +188,7 @@ mod tests {
         let journal = JournalConfig::new(ours.data_dir.clone());
         assert_eq!(ours.journal, journal);
         assert_eq!(ours.raft, theirs.raft);
+        assert_eq!(ours.keeps_rack_spread, theirs.keeps_rack_spread);
         assert_eq!(ours.classic_groups, theirs.classic_groups);
         assert_eq!(ours.consumer_groups, theirs.consumer_groups);
         assert_eq!(ours.auto_create_topics, theirs.auto_create_topics);

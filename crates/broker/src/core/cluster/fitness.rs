@@ -67,6 +67,9 @@ pub(crate) fn fitness(core: &Core) -> Fitness {
     }
     match core.metadata.state().desired_state(core.config.node_id) {
         DesiredNodeState::Stay => Fitness::Fit,
-        DesiredNodeState::Drain | DesiredNodeState::Remove => Fitness::Leaving,
+        DesiredNodeState::Drain
+        | DesiredNodeState::Remove
+        | DesiredNodeState::DrainLostRack
+        | DesiredNodeState::RemoveLostRack => Fitness::Leaving,
     }
 }

@@ -1,4 +1,4 @@
-//! Collects the disk usage and replica sizes of all nodes, for planning reassignments.
+//! Collects the disk usage, replica sizes and traffic of all nodes, for planning reassignments.
 //!
 //! A node returns its disk usage and its replica sizes in the same response, so that the two are consistent: a
 //! replica is counted either in both or in neither.
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use floe_metadata::State;
 use floe_metadata::plan::{Facts, NodeCondition, Sizes};
-use floe_model::{NodeId, RaftGroupId};
+use floe_model::{Level, NodeId, RaftGroupId};
 use floe_rpc::{ClusterReply, ClusterRequest, StoredReplicas};
 use futures::future::join_all;
 
@@ -18,7 +18,7 @@ use crate::core::Core;
 use crate::core::cluster::node_facts;
 use crate::error::Error;
 
-/// An inventory younger than this is reused.
+/// A forecast reuses an inventory that is younger than this.
 const FRESH: Duration = Duration::from_secs(2);
 /// The timeout of a request to one node.
 const ANSWER: Duration = Duration::from_secs(2);
@@ -27,32 +27,59 @@ const ANSWER: Duration = Duration::from_secs(2);
 const PART: usize = 32_768;
 
 /// The reports of the nodes that responded.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Inventory {
-    /// Size and free bytes of each disk.
-    pub(crate) disks: BTreeMap<NodeId, (u64, u64)>,
-    pub(crate) sizes: Sizes,
+    reports: BTreeMap<NodeId, Report>,
+    has_traffic: bool,
+    /// Whether every reachable node responded.
+    pub(crate) is_complete: bool,
 }
 
-/// Collects the current disk usage and replica sizes of all nodes, and passes them to a function that plans
-/// reassignments. The function runs on a blocking thread, because planning for a large cluster is slow.
+#[derive(Debug)]
+struct Report {
+    stored: StoredReplicas,
+    /// The bytes per second of each busy replica.
+    traffic: Vec<(RaftGroupId, u64)>,
+}
+
+/// Passes an inventory to a function that plans reassignments. The function runs on a blocking thread, because it
+/// visits every partition.
 pub(crate) async fn plan<T: Send + 'static>(
-    cluster: &Cluster,
+    core: &Core,
     state: &Arc<State>,
+    inventory: Arc<Inventory>,
     plan: fn(&State, &Facts, &Sizes) -> T,
 ) -> Result<T, Error> {
-    let core = &cluster.core;
-    let inventory = take(cluster, state).await;
     let mut facts = facts(core, state);
-    for (node, &(size_bytes, free_bytes)) in &inventory.disks {
-        if let Some(condition) = facts.nodes.get_mut(node) {
-            (condition.disk_size_bytes, condition.disk_free_bytes) = (size_bytes, free_bytes);
+    let state = Arc::clone(state);
+
+    let planned = core.env.spawn.blocking(move || {
+        let mut sizes = Sizes::new();
+        for (&node, report) in &inventory.reports {
+            report.add_to(node, &mut facts, &mut sizes);
+        }
+        plan(&state, &facts, &sizes)
+    });
+    planned.await.map_err(|_| Error::ShuttingDown)
+}
+
+impl Report {
+    fn add_to(&self, node: NodeId, facts: &mut Facts, sizes: &mut Sizes) {
+        if let Some(condition) = facts.nodes.get_mut(&node) {
+            condition.disk_size_bytes = self.stored.disk_size_bytes;
+            condition.disk_free_bytes = self.stored.disk_free_bytes;
+        }
+
+        for &(group, bytes) in &self.stored.replicas {
+            sizes.entry(group).or_default().insert(node, bytes);
+        }
+
+        // A replica that lags or has just started has seen only a part of the traffic.
+        for &(group, bytes_per_s) in &self.traffic {
+            let highest = facts.traffic.entry(group).or_default();
+            *highest = bytes_per_s.max(*highest);
         }
     }
-    let state = Arc::clone(state);
-    let planned = move || plan(&state, &facts, &inventory.sizes);
-    let planned = core.env.spawn.blocking(planned).await;
-    planned.map_err(|_| Error::ShuttingDown)
 }
 
 /// The condition of all nodes according to their latest reports. A node that has not reported yet counts as
@@ -70,12 +97,14 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
                 .get(node_id)
                 .map(|heard| heard.facts),
         };
+        let running_ms = report.as_ref().map_or(0, |report| report.running_ms);
         let condition = NodeCondition {
             is_reachable: report.is_some() && core.is_alive(node_id),
             unreachable_for: match is_local {
                 true => Duration::ZERO,
                 false => core.cluster.peer_facts.silence(node_id, now),
             },
+            running_for: Duration::from_millis(running_ms),
             disk_size_bytes: report.as_ref().map_or(0, |report| report.disk_size_bytes),
             disk_free_bytes: report.as_ref().map_or(0, |report| report.disk_free_bytes),
         };
@@ -85,38 +114,75 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
         nodes: state.nodes().map(condition).collect(),
         gone_after: timings.gone_after,
         succeeded_after: timings.succeeded_after,
+        keeps_rack_spread: core.config.keeps_rack_spread,
+        traffic: BTreeMap::new(),
     }
 }
 
-/// Collects the disk usage and replica sizes of all reachable nodes. A recent result is reused if there is one.
-async fn take(cluster: &Cluster, state: &State) -> Arc<Inventory> {
-    let core = &cluster.core;
-    let now = core.env.clock.now();
+/// Only balancing considers traffic, and only once every node measures it.
+fn needs_traffic(state: &State) -> bool {
+    state.operations().is_balancing && state.level() >= Level::LARGE_CLUSTERS
+}
+
+/// Like [`take`], but reuses a recent result if there is one.
+pub(crate) async fn recent(cluster: &Cluster, state: &State) -> Arc<Inventory> {
     let last = cluster.last_inventory.lock().clone();
     if let Some((at, inventory)) = last
-        && now.saturating_sub(at) < FRESH
+        && cluster.core.env.clock.now().saturating_sub(at) < FRESH
+        && inventory.has_traffic == needs_traffic(state)
     {
         return inventory;
     }
+
+    take(cluster, state).await
+}
+
+/// Collects the reports of all reachable nodes.
+pub(crate) async fn take(cluster: &Cluster, state: &State) -> Arc<Inventory> {
+    let core = &cluster.core;
+    let now = core.env.clock.now();
+    let has_traffic = needs_traffic(state);
+
     let nodes = state.nodes().map(|node| node.registration.node_id);
     let alive = nodes.filter(|&node| core.is_alive(node));
-    let asked = alive.map(|node| async move { (node, ask(core, node).await) });
-    let mut inventory = Inventory::default();
-    for (node, stored) in join_all(asked).await {
-        let Some(stored) = stored else { continue };
-        let disk = (stored.disk_size_bytes, stored.disk_free_bytes);
-        inventory.disks.insert(node, disk);
-        for (group, bytes) in stored.replicas {
-            inventory
-                .sizes
-                .entry(group)
-                .or_default()
-                .insert(node, bytes);
+    let asked = alive.map(|node| async move { (node, report_of(core, node, has_traffic).await) });
+
+    let mut inventory = Inventory {
+        reports: BTreeMap::new(),
+        has_traffic,
+        is_complete: true,
+    };
+    for (node, report) in join_all(asked).await {
+        if let Some(report) = report {
+            inventory.reports.insert(node, report);
+        } else {
+            inventory.is_complete = false;
         }
     }
+
     let inventory = Arc::new(inventory);
     *cluster.last_inventory.lock() = Some((now, Arc::clone(&inventory)));
     inventory
+}
+
+async fn report_of(core: &Core, node: NodeId, has_traffic: bool) -> Option<Report> {
+    let stored = ask(core, node).await?;
+
+    let mut traffic = Vec::new();
+    let mut from = has_traffic.then_some(RaftGroupId::METADATA);
+    while let Some(first) = from {
+        let request = ClusterRequest::ListTraffic { from: first };
+        let reply = core.raft.cluster_call(node, request, ANSWER).await;
+        let Ok(ClusterReply::Traffic { partitions, next }) = reply else {
+            tracing::debug!(%node, "could not list the traffic of a node");
+            return None;
+        };
+
+        traffic.extend(partitions);
+        from = next.filter(|&next| next > first);
+    }
+
+    Some(Report { stored, traffic })
 }
 
 /// Asks `node` for all replicas that it stores. Returns `None` if the node does not respond.
@@ -159,5 +225,24 @@ pub(crate) fn local_inventory(core: &Core, from: RaftGroupId) -> StoredReplicas 
         disk_free_bytes: disk.disk_free_bytes,
         replicas: groups.into_iter().filter_map(size).collect(),
         next,
+    }
+}
+
+/// Returns one page of the traffic of this node's replicas, starting at the group `from`.
+pub(crate) async fn local_traffic(core: &Core, from: RaftGroupId) -> ClusterReply {
+    let now_ms = core.clock.wall_ms();
+    let mut busy = BTreeMap::new();
+    core.partitions
+        .for_each(|partition| {
+            let bytes_per_s = partition.produced_bytes_per_s(now_ms);
+            if bytes_per_s > 0 && partition.group() >= from {
+                busy.insert(partition.group(), bytes_per_s);
+            }
+        })
+        .await;
+
+    ClusterReply::Traffic {
+        next: busy.keys().nth(PART).copied(),
+        partitions: busy.into_iter().take(PART).collect(),
     }
 }

@@ -53,27 +53,27 @@ async fn run(controller: Arc<Controller>) {
             drop(tokio::time::timeout(STEP_MAX, core.controller.role_changed()).await);
         }
         let mut upgrade = auto_upgrade::AutoUpgrade::default();
-        let mut next_plan_at = core.env.clock.now();
+        let mut rebalancer = rebalance::Rebalancer::default();
+        let mut has_started_moves = false;
         while core.controller.is_local() {
             let seen = core.metadata.state().layout_version();
             tokio::time::sleep(STEP_MIN).await;
-            let changed = core
-                .metadata
-                .wait_for(|view| view.state.layout_version() != seen);
-            // A timeout is expected here.
-            drop(tokio::time::timeout(STEP_MAX - STEP_MIN, changed).await);
+            // Moves that have just started may have ended before `seen` was read.
+            if !has_started_moves {
+                let changed = core
+                    .metadata
+                    .wait_for(|view| view.state.layout_version() != seen);
+                // A timeout is expected here.
+                drop(tokio::time::timeout(STEP_MAX - STEP_MIN, changed).await);
+            }
+
             let state = core.metadata.state();
             if state.formation().is_none() {
                 continue;
             }
             upgrade.step(core, &state).await;
             voters::step(core, &state).await;
-            // Planning examines every replica, so it runs at most once per `STEP_MAX`.
-            let now = core.env.clock.now();
-            if now >= next_plan_at {
-                next_plan_at = now + STEP_MAX;
-                rebalance::step(&controller).await;
-            }
+            has_started_moves = rebalancer.step(&controller).await;
         }
     }
 }

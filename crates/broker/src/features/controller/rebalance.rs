@@ -1,62 +1,146 @@
 //! Starts the partition reassignments that the desired state requires, and removes decommissioned nodes.
 //!
-//! The plan is recomputed in every step from the metadata and the nodes' reports, so a new controller continues
-//! where the previous one stopped. Each node measures for itself how long a peer has been unreachable, so a
-//! controller that has just started does not consider any node lost.
+//! A plan is computed from the metadata and the nodes' reports, so a new controller continues where the previous one
+//! stopped. Each node measures for itself how long a peer has been unreachable, so a controller that has just started
+//! does not consider any node lost.
+//!
+//! Invariants:
+//! - No move starts once a step has seen that the nodes or the operator's requests differ from those of its plan.
+//! - Only planning visits every partition. It needs a cause, and becomes rare while nothing changes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use floe_metadata::plan::{self, Move};
-use floe_metadata::{Command, DesiredNodeState, MetadataRefusal, State};
-use floe_model::Level;
+use floe_metadata::plan::{self, Backlog, Facts, Move, Situation};
+use floe_metadata::{Command, MetadataRefusal, State};
+use floe_model::{Backoff, Level};
+use futures::future::join_all;
 
 use super::{Controller, STEP_MAX};
 use crate::core::Core;
 use crate::features::cluster::inventory;
 use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 
-/// Starts the reassignments and node removals that are possible now.
-pub(crate) async fn step(controller: &Controller) {
-    let core = &controller.core;
-    let state = core.metadata.state();
-    if state.level() < Level::REASSIGNMENT {
-        return;
-    }
+/// The pause between two plans. It grows while nothing changes, as when replicas wait for a rack. Planning never stops
+/// entirely, because disk space can become free unnoticed.
+const PLAN_PAUSE: Backoff = Backoff::new(STEP_MAX, Duration::from_secs(30));
 
-    if plan::has_cause(&state, &inventory::facts(core, &state)) {
-        move_replicas(controller, &state).await;
-    }
-    remove_nodes(core).await;
+/// The plan that this controller is following.
+#[derive(Default)]
+pub(super) struct Rebalancer {
+    backlog: Backlog,
+    /// `None` makes the next step discard the plan.
+    situation: Option<Situation>,
+    /// The metadata's layout version in the previous step.
+    layout_version: u64,
+    planned_at: Duration,
+    /// The plans that were made since the situation or the layout last changed.
+    unchanged_plans: u32,
 }
 
-/// Starts the next reassignments of the plan, and ends a rebalance that has none left.
-async fn move_replicas(controller: &Controller, state: &Arc<State>) {
-    let core = &controller.core;
-    let Ok(moves) = inventory::plan(&controller.cluster, state, plan::next).await else {
-        return;
-    };
-    let is_finished = moves.is_empty() && !plan::is_moving(state, &inventory::facts(core, state));
-
-    // Spread the reassignments over the controller's step interval (`STEP_MAX`), so that only a few reassignments delay
-    // producers at the same time.
-    let pause = STEP_MAX / u32::try_from(moves.len().max(1)).unwrap_or(u32::MAX);
-    for planned in moves {
-        if !start_reassignment(core, planned).await {
-            break;
+impl Rebalancer {
+    /// Starts the reassignments and node removals that are possible now. Returns whether it started a reassignment.
+    pub(super) async fn step(&mut self, controller: &Controller) -> bool {
+        let core = &controller.core;
+        let state = core.metadata.state();
+        if state.level() < Level::REASSIGNMENT {
+            return false;
         }
-        tokio::time::sleep(pause).await;
+
+        let facts = self.observe(core, &state);
+        if self.is_plan_due(core.env.clock.now()) {
+            self.backlog = Backlog::default();
+            if plan::has_cause(&state, &facts) {
+                self.backlog = make_plan(controller, &state).await;
+            }
+            self.planned_at = core.env.clock.now();
+            self.unchanged_plans = self.unchanged_plans.saturating_add(1);
+
+            // Planning takes a while, in which a request may have been cancelled.
+            self.observe(core, &core.metadata.state());
+        }
+
+        if self.backlog.is_final() && state.operations().is_balancing {
+            end_balancing(core).await;
+            self.situation = None;
+        }
+
+        let has_started_moves = self.start_moves(core).await;
+        remove_nodes(core).await;
+        has_started_moves
     }
 
-    if is_finished && state.operations().is_balancing {
-        tracing::info!("the cluster is balanced");
-        let command = Command::SetBalancing { is_on: false };
-        if let Err(error) = core.controller.propose(&command, METADATA_TIMEOUT).await {
-            tracing::info!(%error, "could not record the end of the rebalance; retrying");
+    /// Returns the present facts, and discards the plan if they have outdated it.
+    fn observe(&mut self, core: &Core, state: &State) -> Facts {
+        let facts = inventory::facts(core, state);
+
+        let situation = Some(Situation::of(state, &facts));
+        if situation != self.situation {
+            self.situation = situation;
+            self.backlog = Backlog::default();
+            self.unchanged_plans = 0;
         }
+
+        if state.layout_version() != self.layout_version {
+            self.layout_version = state.layout_version();
+            self.unchanged_plans = 0;
+        }
+        facts
+    }
+
+    fn is_plan_due(&self, now: Duration) -> bool {
+        let pause = if self.backlog.is_empty() {
+            PLAN_PAUSE.delay_after(self.unchanged_plans)
+        } else {
+            self.backlog.lifetime()
+        };
+        now.saturating_sub(self.planned_at) >= pause
+    }
+
+    async fn start_moves(&mut self, core: &Core) -> bool {
+        if self.backlog.is_empty() {
+            return false;
+        }
+
+        // Concurrent proposals share the syncs of the metadata log.
+        let moves = self.backlog.take_startable(&core.metadata.state());
+        let mut proposals = Vec::new();
+        for planned in moves {
+            proposals.push(start_reassignment(core, planned));
+        }
+        let are_known = join_all(proposals).await;
+
+        if are_known.contains(&false) {
+            self.situation = None;
+        }
+        !are_known.is_empty()
     }
 }
 
-/// Starts one reassignment. Returns false if the outcome is unknown, in which case the rest of the plan is skipped.
+/// Plans with a new inventory, because an earlier one lacks the replicas that have just arrived.
+async fn make_plan(controller: &Controller, state: &Arc<State>) -> Backlog {
+    let inventory = inventory::take(&controller.cluster, state).await;
+    let is_complete = inventory.is_complete;
+    let planned = inventory::plan(&controller.core, state, inventory, plan::next).await;
+    let backlog = planned.unwrap_or_default();
+
+    // Partitions without a report look empty and idle, which only mandatory moves must put up with.
+    if !is_complete && (backlog.is_balance() || backlog.is_final()) {
+        return Backlog::default();
+    }
+    backlog
+}
+
+async fn end_balancing(core: &Core) {
+    tracing::info!("the cluster is balanced");
+
+    let command = Command::SetBalancing { is_on: false };
+    if let Err(error) = core.controller.propose(&command, METADATA_TIMEOUT).await {
+        tracing::info!(%error, "could not record the end of the rebalance; retrying");
+    }
+}
+
+/// Starts one reassignment. Returns false if the outcome is unknown, in which case the plan must be made again.
 async fn start_reassignment(core: &Core, planned: Move) -> bool {
     let Move {
         raft_group,
@@ -89,7 +173,11 @@ async fn remove_nodes(core: &Core) {
 
     for node in state.nodes() {
         let node_id = node.registration.node_id;
-        if state.desired_state(node_id) != DesiredNodeState::Remove || state.is_in_use(node_id) {
+        // The last check visits every partition.
+        if !state.desired_state(node_id).is_removal()
+            || state.load_of(node_id).replicas > 0
+            || state.is_in_use(node_id)
+        {
             continue;
         }
 

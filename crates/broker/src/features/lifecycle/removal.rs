@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::{DesiredNodeState, State};
+use floe_metadata::State;
 
 use super::Lifecycle;
 use crate::core::Core;
@@ -40,8 +40,7 @@ async fn removed_from_metadata(core: &Core) -> NodeFailure {
 /// confirm with the controller that its local metadata is current.
 async fn registration_refused(lifecycle: &Lifecycle) -> NodeFailure {
     let core = &lifecycle.core;
-    let is_leaving =
-        |state: &State| state.desired_state(core.config.node_id) == DesiredNodeState::Remove;
+    let is_leaving = |state: &State| state.desired_state(core.config.node_id).is_removal();
     loop {
         let leaving = core.metadata.wait_for(|view| is_leaving(&view.state));
         let interval = core.config.controller.succeeded_after;

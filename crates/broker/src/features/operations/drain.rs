@@ -34,16 +34,24 @@ impl Operations {
     /// The controller did not respond. Stale metadata could wrongly show a node as empty, so it is not used.
     pub(crate) async fn node_states(&self, listener: ListenerId) -> Result<Vec<NodeState>, Error> {
         let state = self.core.confirmed_metadata().await?;
+        let scanned = Arc::clone(&state);
+        let kept = self.core.scan(move |_| kept_replicas(&scanned)).await?;
         let now = self.core.env.clock.now();
 
         let nodes = self.cluster.node_infos(listener, &state).into_iter();
         Ok(nodes
-            .map(|info| self.node_state(&state, info, now))
+            .map(|info| self.node_state(&state, info, &kept, now))
             .collect())
     }
 
     /// Combines what the metadata records about a node with what the node last reported.
-    fn node_state(&self, state: &State, info: NodeInfo, now: Duration) -> NodeState {
+    fn node_state(
+        &self,
+        state: &State,
+        info: NodeInfo,
+        kept: &BTreeMap<NodeId, u32>,
+        now: Duration,
+    ) -> NodeState {
         let core = &self.core;
         let node = info.node;
 
@@ -76,7 +84,7 @@ impl Operations {
             disk_free_bytes: disk.map(|facts| facts.disk_free_bytes),
             clock_offset_ms,
             leaders: info.leaders,
-            copies: u32::try_from(state.hosted_by(node).count()).unwrap_or(u32::MAX),
+            copies: kept.get(&node).copied().unwrap_or(0),
             votes: state.votes_on_metadata(node),
         }
     }
@@ -93,7 +101,7 @@ impl Operations {
         let command = match request.what {
             MoveOrder::Node { node, order } => Command::SetDesiredState {
                 node_id: node,
-                desired: desired_state_of(order),
+                desired: self.desired_state_for(&state, node, order),
             },
             MoveOrder::Balance { is_on } => Command::SetBalancing { is_on },
         };
@@ -101,7 +109,8 @@ impl Operations {
         let mut desired = State::clone(&state);
         apply(&mut desired, command.clone())?;
         let desired = Arc::new(desired);
-        let mut forecast = inventory::plan(&self.cluster, &desired, plan::forecast).await?;
+        let inventory = inventory::recent(&self.cluster, &desired).await;
+        let mut forecast = inventory::plan(core, &desired, inventory, plan::forecast).await?;
 
         // A controller that runs an older version of Floe does not balance replica and leader counts. The controller
         // executes the plan, so in that case omit the balancing moves from the returned plan.
@@ -121,8 +130,39 @@ impl Operations {
                 .propose_request(request.request_id, &command, METADATA_TIMEOUT)
                 .await?;
             plan.is_ordered = true;
+        } else if matches!(request.what, MoveOrder::Balance { is_on: true }) {
+            // Below this level, a client that changes to an older node would take its answer for the end.
+            plan.is_ordered =
+                state.operations().is_balancing && state.level() >= Level::LARGE_CLUSTERS;
         }
         Ok(plan)
+    }
+
+    /// The state that a request gives to `node`. A drain that is requested during an outage of the node's whole rack
+    /// gives up that rack, whereas one that the outage interrupts waits for it.
+    fn desired_state_for(&self, state: &State, node: NodeId, order: NodeOrder) -> DesiredNodeState {
+        let gives_up_rack =
+            state.level() >= Level::LARGE_CLUSTERS && self.is_rack_lost(state, node);
+
+        match order {
+            NodeOrder::Stay => DesiredNodeState::Stay,
+            NodeOrder::Drain if gives_up_rack => DesiredNodeState::DrainLostRack,
+            NodeOrder::Drain => DesiredNodeState::Drain,
+            NodeOrder::Remove if gives_up_rack => DesiredNodeState::RemoveLostRack,
+            NodeOrder::Remove => DesiredNodeState::Remove,
+        }
+    }
+
+    /// Whether neither `node` nor any other node of its rack is running.
+    fn is_rack_lost(&self, state: &State, node: NodeId) -> bool {
+        let Some(record) = state.node(node) else {
+            return false;
+        };
+
+        state
+            .nodes()
+            .filter(|other| other.registration.rack == record.registration.rack)
+            .all(|other| !self.core.is_running(other.registration.node_id))
     }
 
     /// Removes an unreachable node that hosts no replicas and is not a voter in the metadata quorum (Kafka's
@@ -157,19 +197,20 @@ impl Operations {
     }
 }
 
-fn desired_state_of(order: NodeOrder) -> DesiredNodeState {
-    match order {
-        NodeOrder::Stay => DesiredNodeState::Stay,
-        NodeOrder::Drain => DesiredNodeState::Drain,
-        NodeOrder::Remove => DesiredNodeState::Remove,
+/// How many replicas each node must keep, including those that are leaving it.
+fn kept_replicas(state: &State) -> BTreeMap<NodeId, u32> {
+    let mut kept = BTreeMap::<NodeId, u32>::new();
+    for replica in state.replica_sets().flat_map(|set| set.kept()) {
+        *kept.entry(replica.node_id).or_default() += 1;
     }
+    kept
 }
 
 fn order_of(desired: DesiredNodeState) -> NodeOrder {
     match desired {
         DesiredNodeState::Stay => NodeOrder::Stay,
-        DesiredNodeState::Drain => NodeOrder::Drain,
-        DesiredNodeState::Remove => NodeOrder::Remove,
+        DesiredNodeState::Drain | DesiredNodeState::DrainLostRack => NodeOrder::Drain,
+        DesiredNodeState::Remove | DesiredNodeState::RemoveLostRack => NodeOrder::Remove,
     }
 }
 
@@ -191,16 +232,7 @@ fn retain_caused_by(request: MoveOrder, forecast: &mut Forecast) {
             stuck.retain(|replica| replica.node_id == node);
         }
         MoveOrder::Balance { is_on: true } => {
-            moves.retain(|planned| {
-                matches!(
-                    planned.cause,
-                    Cause::Racks
-                        | Cause::Disks
-                        | Cause::Replicas
-                        | Cause::Leaders
-                        | Cause::UnderWay
-                )
-            });
+            moves.retain(|planned| planned.cause.is_optional() || planned.cause == Cause::UnderWay);
             stuck.clear();
         }
     }

@@ -9,6 +9,7 @@
 //! - A replicated command can evict a producer earlier: see `eviction.rs`.
 
 mod forgotten;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,6 +20,7 @@ use floe_model::{
 use floe_record::BatchHeader;
 
 pub(super) use self::forgotten::ForgottenProducers;
+pub(super) use self::traffic::TrafficMeter;
 
 /// A producer expires after this long without a batch, which matches Kafka's default. The time is not configurable,
 /// because replicas with different values would disagree about which batches are duplicates.

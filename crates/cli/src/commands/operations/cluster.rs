@@ -39,7 +39,8 @@ pub(crate) enum ClusterCommand {
     Upgrade(upgrade::UpgradeArgs),
     /// Rebalance replicas and leaders across racks, disks and nodes
     ///
-    /// Run this after adding or removing nodes; it is a one-time operation. The command waits for completion,
+    /// Run this after adding or removing nodes, or if a node leads too much of the traffic. It is a one-time
+    /// operation, and moves nothing in a balanced cluster. The command waits for completion,
     /// but the reassignment continues if the command is interrupted.
     Balance(balance::BalanceArgs),
 }

@@ -21,6 +21,8 @@ use crate::ui::progress;
 
 /// How often the progress of a reassignment is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A poll can also be slow because of a failover, which must not delay the next one for long.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// When stderr is not a terminal, a progress line is printed once per this many polls.
 const POLLS_PER_LINE: u64 = 5;
 /// How many times `floe cluster balance` polls the cluster while it waits for the new preferred leaders to take over.
@@ -28,9 +30,12 @@ const LEADER_POLLS_MAX: u32 = 10;
 /// The rate, in bytes per second, at which a node is assumed to copy replica data while it also serves clients. It is
 /// used to estimate the duration of a reassignment.
 const COPY_RATE: u64 = 64 << 20;
-/// How many replica moves are assumed to complete per second, however small the replicas are. The rate is low because
-/// each move takes several commits, and only a few moves run concurrently.
-const MOVES_PER_S: u64 = 4;
+/// How many replica moves are assumed to complete per second, however small the replicas are. Each takes several commits.
+const MOVES_PER_S: u64 = 30;
+/// How many polls may still find moves after balancing has ended. A node reuses its measurements for a few seconds.
+const POLLS_AFTER_END_MAX: u64 = 5;
+/// A poll makes a node plan the remaining moves. In a large cluster, the pause is this many times as long as that took.
+const PAUSE_PER_POLL: u32 = 4;
 
 /// A reassignment request, and the messages that describe it.
 pub(crate) struct Reassignment {
@@ -204,16 +209,21 @@ async fn wait(
 ) -> Result<(), CommandError> {
     let bar = progress::bar("copied bytes", Some(bytes));
     let mut said = String::new();
+    let mut balance = BalanceWatch::default();
     for poll in 1_u64.. {
         let nodes = connection.working_admin().node_states().await;
         let nodes = nodes.map_err(|error| connection.explain(&error))?;
         if is_over(order.what, &nodes)? {
             break;
         }
+        let asked_at = tokio::time::Instant::now();
         let plan = connection.working_admin().planned_moves(order.what).await;
+        let pause = (asked_at.elapsed() * PAUSE_PER_POLL).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX);
         match plan {
             Ok(plan) => {
-                if matches!(order.what, MoveOrder::Balance { .. }) && plan.moves_total == 0 {
+                if matches!(order.what, MoveOrder::Balance { .. })
+                    && balance.is_done(&plan, poll)?
+                {
                     wait_for_leaders(connection).await;
                     break;
                 }
@@ -243,10 +253,37 @@ async fn wait(
             Err(error) if error.kind() == floe_client::ErrorKind::InvalidInput => {}
             Err(error) => return Err(connection.explain(&error)),
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(pause).await;
     }
     bar.finish_and_clear();
     Ok(())
+}
+
+/// Detects the end of balancing. The remaining moves alone do not show it, because they depend on the present traffic.
+#[derive(Default)]
+struct BalanceWatch {
+    /// The last poll that found balancing in effect. Clusters below feature level 18 do not report that.
+    in_effect_at: Option<u64>,
+}
+
+impl BalanceWatch {
+    fn is_done(&mut self, plan: &MovePlan, poll: u64) -> Result<bool, CommandError> {
+        if plan.is_ordered {
+            self.in_effect_at = Some(poll);
+            return Ok(false);
+        }
+
+        let has_ended = self
+            .in_effect_at
+            .is_some_and(|last| poll > last + POLLS_AFTER_END_MAX);
+        if has_ended && plan.moves_total > 0 {
+            let what = format!("balancing has ended with {} moves left", plan.moves_total);
+            return Err(CommandError::new(ExitStatus::Partial, what)
+                .at("it was cancelled, or the nodes or the traffic have changed")
+                .next("run the command again"));
+        }
+        Ok(plan.moves_total == 0)
+    }
 }
 
 /// Describes what a reassignment is still waiting for.
@@ -410,6 +447,24 @@ impl MoveRow {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_balance_is_followed_until_the_controller_ends_it() {
+        let plan = |is_ordered, moves_total| MovePlan {
+            is_ordered,
+            moves_total,
+            ..MovePlan::default()
+        };
+        let mut watch = BalanceWatch::default();
+
+        // An older cluster reports only the moves.
+        assert_eq!(watch.is_done(&plan(false, 3), 100).ok(), Some(false));
+
+        assert_eq!(watch.is_done(&plan(true, 0), 101).ok(), Some(false));
+        assert_eq!(watch.is_done(&plan(false, 3), 102).ok(), Some(false));
+        assert_eq!(watch.is_done(&plan(false, 0), 103).ok(), Some(true));
+        assert!(watch.is_done(&plan(false, 3), 110).is_err());
+    }
 
     #[test]
     fn the_estimate_follows_a_throttle_below_the_usual_rate() {

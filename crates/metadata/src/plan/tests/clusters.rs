@@ -99,6 +99,22 @@ proptest! {
     }
 
     #[test]
+    fn no_failure_or_full_disk_costs_a_group_its_spread(plan in plan()) {
+        let mut plan = plan;
+        for (_, trouble) in &mut plan.nodes {
+            if matches!(trouble, Trouble::Leaves) {
+                *trouble = Trouble::Unreachable(60 * MINUTE);
+            }
+        }
+        let mut world = world(&plan);
+        let before = world.unspread();
+
+        world.run();
+        let after = world.unspread();
+        prop_assert!(after.iter().all(|group| before.contains(group)), "{after:?}");
+    }
+
+    #[test]
     fn a_balanced_cluster_without_racks_has_even_replica_counts(plan in plan()) {
         let mut plan = plan;
         plan.nodes.fill((None, Trouble::None));
@@ -108,7 +124,6 @@ proptest! {
         let mut world = world(&plan);
         world.does(Command::SetBalancing { is_on: true });
         world.run();
-        let is_partition = |group: &RaftGroupId| *group >= RaftGroupId::PARTITIONS_FIRST;
         let held = |&node: &NodeId| world.on(node).into_iter().filter(is_partition).count();
         let held: BTreeSet<usize> = world.facts.nodes.keys().map(held).collect();
         prop_assert!(held.last().unwrap() - held.first().unwrap() <= 1, "{held:?}");

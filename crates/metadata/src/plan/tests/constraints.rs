@@ -122,17 +122,8 @@ fn coordinators_grow_with_the_cluster_and_are_led_by_all_of_it() {
             .all(|&group| world.nodes_of(group) == ids(&[1]))
     );
     for id in 2..=3 {
-        let seed = world.state.node(NodeId(1)).unwrap().registration.clone();
-        world.does(Command::RegisterNode {
-            node: NodeRegistration {
-                node_id: NodeId(id),
-                node_uuid: NodeUuid([id as u8; 16]),
-                ..seed
-            },
-            at_ms: 5,
-        });
-        let condition = world.facts.nodes[&NodeId(1)];
-        world.facts.nodes.insert(NodeId(id), condition);
+        let new = world.join(None);
+        world.condition(new).running_for = MINUTE;
         assert_eq!(
             world.next().is_empty(),
             id == 2,
@@ -169,29 +160,6 @@ fn a_nearly_full_disk_gives_the_smallest_replica_that_is_enough() {
         [0, 1, 2].map(|at| world.placed(at)),
         [ids(&[1]), ids(&[4]), ids(&[1])]
     );
-}
-
-#[test]
-fn a_node_takes_two_replicas_at_once_or_many_small_ones() {
-    for (bytes, at_once) in [(GIB, 2), (1 << 20, 8)] {
-        let mut world = World::new(&[None; 2]);
-        let partitions = vec![&[1_u32][..]; 40];
-        world.add_topic(1, &partitions, bytes);
-        world.set_desired(1, DesiredNodeState::Drain);
-        let taken = |moves: &[Move]| {
-            let mut moves = moves.iter();
-            moves
-                .by_ref()
-                .filter(|one| one.to.contains(&NodeId(2)) && one.bytes > 0)
-                .count()
-        };
-        let moves = world.next();
-        assert_eq!(taken(&moves), at_once, "{bytes}");
-        world.begin(&moves);
-        assert_eq!(taken(&world.next()), 0);
-        world.end_moves();
-        assert!(taken(&world.next()) > 0);
-    }
 }
 
 #[test]

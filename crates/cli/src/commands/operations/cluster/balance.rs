@@ -1,4 +1,4 @@
-//! `floe cluster balance`: evens out replicas and leaders over racks, disks and nodes.
+//! `floe cluster balance`: evens out replicas, leaders and traffic over racks, disks and nodes.
 
 use clap::Args;
 use floe_client::MoveOrder;
