@@ -94,6 +94,12 @@ fn doctor_judges_each_rack_and_its_command_gives_a_lost_one_up() {
         &["no rack 'x'"],
     );
 
+    for (node, is_last) in [("1", false), ("3", true)] {
+        let output = cluster.floe(&["node", "drain", node, "--dry-run"]);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(said.contains("last one in its rack"), is_last, "{said}");
+    }
+
     cluster.kill(1);
     cluster.kill(4);
     await_doctor(

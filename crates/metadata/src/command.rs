@@ -408,7 +408,7 @@ impl Command {
     pub fn level(&self) -> Level {
         match self {
             Self::SetDesiredState {
-                desired: DesiredNodeState::DrainLostRack | DesiredNodeState::RemoveLostRack,
+                desired: DesiredNodeState::RemoveLostRack,
                 ..
             } => Level::LARGE_CLUSTERS,
             Self::RestoreTopic { .. }

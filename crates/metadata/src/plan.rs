@@ -180,7 +180,8 @@ pub enum Obstacle {
     },
     /// The only nodes that could receive the replica are in racks that have enough of the group's replicas.
     #[error(
-        "moving it would give one rack a majority; its own rack needs another running node with disk space"
+        "moving it would give one rack a majority; its own rack needs another running node with disk space, \
+         or must be given up with floe node drain --rack if it is lost"
     )]
     RackSpread,
     /// No disk has enough space for the replica.

@@ -11,19 +11,28 @@ use crate::{DesiredNodeState, State, Topic};
 
 /// The nodes of each partition at replication factor `count`, with the preferred leader first.
 /// Returns `None` if too few nodes are alive and not draining.
+///
+/// With `keeps_spread`, an unreachable node gets or keeps a replica if the partition would otherwise depend on one rack.
 #[must_use]
 pub fn resized(
     state: &State,
     topic: &Topic,
     count: usize,
+    keeps_spread: bool,
     is_alive: impl Fn(NodeId) -> bool,
 ) -> Option<Vec<Vec<NodeId>>> {
     let mut load: BTreeMap<NodeId, usize> = BTreeMap::new();
     for replica in state.replica_sets().flat_map(|set| &set.replicas) {
         *load.entry(replica.node_id).or_default() += 1;
     }
-    let takes =
-        |node: NodeId| is_alive(node) && state.desired_state(node) == DesiredNodeState::Stay;
+
+    let mut staying: Vec<NodeId> = state
+        .nodes()
+        .map(|node| node.registration.node_id)
+        .collect();
+    staying.retain(|&node| state.desired_state(node) == DesiredNodeState::Stay);
+    let takes = |node: NodeId| is_alive(node) && staying.contains(&node);
+
     let rack = |node: NodeId| {
         state
             .node(node)
@@ -35,28 +44,39 @@ pub fn resized(
             .filter(|&&other| other != node && rack(other) == rack(node))
             .count()
     };
+
+    let minority = count.saturating_sub(1) / 2;
+    let fitting = (0..staying.len()).filter(|&at| in_rack(&staying[..at], staying[at]) < minority);
+    let must_spread = keeps_spread && fitting.count() >= count;
+    let overfills =
+        |nodes: &[NodeId], node: NodeId| must_spread && in_rack(nodes, node) >= minority;
+
     let mut all = Vec::with_capacity(topic.partitions.len());
     for partition in &topic.partitions {
         let replicas = partition.replica_set.replicas.iter();
         let mut nodes: Vec<NodeId> = replicas.map(|one| one.node_id).collect();
+
+        // The highest rank is removed first, and the lowest is added first.
+        let rank = |nodes: &[NodeId], node: NodeId| {
+            (overfills(nodes, node), !takes(node), in_rack(nodes, node))
+        };
         while nodes.len() > count.max(1) {
-            // Choose the replica to remove. Prefer a replica on a failed or draining node, then a replica that shares
-            // its rack with other replicas, and then the last replica in the list.
-            let indexes = 0..nodes.len();
-            let least =
-                indexes.max_by_key(|&at| (!takes(nodes[at]), in_rack(&nodes, nodes[at]), at));
-            nodes.remove(least?);
+            let worst = (0..nodes.len()).max_by_key(|&at| rank(&nodes, nodes[at]))?;
+            nodes.remove(worst);
         }
+
+        let mut free = staying.clone();
+        free.retain(|node| !nodes.contains(node));
+        if nodes.len() + free.iter().filter(|&&node| takes(node)).count() < count {
+            return None;
+        }
+
         while nodes.len() < count {
-            let candidates = state.nodes().map(|node| node.registration.node_id);
-            let free = candidates.filter(|node| !nodes.contains(node) && takes(*node));
-            let best = free.min_by_key(|&node| {
-                (
-                    in_rack(&nodes, node),
-                    load.get(&node).copied().unwrap_or(0),
-                    node,
-                )
+            let best = free.iter().copied().min_by_key(|&node| {
+                let replicas = load.get(&node).copied().unwrap_or(0);
+                (rank(&nodes, node), replicas, node)
             })?;
+            free.retain(|&node| node != best);
             *load.entry(best).or_default() += 1;
             nodes.push(best);
         }
@@ -112,7 +132,7 @@ mod tests {
     fn more_replicas_go_to_other_racks_and_are_even() {
         let state = cluster(&["a", "a", "b", "b", "c", "c"], 1);
         let topic = state.topic(&TopicId([1; 16])).unwrap();
-        let all = resized(&state, topic, 3, |_| true).unwrap();
+        let all = resized(&state, topic, 3, true, |_| true).unwrap();
         let rack = |node: &NodeId| (node.0 - 1) / 2;
         for (nodes, partition) in all.iter().zip(&topic.partitions) {
             let racks: BTreeSet<_> = nodes.iter().map(rack).collect();
@@ -124,15 +144,49 @@ mod tests {
     }
 
     #[test]
+    fn an_absent_rack_gets_or_keeps_the_one_replica_that_the_spread_needs() {
+        let is_alive = |node: NodeId| node.0 <= 6;
+
+        for (before, after) in [(1, 3), (1, 5), (3, 5), (5, 3)] {
+            let state = cluster(&["a", "a", "a", "b", "b", "b", "c", "c", "c"], before);
+            let topic = state.topic(&TopicId([1; 16])).unwrap();
+
+            for nodes in resized(&state, topic, after, true, is_alive).unwrap() {
+                let in_rack = |rack: u32| nodes.iter().filter(|it| (it.0 - 1) / 3 == rack).count();
+                assert_eq!([0, 1, 2].map(in_rack), [after / 2, after / 2, 1]);
+            }
+        }
+    }
+
+    #[test]
+    fn an_absent_node_gets_no_replica_if_the_spread_is_unwanted_impossible_or_safe() {
+        for (racks, keeps_spread) in [
+            (["a", "a", "b", "c"], false),
+            (["a", "a", "a", "c"], true),
+            (["a", "b", "c", "c"], true),
+        ] {
+            let state = cluster(&racks, 1);
+            let topic = state.topic(&TopicId([1; 16])).unwrap();
+            let absent = NodeId(4);
+
+            let all = resized(&state, topic, 3, keeps_spread, |node| node != absent).unwrap();
+            assert!(
+                all.iter().all(|nodes| !nodes[1..].contains(&absent)),
+                "{racks:?}"
+            );
+        }
+    }
+
+    #[test]
     fn fewer_replicas_keep_the_leader_unless_it_is_missing() {
         let state = cluster(&["a", "b", "c"], 3);
         let topic = state.topic(&TopicId([1; 16])).unwrap();
-        let all = resized(&state, topic, 1, |node| node != NodeId(1)).unwrap();
+        let all = resized(&state, topic, 1, true, |node| node != NodeId(1)).unwrap();
         for (nodes, partition) in all.iter().zip(&topic.partitions) {
             let leader = partition.replica_set.preferred_leader().unwrap();
             assert!(nodes[0] == leader || leader == NodeId(1));
             assert_ne!(nodes[0], NodeId(1));
         }
-        assert_eq!(resized(&state, topic, 4, |_| true), None);
+        assert_eq!(resized(&state, topic, 4, true, |_| true), None);
     }
 }

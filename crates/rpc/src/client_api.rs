@@ -60,7 +60,8 @@ pub use mirrors::{
 };
 pub use node_details::{NodeSetting, TrafficSample};
 pub use nodes::{
-    CopyOf, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
+    CopyOf, DrainRack, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove,
+    StuckCopy,
 };
 pub use positions::{GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
 pub use queues::{
@@ -402,4 +403,6 @@ pub trait ClientApi {
     async fn validate_topic(request: CreateTopic) -> Result<(), Failure>;
     /// Whether each rack may fail now, as this node sees the cluster.
     async fn rack_tolerance() -> Result<Vec<RackTolerance>, Failure>;
+    /// Gives up a rack by draining all its nodes, and returns the planned reassignments.
+    async fn drain_rack(request: DrainRack) -> Result<MovePlan, Failure>;
 }

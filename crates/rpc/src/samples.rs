@@ -478,6 +478,13 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
             },
         },
         R::RackTolerance {},
+        R::DrainRack {
+            request: DrainRack {
+                rack: "a".to_owned(),
+                is_question: true,
+                request_id: RequestId([3; 16]),
+            },
+        },
     ]
 }
 

@@ -73,6 +73,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "sweep-takes-new-topic" "sweep-ignores-delay" "foreign-backup-ignored"
         "bucket-error-is-out-of-range" "restore-keeps-term" "unknown-loss-is-zero" "offsets-ahead-of-output"
         "raft-group-reused" "leaving-replica-dropped"
+        "voters-stay-in-zone" "coordinators-stay-in-zone" "replacement-loses-spread" "new-topic-avoids-zone"
         "accept-before-commit" "failure-not-written" "shares-lost-in-snapshot" "finish-jumps-holes"
         "foreign-ack-accepted" "lock-never-ends" "locks-outlive-epoch" "waiter-not-woken"
         "finished-before-dead-letter" "stale-leader-drops" "backoff-lost-at-failover"

@@ -211,7 +211,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::MirrorOmissions(answer) => answer.as_ref().err(),
         R::ChangeMirror(answer) => answer.as_ref().err(),
         R::NodeStates(answer) => answer.as_ref().err(),
-        R::OrderMoves(answer) => answer.as_ref().err(),
+        R::OrderMoves(answer) | R::DrainRack(answer) => answer.as_ref().err(),
         R::GroupPositions(answer) => answer.as_ref().err(),
         R::RecordTimes(answer) => answer.as_ref().err(),
         R::DescribeAccess(answer) | R::DescribeUser(answer) => answer.as_ref().err(),

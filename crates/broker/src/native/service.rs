@@ -8,8 +8,8 @@ use floe_model::{GroupName, MirrorName, NodeAddress, Offset, TopicId, TopicName}
 use floe_rpc::{
     AbortInPartition, AccessEdits, AccessQuestion, AccessReport, AclListing, AlterQueue,
     AlterTopic, ChaosRequest, ChaosState, ClientApi, ClientReport, ClusterInfo, ClusterLevel,
-    CommitOffsets, CommittedOffset, CompactionBounds, CreateTopic, ElectLeaders, EndTransaction,
-    Failure, Fetch, FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat,
+    CommitOffsets, CommittedOffset, CompactionBounds, CreateTopic, DrainRack, ElectLeaders,
+    EndTransaction, Failure, Fetch, FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat,
     GroupHeartbeatReply, GroupListing, InitOutcome, InitTransactions, JoinGroup, JoinGroupReply,
     Latest, LatestPage, LeaveGroup, ListOffsets, ListTransactions, ListedOffset, LocateKeys,
     MarkRedrive, MovePlan, NodeFindings, NodeSetting, NodeState, NodeStats, OpenTransaction,
@@ -208,6 +208,12 @@ impl ClientApi for ClientService {
         let operation = to_change_unless(request.is_question);
         let broker = self.with(operation, CLUSTER).await?;
         Ok(self.admin(broker).order_moves(request).await?)
+    }
+
+    async fn drain_rack(self, _: Context, request: DrainRack) -> Result<MovePlan, Failure> {
+        let operation = to_change_unless(request.is_question);
+        let broker = self.with(operation, CLUSTER).await?;
+        Ok(self.admin(broker).drain_rack(request).await?)
     }
 
     async fn chaos(self, _: Context, request: ChaosRequest) -> Result<ChaosState, Failure> {

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use floe_broker::NodeConfig;
 use floe_broker::api::{Intent, TopicPlan};
 use floe_model::{NodeId, RequestId};
-use floe_rpc::{MoveOrder, NodeOrder, OrderMoves};
+use floe_rpc::{DrainRack, MoveOrder, NodeOrder, OrderMoves};
 
 use crate::harness::{
     Cluster, PATIENCE, batch, create_topic, eventually, key_of, read_all, topic_name,
 };
-use crate::nodes::{drained, ordered, placed, soon, state_of};
+use crate::nodes::{drained, order, placed, soon, state_of};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_node_gets_its_share_of_the_coordinators_but_no_partition() {
@@ -62,9 +62,25 @@ async fn replicas_wait_for_a_lost_rack_until_it_is_given_up() {
         assert!(nodes.iter().any(|node| lost.contains(node)), "{nodes:?}");
     }
 
-    for node in lost {
-        ordered(&broker, node, NodeOrder::Drain).await;
-    }
+    eventually("the refusal to drain a single node", async || {
+        let Ok(plan) = order(&broker, lost[0], NodeOrder::Drain, false).await else {
+            return false;
+        };
+        assert!(!plan.is_ordered);
+        plan.stuck[0].why.as_str().contains("drain --rack")
+    })
+    .await;
+
+    eventually("the drain of the rack", async || {
+        let request = DrainRack {
+            rack: "c".to_owned(),
+            is_question: false,
+            request_id: RequestId([0xdc; 16]),
+        };
+        let plan = broker.drain_rack(request).await;
+        plan.is_ok_and(|plan| plan.is_ordered)
+    })
+    .await;
     for node in lost {
         drained(&broker, node).await;
     }

@@ -19,7 +19,7 @@ pub(crate) fn soon(config: &mut NodeConfig) {
     config.controller.gone_after = Duration::from_secs(2);
 }
 
-async fn order(
+pub(crate) async fn order(
     broker: &Broker,
     node: NodeId,
     order: NodeOrder,

@@ -1,7 +1,7 @@
 //! Node states, decommissioning and replica reassignment.
 
 use floe_model::RequestId;
-use floe_rpc::{MoveOrder, MovePlan, NodeState, OrderMoves};
+use floe_rpc::{DrainRack, MoveOrder, MovePlan, NodeState, OrderMoves};
 
 use super::Admin;
 use crate::Error;
@@ -36,6 +36,39 @@ impl Admin {
     /// `InvalidInput` for an unknown node, `Unavailable`.
     pub async fn planned_moves(&self, what: MoveOrder) -> Result<MovePlan, Error> {
         self.moves(what, true).await
+    }
+
+    /// Gives up a rack by draining all its nodes, even if partitions then depend on another rack. It returns the plan
+    /// like [`order_moves`](Self::order_moves).
+    ///
+    /// # Errors
+    /// `InvalidInput` for an unknown rack; `Incompatible` if no node's release supports this request; `Unavailable`,
+    /// `TimedOut`.
+    pub async fn drain_rack(&self, rack: &str) -> Result<MovePlan, Error> {
+        self.rack_moves(rack, false).await
+    }
+
+    /// Returns the reassignments that [`drain_rack`](Self::drain_rack) would cause, without changing anything.
+    ///
+    /// # Errors
+    /// The same as for `drain_rack`.
+    pub async fn planned_rack_drain(&self, rack: &str) -> Result<MovePlan, Error> {
+        self.rack_moves(rack, true).await
+    }
+
+    async fn rack_moves(&self, rack: &str, is_question: bool) -> Result<MovePlan, Error> {
+        let request = DrainRack {
+            rack: rack.to_owned(),
+            is_question,
+            request_id: RequestId(self.client.core.env.rng.bytes16()),
+        };
+        let ask = |call: Call| {
+            let request = request.clone();
+            async move { call.api.drain_rack(call.context, request).await }
+        };
+        self.client
+            .ask_any_within(self.timeout, LONG_ATTEMPT_TIMEOUT, ask)
+            .await
     }
 
     async fn moves(&self, what: MoveOrder, is_question: bool) -> Result<MovePlan, Error> {

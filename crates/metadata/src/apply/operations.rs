@@ -70,10 +70,7 @@ pub(super) fn set_desired_state(
             desired_states.remove(&node_id);
             desired_state::cancel_moves_off(state, node_id)
         }
-        DesiredNodeState::Drain
-        | DesiredNodeState::Remove
-        | DesiredNodeState::DrainLostRack
-        | DesiredNodeState::RemoveLostRack => {
+        DesiredNodeState::Drain | DesiredNodeState::Remove | DesiredNodeState::RemoveLostRack => {
             desired_states.insert(node_id, desired);
             Reach::Facts
         }

@@ -105,12 +105,10 @@ impl Node {
         let is_away = !condition.is_reachable;
         let desired = state.desired_state(id);
         let is_given_up = match desired {
-            DesiredNodeState::Stay => false,
-            DesiredNodeState::DrainLostRack | DesiredNodeState::RemoveLostRack => true,
+            DesiredNodeState::Stay | DesiredNodeState::Drain => false,
+            DesiredNodeState::RemoveLostRack => true,
             // Earlier levels cannot record whether the request or the outage came first.
-            DesiredNodeState::Drain | DesiredNodeState::Remove => {
-                is_away && state.level() < Level::LARGE_CLUSTERS
-            }
+            DesiredNodeState::Remove => is_away && state.level() < Level::LARGE_CLUSTERS,
         };
 
         Self {

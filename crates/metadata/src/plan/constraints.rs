@@ -171,7 +171,7 @@ impl ClusterView {
 
     /// How many of the group's replicas a mandatory move may bring together in one rack.
     fn in_rack_max(&self, group: &Group) -> usize {
-        // Unreachable nodes count, because their rack is expected to return.
+        // Unreachable nodes count, because their rack is expected to return. Draining all of them gives it up.
         let minority = group.nodes.len().saturating_sub(1) / 2;
         let room = self.racks.iter().map(|rack| rack.staying.min(minority));
         let can_spread = room.sum::<usize>() >= group.nodes.len();

@@ -37,10 +37,8 @@ pub enum DesiredNodeState {
     Drain,
     /// The node is drained and then removed from the cluster.
     Remove,
-    /// `Drain`, requested while the node's whole rack was unreachable. The operator has thereby given up that rack, so the
+    /// `Remove`, requested while the node's whole rack was unreachable. The operator does not expect the node back, so its
     /// replicas move even if another rack gets a majority of them. It requires feature level 18.
-    DrainLostRack,
-    /// The same for `Remove`.
     RemoveLostRack,
 }
 

@@ -59,6 +59,17 @@ pub struct OrderMoves {
     pub request_id: RequestId,
 }
 
+/// A request to drain all nodes of a rack.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrainRack {
+    /// The rack's name.
+    pub rack: String,
+    /// Whether this is a dry run, which only returns the planned or remaining moves.
+    pub is_question: bool,
+    /// Identifies this request, like [`OrderMoves::request_id`].
+    pub request_id: RequestId,
+}
+
 /// An operation that reassigns replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveOrder {

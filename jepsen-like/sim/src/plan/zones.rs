@@ -5,8 +5,6 @@
 //! - At most one node per zone is drained, so that five replicas can always be spread over the zones.
 //! - The clocks never leap so far that producers, offsets or records expire.
 
-use std::ops::Range;
-
 use floe_env::Rng;
 use serde::{Deserialize, Serialize};
 
@@ -97,17 +95,6 @@ impl ZonePlan {
     pub fn starts_in_all_zones(&self) -> bool {
         let has_seed = |zone: &u32| self.seed_nodes.iter().any(|node| zone_of(*node) == *zone);
         ZONES.iter().all(has_seed)
-    }
-}
-
-impl TimedFault {
-    /// Whether this is an outage of the whole `zone` that overlaps the period.
-    pub fn takes_zone_during(&self, zone: u32, period_ms: &Range<u64>) -> bool {
-        let (Fault::CrashZone { zone: hit, .. } | Fault::CutZone { zone: hit }) = self.fault else {
-            return false;
-        };
-
-        hit == zone && self.at_ms < period_ms.end && period_ms.start < self.at_ms + self.for_ms
     }
 }
 
@@ -296,21 +283,6 @@ mod tests {
             assert!(skipped_s <= SKIPPED_MAX_S);
             assert!(plan.faults_min > 0);
         }
-    }
-
-    #[test]
-    fn an_outage_takes_only_its_own_zone_and_only_while_it_lasts() {
-        let outage = TimedFault {
-            at_ms: 10,
-            for_ms: 10,
-            fault: Fault::CutZone { zone: 2 },
-        };
-
-        assert!(outage.takes_zone_during(2, &(0..11)));
-        assert!(outage.takes_zone_during(2, &(19..30)));
-        assert!(!outage.takes_zone_during(2, &(0..10)));
-        assert!(!outage.takes_zone_during(2, &(20..30)));
-        assert!(!outage.takes_zone_during(1, &(0..30)));
     }
 
     #[test]

@@ -1,9 +1,7 @@
 //! The operator of the scenario `zones`, and the application that starts while a zone is down.
 //!
-//! Invariants:
-//! - Drains and topics with five replicas wait until all nodes have joined, because a zone may otherwise have too few nodes
-//!   for its share of the replicas.
-//! - No drain is requested while the node's zone is down, because that gives the zone up. An outage may interrupt a drain.
+//! Invariant: drains and topics with five replicas wait until all nodes have joined, because a zone may otherwise have too
+//! few nodes for its share of the replicas.
 
 use std::time::Duration;
 
@@ -14,32 +12,24 @@ use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_model::{GroupName, NodeId};
 use floe_rpc::{MoveOrder, NodeOrder};
 use futures::future::{join_all, try_join_all};
-use tokio::time::Instant;
 
 use super::days::{Checked, expect};
 use super::setup::create;
 use super::{REPLICATION, TOPIC, Workload, connect, transactions};
-use crate::cluster::{Server, calendar, zone_of};
-use crate::plan::{NemesisPlan, TimedEvent, TimedFault, ZoneEvent};
+use crate::cluster::{Server, calendar};
+use crate::plan::{NemesisPlan, TimedEvent, ZoneEvent};
 use crate::signals::Phase;
 
 /// The partitions of a topic that the operator creates. They are few, because every replica costs CPU time.
 const PARTITIONS: u32 = 2;
 /// The delay before a request is repeated. A refusal usually lasts as long as an outage.
 const RETRY: Duration = Duration::from_millis(500);
-/// The time limit of a request to drain, so that the client library does not repeat it during the next outage.
-const DRAIN_REQUEST_MS: u64 = 400;
-/// The time after an outage in which some nodes may not have reconnected. It is twice their longest backoff.
-const RECONNECT_MS: u64 = 2_000;
 const NEW_TOPIC: &str = "newcomer";
 
 struct Operator<'a> {
     workload: &'a Workload,
     servers: &'a [Server],
     client: Client,
-    faults: &'a [TimedFault],
-    /// The moment from which the times of the plan count.
-    begun: Instant,
 }
 
 /// Creates the topics of the history, and performs each event at its time. Returns when all requests were accepted.
@@ -61,8 +51,6 @@ pub async fn perform_events(
         workload,
         servers,
         client,
-        faults: &plan.faults,
-        begun: Instant::now(),
     };
     let events = plan.zones.iter().flat_map(|zones| &zones.events);
     join_all(events.map(|timed| operator.perform(*timed))).await;
@@ -105,9 +93,8 @@ impl Operator<'_> {
 
     async fn drain(&self, node: NodeId, cancel_after_ms: Option<u64>) {
         self.await_all_nodes().await;
-        while !self.try_drain(node).await {
-            tokio::time::sleep(RETRY).await;
-        }
+        let order = NodeOrder::Drain;
+        order_moves(&self.client, MoveOrder::Node { node, order }).await;
         self.workload.signals.count_effect("drains", 1);
 
         if let Some(delay_ms) = cancel_after_ms {
@@ -116,28 +103,6 @@ impl Operator<'_> {
             order_moves(&self.client, MoveOrder::Node { node, order }).await;
             self.workload.signals.count_effect("cancelled-drains", 1);
         }
-    }
-
-    /// Requests a drain if the node is running and its zone is not about to fail. Returns whether the drain was accepted.
-    async fn try_drain(&self, node: NodeId) -> bool {
-        let admin = self.client.admin();
-        let states = admin.node_states().await.unwrap_or_default();
-        if !states.iter().any(|state| state.node == node && state.alive) {
-            return false;
-        }
-
-        let now_ms = self.begun.elapsed().as_millis() as u64;
-        let period_ms = now_ms.saturating_sub(RECONNECT_MS)..now_ms + DRAIN_REQUEST_MS;
-        let mut faults = self.faults.iter();
-        if faults.any(|fault| fault.takes_zone_during(zone_of(node.0), &period_ms)) {
-            return false;
-        }
-
-        let order = NodeOrder::Drain;
-        let request = admin.order_moves(MoveOrder::Node { node, order });
-        let outcome = tokio::time::timeout(Duration::from_millis(DRAIN_REQUEST_MS), request).await;
-        tracing::debug!(%node, ?outcome, "drain requested");
-        matches!(outcome, Ok(Ok(plan)) if plan.is_ordered)
     }
 
     /// Waits until every running node has all nodes in its metadata, because any of them may place a new topic.

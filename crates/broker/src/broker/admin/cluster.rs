@@ -6,8 +6,8 @@ use floe_access::Resource;
 use floe_metadata::MoveRate;
 use floe_model::{NodeId, PartitionIndex, TopicName};
 use floe_rpc::{
-    ChaosRequest, ChaosState, ClusterLevel, ElectLeaders, MoveOrder, MovePlan, NodeOrder,
-    OrderMoves, SetReplication, UpgradeCluster,
+    ChaosRequest, ChaosState, ClusterLevel, DrainRack, ElectLeaders, MoveOrder, MovePlan,
+    NodeOrder, OrderMoves, SetReplication, UpgradeCluster,
 };
 
 use super::Admin;
@@ -108,13 +108,13 @@ impl Admin<'_> {
                 .with("on", is_on),
         };
         let change = change.unless(request.is_question);
-        match self.broker.order_moves(request).await {
-            Ok(plan) if !plan.is_ordered => {
-                change.failed(format!("{} replicas cannot be moved", plan.stuck_total));
-                Ok(plan)
-            }
-            result => change.record(result),
-        }
+        record_plan(change, self.broker.order_moves(request).await)
+    }
+
+    pub(crate) async fn drain_rack(self, request: DrainRack) -> Result<MovePlan, Error> {
+        let change = self.audit("drain_rack", format!("rack {}", request.rack));
+        let change = change.unless(request.is_question);
+        record_plan(change, self.broker.drain_rack(request).await)
     }
 
     /// Removes an unreachable node that has no replicas.
@@ -164,5 +164,16 @@ impl Admin<'_> {
                 .with("length_ms", length_ms),
         };
         change.record(self.broker.chaos(request))
+    }
+}
+
+/// Audits a request for moves. A plan that was not started counts as a failure.
+fn record_plan(change: AuditedChange, result: Result<MovePlan, Error>) -> Result<MovePlan, Error> {
+    match result {
+        Ok(plan) if !plan.is_ordered => {
+            change.failed(format!("{} replicas cannot be moved", plan.stuck_total));
+            Ok(plan)
+        }
+        result => change.record(result),
     }
 }

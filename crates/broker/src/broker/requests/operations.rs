@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use floe_model::{NodeId, PartitionIndex, TopicName};
-use floe_rpc::{ClusterLevel, MovePlan, NodeState, OrderMoves, StopVerdict, UpgradeCluster};
+use floe_rpc::{
+    ClusterLevel, DrainRack, MovePlan, NodeState, OrderMoves, StopVerdict, UpgradeCluster,
+};
 
 use crate::broker::Broker;
 use crate::error::Error;
@@ -21,6 +23,11 @@ impl Broker {
         request: OrderMoves,
     ) -> impl Future<Output = Result<MovePlan, Error>> {
         self.features.operations.order_moves(request)
+    }
+
+    /// Gives up a rack by draining all its nodes, and returns the planned reassignments.
+    pub fn drain_rack(&self, request: DrainRack) -> impl Future<Output = Result<MovePlan, Error>> {
+        self.features.operations.drain_rack(request)
     }
 
     /// Removes an unreachable node that hosts no replicas and is not a voter in the metadata quorum (Kafka's

@@ -67,9 +67,8 @@ pub(crate) fn fitness(core: &Core) -> Fitness {
     }
     match core.metadata.state().desired_state(core.config.node_id) {
         DesiredNodeState::Stay => Fitness::Fit,
-        DesiredNodeState::Drain
-        | DesiredNodeState::Remove
-        | DesiredNodeState::DrainLostRack
-        | DesiredNodeState::RemoveLostRack => Fitness::Leaving,
+        DesiredNodeState::Drain | DesiredNodeState::Remove | DesiredNodeState::RemoveLostRack => {
+            Fitness::Leaving
+        }
     }
 }

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use floe_metadata::plan::{self, Cause, Forecast, Move, StuckReplica};
 use floe_metadata::{Command, DesiredNodeState, MetadataRefusal, RaftGroupOwner, State, apply};
-use floe_model::{Level, NodeId, RaftGroupId};
+use floe_model::{Level, NodeId, RaftGroupId, RequestId};
 use floe_rpc::{
-    CopyOf, Excerpt, MoveOrder, MovePlan, NodeInfo, NodeOrder, NodeState, OrderMoves, PlannedMove,
-    StuckCopy,
+    CopyOf, DrainRack, Excerpt, MoveOrder, MovePlan, NodeInfo, NodeOrder, NodeState, OrderMoves,
+    PlannedMove, StuckCopy,
 };
 
 use super::Operations;
@@ -101,7 +101,7 @@ impl Operations {
         let command = match request.what {
             MoveOrder::Node { node, order } => Command::SetDesiredState {
                 node_id: node,
-                desired: self.desired_state_for(&state, node, order),
+                desired: self.desired_state_for(&state, node, order, request.is_question),
             },
             MoveOrder::Balance { is_on } => Command::SetBalancing { is_on },
         };
@@ -138,16 +138,67 @@ impl Operations {
         Ok(plan)
     }
 
-    /// The state that a request gives to `node`. A drain that is requested during an outage of the node's whole rack
-    /// gives up that rack, whereas one that the outage interrupts waits for it.
-    fn desired_state_for(&self, state: &State, node: NodeId, order: NodeOrder) -> DesiredNodeState {
+    /// Drains all nodes of a rack, and returns the planned reassignments. The drains are checked together, because
+    /// replicas wait for their rack as long as one of its nodes stays.
+    ///
+    /// # Errors
+    /// The rack does not exist, or the controller did not respond. Repeating the request starts the missing drains.
+    pub(crate) async fn drain_rack(&self, request: DrainRack) -> Result<MovePlan, Error> {
+        let core = &self.core;
+        let state = core.confirmed_metadata().await?;
+        let nodes = nodes_in_rack(&state, Some(request.rack.as_str()));
+        if nodes.is_empty() {
+            return Err(Error::invalid_request("the cluster has no such rack"));
+        }
+
+        let mut staying = nodes.clone();
+        staying.retain(|&node| state.desired_state(node) == DesiredNodeState::Stay);
+        let drain = |node_id: NodeId| Command::SetDesiredState {
+            node_id,
+            desired: DesiredNodeState::Drain,
+        };
+
+        let mut desired = State::clone(&state);
+        for &node in &staying {
+            apply(&mut desired, drain(node))?;
+        }
+        let desired = Arc::new(desired);
+        let inventory = inventory::recent(&self.cluster, &desired).await;
+        let mut forecast = inventory::plan(core, &desired, inventory, plan::forecast).await?;
+        retain_leaving(&nodes, &mut forecast);
+
+        let mut plan = describe_forecast(&desired, forecast);
+        if !request.is_question && plan.stuck.is_empty() {
+            for node in staying {
+                // An id takes effect only once, so each node needs its own.
+                let id = u128::from_be_bytes(request.request_id.0) ^ u128::from(node.0);
+                core.controller
+                    .propose_request(RequestId(id.to_be_bytes()), &drain(node), METADATA_TIMEOUT)
+                    .await?;
+            }
+            plan.is_ordered = true;
+        }
+        Ok(plan)
+    }
+
+    /// The state that a request gives to `node`. A removal that is requested during an outage of the node's whole rack
+    /// does not wait for that rack, whereas one that the outage interrupts does.
+    fn desired_state_for(
+        &self,
+        state: &State,
+        node: NodeId,
+        order: NodeOrder,
+        is_question: bool,
+    ) -> DesiredNodeState {
+        let present = state.desired_state(node);
         let gives_up_rack =
             state.level() >= Level::LARGE_CLUSTERS && self.is_rack_lost(state, node);
 
         match order {
             NodeOrder::Stay => DesiredNodeState::Stay,
-            NodeOrder::Drain if gives_up_rack => DesiredNodeState::DrainLostRack,
             NodeOrder::Drain => DesiredNodeState::Drain,
+            // A client that follows a removal must learn why it waits.
+            NodeOrder::Remove if is_question && present.is_removal() => present,
             NodeOrder::Remove if gives_up_rack => DesiredNodeState::RemoveLostRack,
             NodeOrder::Remove => DesiredNodeState::Remove,
         }
@@ -159,10 +210,8 @@ impl Operations {
             return false;
         };
 
-        state
-            .nodes()
-            .filter(|other| other.registration.rack == record.registration.rack)
-            .all(|other| !self.core.is_running(other.registration.node_id))
+        let nodes = nodes_in_rack(state, record.registration.rack.as_deref());
+        !nodes.into_iter().any(|other| self.core.is_running(other))
     }
 
     /// Removes an unreachable node that hosts no replicas and is not a voter in the metadata quorum (Kafka's
@@ -197,6 +246,14 @@ impl Operations {
     }
 }
 
+fn nodes_in_rack(state: &State, rack: Option<&str>) -> Vec<NodeId> {
+    state
+        .nodes()
+        .filter(|node| node.registration.rack.as_deref() == rack)
+        .map(|node| node.registration.node_id)
+        .collect()
+}
+
 /// How many replicas each node must keep, including those that are leaving it.
 fn kept_replicas(state: &State) -> BTreeMap<NodeId, u32> {
     let mut kept = BTreeMap::<NodeId, u32>::new();
@@ -209,7 +266,7 @@ fn kept_replicas(state: &State) -> BTreeMap<NodeId, u32> {
 fn order_of(desired: DesiredNodeState) -> NodeOrder {
     match desired {
         DesiredNodeState::Stay => NodeOrder::Stay,
-        DesiredNodeState::Drain | DesiredNodeState::DrainLostRack => NodeOrder::Drain,
+        DesiredNodeState::Drain => NodeOrder::Drain,
         DesiredNodeState::Remove | DesiredNodeState::RemoveLostRack => NodeOrder::Remove,
     }
 }
@@ -227,15 +284,23 @@ fn retain_caused_by(request: MoveOrder, forecast: &mut Forecast) {
             moves.clear();
             stuck.clear();
         }
-        MoveOrder::Node { node, .. } => {
-            moves.retain(|planned| planned.from.contains(&node) && !planned.to.contains(&node));
-            stuck.retain(|replica| replica.node_id == node);
-        }
+        MoveOrder::Node { node, .. } => retain_leaving(&[node], forecast),
         MoveOrder::Balance { is_on: true } => {
             moves.retain(|planned| planned.cause.is_optional() || planned.cause == Cause::UnderWay);
             stuck.clear();
         }
     }
+}
+
+/// Keeps only the replicas that leave `nodes`, or cannot.
+fn retain_leaving(nodes: &[NodeId], forecast: &mut Forecast) {
+    let Forecast { moves, stuck } = forecast;
+
+    moves.retain(|planned| {
+        let is_left = |node: &NodeId| planned.from.contains(node) && !planned.to.contains(node);
+        nodes.iter().any(is_left)
+    });
+    stuck.retain(|replica| nodes.contains(&replica.node_id));
 }
 
 /// Converts a forecast to the plan that is returned to the client. The totals include what the lists have no room for.

@@ -27,7 +27,10 @@ impl TopicCatalog {
         let given = request.replication;
         let refused = || Error::from(MetadataRefusal::InvalidReplication { given, max });
         let count = usize::try_from(given).map_err(|_| refused())?;
-        let placed = replication::resized(&state, topic, count, |node| core.is_alive(node));
+        let keeps_spread = core.config.keeps_rack_spread;
+        let placed = replication::resized(&state, topic, count, keeps_spread, |node| {
+            core.is_alive(node)
+        });
         let placed = placed.filter(|_| count > 0).ok_or_else(refused)?;
         let (mut commands, mut next) = (Vec::new(), State::clone(&state));
         for (partition, nodes) in topic.partitions.iter().zip(placed) {

@@ -83,6 +83,7 @@ fn expected(request: &Request) -> Answer {
         | Request::Findings { .. }
         | Request::RackTolerance { .. }
         | Request::NodeStates { .. }
+        | Request::DrainRack { .. }
         | Request::OrderMoves { .. }
         | Request::SetReplication { .. }
         | Request::RecordTimes { .. }
@@ -309,6 +310,13 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         },
         Request::Findings {},
         Request::RackTolerance {},
+        Request::DrainRack {
+            request: floe_rpc::DrainRack {
+                rack: "a".to_owned(),
+                is_question: true,
+                request_id: RequestId([3; 16]),
+            },
+        },
         Request::NodeStates {},
         Request::OrderMoves {
             request: OrderMoves {

@@ -74,19 +74,10 @@ pub(crate) async fn show(
     order: &Reassignment,
     output: &OutputArgs,
 ) -> Result<(), CommandError> {
-    let plan = preview(connection, order).await?;
-    print_plan(connection, &plan, output).await
-}
-
-/// The replica moves that a reassignment would cause. Fails if it could not finish.
-pub(crate) async fn preview(
-    connection: &Connection,
-    order: &Reassignment,
-) -> Result<MovePlan, CommandError> {
     let plan = connection.working_admin().planned_moves(order.what).await;
     let plan = plan.map_err(|error| connection.explain(&error))?;
-    refuse_stuck(connection, order, &plan)?;
-    Ok(plan)
+    refuse_stuck(connection, &order.aim, &plan)?;
+    print_plan(connection, &plan, output).await
 }
 
 pub(crate) async fn print_plan(
@@ -121,6 +112,7 @@ pub(crate) async fn carry_out(
     output: &OutputArgs,
 ) -> Result<(), CommandError> {
     let plan = start(connection, order).await?;
+    announce(connection, &plan).await;
     follow(connection, order, &plan, connect.timeout).await?;
     print_moved(&plan, output)
 }
@@ -135,8 +127,14 @@ pub(crate) async fn start(
         let is_unknown = error.is_outcome_unknown();
         connection.explain(&error).unknown_if(is_unknown)
     })?;
-    refuse_stuck(connection, order, &plan)?;
+    refuse_stuck(connection, &order.aim, &plan)?;
     Ok(plan)
+}
+
+/// Says how much will move.
+pub(crate) async fn announce(connection: &Connection, plan: &MovePlan) {
+    let throttle = throttle(connection).await;
+    say(summary(plan, throttle));
 }
 
 /// Waits until a reassignment is complete, the user interrupts, or `limit` has passed.
@@ -146,8 +144,6 @@ pub(crate) async fn follow(
     plan: &MovePlan,
     limit: Option<Duration>,
 ) -> Result<(), CommandError> {
-    let throttle = throttle(connection).await;
-    say(summary(plan, throttle));
     let left = |what: &str| {
         CommandError::new(ExitStatus::Partial, what)
             .at("the reassignment continues in the cluster")
@@ -347,15 +343,16 @@ fn is_over(what: MoveOrder, nodes: &[NodeState]) -> Result<bool, CommandError> {
     Ok(order == NodeOrder::Drain && is_drained)
 }
 
-fn refuse_stuck(
+/// Fails if a replica cannot move. `aim` is the action, worded to follow "cannot".
+pub(crate) fn refuse_stuck(
     connection: &Connection,
-    order: &Reassignment,
+    aim: &str,
     plan: &MovePlan,
 ) -> Result<(), CommandError> {
     let Some(stuck) = plan.stuck.first() else {
         return Ok(());
     };
-    let what = format!("cannot {}: {}: {}", order.aim, name(&stuck.copy), stuck.why);
+    let what = format!("cannot {aim}: {}: {}", name(&stuck.copy), stuck.why);
     let failed = CommandError::failed(what);
     let failed = match plan.stuck_total {
         1 => failed,

@@ -186,7 +186,7 @@ async fn drain(args: DrainArgs) -> Result<(), CommandError> {
         return Box::pin(rack::drain(&connection, &args)).await;
     };
 
-    check_node(&connection, node).await?;
+    let nodes = nodes_including(&connection, node).await?;
     let here = connection.here();
     let order = |order| MoveOrder::Node {
         node: NodeId(node),
@@ -196,6 +196,8 @@ async fn drain(args: DrainArgs) -> Result<(), CommandError> {
         let done = format!("the drain is cancelled; node {node} keeps its remaining replicas");
         return moves::cancel(&connection, order(NodeOrder::Stay), &args.output, &done).await;
     }
+
+    rack::warn_if_last(&nodes, node);
     let order = Reassignment {
         what: order(NodeOrder::Drain),
         aim: format!("drain node {node}"),
@@ -211,7 +213,9 @@ async fn drain(args: DrainArgs) -> Result<(), CommandError> {
 async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
     let node = args.node;
-    check_node(&connection, node).await?;
+    let nodes = nodes_including(&connection, node).await?;
+
+    rack::warn_if_last(&nodes, node);
     let order = Reassignment {
         what: MoveOrder::Node {
             node: NodeId(node),
@@ -229,11 +233,15 @@ async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
     moves::carry_out(&connection, &order, &args.connect, &args.output).await
 }
 
-async fn check_node(connection: &Connection, node: u32) -> Result<(), CommandError> {
+/// Lists the nodes, and fails if `node` is not among them.
+async fn nodes_including(
+    connection: &Connection,
+    node: u32,
+) -> Result<Vec<NodeState>, CommandError> {
     let nodes = connection.admin().node_states().await;
     let nodes = nodes.map_err(|error| connection.explain(&error))?;
     if nodes.iter().any(|one| one.node.0 == node) {
-        return Ok(());
+        return Ok(nodes);
     }
     let what = format!("the cluster has no node {node}");
     let next = format!("list the nodes:  floe node list{}", connection.here());

@@ -75,14 +75,30 @@ fn a_drain_waits_for_an_outage_that_interrupts_it() {
 }
 
 #[test]
-fn a_lost_rack_is_given_up_one_node_at_a_time_also_in_the_middle_of_a_drain() {
+fn drains_give_up_a_lost_rack_only_if_none_of_its_nodes_stays() {
+    let mut world = nine();
+    lose_third_rack(&mut world);
+
+    for node in THIRD_RACK {
+        assert_eq!(world.unspread(), []);
+        world.set_desired(node, DesiredNodeState::Drain);
+        world.run();
+    }
+
+    for node in THIRD_RACK {
+        assert_eq!(world.on(NodeId(node)), []);
+    }
+}
+
+#[test]
+fn a_lost_rack_is_removed_one_node_at_a_time_also_in_the_middle_of_a_drain() {
     let mut world = nine();
     world.set_desired(3, DesiredNodeState::Drain);
     world.begin(&world.next());
     lose_third_rack(&mut world);
 
     for node in THIRD_RACK {
-        world.set_desired(node, DesiredNodeState::DrainLostRack);
+        world.set_desired(node, DesiredNodeState::RemoveLostRack);
         world.state = State::from_snapshot(&world.state.snapshot()).unwrap();
         assert_eq!(world.forecast().stuck, []);
 
@@ -92,7 +108,7 @@ fn a_lost_rack_is_given_up_one_node_at_a_time_also_in_the_middle_of_a_drain() {
 }
 
 #[test]
-fn below_level_18_any_drain_of_an_unreachable_node_gives_up_its_rack() {
+fn below_level_18_any_removal_of_an_unreachable_node_gives_up_its_rack() {
     let racks = [1, 2, 3, 1, 3].map(Some);
     let mut world = World::at_level(&racks, Level::CONSISTENT_BACKUPS);
     world.add_topic(1, &[&[1, 2, 3]], GIB);
@@ -101,11 +117,15 @@ fn below_level_18_any_drain_of_an_unreachable_node_gives_up_its_rack() {
 
     let refused = world.apply(Command::SetDesiredState {
         node_id: NodeId(3),
-        desired: DesiredNodeState::DrainLostRack,
+        desired: DesiredNodeState::RemoveLostRack,
     });
     assert!(refused.is_err());
 
     world.set_desired(3, DesiredNodeState::Drain);
+    world.run();
+    assert_eq!(world.placed(0), ids(&[1, 2, 3]));
+
+    world.set_desired(3, DesiredNodeState::Remove);
     world.run();
     assert_eq!(world.placed(0), ids(&[1, 2, 4]));
 }

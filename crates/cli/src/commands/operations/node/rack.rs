@@ -1,15 +1,19 @@
-//! `floe node drain --rack`: gives up a lost rack by draining each of its nodes.
-//!
-//! Invariant: all drains are checked before the first starts, and all have started before the command waits for any.
+//! `floe node drain --rack`, which gives up a lost rack, and the warning for the drain of a rack's last node.
 
-use floe_client::{MoveOrder, MovePlan, NodeOrder, NodeState};
+use std::collections::BTreeSet;
+
+use floe_client::{MoveOrder, NodeOrder, NodeState};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::program::quoted;
+use floe_process::stderr::say;
 use tokio::time::Instant;
 
 use super::DrainArgs;
 use crate::commands::operations::moves::{self, Reassignment};
 use crate::connect::connection::Connection;
+
+/// With fewer racks, one of them has at least half of the replicas of a partition.
+const RACKS_MIN: usize = 3;
 
 /// Runs `floe node drain --rack`.
 pub(super) async fn drain(connection: &Connection, args: &DrainArgs) -> Result<(), CommandError> {
@@ -29,42 +33,43 @@ pub(super) async fn drain(connection: &Connection, args: &DrainArgs) -> Result<(
         return moves::print_cancelled(&args.output, &done);
     }
 
-    // The replicas of the first node would move to the running ones, only to move again.
+    // The rack may have returned since `floe doctor` suggested this command.
     if let Some(NodeState { node, .. }) = nodes.iter().find(|node| node.alive) {
         let what = format!("rack '{rack}' is not lost, because node {node} is running");
         let next = format!("drain single nodes:  floe node drain {node}{here}");
         return Err(CommandError::failed(what).next(next));
     }
 
-    let mut orders = Vec::new();
-    let mut total = MovePlan::default();
+    let admin = connection.working_admin();
+    let aim = format!("drain rack '{rack}'");
+    if args.dry_run {
+        let plan = admin.planned_rack_drain(rack).await;
+        let plan = plan.map_err(|error| connection.explain(&error))?;
+        moves::refuse_stuck(connection, &aim, &plan)?;
+        return moves::print_plan(connection, &plan, &args.output).await;
+    }
+
+    let plan = admin.drain_rack(rack).await.map_err(|error| {
+        let is_unknown = error.is_outcome_unknown();
+        connection.explain(&error).unknown_if(is_unknown)
+    })?;
+    moves::refuse_stuck(connection, &aim, &plan)?;
+    moves::announce(connection, &plan).await;
+
+    let started_at = Instant::now();
     for node in &nodes {
         let kind = match node.order {
             NodeOrder::Stay | NodeOrder::Drain => NodeOrder::Drain,
             NodeOrder::Remove => NodeOrder::Remove,
         };
         let order = reassignment(node, kind, rack, &here);
-        add_plan(&mut total, moves::preview(connection, &order).await?);
-        orders.push(order);
-    }
-    if args.dry_run {
-        return moves::print_plan(connection, &total, &args.output).await;
-    }
-
-    let mut plans = Vec::new();
-    for order in &orders {
-        plans.push(moves::start(connection, order).await?);
-    }
-
-    let started_at = Instant::now();
-    for (order, plan) in orders.iter().zip(&plans) {
         let limit = args
             .connect
             .timeout
             .map(|limit| limit.saturating_sub(started_at.elapsed()));
-        moves::follow(connection, order, plan, limit).await?;
+        moves::follow(connection, &order, &plan, limit).await?;
     }
-    moves::print_moved(&total, &args.output)
+    moves::print_moved(&plan, &args.output)
 }
 
 async fn nodes_of(connection: &Connection, rack: &str) -> Result<Vec<NodeState>, CommandError> {
@@ -90,10 +95,17 @@ fn reassignment(state: &NodeState, order: NodeOrder, rack: &str, here: &str) -> 
     }
 }
 
-fn add_plan(total: &mut MovePlan, plan: MovePlan) {
-    total.moves.extend(plan.moves);
-    total.moves_total += plan.moves_total;
-    total.bytes += plan.bytes;
-    // This is an upper bound, because the busiest node may differ between the plans.
-    total.bytes_of_busiest += plan.bytes_of_busiest;
+/// Warns if too few racks keep replicas once `node` has left.
+pub(super) fn warn_if_last(nodes: &[NodeState], node: u32) {
+    let staying = nodes.iter().filter(|it| it.order == NodeOrder::Stay);
+    let before: BTreeSet<_> = staying.clone().map(|it| &it.rack).collect();
+    let others = staying.filter(|it| it.node.0 != node);
+    let after: BTreeSet<_> = others.map(|it| &it.rack).collect();
+
+    if before.len() >= RACKS_MIN && after.len() < RACKS_MIN {
+        say(format_args!(
+            "warning: node {node} is the last one in its rack; without it, partitions do not tolerate the loss of \
+             a rack until there are three again and you run floe cluster balance"
+        ));
+    }
 }
