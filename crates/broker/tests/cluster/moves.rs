@@ -331,3 +331,47 @@ async fn a_move_to_a_dead_node_waits_and_can_be_cancelled_or_replaced() {
     writer.check(&cluster).await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_has_lost_the_controller_promotes_no_learner() {
+    // This outlasts both a confirmation of the metadata and the pause between two steps.
+    const STEP_WITHIN: Duration = Duration::from_millis(2500);
+
+    let mut cluster = Cluster::start(5).await;
+    create_topic(&cluster.broker(1), "orders", 1).await;
+    let controller = cluster.broker(1).status().controller.unwrap();
+    let mut pair = others(&cluster, &[controller]);
+    pair.truncate(2);
+    order(&cluster, Some(&pair[..1])).await.unwrap();
+    settled(&cluster, &pair[..1]).await;
+
+    let leader = replica(&cluster.broker(pair[0].0));
+    cluster.cut_link(pair[0], pair[1]);
+    order(&cluster, Some(&pair[..])).await.unwrap();
+    eventually("the learner exists", async || {
+        let replicas = cluster.broker(pair[1].0).replicas();
+        leader.members().len() == 2 && replicas.iter().any(|raft| raft.id() == PARTITION)
+    })
+    .await;
+
+    let majority = others(&cluster, &pair);
+    for &node in &majority {
+        cluster.kill_node(node).await;
+    }
+    tokio::time::sleep(STEP_WITHIN).await;
+
+    cluster.heal();
+    eventually("the learner catches up", async || {
+        let members = leader.members();
+        members.iter().all(|member| member.matching.is_some())
+    })
+    .await;
+    tokio::time::sleep(STEP_WITHIN).await;
+    assert_eq!(leader.voters().len(), 1);
+
+    for node in majority {
+        cluster.start_node(node).await;
+    }
+    settled(&cluster, &pair).await;
+    cluster.stop().await;
+}

@@ -21,6 +21,7 @@ use floe_model::{LeaderEpoch, LogIndex, NodeId, RaftGroupId, ReplicaId};
 use floe_raft::survivor::history_of;
 use floe_raft::{ChangeError, Member, RaftGroup, Voter};
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
 use crate::core::Core;
@@ -36,10 +37,38 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many entries a learner may still lack when it is promoted to a voter.
 const CAUGHT_UP_ENTRIES: u64 = 100;
+/// How long a confirmation of the metadata allows steps. A node without a controller must stop soon, because it would
+/// not learn that a reassignment was canceled, or that the learner that it is about to promote was lost.
+const CONFIRMATION_LIFETIME: Duration = Duration::from_secs(1);
+
+/// Decides when the groups may take their steps.
+struct Turns {
+    permits: Semaphore,
+    /// When the latest confirmation expires. All groups share it, so that waiting ones cost the controller little.
+    confirmed_until: Mutex<Duration>,
+}
+
+impl Turns {
+    /// Whether the local metadata is current enough for a step. A group's first step in an epoch needs a new confirmation.
+    async fn confirm(&self, core: &Core, is_first_step: bool) -> bool {
+        if !is_first_step && core.env.clock.now() < *self.confirmed_until.lock() {
+            return true;
+        }
+        if core.confirmer.confirm(METADATA_TIMEOUT / 4).await.is_err() {
+            return false;
+        }
+
+        *self.confirmed_until.lock() = core.env.clock.now() + CONFIRMATION_LIFETIME;
+        true
+    }
+}
 
 /// Reconfigures groups whenever the metadata changes or this node becomes a leader, until the future is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
-    let turns = Semaphore::new(CONCURRENT);
+    let turns = Turns {
+        permits: Semaphore::new(CONCURRENT),
+        confirmed_until: Mutex::default(),
+    };
     let mut cursor = LayoutCursor::default();
     // Both have one entry for each group that is being reconfigured.
     let mut wakeups: BTreeMap<RaftGroupId, Arc<Notify>> = BTreeMap::new();
@@ -112,7 +141,7 @@ fn pending_epoch(core: &Core, state: &State, group: RaftGroupId) -> Option<Leade
 /// group's target or leadership may have changed.
 async fn reconfigure(
     core: &Core,
-    turns: &Semaphore,
+    turns: &Turns,
     group: RaftGroupId,
     wakeup: Arc<Notify>,
 ) -> RaftGroupId {
@@ -125,9 +154,8 @@ async fn reconfigure(
         };
 
         // The semaphore is never closed.
-        let turn = turns.acquire().await;
-        if confirmed_in == Some(epoch) || core.confirmer.confirm(METADATA_TIMEOUT / 4).await.is_ok()
-        {
+        let turn = turns.permits.acquire().await;
+        if turns.confirm(core, confirmed_in != Some(epoch)).await {
             confirmed_in = Some(epoch);
 
             // A step that hangs must give up its turn. The box saves memory while a group only waits.
