@@ -26,8 +26,8 @@ const REPLAYS_MAX: usize = 128;
 /// The state of the reconciler, which opens and deletes the replicas on this node.
 pub(crate) struct Replicas {
     core: Arc<Core>,
-    /// How many replicas are assigned to this node but not open yet. `None` until the task that opens replicas (the
-    /// reconciler) has run once.
+    /// How many replicas are assigned to this node but not open yet. `None` while the reconciler of a starting node
+    /// has yet to count them.
     pub(crate) unopened: watch::Sender<Option<usize>>,
     /// Wakes the task that opens and deletes replicas (the reconciler). Notified when a replica is damaged or must be
     /// reopened, or when a peer has changed its address.

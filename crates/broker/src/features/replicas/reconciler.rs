@@ -44,6 +44,7 @@ pub(crate) async fn run(replicas: Arc<Replicas>) {
     };
     let mut metadata = core.metadata.clone();
     let mut cursor = LayoutCursor::default();
+    let mut has_seen_registration = false;
     core.raft
         .set_catching_up(!core.journal.starts().is_first_start());
 
@@ -51,6 +52,14 @@ pub(crate) async fn run(replicas: Arc<Replicas>) {
         let state = core.metadata.state();
         follow_peers(&replicas);
         if !cursor.is_at(&state) {
+            // A pass yields before it has counted the missing replicas. The count for older metadata must not make a
+            // starting node appear ready meanwhile.
+            if !has_seen_registration {
+                replicas
+                    .unopened
+                    .send_modify(|count| *count = count.filter(|&count| count > 0));
+            }
+
             let _turn = replicas.pass_turn.lock().await;
             let changes = cursor.advance(&state);
             if !reconciler.follow_layout(&state, changes).await {
@@ -65,7 +74,8 @@ pub(crate) async fn run(replicas: Arc<Replicas>) {
         let registered = state
             .node(core.config.node_id)
             .map(|node| node.registration.incarnation);
-        if is_done && registered == Some(core.process.identity.incarnation) {
+        has_seen_registration = registered == Some(core.process.identity.incarnation);
+        if is_done && has_seen_registration {
             core.raft.set_catching_up(false);
         }
 
