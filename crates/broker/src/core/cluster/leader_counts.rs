@@ -9,6 +9,7 @@ use floe_metadata::State;
 use floe_model::{NodeId, RaftGroupId};
 
 use crate::core::Core;
+use crate::core::scans::SLICE_VISITS;
 
 impl Core {
     /// The number of partitions that each live node leads according to the metadata.
@@ -22,7 +23,16 @@ impl Core {
     /// The number of partitions that each live node leads, as far as this node knows.
     pub(crate) fn leader_counts(&self, state: &State) -> BTreeMap<NodeId, u64> {
         let mut counts = self.reported_leader_counts(state);
-        let mut changed = BTreeSet::from_iter(self.unreported_leaders(state));
+
+        // Every reconnecting client asks for these counts. In a large failover, they therefore follow the metadata,
+        // unless it cannot record the new leaders.
+        let mut unreported = self.cluster.role_changes.unconfirmed();
+        if unreported.len() > SLICE_VISITS && self.live_controller().is_some() {
+            return counts;
+        }
+        unreported.retain(|&group| !self.confirm_leader(state, group));
+
+        let mut changed = BTreeSet::from_iter(unreported);
         for received in self.health.reports.read().values() {
             let report = &received.report;
             changed.extend(report.resigned.iter().map(|&(group, _)| group));
@@ -44,13 +54,6 @@ impl Core {
             }
         }
         counts
-    }
-
-    /// The Raft groups for which the local replica and the metadata name different leaders.
-    pub(crate) fn unreported_leaders(&self, state: &State) -> Vec<RaftGroupId> {
-        let mut groups = self.cluster.role_changes.unconfirmed();
-        groups.retain(|&group| !self.confirm_leader(state, group));
-        groups
     }
 
     /// Whether the local replica and the metadata name the same leader. If so, they are not compared again until the

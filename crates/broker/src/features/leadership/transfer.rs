@@ -155,7 +155,9 @@ fn movable_groups(core: &Core, state: &State, fitness: Fitness) -> BTreeSet<Raft
             let offsets = state.offsets_partitions();
             let offsets = offsets.map(|one| one.replica_set.raft_group);
             let groups = offsets.chain(state.led_elsewhere());
-            groups.chain(core.unreported_leaders(state)).collect()
+            groups
+                .chain(core.cluster.role_changes.unconfirmed())
+                .collect()
         }
         Fitness::Leaving
         | Fitness::DiskSlow
