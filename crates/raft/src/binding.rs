@@ -26,4 +26,4 @@ pub(crate) mod sim_log;
 #[cfg(test)]
 mod suite;
 #[cfg(test)]
-mod traps;
+pub(crate) mod traps;

@@ -172,6 +172,13 @@ impl RaftGroup {
         self.core.now() < self.replica.busy_until()
     }
 
+    /// Whether a client has recently [waited](crate::RaftNode::request_leaders) for the group's leader.
+    #[must_use]
+    pub fn is_requested(&self) -> bool {
+        let now = self.core.now();
+        self.core.liveness.lock().is_requested(self.id(), now)
+    }
+
     /// Whether the other voters can elect a leader and commit without this node's disk.
     #[must_use]
     pub fn can_others_take_over(&self) -> bool {

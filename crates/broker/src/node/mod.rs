@@ -1,5 +1,6 @@
 //! Starts and stops a node: binds its listeners, opens its storage, starts Raft and spawns the background tasks.
 
+mod closing;
 pub(crate) mod peer_requests;
 mod ports;
 
@@ -13,7 +14,7 @@ use floe_metadata::NodeRegistration;
 use floe_model::Level;
 use floe_raft::{RaftConfig, RaftNode};
 use floe_rpc::{Levels, PeerIdentity};
-use futures::future::{BoxFuture, Either, select};
+use futures::future::BoxFuture;
 
 use self::peer_requests::PeerRequestHandler;
 use self::ports::{Ports, address_of};
@@ -222,7 +223,14 @@ impl Node {
             core.partitions.clear();
             self.features.close();
             core.offsets_partitions.clear();
-            let is_raft_closed = close_raft_and_storage(core, deadline).await?;
+
+            let is_raft_closed = closing::close_groups_and_storage(
+                core.raft.shutdown(),
+                || core.raft.metrics().replicas,
+                Box::pin(close_storage(core, deadline / 3)),
+                (deadline / 6).max(CLOSE_LIMIT_MIN),
+            )
+            .await?;
 
             // Tasks that were waiting for a proposal can finish now that its Raft group is closed.
             if tasks_ended.is_err() {
@@ -235,34 +243,6 @@ impl Node {
             }
             Ok(())
         })
-    }
-}
-
-/// Closes the Raft groups and the storage, and returns whether all groups have ended.
-///
-/// The storage waits for the groups only briefly. Thousands of them take seconds, and a group that is waiting for space
-/// on a full disk ends only when the storage closes. After that, the wait continues only while more groups end.
-async fn close_raft_and_storage(core: &Core, deadline: Duration) -> Result<bool, ShutdownError> {
-    let patience = (deadline / 6).max(CLOSE_LIMIT_MIN);
-    let mut closing = core.raft.shutdown();
-    let mut storage = std::pin::pin!(close_storage(core, deadline / 3));
-    if tokio::time::timeout(patience, &mut closing).await.is_ok() {
-        return storage.await.map(|()| true);
-    }
-
-    match select(&mut closing, &mut storage).await {
-        Either::Left(((), storage)) => return storage.await.map(|()| true),
-        Either::Right((closed, _)) => closed?,
-    }
-
-    loop {
-        let open_before = core.raft.metrics().replicas;
-        if tokio::time::timeout(patience, &mut closing).await.is_ok() {
-            return Ok(true);
-        }
-        if core.raft.metrics().replicas == open_before {
-            return Ok(false);
-        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! A produce request takes little more than one round trip between distant nodes. The nodes run in simulated time.
 
+mod demand;
 mod net;
 mod reassignments;
 

@@ -13,9 +13,9 @@ use floe_record::{Entry, EntryBody};
 
 use super::layout::{RaftGroupMeta, encode_meta};
 
-pub(super) const GROUP: RaftGroupId = RaftGroupId(1000);
+pub(crate) const GROUP: RaftGroupId = RaftGroupId(1000);
 
-pub(super) async fn open(env: &Env) -> Journal {
+pub(crate) async fn open(env: &Env) -> Journal {
     let config = JournalConfig {
         journal_bytes: 4 << 20,
         journal_segment_bytes: 1 << 20,

@@ -19,7 +19,7 @@ use super::sim_log::{GROUP, append, create, entry, id, open, reopened, sim_env};
 use super::type_config::{LogEntry, from_raft, to_raft};
 use crate::{CorruptState, StateMachine, UnreadableEntry};
 
-struct EmptyMachine;
+pub(crate) struct EmptyMachine;
 
 impl ApplyWatch for EmptyMachine {
     fn applied(&self, _: LogId) {}

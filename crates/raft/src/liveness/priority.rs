@@ -228,6 +228,11 @@ impl Liveness {
         self.check_invariants(group);
     }
 
+    pub(crate) fn is_requested(&self, group: RaftGroupId, now: Duration) -> bool {
+        let view = self.groups.get(&group);
+        view.is_some_and(|view| now < view.requested_until)
+    }
+
     /// The time to which a client's request moves the group's next check, if it changes anything.
     fn check_after_request(
         &self,

@@ -431,3 +431,43 @@ async fn a_replica_that_a_restore_has_outdated_never_starts() {
     assert!(!node.run(reopen).await);
     assert!(node.raft.groups().is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_storage_that_closes_under_a_running_group_keeps_all_that_was_acknowledged() {
+    let mut cluster = TestCluster::start(1).await;
+    let node = NodeId(1);
+    let machine = cluster.open_on(node, GROUP, LogKind::Data).await;
+    let (_, epoch) = cluster.leader(GROUP).await;
+
+    let group = cluster.group(node, GROUP);
+    let writing = async move {
+        let mut acknowledged: usize = 0;
+        while group
+            .propose(epoch, Proposal::Data(vec![batch(1)]))
+            .await
+            .is_ok()
+        {
+            acknowledged += 1;
+        }
+        acknowledged
+    };
+    let closing = async {
+        until("some commits", || (machine.len() > 5).then_some(())).await;
+        let running = &cluster.nodes[&node];
+        running.journal.clone().shutdown().await.unwrap();
+        running.raft.shutdown().await;
+    };
+    let both = tokio::time::timeout(
+        Duration::from_secs(60),
+        futures::future::join(writing, closing),
+    );
+    let (acknowledged, ()) = both.await.unwrap();
+
+    cluster.stop(node).await;
+    cluster.start_node(node).await;
+    cluster.connect();
+    let restored = cluster.open_on(node, GROUP, LogKind::Data).await;
+    cluster.propose(GROUP, "after").await;
+    assert!(restored.len() > acknowledged);
+    assert!(restored.applied().starts_with(&machine.applied()));
+}
