@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use floe_client::{
-    CopyOf, MoveOrder, MovePlan, NodeId, NodeOrder, NodeState, PartitionInfo, PlannedMove,
+    CopyOf, Level, MoveOrder, MovePlan, NodeId, NodeOrder, NodeState, PartitionInfo, PlannedMove,
+    UpgradeCluster,
 };
 use floe_process::Signals;
 use floe_process::failure::{CommandError, ExitStatus};
@@ -150,13 +151,29 @@ pub(crate) async fn follow(
             .next(format!("cancel it:  {}", order.cancel))
     };
     let mut signals = Signals::install()?;
-    tokio::select! {
+    let nodes = tokio::select! {
         waited = wait(connection, order, plan.bytes) => waited?,
         () = signals.next() => return Err(left("interrupted before the reassignment finished")),
         () = patience(limit) => return Err(left("the reassignment did not finish in time")),
-    }
-    say(&order.done);
+    };
+
+    say(conclusion(order, &nodes));
     Ok(())
+}
+
+/// The message for a completed reassignment. Balancing leaves out the partitions that lack a replica.
+fn conclusion(order: &Reassignment, nodes: &[NodeState]) -> String {
+    let absent = nodes.iter().filter(|it| !it.alive && it.copies > 0);
+    let absent: Vec<String> = absent.map(|it| it.node.to_string()).collect();
+    if absent.is_empty() || matches!(order.what, MoveOrder::Node { .. }) {
+        return order.done.clone();
+    }
+
+    format!(
+        "warning: partitions with a replica on unreachable nodes ({}) were not balanced; \
+         run the command again when those nodes are back",
+        absent.join(", ")
+    )
 }
 
 pub(crate) fn print_moved(plan: &MovePlan, output: &OutputArgs) -> Result<(), CommandError> {
@@ -197,18 +214,23 @@ async fn patience(limit: Option<Duration>) {
     }
 }
 
-/// Shows the progress of a reassignment until it is complete.
+/// Shows the progress of a reassignment until it is complete, and returns the nodes as they are then.
 async fn wait(
     connection: &Connection,
     order: &Reassignment,
     bytes: u64,
-) -> Result<(), CommandError> {
+) -> Result<Vec<NodeState>, CommandError> {
     let bar = progress::bar("copied bytes", Some(bytes));
     let mut said = String::new();
-    let mut balance = BalanceWatch::default();
+    let mut balance = match order.what {
+        MoveOrder::Balance { .. } => Some(BalanceWatch::begin(connection).await),
+        MoveOrder::Node { .. } => None,
+    };
+
+    let mut nodes = Vec::new();
     for poll in 1_u64.. {
-        let nodes = connection.working_admin().node_states().await;
-        let nodes = nodes.map_err(|error| connection.explain(&error))?;
+        let states = connection.working_admin().node_states().await;
+        nodes = states.map_err(|error| connection.explain(&error))?;
         if is_over(order.what, &nodes)? {
             break;
         }
@@ -217,7 +239,7 @@ async fn wait(
         let pause = (asked_at.elapsed() * PAUSE_PER_POLL).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX);
         match plan {
             Ok(plan) => {
-                if matches!(order.what, MoveOrder::Balance { .. })
+                if let Some(balance) = &mut balance
                     && balance.is_done(&plan, poll)?
                 {
                     wait_for_leaders(connection).await;
@@ -252,7 +274,7 @@ async fn wait(
         tokio::time::sleep(pause).await;
     }
     bar.finish_and_clear();
-    Ok(())
+    Ok(nodes)
 }
 
 /// Detects the end of balancing. The remaining moves alone do not show it, because they depend on the present traffic.
@@ -263,6 +285,20 @@ struct BalanceWatch {
 }
 
 impl BalanceWatch {
+    /// Watches a balance that was just requested, and may end before the first poll.
+    async fn begin(connection: &Connection) -> Self {
+        let dry_run = UpgradeCluster {
+            without: Vec::new(),
+            is_question: true,
+        };
+        let cluster = connection.admin().upgrade_cluster(dry_run).await;
+        let is_reported = cluster.is_ok_and(|cluster| cluster.level >= Level::LARGE_CLUSTERS);
+
+        Self {
+            in_effect_at: is_reported.then_some(0),
+        }
+    }
+
     fn is_done(&mut self, plan: &MovePlan, poll: u64) -> Result<bool, CommandError> {
         if plan.is_ordered {
             self.in_effect_at = Some(poll);
