@@ -1,6 +1,7 @@
 //! The controller spreads coordinators, waits for a lost rack, and relieves a hot node on request.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use floe_broker::NodeConfig;
 use floe_broker::api::{Intent, TopicPlan};
@@ -98,7 +99,10 @@ fn balance_request(is_question: bool) -> OrderMoves {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_busy_partitions_of_one_node_are_spread_over_all_nodes() {
-    let cluster = Cluster::start(4).await;
+    let cluster = Cluster::start_with(4, |config| {
+        config.controller.leaders_return_after = Duration::from_millis(500);
+    })
+    .await;
     let broker = cluster.broker(1);
 
     // All counts are even. Node 1 leads the first four partitions, of which node 4 has no replica.

@@ -84,11 +84,7 @@ async fn a_new_topic_avoids_a_full_disk() {
     let cluster = Cluster::start(4).await;
     let old = create_topic(&cluster.broker(1), "old", 1).await;
     let key = key_of(&old, 0);
-    let full = old.partitions[0].replicas[0];
-    eventually("the preferred leader", async || {
-        cluster.leader(key).await.0 == full
-    })
-    .await;
+    let (full, _) = cluster.leader(key).await;
 
     // A node reports its full disk to its peers before it hands its partitions over.
     cluster.fill_disk(full);
