@@ -73,6 +73,8 @@ pub struct NodeCondition {
     pub unreachable_for: Duration,
     /// How long the node's process has been running.
     pub running_for: Duration,
+    /// How long ago the node returned from its last outage, if it had one.
+    pub since_outage: Option<Duration>,
     /// The size of the node's disk, or 0 if it is unknown.
     pub disk_size_bytes: u64,
     /// The free space on that disk.

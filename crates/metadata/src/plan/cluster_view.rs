@@ -82,6 +82,8 @@ pub(super) struct Node {
     pub(super) is_lost: bool,
     /// Whether the node has been unreachable for [`Facts::gone_after`].
     pub(super) is_gone: bool,
+    /// For each [`Kind`], whether the node has returned from an outage within the timeout for such replicas.
+    pub(super) has_just_returned: [bool; 2],
     /// Whether optional moves may add load to the node. A node in a crash loop gets none without a request.
     pub(super) is_settled: bool,
     pub(super) size_bytes: u64,
@@ -119,6 +121,8 @@ impl Node {
             is_reachable: condition.is_reachable,
             is_lost: is_away && condition.unreachable_for >= facts.succeeded_after,
             is_gone: is_away && condition.unreachable_for >= facts.gone_after,
+            has_just_returned: [facts.succeeded_after, facts.gone_after]
+                .map(|timeout| condition.since_outage.is_some_and(|time| time < timeout)),
             is_settled: state.operations().is_balancing
                 || condition.running_for >= facts.succeeded_after,
             size_bytes: condition.disk_size_bytes,

@@ -69,7 +69,7 @@ impl ClusterView {
     /// The nodes that hold replicas of this kind and have been unreachable for too long. If several nodes qualify, they
     /// are returned only if they are all in one rack.
     fn failed(&self, kind: Kind) -> Vec<NodeIndex> {
-        let failed = self.nodes_where(|node| {
+        let mut failed = self.nodes_where(|node| {
             let is_overdue = match kind {
                 Kind::Coordinator => node.is_lost,
                 Kind::Partition => node.is_gone,
@@ -83,7 +83,19 @@ impl ClusterView {
                 return Vec::new();
             }
         }
+
+        failed.retain(|&node| !self.is_returning(self.nodes[node].rack, kind));
         failed
+    }
+
+    /// Whether an outage of the whole rack is just ending. Its other nodes then get their timeout again, because the
+    /// first one to return would otherwise receive all their replicas.
+    fn is_returning(&self, rack: usize, kind: Kind) -> bool {
+        let takers = &self.racks[rack].takers;
+        let has_just_returned =
+            |&node: &NodeIndex| self.nodes[node].has_just_returned[kind as usize];
+
+        self.keeps_rack_spread && !takers.is_empty() && takers.iter().all(has_just_returned)
     }
 
     /// Replaces the replicas of this kind on `nodes`.

@@ -34,6 +34,7 @@ const HEALTHY: NodeCondition = NodeCondition {
     is_reachable: true,
     unreachable_for: Duration::ZERO,
     running_for: MINUTE,
+    since_outage: None,
     disk_size_bytes: 1024 * GIB,
     disk_free_bytes: 1024 * GIB,
 };

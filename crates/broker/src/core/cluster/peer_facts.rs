@@ -17,6 +17,8 @@ const SHORT_LIFE: Duration = Duration::from_secs(60);
 /// A node that keeps restarting must wait twice as long after each restart before it may lead again. This is the
 /// maximum number of such doublings.
 const DOUBLINGS_MAX: u32 = 4;
+/// A shorter silence, such as a restart or a pause, is no outage. Frequent ones would postpone replacements forever.
+const OUTAGE_MIN: Duration = Duration::from_secs(30);
 
 /// The latest report of one node.
 #[derive(Clone, Debug)]
@@ -67,6 +69,8 @@ pub(crate) struct PeerFacts {
     /// The time at which each unreachable peer became unreachable. For a peer that was never reached, the value is the
     /// time at which the local node started.
     silent_since: Mutex<BTreeMap<NodeId, Duration>>,
+    /// When the last outage of each peer ended.
+    returned_at: Mutex<BTreeMap<NodeId, Duration>>,
 }
 
 impl PeerFacts {
@@ -103,6 +107,16 @@ impl PeerFacts {
         since.map_or(Duration::ZERO, |&since| now.saturating_sub(since))
     }
 
+    /// How long ago the last outage of a node ended, if it had one; zero while it lasts.
+    pub(crate) fn since_outage(&self, node: NodeId, now: Duration) -> Option<Duration> {
+        if self.silence(node, now) >= OUTAGE_MIN {
+            return Some(Duration::ZERO);
+        }
+
+        let returned_at = *self.returned_at.lock().get(&node)?;
+        Some(now.saturating_sub(returned_at))
+    }
+
     pub(crate) fn note(&self, node: NodeId, facts: NodeFacts, now: Duration, own_wall_ms: i64) {
         let mut all = self.heard.lock();
         let before = all.get(&node);
@@ -117,6 +131,12 @@ impl PeerFacts {
 
     pub(crate) fn note_silent(&self, nodes: &[NodeId], now: Duration) {
         let mut silent = self.silent_since.lock();
+        for (&node, &since) in &*silent {
+            if !nodes.contains(&node) && now.saturating_sub(since) >= OUTAGE_MIN {
+                self.returned_at.lock().insert(node, now);
+            }
+        }
+
         silent.retain(|node, _| nodes.contains(node));
         for &node in nodes {
             silent.entry(node).or_insert(now);
@@ -171,6 +191,23 @@ mod tests {
         let waits_s = [2, 2, 4, 8, 16].map(Some);
         assert_eq!(settled_s[..5], waits_s);
         assert_eq!(settled_s[5..], [None, Some(32), Some(2)]);
+    }
+
+    #[test]
+    fn only_a_long_silence_is_an_outage() {
+        let known = PeerFacts::default();
+        let node = NodeId(2);
+        known.note_silent(&[node], SECOND);
+        known.note_silent(&[], 5 * SECOND);
+        assert_eq!(known.since_outage(node, 6 * SECOND), None);
+
+        known.note_silent(&[node], 10 * SECOND);
+        assert_eq!(known.since_outage(node, 90 * SECOND), Some(Duration::ZERO));
+
+        known.note_silent(&[], 100 * SECOND);
+        known.note_silent(&[node], 101 * SECOND);
+        known.note_silent(&[], 102 * SECOND);
+        assert_eq!(known.since_outage(node, 110 * SECOND), Some(10 * SECOND));
     }
 
     #[test]

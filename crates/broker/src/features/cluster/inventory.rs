@@ -105,6 +105,7 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
                 false => core.cluster.peer_facts.silence(node_id, now),
             },
             running_for: Duration::from_millis(running_ms),
+            since_outage: core.cluster.peer_facts.since_outage(node_id, now),
             disk_size_bytes: report.as_ref().map_or(0, |report| report.disk_size_bytes),
             disk_free_bytes: report.as_ref().map_or(0, |report| report.disk_free_bytes),
         };

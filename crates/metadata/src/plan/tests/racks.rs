@@ -40,6 +40,26 @@ fn replicas_wait_for_their_rack_and_are_replaced_within_it() {
 }
 
 #[test]
+fn the_first_node_of_a_returning_rack_waits_for_the_others() {
+    let mut world = nine();
+    lose_third_rack(&mut world);
+    world.run();
+
+    world.revive(9);
+    world.condition(NodeId(9)).since_outage = Some(Duration::ZERO);
+    assert_eq!(world.next(), []);
+
+    world.condition(NodeId(9)).since_outage = Some(29 * MINUTE);
+    world.run();
+    assert!(world.on(NodeId(3)).iter().all(is_partition));
+    assert_eq!(world.placed(0), ids(&[1, 2, 3]));
+
+    world.condition(NodeId(9)).since_outage = Some(30 * MINUTE);
+    world.run();
+    assert_eq!(world.placed(0), ids(&[1, 2, 9]));
+}
+
+#[test]
 fn without_the_rule_replicas_leave_their_rack_and_only_coordinators_return_unasked() {
     let mut world = nine();
     world.facts.keeps_rack_spread = false;
