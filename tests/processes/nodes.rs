@@ -72,6 +72,15 @@ fn await_doctor(cluster: &Cluster, texts: &[&str]) {
     });
 }
 
+/// Waits until `floe cluster balance` exits with `code`, and says `text`.
+fn await_balance(cluster: &Cluster, flags: &[&str], code: i32, text: &str) {
+    floe_testkit::eventually_blocking(text, || {
+        let output = cluster.floe(&[&["cluster", "balance"], flags].concat());
+        let said = String::from_utf8_lossy(&output.stderr);
+        output.status.code() == Some(code) && said.contains(text)
+    });
+}
+
 #[test]
 fn doctor_judges_each_rack_and_its_command_gives_a_lost_one_up() {
     // Nodes 1 and 4 are in rack-1.
@@ -111,6 +120,9 @@ fn doctor_judges_each_rack_and_its_command_gives_a_lost_one_up() {
     );
 
     // The nodes notice the outage at different moments.
+    await_balance(&cluster, &["--dry-run"], 0, "(1, 4) are not balanced");
+    await_balance(&cluster, &[], 5, "(1, 4) are not balanced");
+
     floe_testkit::eventually_blocking("the drain", || cluster.floe(&give_up).status.success());
     for node in listed(&cluster) {
         assert_eq!(node["copies"] == 0, node["rack"] == "rack-1", "{node}");
@@ -120,9 +132,11 @@ fn doctor_judges_each_rack_and_its_command_gives_a_lost_one_up() {
         &cluster,
         &[
             "'rack-2' must not fail: it has at least half",
+            "undo their drain",
             "'rack-3' may fail",
         ],
     );
+    await_balance(&cluster, &[], 0, "drained nodes (1, 4)");
     let output = cluster.floe(&["doctor", "-o", "json"]);
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["racks"][0]["alive"], false, "{report}");

@@ -157,23 +157,39 @@ pub(crate) async fn follow(
         () = patience(limit) => return Err(left("the reassignment did not finish in time")),
     };
 
-    say(conclusion(order, &nodes));
+    if matches!(order.what, MoveOrder::Balance { .. }) {
+        if let Some(what) = left_out(&nodes) {
+            return Err(CommandError::new(ExitStatus::Partial, what)
+                .next("run the command again when those nodes are back or drained"));
+        }
+        warn_of_drains(&nodes);
+    }
+    say(&order.done);
     Ok(())
 }
 
-/// The message for a completed reassignment. Balancing leaves out the partitions that lack a replica.
-fn conclusion(order: &Reassignment, nodes: &[NodeState]) -> String {
-    let absent = nodes.iter().filter(|it| !it.alive && it.copies > 0);
-    let absent: Vec<String> = absent.map(|it| it.node.to_string()).collect();
-    if absent.is_empty() || matches!(order.what, MoveOrder::Node { .. }) {
-        return order.done.clone();
-    }
+/// Describes the partitions that a balance cannot change, if there are any.
+pub(crate) fn left_out(nodes: &[NodeState]) -> Option<String> {
+    let absent = ids_where(nodes, |it| !it.alive && it.copies > 0)?;
+    Some(format!(
+        "partitions with a replica on unreachable nodes ({absent}) are not balanced"
+    ))
+}
 
-    format!(
-        "warning: partitions with a replica on unreachable nodes ({}) were not balanced; \
-         run the command again when those nodes are back",
-        absent.join(", ")
-    )
+/// A forgotten drain can keep a balance from restoring the spread over racks.
+pub(crate) fn warn_of_drains(nodes: &[NodeState]) {
+    if let Some(drained) = ids_where(nodes, |it| it.order == NodeOrder::Drain) {
+        say(format_args!(
+            "warning: drained nodes ({drained}) receive no replicas, even if the spread over racks needs them; \
+             to use one again:  floe node drain NODE --cancel"
+        ));
+    }
+}
+
+fn ids_where(nodes: &[NodeState], is_wanted: impl Fn(&&NodeState) -> bool) -> Option<String> {
+    let wanted = nodes.iter().filter(is_wanted);
+    let ids: Vec<String> = wanted.map(|it| it.node.to_string()).collect();
+    (!ids.is_empty()).then(|| ids.join(", "))
 }
 
 pub(crate) fn print_moved(plan: &MovePlan, output: &OutputArgs) -> Result<(), CommandError> {
@@ -242,7 +258,9 @@ async fn wait(
                 if let Some(balance) = &mut balance
                     && balance.is_done(&plan, poll)?
                 {
-                    wait_for_leaders(connection).await;
+                    if left_out(&nodes).is_none() {
+                        wait_for_leaders(connection).await;
+                    }
                     break;
                 }
                 bar.set_length(bytes.max(plan.bytes));
@@ -398,7 +416,7 @@ pub(crate) fn refuse_stuck(
                 .iter()
                 .skip(1)
                 .take(9)
-                .map(|stuck| name(&stuck.copy));
+                .map(|stuck| format!("{} on node {}", name(&stuck.copy), stuck.node));
             let others: Vec<_> = others.collect();
             failed.at(format!("and {} more: {}", total - 1, others.join(", ")))
         }
@@ -419,7 +437,8 @@ fn summary(plan: &MovePlan, throttle: Option<u64>) -> String {
     match plan.moves_total {
         0 => "no replica needs to move".to_owned(),
         moves => format!(
-            "{moves} moves, {}, about {}",
+            "{moves} {}, {}, about {}",
+            if moves == 1 { "move" } else { "moves" },
             HumanBytes(plan.bytes),
             HumanDuration(Duration::from_secs(seconds(plan, throttle)))
         ),

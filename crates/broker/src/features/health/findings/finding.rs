@@ -52,7 +52,7 @@ pub(crate) enum Finding {
         rack: String,
         /// The groups.
         groups: Names,
-        /// How many racks the cluster has.
+        /// How many racks have a node that is not draining.
         rack_count: usize,
     },
     /// All nodes of this rack are unreachable, and the others could take over their replicas.

@@ -129,7 +129,7 @@ fn quorum_in_one_rack(rack: &str, groups: &Names, rack_count: usize) -> Message 
     match rack_count {
         ..3 => Message::new(
             what,
-            "tolerating the loss of a rack needs nodes in at least three racks; add them, then move replicas",
+            "tolerating the loss of a rack needs nodes in at least three racks; add them, or undo their drain with floe node drain --cancel, then move replicas",
         ),
         _ => Message::new(
             what,

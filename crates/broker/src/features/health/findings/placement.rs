@@ -37,12 +37,15 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
             is_in_sync: true,
         }));
     });
+
+    let stays = |node: &NodeId| state.desired_state(*node) == DesiredNodeState::Stay;
+    let rack_count = racks.values().filter(|it| it.iter().any(stays)).count();
     for (rack, mut groups_by_risk) in exposure.groups {
         if let Some(groups) = groups_by_risk.remove(&Risk::Crowded) {
             findings.push(Finding::QuorumInOneRack {
                 rack: rack.to_owned(),
                 groups,
-                rack_count: racks.len(),
+                rack_count,
             });
         }
     }

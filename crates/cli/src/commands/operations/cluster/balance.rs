@@ -3,6 +3,7 @@
 use clap::Args;
 use floe_client::MoveOrder;
 use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::commands::operations::moves::{self, Reassignment};
@@ -37,8 +38,15 @@ pub(super) async fn balance(args: BalanceArgs) -> Result<(), CommandError> {
         done: "replicas and leaders are balanced".to_owned(),
         cancel: format!("floe cluster balance --cancel{}", connection.here()),
     };
-    match args.dry_run {
-        true => moves::show(&connection, &order, &args.output).await,
-        false => moves::carry_out(&connection, &order, &args.connect, &args.output).await,
+    if !args.dry_run {
+        return moves::carry_out(&connection, &order, &args.connect, &args.output).await;
     }
+
+    let nodes = connection.working_admin().node_states().await;
+    let nodes = nodes.map_err(|error| connection.explain(&error))?;
+    if let Some(what) = moves::left_out(&nodes) {
+        say(format_args!("warning: {what}"));
+    }
+    moves::warn_of_drains(&nodes);
+    moves::show(&connection, &order, &args.output).await
 }
