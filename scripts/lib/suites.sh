@@ -41,7 +41,7 @@ suite tools full '<1' 'Python' "This script, the tests' isolation and the benchm
   test_tools
 suite workspace full 12 '' "The suite unit, beside a cluster for the client's examples" \
   'with_programs beside_cluster unit'
-suite planner full '~15' '' 'Balancing and rack outages in a model of 100 nodes and 300,000 partitions' \
+suite planner full 4 '' 'Balancing and rack outages in a model of 100 nodes and 300,000 partitions' \
   large_plans
 suite processes full 12 '(root)' 'Commands and real nodes that are killed, paused and restarted' \
   'with_programs processes --skip upgrade::'
