@@ -28,7 +28,7 @@ pub(super) struct Member {
     /// For each partition that the member holds, the epoch in which the member received that partition. After a
     /// coordinator failover, each entry is instead the epoch with which the member was restored.
     pub(super) since: BTreeMap<TopicIdPartition, i32>,
-    /// The partitions that the member was told to release and may still hold.
+    /// The partitions that the member was told to release, and for which it can still commit.
     pub(super) revoking: BTreeSet<TopicIdPartition>,
     /// The member's target assignment.
     pub(super) target: BTreeSet<TopicIdPartition>,
@@ -124,6 +124,11 @@ impl Member {
     /// Updates the member from a heartbeat and reports what changed. A change of the topics, the
     /// pattern or the preferred assignor counts as a subscription change.
     pub(super) fn update(&mut self, beat: &Heartbeat) -> Result<ProfileChange, InvalidPattern> {
+        // This is no change to store, because the next coordinator reads the group's settings.
+        if let Some(session_ms) = beat.session_timeout_ms {
+            self.client.session_timeout_ms = session_ms;
+        }
+
         let before = self.clone();
         match beat.pattern.as_deref() {
             None => {}

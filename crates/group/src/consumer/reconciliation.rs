@@ -4,8 +4,8 @@
 //! - A partition is never assigned to two members.
 //! - A revoked partition is reassigned only after its owner confirms the release, leaves or is
 //!   removed.
-//! - A member that has released partitions moves to a new epoch, so it can no longer commit offsets
-//!   for them.
+//! - A released partition is reassigned only after its former owner has moved to a new epoch, and so can no longer
+//!   commit offsets for it.
 
 use std::collections::BTreeSet;
 
@@ -80,7 +80,9 @@ impl ConsumerGroup {
             .collect();
         member.assigned.retain(|id| !surplus.contains(id));
         if !surplus.is_empty() && may_hold(&surplus) {
-            (member.revoking, member.revoking_since_ms) = (surplus, now_ms);
+            // The member keeps its epoch, so it can still commit for what it has just released.
+            member.revoking.extend(surplus);
+            member.revoking_since_ms = now_ms;
             return;
         }
         member.revoking.clear();

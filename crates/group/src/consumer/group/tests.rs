@@ -73,6 +73,7 @@ pub(super) fn beat(name: &str, member_epoch: i32) -> Heartbeat {
         client_id: "client".to_owned(),
         client_host: "/127.0.0.1".to_owned(),
         rebalance_timeout_ms: None,
+        session_timeout_ms: None,
         topics: None,
         pattern: None,
         assignor: None,
@@ -284,6 +285,36 @@ fn a_partition_is_handed_over_only_when_its_holder_says_it_gave_it_up() {
     });
     assert_eq!(said(&mut group, 0, beat("b", 2)), expected);
     assert_eq!(group.state(), GroupState::Stable);
+}
+
+#[test]
+fn a_member_that_revokes_twice_in_one_epoch_frees_nothing_until_that_epoch_ends() {
+    let mut group = group(&[6]);
+    let confirm = |group: &mut ConsumerGroup| {
+        let confirmation = Heartbeat {
+            owned: Some(held_by(group, "a")),
+            ..beat("a", 1)
+        };
+        said(group, 0, confirmation).unwrap().member_epoch
+    };
+    said(&mut group, 0, join("a")).unwrap();
+    said(&mut group, 0, join("b")).unwrap();
+    said(&mut group, 0, beat("a", 1)).unwrap();
+    said(&mut group, 0, join("c")).unwrap();
+
+    assert_eq!(confirm(&mut group), 1);
+    said(&mut group, 0, beat("b", 2)).unwrap();
+    assert_eq!(held_by(&group, "b"), parts(&[]));
+
+    assert!(confirm(&mut group) > 1);
+    let epoch = group.members[&member("b")].epoch;
+    said(&mut group, 0, beat("b", epoch)).unwrap();
+    let moved = Vec::from_iter(held_by(&group, "b"));
+    assert_eq!(moved.len(), 2);
+    assert_eq!(
+        group.commit_epoch(&member("a"), 1, &moved[..1]),
+        Err(MemberRefusal::StaleMemberEpoch)
+    );
 }
 
 #[test]
