@@ -21,11 +21,11 @@ pub const DATA_ENTRY_BYTES_MAX: usize = BATCH_BYTES_MAX + (64 << 10);
 /// Most batches in one Raft entry.
 pub const ENTRY_BATCHES_MAX: usize = 256;
 /// The maximum size in bytes of one frame on client connections that use Floe's own protocol, and on the
-/// data and bulk connections between nodes. The largest batch still fits after 4 MiB of other batches.
+/// data connections between nodes. The largest batch still fits after 4 MiB of other batches.
 pub const FRAME_BYTES_MAX: usize = 24 << 20;
 /// The largest frame that clients and nodes from before feature level 11 accept, in bytes.
 pub const LEGACY_FRAME_BYTES_MAX: usize = 16 << 20;
-/// Largest frame on a control connection, bytes.
+/// Largest frame on a control or bulk connection, bytes.
 pub const CONTROL_FRAME_BYTES_MAX: usize = 1 << 20;
 /// Partitions one topic may have.
 pub const TOPIC_PARTITIONS_MAX: u32 = 10_000;

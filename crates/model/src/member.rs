@@ -14,6 +14,7 @@ pub struct MemberRecord {
     /// How long the member may take to rejoin or to release partitions during a rebalance.
     pub rebalance_timeout_ms: u32,
     /// The member's subscription, in an encoding that depends on the group protocol.
+    #[serde(with = "crate::versioned::whole_bytes")]
     pub subscription: Vec<u8>,
     /// The member epoch in a KIP-848 consumer group, or 0 in groups that use another protocol.
     pub member_epoch: i32,

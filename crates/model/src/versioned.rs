@@ -130,6 +130,28 @@ fn whole<T>((value, rest): (T, &[u8])) -> Result<T, DecodeError> {
     }
 }
 
+/// Copies a `Vec<u8>` field in one piece, with `#[serde(with = "whole_bytes")]`. Serde would otherwise handle each byte
+/// separately, which gives the same encoding but takes much longer.
+pub mod whole_bytes {
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    /// Writes the length and the bytes.
+    ///
+    /// # Errors
+    /// The serializer fails.
+    pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(bytes)
+    }
+
+    /// Reads them from a deserializer that borrows its input, as those of this module do.
+    ///
+    /// # Errors
+    /// The input is too short.
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+        <&[u8]>::deserialize(deserializer).map(<[u8]>::to_vec)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

@@ -29,7 +29,7 @@ use floe_env::{Env, Listener};
 use floe_journal::{Journal, StoreError};
 use floe_model::{ClusterId, LeaderEpoch, Level, NodeId, NodeUuid, RaftGroupId};
 use floe_rpc::{
-    ClusterReply, ClusterRequest, Failure, LinkError, LinkState, PeerIdentity, PeerTarget,
+    Channel, ClusterReply, ClusterRequest, Failure, LinkError, LinkState, PeerIdentity, PeerTarget,
 };
 use futures::future::BoxFuture;
 use tokio::sync::watch;
@@ -421,12 +421,13 @@ impl RaftNode {
                     .map_err(failed);
             }
             let link = self.core.links.get(to).ok_or(CallError::NotAPeer(to))?;
-            let is_large = matches!(request, ClusterRequest::DeadLetters { .. });
+            let channel = channel_for(&request);
             let method =
                 |api: floe_rpc::PeerCalls, ctx| async move { api.cluster(ctx, request).await };
-            let reply = match is_large {
-                true => link.bulk(timeout, method).await,
-                false => link.control(timeout, method).await,
+            let reply = match channel {
+                Channel::Control => link.control(timeout, method).await,
+                Channel::Data => link.data(timeout, method).await,
+                Channel::Bulk => link.bulk(timeout, method).await,
             };
             match reply {
                 Ok(reply) => reply.map_err(failed),
@@ -457,5 +458,21 @@ impl RaftNode {
             suspected: healths.values().filter(|health| health.suspected).count(),
             proposal_bytes: self.core.config.node_proposal_bytes.saturating_sub(free),
         }
+    }
+}
+
+/// The connection that carries a cluster request and its reply.
+fn channel_for(request: &ClusterRequest) -> Channel {
+    // The outcome of a command can be somewhat larger than the command, and must fit a frame too.
+    const SMALL_COMMAND_BYTES_MAX: usize = floe_model::limits::CONTROL_FRAME_BYTES_MAX / 4;
+
+    match request {
+        ClusterRequest::ProposeMetadata { command }
+            if command.0.len() > SMALL_COMMAND_BYTES_MAX =>
+        {
+            Channel::Data
+        }
+        ClusterRequest::DeadLetters { .. } => Channel::Bulk,
+        _ => Channel::Control,
     }
 }

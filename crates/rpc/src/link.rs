@@ -298,6 +298,21 @@ impl PeerLink {
         call(&self.shared.control, timeout, method).await
     }
 
+    /// Makes a call on the data connection, the only one whose frames hold a whole Raft entry.
+    ///
+    /// # Errors
+    /// There is no connection, or no answer within `timeout`.
+    pub async fn data<T, F>(
+        &self,
+        timeout: Duration,
+        method: impl FnOnce(PeerCalls, Context) -> F,
+    ) -> Result<T, LinkError>
+    where
+        F: Future<Output = Result<T, RpcError>>,
+    {
+        call(&self.shared.data, timeout, method).await
+    }
+
     /// Makes a call on the bulk connection.
     ///
     /// # Errors
