@@ -5,13 +5,71 @@
 use std::collections::BTreeMap;
 
 use floe_model::limits::GROUP_MEMBERS_MAX;
-use floe_model::{MemberId, MemberRecord};
+use floe_model::{Level, MemberId, MemberRecord};
 
 use crate::{Departure, MemberRefusal};
 
-/// The limit on the combined size of the stored member records of a classic or KIP-848 group, in bytes. The
-/// limit ensures that the whole group's metadata record fits in one message between nodes.
-pub(crate) const GROUP_BYTES_MAX: usize = 512 << 10;
+/// The limit on the ids and records of a group's members together, and also on the assignments of a classic group.
+const GROUP_BYTES_MAX: usize = 4 << 20;
+/// The limit without the ids below feature level 18, where a coordinator may be unable to propose more than 1 MiB.
+const LEGACY_GROUP_BYTES_MAX: usize = 512 << 10;
+
+/// The limit on the members' records in one of Kafka's protocols, and on the assignments of a classic group.
+pub(crate) fn group_bytes_max(level: Level) -> usize {
+    if level >= Level::LARGE_GROUPS {
+        GROUP_BYTES_MAX
+    } else {
+        LEGACY_GROUP_BYTES_MAX
+    }
+}
+
+/// What the members take of their group's record in the metadata, without their partitions.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Footprint {
+    pub(crate) count: usize,
+    pub(crate) records_bytes: usize,
+    /// The member ids, and the protocol type that each member of a classic group repeats.
+    pub(crate) names_bytes: usize,
+}
+
+impl Footprint {
+    /// The footprint of all members but `known`.
+    pub(crate) fn without<M: Member>(members: &Members<M>, known: Option<&MemberId>) -> Self {
+        let mut footprint = Self::default();
+        for (id, member) in members.iter().filter(|(id, _)| Some(*id) != known) {
+            footprint.add(id, member);
+        }
+        footprint
+    }
+
+    pub(crate) fn add(&mut self, id: &MemberId, member: &impl Member) {
+        self.count += 1;
+        self.records_bytes += member.size_bytes();
+        self.names_bytes += id.as_str().len();
+    }
+
+    pub(crate) fn remove(&mut self, id: &MemberId, member: &impl Member) {
+        self.count -= 1;
+        self.records_bytes -= member.size_bytes();
+        self.names_bytes -= id.as_str().len();
+    }
+
+    pub(crate) fn size_bytes(self) -> usize {
+        self.records_bytes + self.names_bytes
+    }
+
+    /// Returns `GroupFull` if there are too many members, or if they are too large.
+    pub(crate) fn check(self, level: Level) -> Result<(), MemberRefusal> {
+        let fits = self.count <= GROUP_MEMBERS_MAX
+            && self.records_bytes <= group_bytes_max(level)
+            && self.size_bytes() <= GROUP_BYTES_MAX;
+        if fits {
+            Ok(())
+        } else {
+            Err(MemberRefusal::GroupFull)
+        }
+    }
+}
 
 /// A member's identity and timeouts, as the client reported them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -88,6 +146,13 @@ pub(crate) fn check_instance<M: Member>(
     let Some(instance_id) = instance_id else {
         return Ok(());
     };
+
+    // This spares the heartbeats of static members a search.
+    let sender = member_id.and_then(|id| members.get(id));
+    if sender.is_some_and(|it| it.client().instance_id.as_deref() == Some(instance_id)) {
+        return Ok(());
+    }
+
     let current = instance(members, instance_id).ok_or(MemberRefusal::UnknownMember)?;
     match member_id.is_none_or(|member_id| member_id == current) {
         true => Ok(()),
@@ -108,8 +173,8 @@ pub(crate) fn departing<M: Member>(
     member_id.cloned().ok_or(MemberRefusal::UnknownMember)
 }
 
-/// Returns `GroupFull` if adding or updating one member would exceed the limit on the number of members or on
-/// the size of the group's metadata record.
+/// Returns `GroupFull` if adding or updating one member of a share group would exceed its limits, which are the same at
+/// every feature level.
 ///
 /// `count` is the number of members after the change, and `size_bytes` is the new size of the added or updated
 /// member. `known` is the id of that member if it is already in the group.
@@ -119,10 +184,8 @@ pub(crate) fn check_limits<M: Member>(
     count: usize,
     size_bytes: usize,
 ) -> Result<(), MemberRefusal> {
-    let others = members.iter().filter(|(id, _)| Some(*id) != known);
-    let others_bytes: usize = others.map(|(_, other)| other.size_bytes()).sum();
-    match count <= GROUP_MEMBERS_MAX && others_bytes + size_bytes <= GROUP_BYTES_MAX {
-        true => Ok(()),
-        false => Err(MemberRefusal::GroupFull),
-    }
+    let mut footprint = Footprint::without(members, known);
+    footprint.count = count;
+    footprint.records_bytes += size_bytes;
+    footprint.check(Level::CONSISTENT_BACKUPS)
 }

@@ -18,6 +18,7 @@
 //! - Epochs are group generations and are never reused.
 
 mod admission;
+mod census;
 mod group;
 mod heartbeat;
 mod member;

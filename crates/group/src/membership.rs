@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use floe_model::{FencingToken, Generation, TopicIdPartition};
+use floe_model::{FencingToken, Generation, Level, TopicIdPartition};
 
 use crate::offsets::Fence;
 use crate::{
@@ -40,6 +40,16 @@ pub enum Event {
     FenceApplied(Generation),
     /// The offsets log did not confirm the fence, the log entry that lists which members may commit offsets.
     FenceFailed(Failure),
+}
+
+impl Event {
+    /// Whether this is a classic heartbeat or a commit. They are frequent, and change no member.
+    pub(crate) fn is_routine(&self) -> bool {
+        matches!(
+            self,
+            Self::Request(_, MemberRequest::Heartbeat(_) | MemberRequest::Commit(..))
+        )
+    }
 }
 
 /// The reason why a write to the cluster metadata (a proposal) or to the offsets log (a fence) was not
@@ -96,7 +106,7 @@ pub trait Membership: Send {
     /// Handles one event and returns the resulting actions.
     fn on_event(&mut self, now_ms: u64, event: Event) -> Vec<Action>;
 
-    /// The latest time at which the coordinator must send `Tick`.
+    /// When the coordinator must send `Tick`. The group may then find that heartbeats have extended every session.
     fn next_deadline_ms(&self) -> Option<u64>;
 
     /// The replication state of the group's membership changes.
@@ -118,6 +128,14 @@ pub trait Membership: Send {
     /// Sets how much memory the group may take for partitions that it has not assigned so far. Only groups whose
     /// partitions the coordinator assigns can grow without a request.
     fn set_room(&mut self, _room_bytes: usize) {}
+
+    /// Sets the cluster's feature level. A new group assumes the newest.
+    fn set_level(&mut self, _level: Level) {}
+
+    /// How many subscribed partitions have no owner, because the budget or the group's record has no room for them.
+    fn omitted_partitions(&self) -> usize {
+        0
+    }
 
     /// The group's state.
     fn state(&self) -> GroupState;

@@ -37,8 +37,10 @@ pub enum MemberRefusal {
     /// The pattern is not a valid regular expression or exceeds the size limits.
     #[error("invalid regular expression")]
     InvalidPattern,
-    /// The group has reached its limit on members or on the size of their metadata.
-    #[error("group is full")]
+    /// The group has reached its limit on members, on the size of their metadata or on partitions.
+    #[error(
+        "the group has reached its limit on members, on the size of their subscriptions or on partitions"
+    )]
     GroupFull,
     /// The session timeout is outside the allowed range.
     #[error("invalid session timeout")]
@@ -53,9 +55,18 @@ pub enum MemberRefusal {
     /// Another node is the group's coordinator.
     #[error("not the coordinator")]
     NotCoordinator,
+    /// The assignments that the leader of a classic group sent exceed their limit.
+    #[error("the assignments of the group exceed 4 MiB, or 512 KiB below feature level 18")]
+    AssignmentsTooLarge,
 }
 
 impl MemberRefusal {
+    /// Whether the coordinator logs this refusal, because it stops the client and most responses cannot give a reason.
+    #[must_use]
+    pub fn is_logged(self) -> bool {
+        matches!(self, Self::GroupFull | Self::AssignmentsTooLarge)
+    }
+
     /// The error code for native clients.
     #[must_use]
     pub fn code(self) -> ErrorCode {

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use floe_model::{Generation, GroupName, MemberId, MembershipKind, TopicName};
+use floe_model::{Generation, GroupName, Level, MemberId, MembershipKind, TopicName};
 
 use super::member::Member;
 use crate::client::Members;
@@ -72,6 +72,7 @@ pub(super) struct GatheringWindow {
 #[derive(Clone, Debug)]
 pub struct ClassicGroup {
     pub(super) limits: Limits,
+    pub(super) level: Level,
     pub(super) replication: Replication,
     /// The protocol type of the current or most recent members. Empty if the group never had any.
     pub(super) protocol_type: String,
@@ -83,6 +84,8 @@ pub struct ClassicGroup {
     /// The member ids that the coordinator has issued to new clients, each with its expiry time. An id stays
     /// here until its client sends a second `JoinGroup` request with that id.
     pub(super) promised: BTreeMap<MemberId, u64>,
+    /// No session and no promised id expires before this time. Heartbeats leave it as it is, so that they need no scan.
+    pub(super) expiry_ms: Option<u64>,
     /// The size of the latest assignments. It is kept during a rebalance, so that the next assignments have room.
     pub(super) assigned_bytes: usize,
     pub(super) phase: Phase,
@@ -103,12 +106,14 @@ impl ClassicGroup {
     pub fn new(group: GroupName, generation: Generation, limits: Limits) -> Self {
         Self {
             limits,
+            level: Level::NEWEST,
             replication: Replication::new(group, MembershipKind::Classic, generation),
             protocol_type: String::new(),
             protocol: String::new(),
             leader: None,
             members: BTreeMap::new(),
             promised: BTreeMap::new(),
+            expiry_ms: None,
             assigned_bytes: 0,
             phase: Phase::Empty,
             deadline_ms: 0,
@@ -210,6 +215,7 @@ impl Membership for ClassicGroup {
     fn on_event(&mut self, now_ms: u64, event: Event) -> Vec<Action> {
         let mut actions = Vec::new();
         let is_tick = matches!(event, Event::Tick);
+        let is_routine = event.is_routine();
         if event == Event::Rejoin(self.replication.generation()) && self.replication.is_idle() {
             self.prepare_without(now_ms, &mut actions);
         }
@@ -231,6 +237,11 @@ impl Membership for ClassicGroup {
             };
             self.ask(now_ms, ticket, request, &mut actions);
         }
+
+        if !is_routine {
+            let sessions = self.members.values().filter_map(Member::deadline_ms);
+            self.expiry_ms = sessions.chain(self.promised.values().copied()).min();
+        }
         actions
     }
 
@@ -238,14 +249,12 @@ impl Membership for ClassicGroup {
         if !self.replication.is_idle() {
             return self.replication.retry_at_ms();
         }
-        let sessions = self.members.values().filter_map(Member::deadline_ms).min();
-        let promised = self.promised.values().copied().min();
         let phase = match (self.phase, self.gathering) {
             (Phase::Preparing, Some(gathering)) => Some(gathering.until_ms),
             (Phase::Preparing | Phase::Completing, _) => Some(self.deadline_ms),
             (Phase::Empty | Phase::Stable, _) => None,
         };
-        [sessions, promised, phase].into_iter().flatten().min()
+        self.expiry_ms.into_iter().chain(phase).min()
     }
 
     fn replication(&self) -> &Replication {
@@ -273,6 +282,10 @@ impl Membership for ClassicGroup {
             MemberRequest::Sync(sync) => self.sync_growth_bytes(sync),
             _ => 0,
         }
+    }
+
+    fn set_level(&mut self, level: Level) {
+        self.level = level;
     }
 
     fn state(&self) -> GroupState {

@@ -9,7 +9,7 @@ use super::group::{ClassicGroup, Phase, refuse};
 use super::member::Member;
 use super::milestones::fence_former;
 use super::{Join, JoinReply, Protocol, vote};
-use crate::client::{self, Member as _};
+use crate::client::{self, Footprint};
 use crate::{Action, Answer, CONSUMER, MemberRefusal, Proposal, Ticket};
 
 /// The maximum number of protocols that one member may list.
@@ -47,8 +47,13 @@ impl ClassicGroup {
         let must_return = join.is_id_required && is_anonymous && instance_id.is_none();
         let member_id = join.member_id.unwrap_or(join.new_member_id);
         let is_new = known.is_none() && !self.promised.contains_key(&member_id);
-        let count = self.members.len() + self.promised.len() + usize::from(is_new);
-        client::check_limits(&self.members, known.as_ref(), count, member.size_bytes())?;
+
+        let mut footprint = Footprint::without(&self.members, known.as_ref());
+        footprint.add(&member_id, &member);
+        footprint.names_bytes += footprint.count * join.protocol_type.len();
+        footprint.count = self.members.len() + self.promised.len() + usize::from(is_new);
+        footprint.check(self.level)?;
+
         self.check_protocols(known.as_ref(), &join.protocol_type, &member.protocols)?;
         match known {
             Some(former) if is_anonymous => {

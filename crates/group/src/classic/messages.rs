@@ -1,7 +1,7 @@
 //! The requests and responses of JoinGroup and SyncGroup.
 
 use floe_model::{Generation, MemberId};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use crate::{Claim, Client};
 
@@ -11,17 +11,8 @@ pub struct Protocol {
     /// Its name.
     pub name: String,
     /// The member's opaque metadata for this protocol, which is passed to the leader.
-    #[serde(serialize_with = "write_whole", deserialize_with = "read_whole")]
+    #[serde(with = "crate::versioned::whole_bytes")]
     pub metadata: Vec<u8>,
-}
-
-/// Serde would otherwise handle each byte separately, which gives the same encoding but delays a new coordinator.
-fn write_whole<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_bytes(bytes)
-}
-
-fn read_whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
-    <&[u8]>::deserialize(deserializer).map(<[u8]>::to_vec)
 }
 
 /// A JoinGroup request.

@@ -7,7 +7,7 @@ use floe_model::ordering::CollectMap as _;
 
 use super::group::{ClassicGroup, Phase, refuse};
 use super::{Sync, SyncReply};
-use crate::client::{self, GROUP_BYTES_MAX};
+use crate::client;
 use crate::offsets::Committer;
 use crate::{Action, Answer, Claim, Departure, MemberRefusal, Proposal, Ticket};
 
@@ -73,9 +73,9 @@ impl ClassicGroup {
             .map(|id| (id.clone(), given.remove(id).unwrap_or_default()))
             .collect_map();
         let bytes: usize = assignments.values().map(Vec::len).sum();
-        match bytes <= GROUP_BYTES_MAX {
+        match bytes <= client::group_bytes_max(self.level) {
             true => Ok(assignments),
-            false => Err(MemberRefusal::Invalid),
+            false => Err(MemberRefusal::AssignmentsTooLarge),
         }
     }
 

@@ -4,20 +4,21 @@
 //! Invariant: a member that rejoins gets a new epoch, so its requests from earlier epochs are
 //! stale.
 
-use floe_model::MemberId;
-
 use super::group::ConsumerGroup;
-use super::member::{Member, ProfileChange};
+use super::member::Member;
 use super::{Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
-use crate::client::{self, Member as _};
-use crate::{Client, MemberRefusal};
+use crate::{MemberRefusal, client};
 
 /// Whether the sender of an accepted heartbeat is still a member of the group or has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stay {
-    /// The sender is a member of the group. If `must_tell` is true, the response must include the member's
-    /// assignment, because the member may not have received that assignment yet.
-    Member { must_tell: bool },
+    /// The sender is a member of the group.
+    Member {
+        /// Whether the response must include the assignment, because the member may not have received it yet.
+        must_tell: bool,
+        /// Whether the member has changed its subscription.
+        is_resubscribed: bool,
+    },
     /// The sender left the group with this epoch.
     Left(i32),
 }
@@ -35,56 +36,45 @@ impl ConsumerGroup {
 
     fn join(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, MemberRefusal> {
         let instance_id = beat.instance_id.as_deref();
-        let namesake = instance_id.and_then(|one| client::instance(&self.members, one).cloned());
-        let former = namesake.filter(|id| *id != beat.member_id);
-        let known = former.as_ref().unwrap_or(&beat.member_id);
-        let mut member = match self.members.get(known) {
-            Some(other) if former.is_some() && !other.is_away() => {
-                return Err(MemberRefusal::UnreleasedInstance);
-            }
-            Some(member) => member.clone(),
-            None => Member {
-                client: Client {
-                    session_timeout_ms: self.limits.session_timeout_ms,
-                    ..Client::default()
-                },
-                ..Member::new(now_ms)
-            },
-        };
-        let is_new = !self.members.contains_key(known);
-        let changed = member
-            .update(beat)
-            .map_err(|_| MemberRefusal::InvalidPattern)?;
-        self.check_limits(known, is_new, &member)?;
-        member.last_seen_ms = now_ms;
-        // Detect a retried join: the coordinator has already given the member its first epoch, but the member
-        // did not receive that response.
-        let is_retry = former.is_none() && member.previous_epoch == 0 && member.epoch > 0;
-        if former.is_some() || !is_retry {
-            member.since.clear();
+        let namesake = instance_id.and_then(|one| client::instance(&self.members, one));
+        let known_id = namesake.unwrap_or(&beat.member_id).clone();
+        let known = self.members.get(&known_id);
+        let is_successor = known_id != beat.member_id;
+        if is_successor && !known.is_some_and(Member::is_away) {
+            return Err(MemberRefusal::UnreleasedInstance);
         }
-        if former.is_some() {
-            // A restarted static member has a new member id, and inherits the partitions of its old member id.
-            (member.epoch, member.previous_epoch) = (0, 0);
-            self.is_stale |= changed == ProfileChange::Subscription;
-        } else if !is_retry {
-            (member.epoch, member.previous_epoch) = (0, 0);
-            member.revoking.clear();
-            // A static member that left temporarily keeps its partitions when it rejoins. Any other member that
-            // rejoins loses its partitions.
-            if !is_new && !self.members.get(known).is_some_and(Member::is_away) {
+
+        let mut member = known.cloned().unwrap_or_else(|| Member::new(now_ms));
+        member.forget_subscription();
+        let updated = member.update(beat, &self.census);
+        updated.map_err(|_| MemberRefusal::InvalidPattern)?;
+        self.check_limits(&known_id, &beat.member_id, &member)?;
+
+        let is_resubscribed = known.is_none_or(|known| !known.subscribes_like(&member));
+        // The coordinator has already given the member its first epoch, but the response was lost.
+        let is_retry = !is_successor && member.previous_epoch == 0 && member.epoch > 0;
+        self.is_changed |= !is_retry || known != Some(&member);
+        self.is_stale |= is_resubscribed || !(is_retry || is_successor);
+
+        if !is_retry {
+            // A static member that has restarted keeps its partitions. Any other member that rejoins loses them.
+            if !is_successor && !member.is_away() {
                 member.assigned.clear();
             }
-            self.is_stale = true;
-        } else {
-            self.is_stale |= changed == ProfileChange::Subscription;
+            member.start_over();
         }
-        self.is_changed |= !is_retry || changed != ProfileChange::Nothing;
-        if let Some(former) = former {
-            self.members.remove(&former);
-        }
-        self.members.insert(beat.member_id.clone(), member);
-        Ok(Stay::Member { must_tell: true })
+        member.last_seen_ms = now_ms;
+        member.client.session_timeout_ms =
+            (beat.session_timeout_ms).unwrap_or(self.limits.session_timeout_ms);
+
+        self.remove_member(&known_id);
+        // A successor can take the id of a third member, whose partitions then need an owner.
+        self.is_stale |= self.members.contains_key(&beat.member_id);
+        self.put_member(beat.member_id.clone(), member);
+        Ok(Stay::Member {
+            must_tell: true,
+            is_resubscribed,
+        })
     }
 
     fn go_on(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, MemberRefusal> {
@@ -103,18 +93,32 @@ impl ConsumerGroup {
             }
             must_tell = true;
         }
-        let mut member = known.clone();
-        let changed = member
-            .update(beat)
-            .map_err(|_| MemberRefusal::InvalidPattern)?;
-        if changed != ProfileChange::Nothing {
-            self.check_limits(&beat.member_id, false, &member)?;
+
+        let mut is_resubscribed = false;
+        if known.is_changed_by(beat) {
+            let mut member = known.clone();
+            let updated = member.update(beat, &self.census);
+            updated.map_err(|_| MemberRefusal::InvalidPattern)?;
+            self.check_limits(&beat.member_id, &beat.member_id, &member)?;
+
+            is_resubscribed = !known.subscribes_like(&member);
+            self.is_stale |= is_resubscribed;
+            self.is_changed = true;
+            self.put_member(beat.member_id.clone(), member);
         }
-        self.is_stale |= changed == ProfileChange::Subscription;
-        self.is_changed |= changed != ProfileChange::Nothing;
-        member.last_seen_ms = now_ms;
-        self.members.insert(beat.member_id.clone(), member);
-        Ok(Stay::Member { must_tell })
+
+        if let Some(member) = self.members.get_mut(&beat.member_id) {
+            member.last_seen_ms = now_ms;
+            // This is not worth a proposal, because a new coordinator takes it from the group's settings.
+            if let Some(session_timeout_ms) = beat.session_timeout_ms {
+                member.client.session_timeout_ms = session_timeout_ms;
+                self.census.note_deadline(member.deadline_ms());
+            }
+        }
+        Ok(Stay::Member {
+            must_tell,
+            is_resubscribed,
+        })
     }
 
     fn leave(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, MemberRefusal> {
@@ -129,7 +133,7 @@ impl ConsumerGroup {
             member.revoking.clear();
             member.last_seen_ms = now_ms;
         } else {
-            self.members.remove(&beat.member_id);
+            self.remove_member(&beat.member_id);
             self.is_stale = true;
         }
         self.is_changed = true;
@@ -139,17 +143,5 @@ impl ConsumerGroup {
     fn check_instance(&self, beat: &Heartbeat) -> Result<(), MemberRefusal> {
         let instance_id = beat.instance_id.as_deref();
         client::check_instance(&self.members, Some(&beat.member_id), instance_id)
-    }
-
-    /// Returns `GroupFull` if adding or updating this member would exceed the limit on the number of members or
-    /// on the size of the group's metadata record.
-    fn check_limits(
-        &self,
-        id: &MemberId,
-        is_new: bool,
-        member: &Member,
-    ) -> Result<(), MemberRefusal> {
-        let count = self.members.len() + usize::from(is_new);
-        client::check_limits(&self.members, Some(id), count, member.size_bytes())
     }
 }

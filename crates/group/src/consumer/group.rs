@@ -13,9 +13,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use floe_model::ordering::CollectMap as _;
-use floe_model::{Generation, GroupName, MemberId, MembershipKind, TopicIdPartition};
+use floe_model::{Generation, GroupName, Level, MemberId, MembershipKind, TopicIdPartition};
 
 use super::Heartbeat;
+use super::census::Census;
 use super::member::Member;
 use super::native::Handover;
 use super::size::Room;
@@ -63,11 +64,13 @@ pub struct ConsumerGroup {
     /// The settings for KIP-848 members. Members that use Floe's own (native) protocol choose their own
     /// timeouts.
     pub(super) limits: Limits,
+    pub(super) level: Level,
     pub(super) topics: Arc<Topics>,
     pub(super) replication: Replication,
     /// The epoch in which the current target assignment was computed.
     pub(super) epoch: i32,
     pub(super) members: Members<Member>,
+    pub(super) census: Census,
     pub(super) deferred: VecDeque<(Ticket, DeferredRequest)>,
     /// Responses that are held back until the group's current membership change has been replicated. Each entry
     /// also names the member that will receive the response.
@@ -97,10 +100,12 @@ impl ConsumerGroup {
     ) -> Self {
         Self {
             limits,
+            level: Level::NEWEST,
             topics,
             replication: Replication::new(group, kind, generation),
             epoch: generation.0,
             members: BTreeMap::new(),
+            census: Census::default(),
             deferred: VecDeque::new(),
             held: Vec::new(),
             is_stale: false,
@@ -249,6 +254,7 @@ impl ConsumerGroup {
                 actions.push(Action::Close);
             }
         }
+        self.take_census();
     }
 
     /// Sends the responses that were held back during replication. Also refreshes the session of each
@@ -265,17 +271,22 @@ impl ConsumerGroup {
     /// Removes members whose session expired, or that did not release revoked partitions within
     /// their rebalance timeout.
     fn expire(&mut self, now_ms: u64) {
+        if self.census.deadline_ms.is_none_or(|at_ms| at_ms > now_ms) {
+            return;
+        }
+
         let count = self.members.len();
         self.members
             .retain(|_, member| member.deadline_ms() > now_ms);
         self.is_stale |= self.members.len() < count;
+        self.take_census();
     }
 
     /// Removes members on an administrator's request, which arrives as the classic protocol's LeaveGroup.
     fn dismiss(&mut self, departures: &[Departure]) -> Answer {
         let outcomes = departures.iter().map(|one| {
             let member_id = client::departing(&self.members, one)?;
-            let member = self.members.remove(&member_id);
+            let member = self.remove_member(&member_id);
             member.ok_or(MemberRefusal::UnknownMember)?;
             self.is_stale = true;
             Ok(())
@@ -353,7 +364,7 @@ impl Membership for ConsumerGroup {
                 // With Floe's own (native) protocol, a member's target assignment is not stored. The code below
                 // sets the target assignment to the partitions that the member owns.
                 true => Member::restored_native(recorded, now_ms).map(|one| (one, self.epoch)),
-                false => Member::restored(recorded, session_ms, now_ms),
+                false => Member::restored(recorded, session_ms, &self.census, now_ms),
             };
             // A member whose record cannot be decoded must rejoin, and its partitions are
             // reassigned.
@@ -362,7 +373,7 @@ impl Membership for ConsumerGroup {
                 continue;
             };
             self.epoch = target_epoch;
-            self.members.insert(member_id.clone(), member);
+            self.put_member(member_id.clone(), member);
         }
         if self.is_native() {
             let owners = record.owners.into_iter();
@@ -400,7 +411,7 @@ impl Membership for ConsumerGroup {
         if !self.replication.is_idle() {
             return self.replication.retry_at_ms();
         }
-        let members = self.members.values().map(Member::deadline_ms);
+        let members = self.census.deadline_ms.into_iter();
         members.chain(self.handover.pauses_end_ms()).min()
     }
 
@@ -432,12 +443,19 @@ impl Membership for ConsumerGroup {
         self.set_free_bytes(room_bytes);
     }
 
+    fn set_level(&mut self, level: Level) {
+        self.level = level;
+    }
+
+    fn omitted_partitions(&self) -> usize {
+        self.room.omitted
+    }
+
     fn state(&self) -> GroupState {
-        let is_settled = |member: &Member| member.is_settled(self.epoch);
         match self.is_native() {
             _ if self.members.is_empty() => GroupState::Empty,
             true if self.is_rebalancing() => GroupState::PreparingRebalance,
-            false if !self.members.values().all(is_settled) => GroupState::Reconciling,
+            false if !self.members.values().all(Member::is_settled) => GroupState::Reconciling,
             _ => GroupState::Stable,
         }
     }

@@ -31,6 +31,8 @@ pub struct Heartbeat {
     pub client_host: String,
     /// How long the member may take to release revoked partitions.
     pub rebalance_timeout_ms: Option<u32>,
+    /// The group's session timeout, which the coordinator's node adds.
+    pub session_timeout_ms: Option<u32>,
     /// Topics to read.
     pub topics: Option<BTreeSet<TopicName>>,
     /// A regular expression that subscribes to additional topics by their full name. An empty

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::{MemberRecord, TopicIdPartition, TopicName};
 
+use super::census::Census;
 use super::profile::Profile;
 use super::{Heartbeat, InvalidPattern, STATIC_LEAVE_EPOCH, TopicPattern};
 use crate::{Assignor, Client, Topics, client};
@@ -63,10 +64,11 @@ impl Member {
     pub(super) fn restored(
         record: &MemberRecord,
         session_timeout_ms: u32,
+        census: &Census,
         now_ms: u64,
     ) -> Option<(Self, i32)> {
         let profile = Profile::decode(&record.subscription).ok()?;
-        let pattern = profile.pattern.as_deref().map(TopicPattern::new);
+        let pattern = profile.pattern.as_deref().map(|text| census.pattern(text));
         let mut member = Self {
             client: Client {
                 session_timeout_ms,
@@ -87,10 +89,15 @@ impl Member {
         Some((member, profile.target_epoch))
     }
 
+    /// The partitions that the member is assigned or has yet to release.
+    pub(super) fn held(&self) -> impl Iterator<Item = TopicIdPartition> {
+        self.assigned.union(&self.revoking).copied()
+    }
+
     /// Updates the `since` map: records the member's current epoch for each newly assigned partition, and
     /// removes the entries of the partitions that the member has released.
     pub(super) fn date_partitions(&mut self) {
-        let held: BTreeSet<_> = self.assigned.union(&self.revoking).copied().collect();
+        let held: BTreeSet<_> = self.held().collect();
         self.since.retain(|id, _| held.contains(id));
         for id in held {
             self.since.entry(id).or_insert(self.epoch);
@@ -121,29 +128,40 @@ impl Member {
         self.client.record(profile.encode(), self.epoch)
     }
 
-    /// Updates the member from a heartbeat and reports what changed. A change of the topics, the
-    /// pattern or the preferred assignor counts as a subscription change.
-    pub(super) fn update(&mut self, beat: &Heartbeat) -> Result<ProfileChange, InvalidPattern> {
-        // This is no change to store, because the next coordinator reads the group's settings.
-        if let Some(session_ms) = beat.session_timeout_ms {
-            self.client.session_timeout_ms = session_ms;
+    /// Whether [`Self::update`] would change the member.
+    pub(super) fn is_changed_by(&self, beat: &Heartbeat) -> bool {
+        fn differs<T: PartialEq>(given: Option<T>, own: Option<T>) -> bool {
+            given.is_some() && given != own
         }
 
-        let before = self.clone();
+        let client = &self.client;
+        let pattern = self.pattern.as_ref().map_or("", TopicPattern::as_str);
+        differs(beat.pattern.as_deref(), Some(pattern))
+            || differs(beat.topics.as_ref(), Some(&self.topics))
+            || differs(beat.assignor, self.assignor)
+            || differs(beat.rebalance_timeout_ms, Some(client.rebalance_timeout_ms))
+            || differs(beat.instance_id.as_ref(), client.instance_id.as_ref())
+            || differs(beat.rack.as_ref(), self.rack.as_ref())
+            || beat.client_id != client.client_id
+            || beat.client_host != client.client_host
+    }
+
+    /// Updates the stored details of the member from a heartbeat.
+    pub(super) fn update(
+        &mut self,
+        beat: &Heartbeat,
+        census: &Census,
+    ) -> Result<(), InvalidPattern> {
         match beat.pattern.as_deref() {
             None => {}
             Some("") => self.pattern = None,
-            Some(text)
-                if self
-                    .pattern
-                    .as_ref()
-                    .is_some_and(|one| one.as_str() == text) => {}
-            Some(text) => self.pattern = Some(TopicPattern::new(text)?),
+            Some(text) => self.pattern = Some(census.pattern(text)?),
         }
         if let Some(topics) = &beat.topics {
             self.topics.clone_from(topics);
         }
         self.assignor = beat.assignor.or(self.assignor);
+
         let client = &mut self.client;
         if let Some(rebalance_timeout_ms) = beat.rebalance_timeout_ms {
             client.rebalance_timeout_ms = rebalance_timeout_ms;
@@ -156,12 +174,30 @@ impl Member {
         if beat.rack.is_some() {
             self.rack.clone_from(&beat.rack);
         }
-        let subscribes_as = |one: &Self| (one.topics.clone(), one.pattern.clone(), one.assignor);
-        Ok(match () {
-            () if subscribes_as(self) != subscribes_as(&before) => ProfileChange::Subscription,
-            () if *self != before => ProfileChange::Description,
-            () => ProfileChange::Nothing,
-        })
+        Ok(())
+    }
+
+    /// Prepares the member for a join, in which an omitted field means none instead of unchanged.
+    pub(super) fn forget_subscription(&mut self) {
+        self.topics.clear();
+        self.pattern = None;
+        self.assignor = None;
+        self.rack = None;
+    }
+
+    /// Ends the member's epoch, because it has joined again and holds nothing.
+    pub(super) fn start_over(&mut self) {
+        self.epoch = 0;
+        self.previous_epoch = 0;
+        self.since.clear();
+        self.revoking.clear();
+    }
+
+    /// Whether both have the same topics, pattern and preferred assignor.
+    pub(super) fn subscribes_like(&self, other: &Self) -> bool {
+        self.topics == other.topics
+            && self.pattern == other.pattern
+            && self.assignor == other.assignor
     }
 
     /// Refreshes the session, unless this is a static member that has left temporarily.
@@ -176,9 +212,9 @@ impl Member {
         self.epoch == STATIC_LEAVE_EPOCH
     }
 
-    /// Whether the member has reached `epoch` and holds exactly its target assignment.
-    pub(super) fn is_settled(&self, epoch: i32) -> bool {
-        self.epoch == epoch && self.revoking.is_empty() && self.assigned == self.target
+    /// Whether the member holds exactly its target assignment. Its epoch may be below the group's.
+    pub(super) fn is_settled(&self) -> bool {
+        self.epoch > 0 && self.revoking.is_empty() && self.assigned == self.target
     }
 
     /// The topics that the member subscribes to by name, plus the existing topics that match its
@@ -220,12 +256,4 @@ impl client::Member for Member {
 /// The bytes that a list of topics takes in a member's record.
 pub(super) fn topics_bytes(topics: &BTreeSet<TopicName>) -> usize {
     topics.iter().map(|one| one.as_str().len() + 8).sum()
-}
-
-/// The kind of change that a heartbeat made to a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ProfileChange {
-    Nothing,
-    Description,
-    Subscription,
 }

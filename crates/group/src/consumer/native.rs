@@ -198,16 +198,18 @@ impl ConsumerGroup {
         if member.client.session_timeout_ms == 0 || !(fits && agrees && is_below_member_limit) {
             return Err(MemberRefusal::Invalid);
         }
-        self.members.remove(&member_id);
         let instance_id = member.client.instance_id.as_deref();
         let former = instance_id.and_then(|one| client::instance(&self.members, one).cloned());
-        let former = former.and_then(|id| self.members.remove(&id));
+        self.check_limits(former.as_ref().unwrap_or(&member_id), &member_id, &member)?;
+
+        self.remove_member(&member_id);
+        let former = former.and_then(|id| self.remove_member(&id));
         if let Some(former) = former.filter(|_| is_new) {
             // A restarted static member gets its previous partitions back, with new fencing tokens.
             member.target = former.target;
         }
         let heartbeat_interval_ms = member.heartbeat_interval_ms();
-        self.members.insert(member_id, member);
+        self.put_member(member_id, member);
         if !is_retry {
             let until_ms = now_ms.saturating_add(GATHER_MS);
             self.handover.gather_until_ms.get_or_insert(until_ms);
@@ -263,9 +265,7 @@ impl ConsumerGroup {
         if self.replication.is_closed() {
             return Err(MemberRefusal::NotCoordinator);
         }
-        self.members
-            .remove(member_id)
-            .ok_or(self.unknown_member())?;
+        self.remove_member(member_id).ok_or(self.unknown_member())?;
         self.is_stale = true;
         self.advance(now_ms, actions);
         Ok(Answer::Done)
@@ -299,7 +299,10 @@ impl ConsumerGroup {
 
     /// Whether a rebalance is pending or in progress, in a group that uses Floe's own (native) protocol.
     pub(super) fn is_rebalancing(&self) -> bool {
-        !self.replication.is_idle() || self.is_stale || self.is_changed || self.owes()
+        !self.replication.is_idle()
+            || self.is_stale
+            || self.is_changed
+            || self.census.has_revocations
     }
 
     /// Whether any member still has to release a revoked partition.

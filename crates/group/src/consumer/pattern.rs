@@ -10,6 +10,7 @@
 //! pattern's length and its compiled size are limited.
 
 use std::fmt;
+use std::sync::Arc;
 
 use regex::bytes::{Regex, RegexBuilder};
 
@@ -26,8 +27,8 @@ const DORMANT: (&str, &str) = (r"\z.(?:", ")");
 #[derive(Clone)]
 pub struct TopicPattern {
     text: String,
-    /// `None` if the pattern is dormant.
-    program: Option<Regex>,
+    /// `None` if the pattern is dormant. A clone of a `Regex` would have a cache of its own.
+    program: Option<Arc<Regex>>,
 }
 
 /// The pattern is not a valid regular expression or exceeds the size limits.
@@ -64,7 +65,7 @@ impl TopicPattern {
         compile(text)?;
         Ok(Self {
             text: text.to_owned(),
-            program: Some(compile(&format!(r"\A(?:{text})\z"))?),
+            program: Some(Arc::new(compile(&format!(r"\A(?:{text})\z"))?)),
         })
     }
 

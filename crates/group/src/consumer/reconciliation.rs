@@ -6,12 +6,15 @@
 //!   removed.
 //! - A released partition is reassigned only after its former owner has moved to a new epoch, and so can no longer
 //!   commit offsets for it.
+//! - A member keeps its epoch while its subscription and its partitions stay the same. Otherwise the heartbeat of every
+//!   member would rewrite the group's record after any change.
 
 use std::collections::BTreeSet;
 
-use floe_model::TopicIdPartition;
+use floe_model::{MemberId, TopicIdPartition};
 
 use super::admission::Stay;
+use super::census::Census;
 use super::group::ConsumerGroup;
 use super::member::Member;
 use super::{Heartbeat, HeartbeatReply};
@@ -26,8 +29,11 @@ impl ConsumerGroup {
         beat: &Heartbeat,
         stay: Stay,
     ) -> Result<HeartbeatReply, MemberRefusal> {
-        let must_tell = match stay {
-            Stay::Member { must_tell } => must_tell,
+        let (must_tell, is_resubscribed) = match stay {
+            Stay::Member {
+                must_tell,
+                is_resubscribed,
+            } => (must_tell, is_resubscribed),
             Stay::Left(member_epoch) => {
                 return Ok(HeartbeatReply {
                     member_epoch,
@@ -35,66 +41,77 @@ impl ConsumerGroup {
                 });
             }
         };
+
+        let owned = beat.owned.as_ref();
+        let is_reassigned = self.reconcile(now_ms, &beat.member_id, owned, is_resubscribed);
+
         // Another request in the same batch may have removed the member.
-        let member = self.members.remove(&beat.member_id);
-        let mut member = member.ok_or(MemberRefusal::UnknownMember)?;
-        let before = (member.epoch, member.assigned.clone(), member.revoking.len());
-        if !member.is_away() {
-            self.reconcile(now_ms, &mut member, beat.owned.as_ref());
-            member.date_partitions();
-        }
-        let is_told = !must_tell && member.assigned == before.1;
-        self.is_changed |= (member.epoch, member.revoking.len()) != (before.0, before.2)
-            || member.assigned != before.1;
-        let reply = HeartbeatReply {
+        let member = self.members.get(&beat.member_id);
+        let member = member.ok_or(MemberRefusal::UnknownMember)?;
+        Ok(HeartbeatReply {
             member_epoch: member.epoch,
-            assignment: (!is_told).then(|| member.assigned.clone()),
-        };
-        self.members.insert(beat.member_id.clone(), member);
-        Ok(reply)
+            assignment: (must_tell || is_reassigned).then(|| member.assigned.clone()),
+        })
     }
 
-    /// Moves `member` one step toward its target assignment. The member must first release the partitions that
-    /// are not in its target assignment. Once it has released them, the member advances to the group's epoch
-    /// and receives those target partitions that no other member holds.
+    /// Moves a member one step toward its target assignment, and returns whether its assignment has changed.
     ///
-    /// The caller has temporarily taken `member` out of `self.members`.
-    fn reconcile(
-        &self,
+    /// The member must first release the partitions that are not in its target assignment. It then receives those that no
+    /// member holds, and advances to the group's epoch. With `must_advance`, it advances even if its partitions stay.
+    pub(super) fn reconcile(
+        &mut self,
         now_ms: u64,
-        member: &mut Member,
+        member_id: &MemberId,
         owned: Option<&BTreeSet<TopicIdPartition>>,
-    ) {
-        let may_hold = |partitions: &BTreeSet<TopicIdPartition>| {
-            owned.is_none_or(|owned| !owned.is_disjoint(partitions))
+        must_advance: bool,
+    ) -> bool {
+        let gains_max = self.gains_max();
+        let Some(member) = self.members.get_mut(member_id) else {
+            return false;
         };
-        if member.is_settled(self.epoch)
-            || (!member.revoking.is_empty() && may_hold(&member.revoking))
-        {
-            return;
+        let may_hold = |partitions: &BTreeSet<TopicIdPartition>| {
+            !partitions.is_empty() && owned.is_none_or(|owned| !owned.is_disjoint(partitions))
+        };
+        if member.is_away() || may_hold(&member.revoking) {
+            return false;
         }
-        let surplus: BTreeSet<_> = member
-            .assigned
-            .difference(&member.target)
-            .copied()
-            .collect();
-        member.assigned.retain(|id| !surplus.contains(id));
-        if !surplus.is_empty() && may_hold(&surplus) {
+
+        let surplus = &member.assigned - &member.target;
+        if !surplus.is_empty() {
+            member.assigned = &member.assigned - &surplus;
+        }
+        if may_hold(&surplus) {
             // The member keeps its epoch, so it can still commit for what it has just released.
             member.revoking.extend(surplus);
             member.revoking_since_ms = now_ms;
-            return;
+            self.is_changed = true;
+            return true;
         }
+
+        let gained = member.free_targets(&self.census).take(gains_max);
+        let gained: Vec<_> = gained.collect();
+        let is_reassigned = !surplus.is_empty() || !gained.is_empty();
+        let is_due = member.epoch == 0 || (must_advance && member.epoch != self.epoch);
+        if !is_reassigned && member.revoking.is_empty() && !is_due {
+            return false;
+        }
+
         member.revoking.clear();
-        let missing = member.target.difference(&member.assigned);
-        let is_free = |id: &&TopicIdPartition| {
-            let mut others = self.members.values();
-            !others.any(|other| other.assigned.contains(*id) || other.revoking.contains(*id))
-        };
-        let gained: Vec<_> = missing.filter(is_free).copied().collect();
-        member.assigned.extend(gained);
+        member.assigned.extend(&gained);
+        self.census.held.extend(gained);
         if member.epoch != self.epoch {
             member.previous_epoch = std::mem::replace(&mut member.epoch, self.epoch);
         }
+        member.date_partitions();
+        self.is_changed = true;
+        is_reassigned
+    }
+}
+
+impl Member {
+    /// The partitions that the member is due to receive, and that no member holds.
+    pub(super) fn free_targets(&self, census: &Census) -> impl Iterator<Item = TopicIdPartition> {
+        let missing = self.target.difference(&self.assigned).copied();
+        missing.filter(|id| !census.held.contains(id))
     }
 }

@@ -60,6 +60,7 @@ impl ConsumerGroup {
             member.target = targets.remove(member_id).unwrap_or_default();
         }
         (self.is_stale, self.is_changed) = (false, true);
+        self.take_census();
     }
 
     /// Maps each partition to its member, using the set of partitions that `pick` selects from each member.
@@ -76,22 +77,26 @@ impl ConsumerGroup {
     }
 
     fn targets(&self) -> Targets {
-        let reads: BTreeMap<&MemberId, BTreeSet<TopicName>> = self
-            .members
-            .iter()
-            .map(|(id, member)| (id, member.reads(&self.topics)))
-            .collect_map();
-        let subscriber = |(&id, topics)| {
-            let member = self.members.get(id);
-            let instance_id = member.and_then(|member| member.client.instance_id.as_deref());
+        // A pattern is matched against all topics, and many members have the same one.
+        let mut matched = BTreeMap::new();
+        for member in self.members.values() {
+            if let Some(key) = member.pattern_subscription() {
+                let reads = || member.reads(&self.topics);
+                matched.entry(key).or_insert_with(reads);
+            }
+        }
+
+        let mut subscribers = BTreeMap::new();
+        for (id, member) in &self.members {
+            let key = member.pattern_subscription();
+            let reads = key.and_then(|key| matched.get(&key));
             let subscriber = Subscriber {
-                topics,
-                instance_id,
+                topics: reads.unwrap_or(&member.topics),
+                instance_id: member.client.instance_id.as_deref(),
             };
-            (id, subscriber)
-        };
-        let subscribers: BTreeMap<&MemberId, Subscriber<'_>> =
-            reads.iter().map(subscriber).collect_map();
+            subscribers.insert(id, subscriber);
+        }
+
         let present = match self.is_native() {
             true => self.settled_owners(),
             false => self.owners_by(|member| &member.target),
@@ -103,5 +108,12 @@ impl ConsumerGroup {
             targets.entry(member_id).or_default().insert(partition);
         }
         targets
+    }
+}
+
+impl Member {
+    /// The pattern and the named topics of a member that has a pattern.
+    fn pattern_subscription(&self) -> Option<(&str, &BTreeSet<TopicName>)> {
+        Some((self.pattern.as_ref()?.as_str(), &self.topics))
     }
 }

@@ -32,6 +32,12 @@ const RANGE: &str = "range";
 /// An error code and its optional message.
 type ErrorReply = (KafkaError, Option<&'static str>);
 
+/// The result of a heartbeat that the group has accepted.
+struct Accepted {
+    reply: HeartbeatReply,
+    interval_ms: u32,
+}
+
 pub(crate) async fn handle(
     cx: &RequestContext,
     version: i16,
@@ -44,10 +50,10 @@ pub(crate) async fn handle(
     }
     let member_id = request.member_id.clone();
     match beat(cx, request).await {
-        Ok(reply) => ConsumerGroupHeartbeatResponse {
+        Ok(Accepted { reply, interval_ms }) => ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id),
             member_epoch: reply.member_epoch,
-            heartbeat_interval_ms: interval_ms(cx),
+            heartbeat_interval_ms: i32::try_from(interval_ms).unwrap_or(i32::MAX),
             assignment: reply.assignment.map(|partitions| MemberAssignment {
                 topic_partitions: by_topic(&partitions),
             }),
@@ -66,7 +72,7 @@ const OVER_BUDGET: &str = "The coordinator's budget for consumer groups is full.
 async fn beat(
     cx: &RequestContext,
     request: ConsumerGroupHeartbeatRequest,
-) -> Result<HeartbeatReply, ErrorReply> {
+) -> Result<Accepted, ErrorReply> {
     let api = ApiKey::ConsumerGroupHeartbeat;
     let denied = |error| (error, None);
     let may = cx.may_use_group(api, &request.group_id).await;
@@ -80,8 +86,16 @@ async fn beat(
     let group = joined_group(&request.group_id).map_err(|error| (error, None))?;
     let mut beat = heartbeat(cx, request)?;
     cx.name_topics(&group, &mut beat);
+
+    let timeouts = cx.broker().consumer_timeouts(&group);
+    beat.session_timeout_ms = Some(timeouts.session_timeout_ms);
+
     let reply = cx.broker().consumer_heartbeat(group, beat).await;
-    reply.map_err(|failure| {
+    let accepted = reply.map(|reply| Accepted {
+        reply,
+        interval_ms: timeouts.heartbeat_interval_ms,
+    });
+    accepted.map_err(|failure| {
         let why = match failure {
             Error::Group(refusal) => message_for(refusal),
             Error::OverBudget(_) => Some(OVER_BUDGET),
@@ -151,6 +165,7 @@ fn heartbeat(
         client_id: cx.client_id.as_deref().unwrap_or_default().to_owned(),
         client_host: format!("/{}", cx.peer_addr.ip()),
         rebalance_timeout_ms: u32::try_from(request.rebalance_timeout_ms).ok(),
+        session_timeout_ms: None,
         topics: request
             .subscribed_topic_names
             .map(|one| names(one).collect()),
@@ -190,11 +205,6 @@ pub(super) fn by_topic(partitions: &BTreeSet<TopicIdPartition>) -> Vec<TopicIdPa
     topics.into_iter().map(topic).collect()
 }
 
-fn interval_ms(cx: &RequestContext) -> i32 {
-    let limits = cx.broker().config().consumer_groups;
-    i32::try_from(limits.heartbeat_interval_ms).unwrap_or(i32::MAX)
-}
-
 /// Returns the error message for a refusal, which clients write to their log.
 fn message_for(refusal: MemberRefusal) -> Option<&'static str> {
     match refusal {
@@ -208,7 +218,10 @@ fn message_for(refusal: MemberRefusal) -> Option<&'static str> {
         MemberRefusal::InvalidPattern => {
             Some("SubscribedTopicRegex is not a valid regular expression, or too large.")
         }
-        MemberRefusal::GroupFull => Some("The group has reached its maximum size."),
+        MemberRefusal::GroupFull => Some(
+            "The group has reached its maximum size: 10,000 members, 4 MiB of subscriptions (512 KiB below feature \
+             level 18), or 8 MiB together with its partitions.",
+        ),
         _ => None,
     }
 }

@@ -26,7 +26,7 @@ pub(crate) fn refusal_error(refusal: MemberRefusal) -> KafkaError {
         MemberRefusal::InvalidPattern => KafkaError::INVALID_REGULAR_EXPRESSION,
         MemberRefusal::GroupFull => KafkaError::GROUP_MAX_SIZE_REACHED,
         MemberRefusal::InvalidSessionTimeout => KafkaError::INVALID_SESSION_TIMEOUT,
-        MemberRefusal::Invalid => KafkaError::INVALID_REQUEST,
+        MemberRefusal::Invalid | MemberRefusal::AssignmentsTooLarge => KafkaError::INVALID_REQUEST,
         MemberRefusal::Loading => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
         MemberRefusal::NotCoordinator => KafkaError::NOT_COORDINATOR,
     }

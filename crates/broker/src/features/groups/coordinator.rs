@@ -56,6 +56,7 @@ pub(crate) fn start(
     let budget = core.budget(StateKind::Offsets);
 
     let (coordinator, requests) = groups.coordinators.insert(|mailbox| Coordinator {
+        core: Arc::clone(core),
         replica,
         state: Arc::clone(&state.groups),
         silent: Arc::clone(&state.silent),
@@ -210,6 +211,7 @@ struct ActiveCoordinator {
     /// The requests of members that are waiting for a response.
     waiting: BTreeMap<Ticket, MemberReply>,
     next_ticket: u64,
+    next_warning_ms: u64,
     silence: Silence,
     /// Whether another coordinator may have taken over.
     must_step_down: bool,
@@ -237,6 +239,7 @@ impl ActiveCoordinator {
             standalone: BTreeMap::new(),
             waiting: BTreeMap::new(),
             next_ticket: 0,
+            next_warning_ms: 0,
             silence: Silence::default(),
             must_step_down: false,
         };
@@ -293,7 +296,8 @@ impl ActiveCoordinator {
     fn dispatch(&mut self, name: &GroupName, event: Event) {
         let now_ms = now_ms(&self.core);
         let room_bytes = self.room_bytes();
-        let Some(actions) = self.groups.on_event(name, now_ms, room_bytes, event) else {
+        let level = self.core.metadata.state().level();
+        let Some(actions) = self.groups.on_event(name, now_ms, room_bytes, level, event) else {
             return;
         };
 
@@ -304,6 +308,8 @@ impl ActiveCoordinator {
     /// Sends a group's responses, and starts its reads and writes, whose results return to the group as events.
     fn execute(&mut self, name: &GroupName, actions: Vec<Action>) {
         for action in actions {
+            self.warn_about(name, &action);
+
             let feature = Arc::clone(&self.feature);
             let coordinator = Arc::clone(&self.coordinator);
             let name = name.clone();

@@ -282,6 +282,7 @@ fn explain_refused_join(error: Error) -> Error {
             "a member needs the same assignor as the others, a session timeout above zero, and room in the group \
              for itself and its topics",
         ),
+        Error::Group(full @ MemberRefusal::GroupFull) => Error::invalid_request(full.to_string()),
         other => other,
     }
 }

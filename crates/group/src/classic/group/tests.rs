@@ -315,6 +315,32 @@ fn who_does_not_rejoin_or_sync_in_time_is_out() {
 }
 
 #[test]
+fn the_limits_on_metadata_and_assignments_rise_with_the_feature_level() {
+    let mut large = join(None, "a");
+    large.protocols[0].metadata = vec![0; 3 << 20];
+    let large = asked(1, MemberRequest::Join(large));
+    let assigning = |size_bytes: usize| {
+        let mut sync = sync("a", 1, &[]);
+        sync.assignments.push((member("a"), vec![0; size_bytes]));
+        asked(1, MemberRequest::Sync(sync))
+    };
+    let too_large = refused(MemberRefusal::AssignmentsTooLarge);
+    let mut group = group(0);
+
+    group.set_level(Level::CONSISTENT_BACKUPS);
+    let answers = settle(&mut group, 0, large.clone());
+    assert_eq!(answers, refused(MemberRefusal::GroupFull));
+    group.set_level(Level::LARGE_GROUPS);
+    joined(&settle(&mut group, 0, large)[0].1);
+
+    assert_eq!(settle(&mut group, 0, assigning(5 << 20)), too_large);
+    group.set_level(Level::CONSISTENT_BACKUPS);
+    assert_eq!(settle(&mut group, 0, assigning(1 << 20)), too_large);
+    group.set_level(Level::LARGE_GROUPS);
+    assert!(settle(&mut group, 0, assigning(4 << 20))[0].1.is_ok());
+}
+
+#[test]
 fn a_silent_member_is_out_after_its_session() {
     let mut group = group_of_two();
     let alive = Ok(Answer::Done);
@@ -397,7 +423,7 @@ fn protocols_must_agree_and_session_timeouts_be_allowed() {
         assert_eq!(answers, refused(MemberRefusal::InvalidSessionTimeout));
     }
     let mut huge = join(None, "c");
-    huge.client.client_id = "x".repeat(600_000);
+    huge.client.client_id = "x".repeat(5 << 20);
     let answers = settle(&mut group, 0, asked(1, MemberRequest::Join(huge)));
     assert_eq!(answers, refused(MemberRefusal::GroupFull));
     let other = Sync {

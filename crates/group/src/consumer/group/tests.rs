@@ -2,6 +2,7 @@
 //! coordinator failovers against the real offsets state machine.
 #![allow(clippy::unwrap_used)]
 
+mod large;
 mod world;
 
 use std::collections::BTreeSet;
@@ -631,19 +632,6 @@ fn a_restored_group_goes_on_where_it_was() {
     assert_eq!(restored.state(), GroupState::Stable);
     assert_eq!(restored.next_deadline_ms(), Some(105_000));
     assert_eq!(held_by(&restored, "b"), held_by(&group, "b"));
-}
-
-#[test]
-fn a_group_refuses_subscriptions_that_would_not_fit_into_its_record() {
-    let mut group = group(&[1]);
-    said(&mut group, 0, join("a")).unwrap();
-    let names = (0..5_000).map(|place| topic(&format!("{place:0>120}")));
-    let talker = Heartbeat {
-        topics: Some(names.collect()),
-        ..join("b")
-    };
-    assert_eq!(said(&mut group, 0, talker), Err(MemberRefusal::GroupFull));
-    assert_eq!(group.member_count(), 1);
 }
 
 proptest! {

@@ -326,6 +326,7 @@ fn a_slow_holder_delays_the_others_only_shortly_and_is_out_after_its_rebalance_t
 #[test]
 fn a_silent_member_is_out_and_its_partitions_go_at_once() {
     let mut group = group_of_a();
+    assert_eq!(group.on_event(10_199, Event::Tick), []);
     assert_eq!(group.next_deadline_ms(), Some(10_200));
     let actions = group.on_event(10_200, Event::Tick);
     let proposed = proposal(&actions);

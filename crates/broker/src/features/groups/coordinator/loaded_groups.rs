@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use floe_group::{Action, Event, Membership, Topics, size};
-use floe_model::{GroupName, MembershipKind, TopicName};
+use floe_model::{GroupName, Level, MembershipKind, TopicName};
 
 struct Loaded {
     membership: Box<dyn Membership>,
@@ -108,11 +108,15 @@ impl LoadedGroups {
         name: &GroupName,
         now_ms: u64,
         room_bytes: usize,
+        level: Level,
         event: Event,
     ) -> Option<Vec<Action>> {
         let loaded = self.by_name.get_mut(name)?;
         loaded.membership.set_room(room_bytes);
-        let is_plain_request = matches!(event, Event::Request(..)) && loaded.pending_bytes == 0;
+        loaded.membership.set_level(level);
+        // While the group is replicating, the pending bytes account for what its requests add.
+        let is_counted = loaded.pending_bytes == 0 || !loaded.membership.replication().is_idle();
+        let is_plain_request = matches!(event, Event::Request(..)) && is_counted;
         let mut actions = Vec::new();
         if std::mem::replace(&mut loaded.topics_version, self.topics_version) != self.topics_version
         {
