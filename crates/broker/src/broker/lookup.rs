@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use floe_metadata::{ClientListener, NodeRecord, Topic};
 use floe_model::{ClusterId, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicName};
-use floe_rpc::{PartitionInfo, PartitionKey, TopicInfo};
+use floe_rpc::{LeaderHint, PartitionInfo, PartitionKey, TopicInfo};
 
 use crate::broker::Broker;
 use crate::config::listeners::ListenerId;
@@ -209,6 +209,16 @@ impl Broker {
             high_watermark: view.high_watermark,
             last_stable_offset: view.last_stable_offset,
             serving_epoch: partition.role().serving_epoch(),
+        })
+    }
+
+    /// The leader of a partition, if this node has a replica of it that knows one.
+    #[must_use]
+    pub fn leader_of_replica(&self, key: PartitionKey) -> Option<LeaderHint> {
+        let role = self.core().partitions.get(&key)?.role();
+        Some(LeaderHint {
+            node: role.leader?,
+            epoch: role.epoch,
         })
     }
 }

@@ -246,6 +246,11 @@ fn fault_response(fault: &Fault, hints: &mut LeaderHints<'_>) -> FetchPartitionR
             current_leader: hints.of(failure),
             ..response
         },
+        Fault::Fenced(leader) => FetchPartitionResponse {
+            error_code: KafkaError::FENCED_LEADER_EPOCH,
+            current_leader: hints.name(leader.as_ref()),
+            ..response
+        },
         Fault::Diverged { end, log } => FetchPartitionResponse {
             diverging_epoch: FetchDivergingEpoch {
                 epoch: end.epoch.0,

@@ -3,7 +3,7 @@
 
 use std::cell::OnceCell;
 
-use floe_broker::api::Error;
+use floe_broker::api::{Error, LeaderHint};
 use floe_kafka_codec::messages::{LeaderIdAndEpoch, NodeEndpoint};
 
 use crate::context::RequestContext;
@@ -31,6 +31,11 @@ impl<'a> LeaderHints<'a> {
     pub(crate) fn of(&mut self, failure: &Error) -> LeaderIdAndEpoch {
         let me = self.cx.broker().node_id();
         let hint = failure.leader().filter(|hint| hint.node != me);
+        self.name(hint)
+    }
+
+    /// Returns `hint` if clients can reach that leader, which may be this node.
+    pub(crate) fn name(&mut self, hint: Option<&LeaderHint>) -> LeaderIdAndEpoch {
         let endpoints = || self.endpoints.get_or_init(|| self.cx.endpoints());
         let endpoint = hint.and_then(|hint| endpoints().get(hint.node));
         let (Some(hint), Some(endpoint)) = (hint, endpoint) else {

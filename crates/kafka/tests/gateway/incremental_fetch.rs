@@ -296,6 +296,61 @@ async fn partitions_take_turns_in_small_responses() {
     }
 }
 
+/// The size of a batch with the value `a`.
+fn small_batch_bytes() -> i32 {
+    i32::try_from(batch(&["a"]).len()).unwrap()
+}
+
+#[tokio::test]
+async fn a_batch_that_exceeds_a_limit_waits_until_it_is_the_first_of_a_response() {
+    let bytes = small_batch_bytes();
+    let limits = [(2 * bytes - 1, 1 << 20), (1 << 20, bytes - 1), (1 << 20, 0)];
+
+    for case in cases() {
+        let (server, _, mut other) = start(case).await;
+        for (end, (max_bytes, partition_max_bytes)) in (0..).zip(limits) {
+            let mut reader = Reader::new(server.connect().await, "t", case);
+            reader.request.max_bytes = max_bytes;
+            for partition in &mut reader.request.topics[0].partitions {
+                partition.partition_max_bytes = partition_max_bytes;
+                partition.fetch_offset = end;
+            }
+            reader.settle(&mut other).await;
+            for index in [0, 1] {
+                produce(&mut other, index, "a").await;
+            }
+            assert_eq!(with_records(reader.next().await), [0], "{case:?}");
+
+            // Both partitions keep their batches, and have no further news.
+            for index in [1, 0, 1] {
+                reader.request.topics[0].partitions.reverse();
+                reader.send(60_000).await;
+                assert_eq!(with_records(reader.receive().await), [index], "{case:?}");
+            }
+        }
+        server.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn batches_that_fit_exactly_share_a_response_and_a_full_one_does_not_wait() {
+    for case in cases().filter(|case| !case.is_waiting) {
+        let (server, mut reader, mut other) = start(case).await;
+        for index in [0, 1] {
+            produce(&mut other, index, "a").await;
+        }
+        reader.request.max_bytes = 2 * small_batch_bytes();
+        assert_eq!(with_records(reader.fetch().await), [0, 1], "{case:?}");
+
+        reader.request.max_bytes = 1 << 20;
+        reader.request.min_bytes = 1 << 10;
+        reader.request.topics[0].partitions[1].partition_max_bytes = 1;
+        reader.send(i32::MAX).await;
+        assert_eq!(with_records(reader.receive().await), [0], "{case:?}");
+        server.stop().await;
+    }
+}
+
 #[tokio::test]
 async fn a_new_quota_throttles_and_loses_no_news() {
     for case in cases() {
@@ -362,6 +417,52 @@ async fn a_former_leader_refuses_its_quiet_partition() {
             reader.news().await.error_code,
             KafkaError::NOT_LEADER_OR_FOLLOWER
         );
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn a_follower_keeps_the_size_limit_and_names_the_leader_of_a_newer_epoch() {
+    let (cluster, readers) = start_cluster(2, "2").await;
+    for index in 0..2 {
+        cluster.produce("t", index, 0, 1).await;
+    }
+    for mut reader in readers.into_iter().filter(|it| !it.case.is_waiting) {
+        eventually("both records", async || {
+            with_records(reader.fetch().await).len() == 2
+        })
+        .await;
+
+        reader.request.max_bytes = 2 * small_batch_bytes();
+        assert_eq!(with_records(reader.fetch().await).len(), 1);
+    }
+
+    // The first epoch that a client can name as outdated is 1.
+    for node in [3, 1] {
+        cluster.move_leader("t", 0, node).await;
+    }
+    let (key, _) = cluster.leader("t", 0).await;
+    let epoch = cluster.broker(1).log_ends(key).unwrap().serving_epoch;
+    let epoch = epoch.unwrap().0;
+
+    let mut request = fetch_request("t", 0);
+    request.rack_id = "2".to_owned();
+    request.max_wait_ms = 500;
+    request.topics[0].topic_id = key.topic_id;
+    request.topics[0].partitions[0].current_leader_epoch = epoch - 1;
+    for node in [1, 2] {
+        let mut client = cluster.connect(node).await;
+        eventually("a fenced fetch", async || {
+            let all = partitions(client.call(16, &request).await);
+            all[0].error_code == KafkaError::FENCED_LEADER_EPOCH
+        })
+        .await;
+
+        let response = client.call(16, &request).await;
+        let leader = &response.responses[0].partitions[0].current_leader;
+        assert_eq!((leader.leader_id, leader.leader_epoch), (1, epoch));
+        let endpoints = response.node_endpoints.iter();
+        assert_eq!(endpoints.map(|it| it.node_id).collect::<Vec<_>>(), [1]);
     }
     cluster.stop().await;
 }

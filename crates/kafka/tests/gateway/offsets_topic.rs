@@ -166,6 +166,31 @@ async fn a_monitor_follows_commits_and_deletions_across_a_restart() {
 }
 
 #[tokio::test]
+async fn the_view_shares_the_size_limit_of_a_response() {
+    let (server, mut client) = start().await;
+    client.produce("t", batch(&["x"])).await;
+    for group in ["a", "b", "c", "d"] {
+        commit(&mut client, group, 1).await;
+    }
+    assert_eq!(Monitor::default().read(&mut client).await.len(), 4);
+
+    let mut request = Monitor::default().request();
+    request.topics.extend(fetch_request("t", 0).topics);
+    request.max_bytes = 1;
+    for first_topic in [TOPIC, "t"] {
+        let mut served = Vec::new();
+        for topic in client.call(12, &request).await.responses {
+            let records = topic.partitions.iter().flat_map(|one| &one.records);
+            let filled = records.filter(|records| !records.is_empty());
+            served.extend(filled.map(|_| topic.topic.clone()));
+        }
+        assert_eq!(served, [first_topic]);
+        request.topics.reverse();
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_long_poll_waits_for_a_commit_or_a_record_of_another_topic() {
     let (server, mut client) = start().await;
     let (mut monitor, mut other) = (Monitor::default(), server.connect().await);

@@ -125,6 +125,44 @@ pub(crate) async fn try_api(client: &mut Client, api: ApiKey, group: &str) -> Ka
 }
 
 #[tokio::test]
+async fn only_the_first_batch_exceeds_the_size_limit_and_the_others_stay_available() {
+    let server = Server::start().await;
+    let mut client = server.connect().await;
+    let mut topics = Vec::new();
+    for name in ["emails", "letters"] {
+        topics.extend(ranges(server.topic(name, 1, &[]).await, &[]));
+        let reset = AlterShareGroupOffsetsRequest {
+            group_id: GROUP.to_owned(),
+            topics: vec![AlterShareOffsetsTopic {
+                topic_name: name.to_owned(),
+                partitions: vec![AlterShareOffsetsPartition::default()],
+            }],
+        };
+        eventually("the group", async || {
+            client.call(0, &reset).await.error_code == KafkaError::NONE
+        })
+        .await;
+
+        for _ in 0..2 {
+            client.produce(name, batch(&["a"])).await;
+        }
+    }
+
+    let batch_bytes = batch(&["a"]).len();
+    let mut request = fetch(GROUP, 0, topics);
+    request.max_bytes = i32::try_from(2 * batch_bytes - 1).unwrap();
+    request.max_wait_ms = 60_000;
+    for _ in 0..4 {
+        let response = client.call(2, &request).await;
+        let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        let bytes: usize = partitions.map(|it| it.records.size_bytes()).sum();
+        assert_eq!(bytes, batch_bytes, "{response:?}");
+        request.share_session_epoch += 1;
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_malformed_acknowledgement_gets_kafkas_error_and_changes_nothing() {
     let server = Server::start().await;
     let (topic, mut client) = (server.topic("emails", 1, &[]).await, server.connect().await);

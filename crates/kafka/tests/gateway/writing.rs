@@ -1,10 +1,13 @@
 //! What is stored of what producers send, and what is refused.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::{Bytes, BytesMut};
+use floe_broker::api::CreateTopic;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::ProduceRequest;
+use floe_model::TopicName;
 use floe_record::{BatchHeader, Compression, StampedBatch, TimestampType};
 
 use crate::server::{Server, batch, batch_with, fetch_request, produce_request, produced};
@@ -190,6 +193,48 @@ async fn records_without_keys_are_named_where_the_topic_wants_keys() {
     assert_eq!(places, [0, 1]);
     let reason = errors[0].batch_index_error_message.as_deref().unwrap();
     assert!(reason.contains("with a key"), "{reason}");
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_write_does_not_time_out_without_a_timeout_or_a_wait_for_replicas() {
+    let server = Server::start().await;
+    server.topic("t", 1, &[]).await;
+    let mut client = server.connect().await;
+
+    let mut next_offset = 0;
+    for (acks, timeout_ms) in [(1, 0), (1, -1), (1, 1), (-1, 0), (-1, -1)] {
+        let mut request = produce_request("t", acks, batch(&["a"]));
+        request.timeout_ms = timeout_ms;
+        for _ in 0..20 {
+            client.send(12, &request).await;
+        }
+
+        for _ in 0..20 {
+            let (_, response) = client.answer::<ProduceRequest>(12).await;
+            let expected = (KafkaError::NONE, next_offset);
+            assert_eq!(produced(&response), expected, "{acks} {timeout_ms}");
+            next_offset += 1;
+        }
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_native_request_without_a_timeout_creates_its_topic() {
+    let server = Server::start().await;
+    let request = CreateTopic {
+        name: TopicName::new("t").unwrap(),
+        partitions: 1,
+        replication: None,
+        configs: BTreeMap::new(),
+        if_not_exists: false,
+        timeout_ms: 0,
+        topic_id: None,
+    };
+
+    let created = server.broker().create_topic(request).await.unwrap();
+    assert_eq!(created.partitions.len(), 1);
     server.stop().await;
 }
 

@@ -140,6 +140,26 @@ impl<'a, P: FetchProtocol> LongPoll<'a, P> {
         for (place, read) in places.zip(pass.replies) {
             self.conclude(place, Ok(read));
         }
+        if !self.polled.is_empty() {
+            self.drop_excess();
+        }
+    }
+
+    /// Applies the size limits to all results together, because polled partitions are read outside the passes.
+    fn drop_excess(&mut self) {
+        let mut bytes = 0;
+        for (&place, examined) in &mut self.examined {
+            let (Ok(read), Some(wanted)) = (&mut examined.result, self.session.get(place)) else {
+                continue;
+            };
+
+            let left_bytes = (self.options.bytes_max as usize).saturating_sub(bytes);
+            let allowed_bytes = left_bytes.min(wanted.bytes_max() as usize);
+            if bytes > 0 && read.size_bytes() > allowed_bytes {
+                read.drop_records();
+            }
+            bytes += read.size_bytes();
+        }
     }
 
     fn allows_followers(&self) -> bool {

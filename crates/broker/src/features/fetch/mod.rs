@@ -177,7 +177,7 @@ pub struct FetchPart {
     pub key: PartitionKey,
     /// The first offset to read.
     pub offset: Offset,
-    /// The size limit for the records of this partition. The first batch returned may exceed the limit.
+    /// The size limit for the records of this partition. Only the first batch of the response may exceed it.
     pub bytes_max: u32,
     /// If set, records are returned only while this group member owns the partition.
     pub owner: Option<Ownership>,
@@ -216,6 +216,19 @@ impl PartitionRead {
         self.outcome
             .as_ref()
             .is_ok_and(|batches| !batches.is_empty())
+    }
+
+    fn size_bytes(&self) -> usize {
+        let batches = self.outcome.iter().flatten();
+        batches.map(StampedBatch::size_bytes).sum()
+    }
+
+    /// Leaves the records to a later fetch.
+    fn drop_records(&mut self) {
+        if let Ok(batches) = &mut self.outcome {
+            batches.clear();
+        }
+        self.aborted.clear();
     }
 
     /// Whether a read at `offset` returns nothing else until the partition changes.

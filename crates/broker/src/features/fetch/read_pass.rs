@@ -2,7 +2,11 @@
 //!
 //! A long poll makes several passes and responds with the last one.
 //!
-//! Invariant: records are read only after their memory has been reserved in the node's fetch budget.
+//! Invariants:
+//! - Records are read only after their memory has been reserved in the node's fetch budget.
+//! - Only the first batch of a response may exceed the size limit of the response or of its partition (KIP-74).
+//! - A partition whose first batch does not fit ends the response, so at most one batch is read in vain. It stays due,
+//!   and keeps its turn ahead of the partitions that have returned records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,6 +44,8 @@ pub(super) struct ReadPass {
     unfillable_bytes: usize,
     /// Whether some partition was read up to its end, so that waiting can add records to the response.
     pub(super) can_grow: bool,
+    /// Whether the first batch of some partition did not fit, after which no more records are read.
+    is_closed: bool,
     failed: bool,
     /// The number of bytes that the next batch needs, if the node's memory limit for fetch responses prevented reading
     /// that batch.
@@ -158,6 +164,10 @@ impl ReadPass {
                 }
                 Some(_) | None => read_local(partition, part, &bounds, asked, is_last).await,
             };
+            if pass.bytes > 0 && reply.size_bytes() > asked {
+                reply.drop_records();
+                pass.is_closed = true;
+            }
             if let Some(permit) = permit
                 && let Ok(batches) = &mut reply.outcome
             {
@@ -183,6 +193,7 @@ impl ReadPass {
             min_bytes: (bytes_max / 2).max(1).min(min_bytes),
             unfillable_bytes: 0,
             can_grow: false,
+            is_closed: false,
             failed: false,
             lacking_bytes: None,
             loads: Vec::new(),
@@ -191,14 +202,17 @@ impl ReadPass {
 
     /// How many bytes a partition may add to a response whose limit is `bytes_max`.
     fn allowed_bytes(&self, part: &FetchPart, bytes_max: usize) -> usize {
-        let mut left_bytes = bytes_max.saturating_sub(self.bytes);
-        if self.bytes == 0 {
-            // The first batch is always allowed. Otherwise a batch larger than the limit could never be read.
-            left_bytes = left_bytes.max(1);
+        if self.is_closed {
+            return 0;
         }
 
-        let partition_bytes_max = (part.bytes_max as usize).max(1);
-        left_bytes.min(partition_bytes_max)
+        let left_bytes = bytes_max.saturating_sub(self.bytes);
+        let allowed_bytes = left_bytes.min(part.bytes_max as usize);
+        if self.bytes == 0 {
+            // The first batch is always allowed. Otherwise a batch larger than the limit could never be read.
+            return allowed_bytes.max(1);
+        }
+        allowed_bytes
     }
 
     fn push(&mut self, reply: PartitionRead) {
@@ -281,7 +295,7 @@ impl ReadPass {
         // As in Kafka, even a fetch that asks for no minimum waits for a read from the bucket.
         let min_bytes = self.min_bytes.max(usize::from(!self.loads.is_empty()));
 
-        self.failed || is_full || self.bytes + self.unfillable_bytes >= min_bytes
+        self.failed || self.is_closed || is_full || self.bytes + self.unfillable_bytes >= min_bytes
     }
 
     /// Reserves memory for reading `asked` bytes, and at least for the largest batch that the topic allows.

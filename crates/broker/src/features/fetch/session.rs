@@ -42,6 +42,9 @@ pub trait Wanted: Clone + PartialEq + Send + Sync {
     /// The partition.
     fn name(&self) -> &Self::Name;
 
+    /// The size limit for its records.
+    fn bytes_max(&self) -> u32;
+
     /// How many partitions it counts as. This exceeds 1 if it contains a long name.
     fn weight(&self) -> usize;
 }
@@ -51,6 +54,10 @@ impl Wanted for FetchPart {
 
     fn name(&self) -> &PartitionKey {
         &self.key
+    }
+
+    fn bytes_max(&self) -> u32 {
+        self.bytes_max
     }
 
     fn weight(&self) -> usize {

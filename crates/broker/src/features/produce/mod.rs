@@ -7,10 +7,12 @@
 //! - A connection starts no request before `start_produce` has returned for the previous one, so its requests are appended
 //!   in the order in which they were sent.
 //! - The batches of a request are queued together after its last await, so a cancelled start writes nothing.
+//! - Once they are queued, the request's timeout limits only a wait for other replicas.
 //!
 //! Futures for rare cases are boxed, because they would enlarge the future of every request.
 
 mod budgets;
+mod growth;
 mod metrics;
 mod scheduling;
 mod schema_ids;
@@ -81,7 +83,7 @@ impl Producing {
             transactions: Arc::clone(transactions),
             budget: ByteBudget::new(config.produce_bytes_max),
             frames,
-            scheduler: Scheduler::new(core.env.spawn.cores()),
+            scheduler: Scheduler::new(core.env.spawn.cores(), config.produce_bytes_max),
             load: node_load(core),
             metrics: Counters::default(),
         })
@@ -111,7 +113,7 @@ impl Feature for Producing {
 pub struct Produce {
     /// Which replicas must have the batches before the response is sent.
     pub acks: Acks,
-    /// How long to wait for those replicas.
+    /// How long to wait for memory, for validation and for other replicas. 0 selects the upper limit.
     pub timeout_ms: u32,
     /// The batches, by partition.
     pub parts: Vec<ProducePart>,
@@ -226,11 +228,7 @@ impl Producing {
         let free_bytes =
             || (budget.bytes_max() - budget.bytes_in_use()).min(free_elsewhere_bytes());
 
-        // Producers with acks=0 often send no timeout, but back pressure must slow them down too.
-        let limit = match timeout_ms {
-            0 => TIMEOUT_MAX,
-            _ => timeout_of(timeout_ms),
-        };
+        let limit = timeout_of(timeout_ms);
         let window_timeout = limit.min(WINDOW_TIMEOUT_MAX);
 
         let reserving = async {
@@ -301,7 +299,7 @@ impl Producing {
         let deadline =
             clock.now() + timeout_of(request.timeout_ms).saturating_sub(admission.waited);
         // A producer that awaits no result would not send its records again.
-        let validation_deadline = if acks == Acks::None || request.timeout_ms == 0 {
+        let validation_deadline = if acks == Acks::None {
             Duration::MAX
         } else {
             deadline
@@ -324,12 +322,18 @@ impl Producing {
             .map_or(Duration::ZERO, |validation| validation.idle);
         let parts =
             validated.map(|validation| self.append_parts(validation.parts, request.transaction));
+
+        // Kafka does not time out the leader's own write, so clients that wait for nothing else send very short timeouts.
+        let limit = match acks {
+            Acks::Quorum => deadline.saturating_sub(clock.now()),
+            Acks::Leader | Acks::None => TIMEOUT_MAX,
+        };
         StartedProduce {
             producing: Arc::clone(self),
             idle,
             parts,
             acks,
-            limit: deadline.saturating_sub(clock.now()),
+            limit,
         }
     }
 
@@ -557,8 +561,12 @@ fn node_load(core: &Arc<Core>) -> Arc<NodeLoad> {
     })
 }
 
+/// Converts a request's timeout. Clients that send 0 have set none, and still expect back pressure and a result.
 fn timeout_of(timeout_ms: u32) -> Duration {
-    Duration::from_millis(timeout_ms.into()).min(TIMEOUT_MAX)
+    match timeout_ms {
+        0 => TIMEOUT_MAX,
+        _ => Duration::from_millis(timeout_ms.into()).min(TIMEOUT_MAX),
+    }
 }
 
 fn size_bytes(parts: &[ProducePart]) -> usize {

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - Memory is reserved before records are read, and records are locked only after they have been read.
 //! - Within a partition, a response has its batches in offset order, and each batch once.
+//! - Only the first batch of a response may exceed its size limit.
 //! - A record that cannot be read now stays due, and the fetch continues with later ones.
 
 use std::ops::Range;
@@ -95,6 +96,8 @@ struct Pass<'a> {
     demand: Demand,
     bytes_max: usize,
     bytes: usize,
+    /// Whether a batch did not fit, after which no more records are read.
+    is_closed: bool,
     /// The loads from the bucket that partitions wait for.
     waits: FuturesUnordered<BoxFuture<'static, ()>>,
 }
@@ -206,6 +209,7 @@ impl Queues {
                 .min(self.core.fetch_budget.share_bytes())
                 .max(1),
             bytes: 0,
+            is_closed: false,
             waits: FuturesUnordered::new(),
         };
 
@@ -250,12 +254,12 @@ impl Pass<'_> {
             }
 
             tokio::select! {
-                            biased;
-                            () = draining.cancelled() => return,
-                            () = changed => {}
-                            Some(()) = self.waits.next() => {}
-            () = tokio::time::sleep(time_left) => return,
-                        }
+                biased;
+                () = draining.cancelled() => return,
+                () = changed => {}
+                Some(()) = self.waits.next() => {}
+                () = tokio::time::sleep(time_left) => return,
+            }
         }
     }
 
@@ -333,7 +337,7 @@ impl Pass<'_> {
     }
 
     fn has_room(&self) -> bool {
-        !self.demand.is_met() && self.bytes < self.bytes_max
+        !self.is_closed && !self.demand.is_met() && self.bytes < self.bytes_max
     }
 
     /// Reads and locks records of one partition until the response is full or no more are due.
@@ -441,7 +445,8 @@ impl Pass<'_> {
                 return Ok(ReadOutcome::Loading);
             }
         };
-        if self.bytes > 0 && size_of_all(&batches) + self.bytes > BYTES_MAX {
+        if self.bytes > 0 && size_of_all(&batches) + self.bytes > self.bytes_max {
+            self.is_closed = true;
             return Ok(ReadOutcome::NoRoom);
         }
 

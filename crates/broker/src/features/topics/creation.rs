@@ -65,7 +65,10 @@ impl TopicCatalog {
     /// The topic exists, its layout or settings are invalid, or the request timed out. After a timeout the topic
     /// may still be created.
     pub(crate) async fn create_topic(&self, request: CreateTopic) -> Result<TopicInfo, Error> {
-        let limit = Duration::from_millis(request.timeout_ms.into()).min(LIMIT_MAX);
+        let limit = match request.timeout_ms {
+            0 => LIMIT_MAX,
+            timeout_ms => Duration::from_millis(timeout_ms.into()).min(LIMIT_MAX),
+        };
         tokio::time::timeout(limit, self.create(request, limit))
             .await
             .unwrap_or_else(|_| Err(timed_out(WaitTarget::Leaders, limit)))

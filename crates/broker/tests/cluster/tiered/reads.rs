@@ -47,6 +47,31 @@ async fn existing_records_leave_the_disks_and_every_replica_serves_them_also_a_n
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_first_batch_from_the_bucket_exceeds_a_size_limit() {
+    let (cluster, key) = start(1, &ONLY_REMOTE).await;
+    write(&cluster, key, 0..10).await;
+    all_remote(&cluster, key).await;
+    let broker = cluster.broker(1);
+    let batch_bytes = read(&broker, key, 0, 60_000).await.unwrap()[0].size_bytes();
+
+    // Both reads of the partition find the block loaded.
+    let mut request = Fetch::from(fetch_request(key, Offset(0), 60_000));
+    let part = FetchPart {
+        bytes_max: 1,
+        ..request.parts[0].clone()
+    };
+    request.parts = vec![part.clone(), part];
+    for limit in [1, u32::try_from(batch_bytes).unwrap()] {
+        request.parts[1].bytes_max = limit;
+        let reads = broker.fetch_from_replicas(request.clone()).await.unwrap();
+
+        let counts = reads.into_iter().map(|read| read.outcome.unwrap().len());
+        assert_eq!(counts.collect::<Vec<_>>(), [1, usize::from(limit > 1)]);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn searches_by_time_agree_with_a_scan_for_any_log_start_and_local_start() {
     let (cluster, key) = start(1, &ONLY_REMOTE).await;
     write(&cluster, key, 0..60).await;

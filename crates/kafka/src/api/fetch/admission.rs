@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_broker::api::{
-    Admission, EpochEnd, Error, FetchPart, FetchProtocol, LogEnds, PartitionKey, PartitionRead,
+    Admission, EpochEnd, Error, FetchPart, FetchProtocol, LeaderHint, LogEnds, PartitionKey,
+    PartitionRead, Wanted as _,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{LeaderEpoch, NodeId, Offset};
 
 use super::locality::Locality;
 use super::sessions::{FetchedTopic, PartitionFetch};
-use super::unsigned;
 use crate::context::RequestContext;
 use crate::lookup::topic_lookup::{self, partition_key};
 use crate::offsets_topic;
@@ -24,6 +24,8 @@ pub(super) enum Fault {
     Here(KafkaError),
     /// The broker returned the error.
     Node(Error),
+    /// The client's leader epoch is outdated. The current leader saves it a Metadata request (KIP-951).
+    Fenced(Option<LeaderHint>),
     /// The client's log has diverged from the leader's.
     Diverged { end: EpochEnd, log: LogEnds },
     /// The client should fetch from the follower on this node.
@@ -51,7 +53,7 @@ impl FetchProtocol for Checks<'_> {
             let part = key.map(|key| FetchPart {
                 key,
                 offset: Offset(one.position.offset),
-                bytes_max: unsigned(one.position.bytes_max),
+                bytes_max: one.bytes_max(),
                 owner: None,
             });
 
@@ -69,7 +71,7 @@ impl FetchProtocol for Checks<'_> {
     /// Only the read shows the epoch in which a follower serves, and the leader may have changed since the admission.
     fn reject(&self, one: &PartitionFetch, read: &PartitionRead) -> Option<Fault> {
         let epoch = read.outcome.is_ok().then_some(read.leader_epoch);
-        check_epoch(one, epoch).err().map(Fault::Here)
+        check_epoch(self.cx, one, read.key, epoch).err()
     }
 }
 
@@ -173,7 +175,7 @@ async fn check_position(
     let Some(log) = cx.broker().log_ends(key) else {
         return Ok(());
     };
-    check_epoch(one, log.serving_epoch).map_err(Fault::Here)?;
+    check_epoch(cx, one, key, log.serving_epoch)?;
     let offset = Offset(one.position.offset);
     if let Some(last) = topic_lookup::stated_epoch(one.position.last_fetched_epoch)
         && !(locality.is_same_rack() && cx.broker().follower_confirms(key, last, offset))
@@ -191,11 +193,26 @@ async fn check_position(
 
 /// Fails if the leader epoch in the client's request differs from `serving`, the partition's current leader
 /// epoch.
-fn check_epoch(one: &PartitionFetch, serving: Option<LeaderEpoch>) -> Result<(), KafkaError> {
+fn check_epoch(
+    cx: &RequestContext,
+    one: &PartitionFetch,
+    key: PartitionKey,
+    serving: Option<LeaderEpoch>,
+) -> Result<(), Fault> {
     let asked = topic_lookup::stated_epoch(one.position.current_leader_epoch);
     match serving.zip(asked) {
-        Some((epoch, asked)) if asked < epoch => Err(KafkaError::FENCED_LEADER_EPOCH),
-        Some((epoch, asked)) if asked > epoch => Err(KafkaError::UNKNOWN_LEADER_EPOCH),
+        Some((epoch, asked)) if asked < epoch => Err(Fault::Fenced(leader_of(cx, key, epoch))),
+        Some((epoch, asked)) if asked > epoch => Err(Fault::Here(KafkaError::UNKNOWN_LEADER_EPOCH)),
         Some(_) | None => Ok(()),
     }
+}
+
+/// The leader of a partition that this node serves in `epoch`.
+fn leader_of(cx: &RequestContext, key: PartitionKey, epoch: LeaderEpoch) -> Option<LeaderHint> {
+    // No follower serves the view.
+    if key.topic_id == offsets_topic::ID {
+        let node = cx.broker().node_id();
+        return Some(LeaderHint { node, epoch });
+    }
+    cx.broker().leader_of_replica(key)
 }

@@ -65,6 +65,10 @@ impl Wanted for PartitionFetch {
         &self.partition
     }
 
+    fn bytes_max(&self) -> u32 {
+        super::unsigned(self.position.bytes_max)
+    }
+
     fn weight(&self) -> usize {
         match &self.partition.0 {
             FetchedTopic::Named(name) => 1 + name.len() / SESSION_PARTITION_BYTES,
