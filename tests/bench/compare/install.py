@@ -40,6 +40,11 @@ def load_generator(directory: Path) -> Path:
     return _build("the load generator", command, SOURCES / "load", directory / "load")
 
 
+def group_members(directory: Path) -> Path:
+    command = ["go", "install", "-buildvcs=false", "."]
+    return _build("the group's members", command, SOURCES.parent / "large_clusters" / "groups", directory / "members")
+
+
 def floor(directory: Path) -> Path:
     output = directory / "floor"
     return _build("the floor", ["cc", "-O2", "-o", str(output), "floor.c"], SOURCES / "floor", output)

@@ -1,0 +1,1 @@
+"""The rolling restart of a large consumer group (scripts/bench large-groups)."""
