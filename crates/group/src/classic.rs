@@ -17,6 +17,7 @@
 //! - Every request is answered exactly once.
 
 mod consumer_protocol;
+mod conversion;
 mod group;
 mod join;
 mod member;
@@ -28,6 +29,8 @@ mod size;
 mod sync;
 mod vote;
 
+pub(crate) use consumer_protocol::{Assignment, NamedPartitions, Subscription, encode_assignment};
 pub use consumer_protocol::{assigned_partitions, subscribed_topics};
+pub(crate) use conversion::{AlignedGroup, AlignedMember, StableGroup, StableMember};
 pub use group::{ClassicGroup, Limits};
 pub use messages::{Join, JoinReply, MemberMetadata, Protocol, Sync, SyncReply};

@@ -2,7 +2,8 @@
 //!
 //! One state machine serves two protocols, and all members of a group use the same one. With
 //! Kafka's consumer protocol (KIP-848), commits are validated by member epoch. With Floe's native
-//! protocol (`native`), they are validated by a fencing token per partition.
+//! protocol (`native`), they are validated by a fencing token per partition. A KIP-848 group can also have members
+//! that send classic requests (`classic_members`).
 //!
 //! ```text
 //! heartbeats -> members and subscriptions -> target assignment
@@ -19,6 +20,8 @@
 
 mod admission;
 mod census;
+mod classic_members;
+mod conversion;
 mod group;
 mod heartbeat;
 mod member;
@@ -33,4 +36,4 @@ pub use group::{ConsumerGroup, Limits};
 pub use heartbeat::{Heartbeat, HeartbeatReply, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 pub use native::{NativeHeartbeat, NativeHeartbeatReply, NativeJoin, NativeJoinReply};
 pub use pattern::{InvalidPattern, TopicPattern};
-pub use profile::{held_partitions, stored_pattern};
+pub use profile::{held_partitions, is_classic, stored_pattern};

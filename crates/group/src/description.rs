@@ -52,6 +52,8 @@ pub struct MemberDescription {
     pub client: Client,
     /// The client's rack.
     pub rack: Option<String>,
+    /// Whether it is a classic member of a KIP-848 group.
+    pub is_classic: bool,
     /// Its epoch.
     pub epoch: i32,
     /// The topics it named.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use floe_model::{FencingToken, Generation, Level, TopicIdPartition};
+use floe_model::{FencingToken, Generation, Level, MembershipKind, TopicIdPartition};
 
 use crate::offsets::Fence;
 use crate::{
@@ -23,7 +23,7 @@ pub enum Event {
     /// A client that is not a member wants to commit offsets. See
     /// [`Membership::standalone_commits`].
     PrepareStandalone,
-    /// The members of this generation of a classic group must rejoin, so that they read the committed offsets again.
+    /// The classic members with this generation must rejoin, so that they read the committed offsets again.
     Rejoin(Generation),
     /// Time passed; due at [`Membership::next_deadline_ms`].
     Tick,
@@ -111,6 +111,11 @@ pub trait Membership: Send {
 
     /// The replication state of the group's membership changes.
     fn replication(&self) -> &Replication;
+
+    /// The group's protocol. During a change of protocol, the stored group still has the former one.
+    fn kind(&self) -> MembershipKind {
+        self.replication().kind()
+    }
 
     /// Whether the coordinator can drop the group's in-memory state without losing anything, because the group
     /// has no members and no pending joins.

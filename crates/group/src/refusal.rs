@@ -58,13 +58,61 @@ pub enum MemberRefusal {
     /// The assignments that the leader of a classic group sent exceed their limit.
     #[error("the assignments of the group exceed 4 MiB, or 512 KiB below feature level 18")]
     AssignmentsTooLarge,
+    /// A KIP-848 member cannot join this classic group.
+    #[error("the classic group cannot change to the consumer protocol: {}", .0.reason())]
+    CannotUpgrade(Obstacle),
+    /// This classic member cannot join a KIP-848 group.
+    #[error("the classic member cannot join a group with the consumer protocol: {}", .0.reason())]
+    CannotMix(Obstacle),
+}
+
+/// Why members of Kafka's two protocols cannot share a group. Variants are only appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// An older coordinator would drop the classic members.
+    FeatureLevel,
+    /// The classic members are not consumers.
+    ProtocolType,
+    /// A subscription or an assignment is malformed.
+    Unreadable,
+    /// The group leader has assigned a partition twice.
+    Overlap,
+    /// The classic members could not form a classic group again.
+    NoCommonProtocol,
+    /// The assignor depends on data that the broker's assignors cannot provide.
+    UserData,
+}
+
+impl Obstacle {
+    /// The explanation for logs and clients.
+    #[must_use]
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::FeatureLevel => {
+                "a group with members can change its protocol only from feature level 18 on"
+            }
+            Self::ProtocolType => "the protocol type of a classic member is not consumer",
+            Self::Unreadable => {
+                "the subscription or the assignment of a classic member cannot be parsed"
+            }
+            Self::Overlap => "a partition is assigned to two classic members",
+            Self::NoCommonProtocol => "the classic members would have no assignor in common",
+            Self::UserData => "the assignor of a classic member exchanges user data",
+        }
+    }
 }
 
 impl MemberRefusal {
     /// Whether the coordinator logs this refusal, because it stops the client and most responses cannot give a reason.
     #[must_use]
     pub fn is_logged(self) -> bool {
-        matches!(self, Self::GroupFull | Self::AssignmentsTooLarge)
+        matches!(
+            self,
+            Self::GroupFull
+                | Self::AssignmentsTooLarge
+                | Self::CannotUpgrade(_)
+                | Self::CannotMix(_)
+        )
     }
 
     /// The error code for native clients.

@@ -203,11 +203,14 @@ impl Replication {
     pub(crate) fn propose(&mut self, proposal: Proposal, actions: &mut Vec<Action>) {
         let fence = match &proposal {
             Proposal::Rebalance {
-                expected, members, ..
+                expected,
+                kind,
+                members,
+                ..
             } => Some(Fence {
                 group: self.fence.group.clone(),
                 generation: next(*expected),
-                kind: self.fence.kind,
+                kind: *kind,
                 members: epochs(members),
                 // The cluster metadata issues the partitions' fencing tokens when it commits the proposal.
                 tokens: BTreeMap::new(),
@@ -339,7 +342,7 @@ impl Replication {
         self.fence.generation
     }
 
-    /// The group protocol.
+    /// The group protocol of the current fence.
     #[must_use]
     pub fn kind(&self) -> MembershipKind {
         self.fence.kind

@@ -1,7 +1,7 @@
 //! Consumer groups (KIP-848) on whole nodes: epochs and partitions outlive the coordinator, what is
 //! stale does not pass, and an empty group may become one of another kind and back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_broker::Broker;
@@ -26,6 +26,7 @@ pub(crate) fn beat(id: &str, member_epoch: i32, owned: Partitions) -> Heartbeat 
         client_id: "client".to_owned(),
         client_host: "/127.0.0.1".to_owned(),
         rebalance_timeout_ms: is_join.then_some(30_000),
+        session_timeout_ms: None,
         topics: is_join.then(|| [topic_name("orders")].into()),
         pattern: None,
         assignor: None,
@@ -161,6 +162,46 @@ async fn a_silent_member_is_out_and_its_partitions_go_to_the_others() {
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_above_one_mib_reaches_a_remote_controller_and_outlives_its_coordinator() {
+    let mut cluster = Cluster::start(3).await;
+    create_topic(&cluster.broker(1), "orders", 1).await;
+
+    // Of two coordinators, at least one is not the controller.
+    let mut groups = BTreeMap::new();
+    let spread = async {
+        for number in 0.. {
+            let name = GroupName::new(format!("g{number}")).unwrap();
+            let ask = |broker: Broker| {
+                let name = name.clone();
+                async move { broker.coordinator_of(name).await }
+            };
+            groups.insert(somewhere(&cluster, ask).await.unwrap(), name);
+            if groups.len() == 2 {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, spread).await.unwrap();
+
+    let large = Heartbeat {
+        rack: Some("r".repeat(2 << 20)),
+        ..beat("a", 0, Partitions::new())
+    };
+    let mut epochs = Vec::new();
+    for name in groups.values() {
+        let joined = beaten_in(&cluster, name, large.clone()).await.unwrap();
+        epochs.push(joined.member_epoch);
+    }
+
+    let (coordinator, name) = groups.pop_first().unwrap();
+    cluster.stop_node(coordinator).await;
+    let answer = beaten_in(&cluster, &name, beat("a", epochs[0], Partitions::new())).await;
+    assert_eq!(answer.unwrap().member_epoch, epochs[0]);
+    cluster.stop().await;
+}
+
 async fn classic_joined(cluster: &Cluster, id: &str) -> Result<JoinOutcome, Error> {
     let ask = |broker: Broker| async move {
         let join = join(None, id, None);
@@ -170,16 +211,13 @@ async fn classic_joined(cluster: &Cluster, id: &str) -> Result<JoinOutcome, Erro
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_members_does_not() {
+async fn an_empty_group_changes_its_kind_and_keeps_its_offsets() {
     let cluster = Cluster::start(1).await;
     let broker = cluster.broker(1);
     let topic = create_topic(&broker, "orders", 1).await;
     let JoinOutcome::Joined(classic) = classic_joined(&cluster, "c").await.unwrap() else {
         panic!("no id was to be required");
     };
-    // Classic with members: no such consumer group.
-    let clash = beaten(&cluster, beat("a", 0, Partitions::new())).await;
-    assert_eq!(refused(clash), MemberRefusal::UnknownGroup);
     leave(&cluster, "c").await;
 
     // Until the group is recorded as empty, who comes is told to wait, not to go.
@@ -190,9 +228,6 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_memb
     commit(&cluster, &topic, as_member("a", a.member_epoch), 5)
         .await
         .unwrap();
-    let clash = classic_joined(&cluster, "c").await;
-    let inconsistent = Error::Group(MemberRefusal::InconsistentProtocol);
-    assert_eq!(clash, Err(inconsistent));
     let described = broker.group_description(group()).await.unwrap();
     assert_eq!(
         (described.kind, described.state, described.epoch),

@@ -74,6 +74,8 @@ pub struct ClassicGroup {
     pub(super) limits: Limits,
     pub(super) level: Level,
     pub(super) replication: Replication,
+    /// The epoch of all members, from a downgrade until the next generation.
+    pub(super) inherited_epoch: Option<Generation>,
     /// The protocol type of the current or most recent members. Empty if the group never had any.
     pub(super) protocol_type: String,
     /// The protocol selected for the current generation.
@@ -108,6 +110,7 @@ impl ClassicGroup {
             limits,
             level: Level::NEWEST,
             replication: Replication::new(group, MembershipKind::Classic, generation),
+            inherited_epoch: None,
             protocol_type: String::new(),
             protocol: String::new(),
             leader: None,
@@ -121,6 +124,11 @@ impl ClassicGroup {
             deferred: VecDeque::new(),
             returning: None,
         }
+    }
+
+    pub(super) fn find_expiry(&mut self) {
+        let sessions = self.members.values().filter_map(Member::deadline_ms);
+        self.expiry_ms = sessions.chain(self.promised.values().copied()).min();
     }
 
     /// Handles a member's request now, or queues the request for later. `JoinGroup`, `SyncGroup` and
@@ -239,8 +247,7 @@ impl Membership for ClassicGroup {
         }
 
         if !is_routine {
-            let sessions = self.members.values().filter_map(Member::deadline_ms);
-            self.expiry_ms = sessions.chain(self.promised.values().copied()).min();
+            self.find_expiry();
         }
         actions
     }
@@ -259,6 +266,10 @@ impl Membership for ClassicGroup {
 
     fn replication(&self) -> &Replication {
         &self.replication
+    }
+
+    fn kind(&self) -> MembershipKind {
+        MembershipKind::Classic
     }
 
     fn is_vacant(&self) -> bool {

@@ -5,7 +5,7 @@
 
 use floe_model::MemberId;
 
-use super::group::{ClassicGroup, Phase, refuse};
+use super::group::{ClassicGroup, Limits, Phase, refuse};
 use super::member::Member;
 use super::milestones::fence_former;
 use super::{Join, JoinReply, Protocol, vote};
@@ -14,6 +14,24 @@ use crate::{Action, Answer, CONSUMER, MemberRefusal, Proposal, Ticket};
 
 /// The maximum number of protocols that one member may list.
 const PROTOCOLS_MAX: usize = 64;
+
+impl Limits {
+    /// Validates a JoinGroup request independently of its group.
+    pub(crate) fn check(&self, join: &Join) -> Result<(), MemberRefusal> {
+        let allowed = self.session_timeout_ms_min..=self.session_timeout_ms_max;
+        if !allowed.contains(&join.client.session_timeout_ms) {
+            return Err(MemberRefusal::InvalidSessionTimeout);
+        }
+
+        let is_sane = !join.protocol_type.is_empty()
+            && (1..=PROTOCOLS_MAX).contains(&join.protocols.len())
+            && join.protocols.iter().all(|one| !one.name.is_empty());
+        if !is_sane {
+            return Err(MemberRefusal::InconsistentProtocol);
+        }
+        Ok(())
+    }
+}
 
 impl ClassicGroup {
     /// Handles a JoinGroup request. Returns `None` if the response must wait for the next
@@ -25,10 +43,7 @@ impl ClassicGroup {
         join: Join,
         actions: &mut Vec<Action>,
     ) -> Result<Option<Answer>, MemberRefusal> {
-        let allowed = self.limits.session_timeout_ms_min..=self.limits.session_timeout_ms_max;
-        if !allowed.contains(&join.client.session_timeout_ms) {
-            return Err(MemberRefusal::InvalidSessionTimeout);
-        }
+        self.limits.check(&join)?;
         let member = Member::new(join.client, join.protocols, now_ms);
         let instance_id = member.client.instance_id.as_deref();
         let is_anonymous = join.member_id.is_none();
@@ -170,9 +185,6 @@ impl ClassicGroup {
         protocol_type: &str,
         protocols: &[Protocol],
     ) -> Result<(), MemberRefusal> {
-        let is_sane = !protocol_type.is_empty()
-            && (1..=PROTOCOLS_MAX).contains(&protocols.len())
-            && protocols.iter().all(|one| !one.name.is_empty());
         let others = self.members.iter().filter(|(id, _)| Some(*id) != known);
         let mut others = others.map(|(_, one)| one.protocols.as_slice()).peekable();
         let agrees = others.peek().is_none() || {
@@ -180,7 +192,7 @@ impl ClassicGroup {
             let is_common = |one: &Protocol| common.contains(one.name.as_str());
             self.protocol_type == protocol_type && protocols.iter().any(is_common)
         };
-        match is_sane && agrees {
+        match agrees {
             true => Ok(()),
             false => Err(MemberRefusal::InconsistentProtocol),
         }
@@ -194,7 +206,7 @@ impl ClassicGroup {
             generation: self.replication.generation(),
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
-            leader: self.leader.clone().unwrap_or_else(|| member_id.clone()),
+            leader: Some(self.leader.as_ref().unwrap_or(member_id).clone()),
             member_id: member_id.clone(),
             members: members
                 .map(|(id, member)| member.as_seen_by_leader(id, &self.protocol))

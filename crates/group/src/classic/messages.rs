@@ -44,8 +44,8 @@ pub struct JoinReply {
     pub protocol_type: String,
     /// The protocol that most members prefer.
     pub protocol: String,
-    /// The member that computes the assignment.
-    pub leader: MemberId,
+    /// The member that computes the assignment, or `None` in a KIP-848 group, where the broker does.
+    pub leader: Option<MemberId>,
     /// The id of the member that receives this response.
     pub member_id: MemberId,
     /// All members of the group if this response goes to the group leader. Empty for any other member.

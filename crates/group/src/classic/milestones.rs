@@ -41,6 +41,7 @@ impl ClassicGroup {
     /// Starts the new generation and answers the pending JoinGroup requests.
     fn begin(&mut self, now_ms: u64, protocol: String, actions: &mut Vec<Action>) {
         self.protocol = protocol;
+        self.inherited_epoch = None;
         if self.members.is_empty() {
             self.phase = Phase::Empty;
             (self.leader, self.assigned_bytes) = (None, 0);
@@ -112,7 +113,7 @@ impl ClassicGroup {
         let mut reply = self.join_reply(heir);
         reply.skips_assignment = was_leader && may_skip;
         if was_leader && !may_skip {
-            (reply.leader, reply.members) = (former, Vec::new());
+            (reply.leader, reply.members) = (Some(former), Vec::new());
         }
         actions.push(Action::Answer(ticket, Ok(Answer::Join(reply))));
     }

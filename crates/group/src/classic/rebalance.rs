@@ -3,7 +3,7 @@
 //! Invariants:
 //! - A new generation starts when all members have rejoined or the rebalance timeout has expired.
 //! - Dynamic members that have not rejoined by then are removed. Static members stay until their
-//!   session expires.
+//!   session expires, except after a downgrade, when the group lacks their metadata.
 
 use std::collections::BTreeMap;
 
@@ -117,8 +117,11 @@ impl ClassicGroup {
 
     fn end_preparing(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         self.gathering = None;
-        let is_out =
-            |member: &Member| member.joining.is_none() && member.client.instance_id.is_none();
+        let keeps_static = self.inherited_epoch.is_none();
+        let is_out = |member: &Member| {
+            let may_stay = keeps_static && member.client.instance_id.is_some();
+            member.joining.is_none() && !may_stay
+        };
         self.remove_those(is_out, actions);
         let has_joined = |id: &MemberId| {
             let member = self.members.get(id);

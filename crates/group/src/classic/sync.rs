@@ -103,15 +103,20 @@ impl ClassicGroup {
     /// commit for the old generation. Once the new generation has started, commits are refused
     /// until the assignment is complete.
     pub(super) fn commit(&mut self, now_ms: u64, claim: Claim) -> Result<Answer, MemberRefusal> {
-        match self.see(now_ms, &claim)? {
-            Phase::Completing => Err(MemberRefusal::RebalanceInProgress),
-            Phase::Empty | Phase::Preparing | Phase::Stable => {
-                Ok(Answer::Commit(Committer::Classic {
-                    member_id: claim.member_id,
-                    generation: claim.generation,
-                }))
-            }
+        if self.see(now_ms, &claim)? == Phase::Completing {
+            return Err(MemberRefusal::RebalanceInProgress);
         }
+
+        Ok(Answer::Commit(match self.inherited_epoch {
+            Some(epoch) => Committer::Consumer {
+                member_id: claim.member_id,
+                member_epoch: epoch.0,
+            },
+            None => Committer::Classic {
+                member_id: claim.member_id,
+                generation: claim.generation,
+            },
+        }))
     }
 
     /// Validates the member and its generation, refreshes its session, and returns the group's
@@ -128,7 +133,7 @@ impl ClassicGroup {
     fn check_generation(&self, claim: &Claim) -> Result<(), MemberRefusal> {
         let (id, instance_id) = (&claim.member_id, claim.instance_id.as_deref());
         client::check_instance(&self.members, Some(id), instance_id)?;
-        let is_current = claim.generation == self.replication.generation();
+        let is_current = claim.generation == self.generation();
         match self.members.contains_key(id) {
             true if is_current => Ok(()),
             true => Err(MemberRefusal::IllegalGeneration),

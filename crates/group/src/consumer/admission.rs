@@ -40,7 +40,9 @@ impl ConsumerGroup {
         let known_id = namesake.unwrap_or(&beat.member_id).clone();
         let known = self.members.get(&known_id);
         let is_successor = known_id != beat.member_id;
-        if is_successor && !known.is_some_and(Member::is_away) {
+        // A static member does not leave its group in the classic protocol.
+        let was_classic = known.is_some_and(|known| known.classic.is_some());
+        if is_successor && !was_classic && !known.is_some_and(Member::is_away) {
             return Err(MemberRefusal::UnreleasedInstance);
         }
 
@@ -52,7 +54,8 @@ impl ConsumerGroup {
 
         let is_resubscribed = known.is_none_or(|known| !known.subscribes_like(&member));
         // The coordinator has already given the member its first epoch, but the response was lost.
-        let is_retry = !is_successor && member.previous_epoch == 0 && member.epoch > 0;
+        let is_retry =
+            !is_successor && !was_classic && member.previous_epoch == 0 && member.epoch > 0;
         self.is_changed |= !is_retry || known != Some(&member);
         self.is_stale |= is_resubscribed || !(is_retry || is_successor);
 
@@ -80,6 +83,7 @@ impl ConsumerGroup {
     fn go_on(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, MemberRefusal> {
         self.check_instance(beat)?;
         let known = self.members.get(&beat.member_id);
+        let known = known.filter(|member| member.classic.is_none());
         let known = known.ok_or(MemberRefusal::UnknownMember)?;
         let mut must_tell = beat.is_full();
         if beat.member_epoch != known.epoch {
@@ -124,6 +128,7 @@ impl ConsumerGroup {
     fn leave(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, MemberRefusal> {
         self.check_instance(beat)?;
         let known = self.members.get_mut(&beat.member_id);
+        let known = known.filter(|member| member.classic.is_none());
         let member = known.ok_or(MemberRefusal::UnknownMember)?;
         if beat.member_epoch == STATIC_LEAVE_EPOCH {
             if member.client.instance_id.is_none() {

@@ -24,6 +24,10 @@ pub(super) struct Census {
     pub(super) deadline_ms: Option<u64>,
     /// Empty in a native group.
     pub(super) held: BTreeSet<TopicIdPartition>,
+    /// The size of `held`, where a partition that two cooperative members claimed before an upgrade counts twice.
+    pub(super) held_count: usize,
+    /// Whether any member does not use the classic protocol.
+    pub(super) has_non_classic: bool,
     /// Whether any member had to release a partition.
     pub(super) has_revocations: bool,
     /// The distinct patterns by their text. Members share the compiled form.
@@ -35,6 +39,7 @@ impl Census {
         self.footprint.add(id, member);
         self.longest_id_bytes = self.longest_id_bytes.max(id.as_str().len());
         self.has_revocations |= !member.revoking.is_empty();
+        self.has_non_classic |= member.classic.is_none();
         self.note_deadline(member.deadline_ms());
 
         if let Some(pattern) = &member.pattern
@@ -65,7 +70,11 @@ impl ConsumerGroup {
             census.add(id, member);
             if !self.is_native() {
                 census.held.extend(member.held());
+                census.held_count += member.assigned.len() + member.revoking.len();
             }
+        }
+        for &until_ms in self.promised.values() {
+            census.note_deadline(until_ms);
         }
         self.census = census;
     }

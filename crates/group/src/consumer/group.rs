@@ -1,7 +1,7 @@
 //! The state machine of one group with server-side assignment, which turns events into actions for
 //! the coordinator.
 //!
-//! `admission` handles KIP-848 membership, and `native` handles Floe's own protocol. `targets`
+//! `admission` handles KIP-848 membership, `classic_members` the classic requests, and `native` Floe's own protocol. `targets`
 //! computes the target assignment, and `reconciliation` moves KIP-848 members toward it.
 //!
 //! Invariants:
@@ -16,10 +16,13 @@ use floe_model::ordering::CollectMap as _;
 use floe_model::{Generation, GroupName, Level, MemberId, MembershipKind, TopicIdPartition};
 
 use super::Heartbeat;
+use super::admission::Stay;
 use super::census::Census;
+use super::classic_members::{ClassicAdmission, Joiner};
 use super::member::Member;
 use super::native::Handover;
 use super::size::Room;
+use crate::classic::{Join, Sync};
 use crate::client::{self, Members};
 use crate::offsets::Committer;
 use crate::replication::Milestone;
@@ -55,7 +58,28 @@ impl Default for Limits {
 #[derive(Clone, Debug)]
 pub(super) enum DeferredRequest {
     Heartbeat(Heartbeat),
+    Join(Join),
+    Sync(Sync),
     Leave(Vec<Departure>),
+}
+
+impl DeferredRequest {
+    fn sender(&self) -> Option<&MemberId> {
+        match self {
+            Self::Heartbeat(beat) => Some(&beat.member_id),
+            Self::Join(join) => join.member_id.as_ref(),
+            Self::Sync(sync) => Some(&sync.claim.member_id),
+            Self::Leave(_) => None,
+        }
+    }
+}
+
+/// A request that has had its effect on the members, and whose response may depend on the new target assignment.
+enum Admitted {
+    Heartbeat(Heartbeat, Stay),
+    Join(Joiner),
+    Sync(Sync),
+    Answered(Answer),
 }
 
 /// One group on its coordinator.
@@ -64,12 +88,16 @@ pub struct ConsumerGroup {
     /// The settings for KIP-848 members. Members that use Floe's own (native) protocol choose their own
     /// timeouts.
     pub(super) limits: Limits,
+    /// `Consumer` or `Native`. During an upgrade, the fence is still that of the classic group.
+    kind: MembershipKind,
     pub(super) level: Level,
     pub(super) topics: Arc<Topics>,
     pub(super) replication: Replication,
     /// The epoch in which the current target assignment was computed.
     pub(super) epoch: i32,
     pub(super) members: Members<Member>,
+    /// The member ids that were issued to new classic clients for their second JoinGroup, each with its expiry time.
+    pub(super) promised: BTreeMap<MemberId, u64>,
     pub(super) census: Census,
     pub(super) deferred: VecDeque<(Ticket, DeferredRequest)>,
     /// Responses that are held back until the group's current membership change has been replicated. Each entry
@@ -100,11 +128,13 @@ impl ConsumerGroup {
     ) -> Self {
         Self {
             limits,
+            kind,
             level: Level::NEWEST,
             topics,
             replication: Replication::new(group, kind, generation),
             epoch: generation.0,
             members: BTreeMap::new(),
+            promised: BTreeMap::new(),
             census: Census::default(),
             deferred: VecDeque::new(),
             held: Vec::new(),
@@ -117,7 +147,7 @@ impl ConsumerGroup {
     }
 
     pub(super) fn is_native(&self) -> bool {
-        self.replication.kind() == MembershipKind::Native
+        self.kind == MembershipKind::Native
     }
 
     /// Handles a request. Returns `None` if it was deferred and will be answered later.
@@ -131,8 +161,13 @@ impl ConsumerGroup {
         let deferred = match request {
             MemberRequest::ConsumerHeartbeat(beat) => DeferredRequest::Heartbeat(beat),
             MemberRequest::Leave(departures) => DeferredRequest::Leave(departures),
+            MemberRequest::Join(join) if !self.is_native() => DeferredRequest::Join(join),
+            MemberRequest::Sync(sync) if !self.is_native() => DeferredRequest::Sync(sync),
+            MemberRequest::Heartbeat(claim) if !self.is_native() => {
+                return Some(self.classic_heartbeat(now_ms, &claim));
+            }
             MemberRequest::Commit(claim, partitions) => {
-                return Some(self.commit(claim, &partitions));
+                return Some(self.commit(now_ms, claim, &partitions));
             }
             MemberRequest::ReadOffsets(claim) => {
                 let checked = self.check_epoch(&claim.member_id, claim.generation.0);
@@ -170,40 +205,71 @@ impl ConsumerGroup {
         if !self.replication.is_idle() {
             return;
         }
-        for (_, deferred) in &self.deferred {
-            if let DeferredRequest::Heartbeat(beat) = deferred {
-                let member = self.members.entry(beat.member_id.clone());
-                member.and_modify(|one| one.live(now_ms));
+
+        for sender in self.deferred.iter().filter_map(|(_, one)| one.sender()) {
+            if let Some(member) = self.members.get_mut(sender) {
+                member.live(now_ms);
             }
         }
         self.expire(now_ms);
+
         let mut admitted = Vec::new();
         for (ticket, deferred) in std::mem::take(&mut self.deferred) {
-            match deferred {
-                DeferredRequest::Heartbeat(beat) => match self.admit(now_ms, &beat) {
-                    Ok(stay) => admitted.push((ticket, beat, stay)),
-                    // A refused request does not change the group, so its response need not wait for
-                    // replication.
-                    Err(refusal) => actions.push(Action::Answer(ticket, Err(refusal))),
-                },
-                DeferredRequest::Leave(departures) => {
-                    let answer = self.dismiss(&departures);
-                    self.held.push((ticket, None, Ok(answer)));
-                }
+            match self.admit_deferred(now_ms, deferred) {
+                Ok(one) => admitted.push((ticket, one)),
+                // A refused request does not change the group, so its response need not wait for replication.
+                Err(refusal) => actions.push(Action::Answer(ticket, Err(refusal))),
             }
         }
+
         self.retarget(now_ms);
-        for (ticket, beat, stay) in admitted {
-            let answer = self.answer(now_ms, &beat, stay);
-            let answer = answer.map(Answer::ConsumerHeartbeat);
-            self.held.push((ticket, Some(beat.member_id), answer));
+        for (ticket, one) in admitted {
+            self.hold_answer(now_ms, ticket, one);
         }
+
         let must_fence_empty = self.members.is_empty() && self.replication.must_fence_empty();
         if must_fence_empty || (self.is_changed && !self.is_pausing(now_ms)) {
             self.propose(actions);
         } else {
             self.answer_held(now_ms, actions);
         }
+    }
+
+    fn admit_deferred(
+        &mut self,
+        now_ms: u64,
+        deferred: DeferredRequest,
+    ) -> Result<Admitted, MemberRefusal> {
+        Ok(match deferred {
+            DeferredRequest::Heartbeat(beat) => {
+                let stay = self.admit(now_ms, &beat)?;
+                Admitted::Heartbeat(beat, stay)
+            }
+            DeferredRequest::Join(join) => match self.admit_classic(now_ms, &join)? {
+                ClassicAdmission::Member(joiner) => Admitted::Join(joiner),
+                ClassicAdmission::IdRequired(id) => {
+                    Admitted::Answered(Answer::MemberIdRequired(id))
+                }
+            },
+            DeferredRequest::Sync(sync) => Admitted::Sync(sync),
+            DeferredRequest::Leave(departures) => Admitted::Answered(self.dismiss(&departures)),
+        })
+    }
+
+    fn hold_answer(&mut self, now_ms: u64, ticket: Ticket, admitted: Admitted) {
+        let (recipient, answer) = match admitted {
+            Admitted::Heartbeat(beat, stay) => {
+                let reply = self.answer(now_ms, &beat, stay);
+                (Some(beat.member_id), reply.map(Answer::ConsumerHeartbeat))
+            }
+            Admitted::Join(joiner) => (
+                Some(joiner.member_id.clone()),
+                self.answer_join(now_ms, joiner),
+            ),
+            Admitted::Sync(sync) => (Some(sync.claim.member_id.clone()), self.answer_sync(sync)),
+            Admitted::Answered(answer) => (None, Ok(answer)),
+        };
+        self.held.push((ticket, recipient, answer));
     }
 
     /// Proposes the next generation with the current members.
@@ -218,7 +284,7 @@ impl ConsumerGroup {
         };
         let proposal = Proposal::Rebalance {
             expected: self.replication.generation(),
-            kind: self.replication.kind(),
+            kind: self.kind,
             protocol: self.protocol().to_owned(),
             members: self.members.iter().map(record).collect_map(),
             owners: match is_native {
@@ -275,6 +341,7 @@ impl ConsumerGroup {
             return;
         }
 
+        self.promised.retain(|_, until_ms| *until_ms > now_ms);
         let count = self.members.len();
         self.members
             .retain(|_, member| member.deadline_ms() > now_ms);
@@ -282,16 +349,29 @@ impl ConsumerGroup {
         self.take_census();
     }
 
-    /// Removes members on an administrator's request, which arrives as the classic protocol's LeaveGroup.
+    /// Serves LeaveGroup, with which a classic member leaves or an administrator removes members.
     fn dismiss(&mut self, departures: &[Departure]) -> Answer {
         let outcomes = departures.iter().map(|one| {
             let member_id = client::departing(&self.members, one)?;
+            if self.promised.remove(&member_id).is_some() {
+                return Ok(());
+            }
             let member = self.remove_member(&member_id);
             member.ok_or(MemberRefusal::UnknownMember)?;
             self.is_stale = true;
             Ok(())
         });
         Answer::Leave(outcomes.collect())
+    }
+
+    pub(super) fn check_serving(&self) -> Result<(), MemberRefusal> {
+        if self.replication.is_closed() {
+            return Err(MemberRefusal::NotCoordinator);
+        }
+        if self.replication.is_loading() {
+            return Err(MemberRefusal::Loading);
+        }
+        Ok(())
     }
 
     /// Checks whether a member may commit and read offsets with the member epoch `epoch`.
@@ -303,11 +383,7 @@ impl ConsumerGroup {
         member_id: &MemberId,
         epoch: i32,
     ) -> Result<(), MemberRefusal> {
-        match () {
-            () if self.replication.is_closed() => return Err(MemberRefusal::NotCoordinator),
-            () if self.replication.is_loading() => return Err(MemberRefusal::Loading),
-            () => {}
-        }
+        self.check_serving()?;
         let member = self
             .members
             .get(member_id)
@@ -343,11 +419,31 @@ impl ConsumerGroup {
     }
 
     fn commit(
-        &self,
+        &mut self,
+        now_ms: u64,
         claim: Claim,
         partitions: &[TopicIdPartition],
     ) -> Result<Answer, MemberRefusal> {
-        let epoch = self.commit_epoch(&claim.member_id, claim.generation.0, partitions)?;
+        self.check_serving()?;
+        // The offsets log has either fence during an upgrade, and would refuse a commit of the other kind.
+        if self.replication.kind() != self.kind {
+            return Err(MemberRefusal::Loading);
+        }
+
+        let member_id = &claim.member_id;
+        let Some(member) = self.members.get(member_id) else {
+            // A replaced classic member that only learned that it is unknown would take its instance id back.
+            client::check_instance(&self.members, Some(member_id), claim.instance_id.as_deref())?;
+            return Err(MemberRefusal::UnknownMember);
+        };
+        let epoch = match self.commit_epoch(member_id, claim.generation.0, partitions) {
+            Err(MemberRefusal::StaleMemberEpoch) if member.classic.is_some() => {
+                Err(MemberRefusal::IllegalGeneration)
+            }
+            checked => checked,
+        }?;
+
+        self.refresh_classic(now_ms, member_id);
         Ok(Answer::Commit(Committer::Consumer {
             member_id: claim.member_id,
             member_epoch: epoch,
@@ -397,6 +493,7 @@ impl Membership for ConsumerGroup {
                 }
             }
             Event::TopicsChanged(topics) => (self.topics, self.is_unsure) = (topics, true),
+            Event::Rejoin(epoch) => self.outdate_epoch(epoch),
             event => {
                 if let Some(milestone) = self.replication.on_event(now_ms, event, &mut actions) {
                     self.reach(now_ms, milestone, &mut actions);
@@ -419,6 +516,10 @@ impl Membership for ConsumerGroup {
         &self.replication
     }
 
+    fn kind(&self) -> MembershipKind {
+        self.kind
+    }
+
     fn is_vacant(&self) -> bool {
         self.members.is_empty() && self.deferred.is_empty() && self.replication.is_idle()
     }
@@ -434,6 +535,7 @@ impl Membership for ConsumerGroup {
     fn growth_bytes(&self, request: &MemberRequest) -> usize {
         match request {
             MemberRequest::ConsumerHeartbeat(beat) => self.heartbeat_growth_bytes(beat),
+            MemberRequest::Join(join) => self.classic_growth_bytes(join),
             MemberRequest::NativeJoin(join) => self.native_growth_bytes(join),
             _ => 0,
         }
@@ -472,6 +574,7 @@ impl Membership for ConsumerGroup {
     fn describe(&self) -> Description {
         let describe = |(member_id, member): (&MemberId, &Member)| MemberDescription {
             rack: member.rack.clone(),
+            is_classic: member.classic.is_some(),
             epoch: member.epoch,
             topics: member.topics.clone(),
             pattern: member.pattern.as_ref().map(|one| one.original().to_owned()),
@@ -480,7 +583,7 @@ impl Membership for ConsumerGroup {
             ..MemberDescription::new(member_id, &member.client)
         };
         Description {
-            kind: self.replication.kind(),
+            kind: self.kind,
             state: self.state(),
             generation: self.replication.generation(),
             epoch: self.epoch,

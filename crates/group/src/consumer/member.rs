@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use floe_model::{MemberRecord, TopicIdPartition, TopicName};
 
 use super::census::Census;
+use super::classic_members::ClassicState;
 use super::profile::Profile;
 use super::{Heartbeat, InvalidPattern, STATIC_LEAVE_EPOCH, TopicPattern};
 use crate::{Assignor, Client, Topics, client};
@@ -15,6 +16,8 @@ pub(super) const FIXED_BYTES: usize = 160;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) client: Client,
+    /// `None` unless the member sends classic requests.
+    pub(super) classic: Option<ClassicState>,
     pub(super) rack: Option<String>,
     pub(super) topics: BTreeSet<TopicName>,
     pub(super) pattern: Option<TopicPattern>,
@@ -43,6 +46,7 @@ impl Member {
     pub(super) fn new(now_ms: u64) -> Self {
         Self {
             client: Client::default(),
+            classic: None,
             rack: None,
             topics: BTreeSet::new(),
             pattern: None,
@@ -69,11 +73,15 @@ impl Member {
     ) -> Option<(Self, i32)> {
         let profile = Profile::decode(&record.subscription).ok()?;
         let pattern = profile.pattern.as_deref().map(|text| census.pattern(text));
+
+        let mut client = Client::restored(record, profile.client_id, profile.client_host);
+        if profile.classic_protocols.is_none() {
+            client.session_timeout_ms = session_timeout_ms;
+        }
+
         let mut member = Self {
-            client: Client {
-                session_timeout_ms,
-                ..Client::restored(record, profile.client_id, profile.client_host)
-            },
+            client,
+            classic: profile.classic_protocols.map(ClassicState::new),
             rack: profile.rack,
             topics: profile.topics,
             pattern: pattern.transpose().ok()?,
@@ -124,6 +132,7 @@ impl Member {
             assigned: (&self.assigned).into(),
             revoking: (&self.revoking).into(),
             target: (&self.target).into(),
+            classic_protocols: self.classic.as_ref().map(|it| it.protocols.clone()),
         };
         self.client.record(profile.encode(), self.epoch)
     }
@@ -183,6 +192,7 @@ impl Member {
         self.pattern = None;
         self.assignor = None;
         self.rack = None;
+        self.classic = None;
     }
 
     /// Ends the member's epoch, because it has joined again and holds nothing.
@@ -200,10 +210,14 @@ impl Member {
             && self.assignor == other.assignor
     }
 
-    /// Refreshes the session, unless this is a static member that has left temporarily.
+    /// Refreshes the session of a member that has been waiting for the coordinator, unless this is a static member that has
+    /// left temporarily. A classic member also has its full rebalance timeout for its next request.
     pub(super) fn live(&mut self, now_ms: u64) {
         if !self.is_away() {
             self.last_seen_ms = now_ms;
+        }
+        if let Some(classic) = &mut self.classic {
+            classic.owing_since_ms = classic.owing_since_ms.map(|_| now_ms);
         }
     }
 
@@ -228,16 +242,19 @@ impl Member {
         matched.chain(self.topics.iter().cloned()).collect()
     }
 
-    /// The time at which the member is removed: when its session expires, or earlier if it fails to
-    /// release revoked partitions within its rebalance timeout.
+    /// The time at which the member is removed: when its session expires, or earlier if its rebalance timeout does. Within
+    /// that, it must release revoked partitions, and a classic member must send the JoinGroup or SyncGroup that is due.
     pub(super) fn deadline_ms(&self) -> u64 {
         let session_ms = u64::from(self.client.session_timeout_ms);
         let session = self.last_seen_ms.saturating_add(session_ms);
-        if self.revoking.is_empty() {
-            return session;
-        }
-        let owed = self.revoking_since_ms;
-        session.min(owed.saturating_add(self.client.rebalance_timeout_ms.into()))
+
+        let revoking = (!self.revoking.is_empty()).then_some(self.revoking_since_ms);
+        let owing = self.classic.as_ref().and_then(|it| it.owing_since_ms);
+        let rebalance_ms = u64::from(self.client.rebalance_timeout_ms);
+        let duties = revoking.into_iter().chain(owing);
+        duties.fold(session, |earliest, since_ms| {
+            earliest.min(since_ms.saturating_add(rebalance_ms))
+        })
     }
 }
 
@@ -249,7 +266,14 @@ impl client::Member for Member {
     fn size_bytes(&self) -> usize {
         let rack = self.rack.as_ref().map_or(0, String::len);
         let pattern = self.pattern.as_ref().map_or(0, |one| one.as_str().len());
-        self.client.size_bytes() + rack + pattern + topics_bytes(&self.topics) + FIXED_BYTES
+        let protocols = self.classic.iter().flat_map(|it| &it.protocols);
+        let protocols: usize = protocols.map(|name| name.len() + 8).sum();
+        self.client.size_bytes()
+            + rack
+            + pattern
+            + protocols
+            + topics_bytes(&self.topics)
+            + FIXED_BYTES
     }
 }
 

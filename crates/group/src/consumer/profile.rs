@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_model::limits::ENTRY_BYTES_MAX;
 use floe_model::{MemberRecord, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +30,9 @@ pub(super) struct Profile {
     pub(super) assigned: ByTopic,
     pub(super) revoking: ByTopic,
     pub(super) target: ByTopic,
+    /// The protocol names of a classic member. From feature level 18 on, they follow the other fields as a value of their own.
+    #[serde(skip)]
+    pub(super) classic_protocols: Option<Vec<String>>,
 }
 
 /// A set of partitions, grouped by topic for a compact encoding.
@@ -65,12 +67,26 @@ impl ByTopic {
 
 impl Profile {
     pub(super) fn encode(&self) -> Vec<u8> {
-        versioned::encode(self)
+        let mut bytes = versioned::encode(self);
+        if let Some(names) = &self.classic_protocols {
+            bytes.extend(versioned::encode(names));
+        }
+        bytes
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        versioned::decode::<Self, ENTRY_BYTES_MAX>(bytes)
+        let (mut profile, tail) = versioned::decode_start::<Self>(bytes)?;
+        if !tail.is_empty() {
+            profile.classic_protocols = Some(versioned::decode_any_size(tail)?);
+        }
+        Ok(profile)
     }
+}
+
+/// Whether this member of a KIP-848 group uses the classic protocol, and so has chosen its own session timeout.
+#[must_use]
+pub fn is_classic(record: &MemberRecord) -> bool {
+    Profile::decode(&record.subscription).is_ok_and(|profile| profile.classic_protocols.is_some())
 }
 
 /// The partitions that a KIP-848 member holds, according to the `subscription` of its record.
@@ -111,6 +127,7 @@ mod tests {
             assigned: (&assigned).into(),
             revoking: ByTopic::default(),
             target: (&target).into(),
+            classic_protocols: None,
         };
         let topic = "09".repeat(16);
         let golden = format!(
@@ -124,5 +141,13 @@ mod tests {
         assert_eq!(decoded, profile);
         assert_eq!(decoded.assigned.partitions(), assigned);
         assert!(Profile::decode(&[1, 2, 3]).is_err());
+
+        let classic = Profile {
+            classic_protocols: Some(vec!["p".to_owned()]),
+            ..profile
+        };
+        let golden = format!("{golden} 01 01 0170").replace(' ', "");
+        assert_eq!(floe_model::to_hex(&classic.encode()), golden);
+        assert_eq!(Profile::decode(&classic.encode()).unwrap(), classic);
     }
 }

@@ -98,6 +98,7 @@ impl ConsumerGroup {
 
         member.revoking.clear();
         member.assigned.extend(&gained);
+        self.census.held_count += gained.len();
         self.census.held.extend(gained);
         if member.epoch != self.epoch {
             member.previous_epoch = std::mem::replace(&mut member.epoch, self.epoch);

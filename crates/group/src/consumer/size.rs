@@ -12,11 +12,13 @@ use std::collections::BTreeSet;
 use floe_model::limits::{ENTRY_BYTES_MAX, STATE_COPIES};
 use floe_model::{Level, MemberId, TopicName};
 
+use super::classic_members::ClassicProfile;
 use super::group::ConsumerGroup;
 use super::member::{FIXED_BYTES, Member, topics_bytes};
 use super::targets::Targets;
 use super::{Heartbeat, JOIN_EPOCH, NativeJoin};
 use crate::MemberRefusal;
+use crate::classic::Join;
 use crate::client::{self, Footprint, Member as _};
 use crate::size::{self, OCCUPIED_BYTES};
 
@@ -64,8 +66,10 @@ impl ConsumerGroup {
         }
         let members = self.members.iter().map(|(id, one)| member_bytes(id, one));
         let compiled = self.census.patterns.values().filter(|it| !it.is_dormant());
+        let promised = self.promised.keys();
+        let promised = promised.map(|id| size::of_member(id.as_str().len(), 0));
         OCCUPIED_BYTES
-            + members.sum::<usize>()
+            + members.chain(promised).sum::<usize>()
             + compiled.count() * PATTERN_BYTES
             + self.room.assigned * self.partition_bytes()
     }
@@ -103,6 +107,18 @@ impl ConsumerGroup {
         let former = self.former(&join.member_id, join.client.instance_id.as_deref());
         let added = estimate(&join.member_id, record);
         self.net_bytes(added, former, Some(&join.topics))
+    }
+
+    pub(super) fn classic_growth_bytes(&self, join: &Join) -> usize {
+        let Ok(profile) = ClassicProfile::parse(&join.protocols) else {
+            return 0;
+        };
+        let mut member = Member::new(0);
+        member.become_classic(&join.client, &profile);
+
+        let id = join.member_id.as_ref().unwrap_or(&join.new_member_id);
+        let former = self.former(id, join.client.instance_id.as_deref());
+        self.net_bytes(member_bytes(id, &member), former, Some(&member.topics))
     }
 
     /// The member that a joining member replaces.
@@ -155,7 +171,7 @@ impl ConsumerGroup {
 
     /// How many more partitions the members may hold. They can still hold partitions that are no longer in any target.
     pub(super) fn gains_max(&self) -> usize {
-        self.assigned_max().saturating_sub(self.census.held.len())
+        self.assigned_max().saturating_sub(self.census.held_count)
     }
 
     /// Returns `GroupFull` unless the group has room for `member` with the id `id`, in place of the member `former` if
@@ -171,6 +187,7 @@ impl ConsumerGroup {
             members.remove(former, replaced);
         }
         members.add(id, member);
+        members.count += self.promised.len() - usize::from(self.promised.contains_key(id));
 
         // Native groups never had the lower limit of the earlier feature levels.
         let level = if self.is_native() {
@@ -183,7 +200,7 @@ impl ConsumerGroup {
         let partitions = if self.members.is_empty() {
             self.partitions_of(&member.reads(&self.topics))
         } else {
-            self.room.assigned.max(self.census.held.len())
+            self.room.assigned.max(self.census.held_count)
         };
         let longest_id_bytes = self.census.longest_id_bytes.max(id.as_str().len());
         if partitions > self.partitions_max(members, longest_id_bytes) {

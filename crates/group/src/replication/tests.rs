@@ -9,6 +9,8 @@ use crate::offsets::{self, OffsetsState};
 pub(crate) struct Backend {
     /// In metadata.
     pub(crate) record: Record,
+    /// The kind of the record, once there is one.
+    pub(crate) kind: Option<MembershipKind>,
     pub(crate) log: OffsetsState,
     /// The action in flight. A group never has more than one.
     pub(crate) sent: Option<Action>,
@@ -61,8 +63,9 @@ impl Backend {
                 protocol,
                 members,
                 owners,
-                ..
+                kind,
             } if expected == record.generation => {
+                self.kind = Some(kind);
                 let owner = |(id, member_id): (TopicIdPartition, MemberId)| {
                     let kept = record.owners.get(&id).cloned();
                     let kept = kept.filter(|former| former.member_id == member_id);

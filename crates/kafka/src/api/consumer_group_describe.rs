@@ -18,6 +18,8 @@ use crate::errors::group::joined_group;
 use crate::errors::{RequestFamily, kafka_error};
 use crate::security::authorized_operations;
 
+/// The member type for the classic protocol.
+const CLASSIC_MEMBER: i8 = 0;
 /// The member type for the consumer protocol.
 const CONSUMER_MEMBER: i8 = 1;
 
@@ -150,7 +152,11 @@ fn member_of(cx: &RequestContext, member: MemberDescription) -> DescribedConsume
         subscribed_topic_regex: member.pattern,
         assignment: assignment(cx, &member.assigned),
         target_assignment: assignment(cx, &member.target),
-        member_type: CONSUMER_MEMBER,
+        member_type: if member.is_classic {
+            CLASSIC_MEMBER
+        } else {
+            CONSUMER_MEMBER
+        },
     }
 }
 

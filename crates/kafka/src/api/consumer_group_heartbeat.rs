@@ -209,6 +209,7 @@ pub(super) fn by_topic(partitions: &BTreeSet<TopicIdPartition>) -> Vec<TopicIdPa
 fn message_for(refusal: MemberRefusal) -> Option<&'static str> {
     match refusal {
         MemberRefusal::UnknownGroup => Some("The group is not a consumer group."),
+        MemberRefusal::CannotUpgrade(obstacle) => Some(obstacle.reason()),
         MemberRefusal::UnknownMember => Some("The group has no such member."),
         MemberRefusal::FencedMemberEpoch => {
             Some("The member epoch is not the current one; the member must rejoin.")

@@ -44,7 +44,7 @@ pub(crate) async fn handle(
             generation_id: joined.generation.0,
             protocol_type: Some(joined.protocol_type),
             protocol_name: Some(joined.protocol),
-            leader: joined.leader.into(),
+            leader: joined.leader.map(String::from).unwrap_or_default(),
             skip_assignment: joined.skips_assignment,
             member_id: joined.member_id.into(),
             members: joined

@@ -14,7 +14,9 @@ pub(crate) fn group_error(failure: &Error) -> KafkaError {
 /// Returns Kafka's code for a refusal by a group.
 pub(crate) fn refusal_error(refusal: MemberRefusal) -> KafkaError {
     match refusal {
-        MemberRefusal::UnknownGroup => KafkaError::GROUP_ID_NOT_FOUND,
+        MemberRefusal::UnknownGroup | MemberRefusal::CannotUpgrade(_) => {
+            KafkaError::GROUP_ID_NOT_FOUND
+        }
         MemberRefusal::UnknownMember => KafkaError::UNKNOWN_MEMBER_ID,
         MemberRefusal::FencedInstance => KafkaError::FENCED_INSTANCE_ID,
         MemberRefusal::UnreleasedInstance => KafkaError::UNRELEASED_INSTANCE_ID,
@@ -22,7 +24,9 @@ pub(crate) fn refusal_error(refusal: MemberRefusal) -> KafkaError {
         MemberRefusal::FencedMemberEpoch => KafkaError::FENCED_MEMBER_EPOCH,
         MemberRefusal::StaleMemberEpoch => KafkaError::STALE_MEMBER_EPOCH,
         MemberRefusal::RebalanceInProgress => KafkaError::REBALANCE_IN_PROGRESS,
-        MemberRefusal::InconsistentProtocol => KafkaError::INCONSISTENT_GROUP_PROTOCOL,
+        MemberRefusal::InconsistentProtocol | MemberRefusal::CannotMix(_) => {
+            KafkaError::INCONSISTENT_GROUP_PROTOCOL
+        }
         MemberRefusal::InvalidPattern => KafkaError::INVALID_REGULAR_EXPRESSION,
         MemberRefusal::GroupFull => KafkaError::GROUP_MAX_SIZE_REACHED,
         MemberRefusal::InvalidSessionTimeout => KafkaError::INVALID_SESSION_TIMEOUT,

@@ -75,7 +75,7 @@ impl Groups {
         Ok(())
     }
 
-    /// Commits offsets for a classic or KIP-848 group, atomically.
+    /// Commits offsets for a classic or KIP-848 group, atomically. Of several for one partition, the last one is stored.
     ///
     /// # Errors
     /// The sender may not commit, this node is not the group's coordinator, or the request timed out.
@@ -89,6 +89,13 @@ impl Groups {
         let (coordinator, epoch) = self.coordinator_for(&group)?;
         self.correct_positions(&coordinator, epoch, &group, &claimant, &mut offsets)
             .await?;
+
+        // The replaced offsets have served as evidence for the correction, but the log does not need them.
+        let mut seen = BTreeSet::new();
+        offsets.reverse();
+        offsets.retain(|(partition, _)| seen.insert(*partition));
+        offsets.reverse();
+
         self.store_corrected(&coordinator, epoch, group, claimant, offsets)
             .await
     }
@@ -116,13 +123,17 @@ impl Groups {
             };
             let offsets::Command::Commit {
                 group,
-                committer: right @ Committer::Consumer { .. },
+                committer: right @ (Committer::Consumer { .. } | Committer::Classic { .. }),
                 offsets,
                 ..
             } = &mut command
             else {
                 return Err(failure);
             };
+            let is_classic = matches!(right, Committer::Classic { .. });
+            if is_classic && !has_changed_kind(&failure) {
+                return Err(failure);
+            }
             tries_left -= 1;
             if !is_stale(&failure) || tries_left == 0 {
                 return Err(consumer_refusal(failure));
@@ -410,13 +421,20 @@ pub(crate) async fn committer(
 /// when the command was applied.
 pub(crate) fn is_stale(error: &Error) -> bool {
     use offsets::OffsetsRefusal::{StaleGeneration, StaleMemberEpoch};
-    matches!(error, Error::Offsets(refusal)
-        if matches!(**refusal, StaleGeneration { .. } | StaleMemberEpoch { .. }))
+    let is_outdated = matches!(error, Error::Offsets(refusal)
+        if matches!(**refusal, StaleGeneration { .. } | StaleMemberEpoch { .. }));
+    is_outdated || has_changed_kind(error)
+}
+
+/// Whether the group changed its protocol in that time, which its members survive.
+fn has_changed_kind(error: &Error) -> bool {
+    matches!(error, Error::Offsets(refusal) if matches!(**refusal, offsets::OffsetsRefusal::WrongKind { .. }))
 }
 
 /// Translates an error from the state machine of committed offsets into the error that a KIP-848 consumer expects.
 fn consumer_refusal(error: Error) -> Error {
     match &error {
+        _ if has_changed_kind(&error) => Error::CoordinatorLoading,
         _ if is_stale(&error) => MemberRefusal::StaleMemberEpoch.into(),
         Error::Offsets(refusal)
             if matches!(**refusal, offsets::OffsetsRefusal::UnknownMember { .. }) =>

@@ -5,7 +5,8 @@
 //!
 //! Invariants:
 //! - Only an assignment that the metadata had before the deletion counts as old. No clock is involved.
-//! - A group has one entry, which is no larger than its assignment and ends when the group has moved on.
+//! - A group has one entry, which is no larger than its assignment and ends when every member has a newer
+//!   generation or has left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

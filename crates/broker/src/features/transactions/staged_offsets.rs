@@ -11,7 +11,9 @@ use floe_group::MemberRefusal;
 use floe_group::offsets::{
     Command, CommittedOffset, Committer, OffsetCommit, OffsetsEffect, OffsetsRefusal, Stage,
 };
-use floe_model::{GroupName, Participant, TopicIdPartition, TransactionError, TransactionNumber};
+use floe_model::{
+    GroupName, MembershipKind, Participant, TopicIdPartition, TransactionError, TransactionNumber,
+};
 use floe_rpc::{CommitOffsets, Verification};
 
 use super::Transactions;
@@ -187,6 +189,9 @@ fn kafka_refusal(error: Error) -> Error {
             OffsetsRefusal::StaleGeneration { .. } | OffsetsRefusal::StaleMemberEpoch { .. } => {
                 MemberRefusal::IllegalGeneration.into()
             }
+            OffsetsRefusal::WrongKind {
+                kind: MembershipKind::Classic | MembershipKind::Consumer,
+            } => Error::CoordinatorLoading,
             OffsetsRefusal::UnknownMember { .. }
             | OffsetsRefusal::WrongKind { .. }
             | OffsetsRefusal::HasMembers => MemberRefusal::UnknownMember.into(),

@@ -176,7 +176,10 @@ fn the_leader_alone_sees_the_members_and_everybody_gets_its_assignment() {
     );
     let b = joined(&answers[0].1);
     assert_eq!((b.generation, b.members.len()), (Generation(2), 0));
-    assert_eq!((&b.leader, b.protocol.as_str()), (&member("a"), "range"));
+    assert_eq!(
+        (&b.leader, b.protocol.as_str()),
+        (&Some(member("a")), "range")
+    );
     let answers = settle(
         &mut group,
         0,
@@ -464,7 +467,7 @@ fn a_static_member_that_returns_unchanged_keeps_generation_and_assignment() {
         (back.generation, &back.member_id),
         (Generation(1), &member("b"))
     );
-    assert!(back.skips_assignment && back.leader == member("b"));
+    assert!(back.skips_assignment && back.leader == Some(member("b")));
     let former = Claim {
         instance_id: Some("i".to_owned()),
         ..claim("a", 1)
@@ -491,7 +494,7 @@ fn a_static_member_that_returns_unchanged_keeps_generation_and_assignment() {
         0,
         asked(1, MemberRequest::Join(instance("c", "i"))),
     );
-    assert_eq!(joined(&answers[0].1).leader, member("b"));
+    assert_eq!(joined(&answers[0].1).leader, Some(member("b")));
 }
 
 #[test]

@@ -1,5 +1,9 @@
 //! Groups of the new protocol as their clients ask for them, and what older requests say of them.
 
+mod commits;
+mod migration;
+mod timeouts;
+
 use bytes::Bytes;
 use floe_access::{AccessEdit, Operation, Resource};
 use floe_kafka_codec::KafkaError;
@@ -114,6 +118,23 @@ async fn coordinator(cluster: &Cluster) -> Client {
             other => panic!("{other}"),
         }
     }
+}
+
+/// Joins the group in a cluster of three nodes. Returns the coordinator's node and the member's connection.
+async fn joined_at(cluster: &Cluster, member_id: &str) -> (u32, Client) {
+    let mut joined = None;
+    crate::cluster::eventually("the coordinator", async || {
+        for node in 1..=3 {
+            let mut client = cluster.connect(node).await;
+            if client.call(1, &join(member_id)).await.error_code == KafkaError::NONE {
+                joined = Some((node, client));
+                break;
+            }
+        }
+        joined.is_some()
+    })
+    .await;
+    joined.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

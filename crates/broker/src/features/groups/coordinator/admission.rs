@@ -33,7 +33,10 @@ impl ActiveCoordinator {
             ),
             _ => return,
         };
+        self.warn(group, &warning);
+    }
 
+    pub(super) fn warn(&mut self, group: &GroupName, warning: &str) {
         let now_ms = now_ms(&self.core);
         if now_ms >= self.next_warning_ms {
             self.next_warning_ms = now_ms + WARNING_INTERVAL_MS;

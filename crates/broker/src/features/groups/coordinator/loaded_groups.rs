@@ -161,7 +161,7 @@ impl LoadedGroups {
             self.deadlines
                 .extend(next.map(|at_ms| (at_ms, name.clone())));
         }
-        if group.member_count() == 0 || group.replication().kind() == MembershipKind::Classic {
+        if group.member_count() == 0 || group.kind() == MembershipKind::Classic {
             self.assigning.remove(name);
         } else if !self.assigning.contains(name) {
             self.assigning.insert(name.clone());

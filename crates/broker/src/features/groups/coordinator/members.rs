@@ -2,15 +2,14 @@
 //!
 //! Invariants:
 //! - Only a join creates a group.
-//! - A group with members keeps its kind. An empty group takes the kind of the member that joins it, but
-//!   never changes from or to a share group.
+//! - A group with members can change only between Kafka's two protocols, which the group itself decides. An empty group
+//!   takes the kind of the member that joins it, but never changes from or to a share group.
 
-use floe_group::classic::ClassicGroup;
 use floe_group::consumer::ConsumerGroup;
 use floe_group::share::ShareGroup;
-use floe_group::{Answer, Event, MemberRefusal, MemberRequest, Membership, Ticket};
+use floe_group::{Answer, Event, KafkaGroup, MemberRefusal, MemberRequest, Membership, Ticket};
 use floe_metadata::State;
-use floe_model::{GroupName, MembershipKind};
+use floe_model::{GroupName, Level, MembershipKind};
 
 use super::{ActiveCoordinator, now_ms};
 use crate::features::groups::coordinator::proposal;
@@ -37,7 +36,21 @@ impl ActiveCoordinator {
         if matches!(request, MemberRequest::ReadOffsets(_)) && !self.is_consumer(name) {
             return drop(reply.send(Ok(Answer::Done)));
         }
+        // An upgrade resolves the topic names in the stored assignment, which may be newer than the group's topics.
+        let state = self.core.metadata.state();
+        if request.is_join() && !self.layout.is_at(&state) {
+            self.follow_topics(&state);
+        }
+
         if let Err(refusal) = self.find_for(name, &request) {
+            if request.is_join()
+                && matches!(
+                    refusal,
+                    MemberRefusal::UnknownGroup | MemberRefusal::InconsistentProtocol
+                )
+            {
+                self.warn(name, "refused a member: native groups, share groups and Kafka's consumer groups cannot be mixed");
+            }
             return drop(reply.send(Err(refusal.into())));
         }
         match self.admit(name, &request) {
@@ -68,6 +81,11 @@ impl ActiveCoordinator {
                 true => MembershipKind::Consumer,
                 false => MembershipKind::Classic,
             });
+        let held = self.groups.get(name).filter(|held| held.member_count() > 0);
+        if is_kafka(kind) && held.is_some_and(|held| is_kafka(held.kind())) {
+            return Ok(());
+        }
+
         let stored = self
             .coordinator
             .stored_kind(&self.core.metadata.state(), name);
@@ -96,15 +114,17 @@ impl ActiveCoordinator {
             return Err(MemberRefusal::UnknownGroup);
         }
         if kind == MembershipKind::Consumer {
+            let may_be_downgraded = state.level() >= Level::LARGE_GROUPS
+                && record.is_some_and(|record| record.kind == MembershipKind::Classic);
             return match self.is_consumer(name) {
                 true => Ok(()),
-                false if is_deleted => Err(MemberRefusal::UnknownMember),
+                false if is_deleted || may_be_downgraded => Err(MemberRefusal::UnknownMember),
                 false => Err(MemberRefusal::UnknownGroup),
             };
         }
 
         let held = self.groups.get(name);
-        let is_local = held.is_some_and(|held| held.replication().kind() == kind);
+        let is_local = held.is_some_and(|held| held.kind() == kind);
         let has_members = record.is_some_and(|record| !record.members.is_empty());
         match is_local || has_members {
             true => Ok(()),
@@ -115,7 +135,7 @@ impl ActiveCoordinator {
     /// Whether the group uses the KIP-848 protocol, or used it last.
     fn is_consumer(&self, name: &GroupName) -> bool {
         let held = self.groups.get(name);
-        let kind = held.map(|held| held.replication().kind());
+        let kind = held.map(|held| held.kind());
         let state = self.core.metadata.state();
         let recorded = || state.group(name).map(|record| record.kind);
         kind.or_else(recorded) == Some(MembershipKind::Consumer)
@@ -126,7 +146,7 @@ impl ActiveCoordinator {
     pub(super) fn find(&mut self, name: &GroupName, kind: MembershipKind) -> Result<(), Occupancy> {
         let held = self.groups.get(name);
         match held {
-            Some(held) if held.replication().kind() == kind => return Ok(()),
+            Some(held) if held.kind() == kind => return Ok(()),
             Some(held) if held.member_count() > 0 => return Err(Occupancy::Members),
             Some(held) if !held.is_vacant() => return Err(Occupancy::Settling),
             Some(_) | None => {}
@@ -146,22 +166,28 @@ impl ActiveCoordinator {
 
     pub(super) fn load(&mut self, name: &GroupName, kind: MembershipKind, state: &State) {
         let generation = state.generation_of(name);
-        let config = &self.core.config;
+        let topics = self.groups.topics().clone();
+        let limits = self.feature.consumer_timeouts(state, name);
         let mut group: Box<dyn Membership> = match kind {
-            MembershipKind::Classic => {
-                let limits = config.classic_groups;
-                Box::new(ClassicGroup::new(name.clone(), generation, limits))
+            MembershipKind::Classic | MembershipKind::Consumer => {
+                let classic_limits = self.core.config.classic_groups;
+                Box::new(KafkaGroup::new(
+                    name.clone(),
+                    kind,
+                    generation,
+                    topics,
+                    classic_limits,
+                    limits,
+                ))
             }
-            MembershipKind::Share => Box::new(ShareGroup::new(
+            MembershipKind::Share => Box::new(ShareGroup::new(name.clone(), generation, topics)),
+            MembershipKind::Native => Box::new(ConsumerGroup::new(
                 name.clone(),
+                kind,
                 generation,
-                self.groups.topics().clone(),
+                topics,
+                limits,
             )),
-            MembershipKind::Consumer | MembershipKind::Native => {
-                let (topics, limits) = (self.groups.topics().clone(), config.consumer_groups);
-                let name = name.clone();
-                Box::new(ConsumerGroup::new(name, kind, generation, topics, limits))
-            }
         };
         let actions = match state.group(name) {
             Some(_) => group.restore(now_ms(&self.core), proposal::record(state, name)),
@@ -170,4 +196,8 @@ impl ActiveCoordinator {
         self.groups.insert(name, group, !self.is_recorded(name));
         self.execute(name, actions);
     }
+}
+
+fn is_kafka(kind: MembershipKind) -> bool {
+    matches!(kind, MembershipKind::Classic | MembershipKind::Consumer)
 }

@@ -74,7 +74,7 @@ impl ActiveCoordinator {
             if members > 0 || listed.contains_key(name) {
                 let group = ListedGroup {
                     group: name.clone(),
-                    kind: group.replication().kind(),
+                    kind: group.kind(),
                     protocol_type: group.protocol_type().to_owned(),
                     state: group.state(),
                     members,

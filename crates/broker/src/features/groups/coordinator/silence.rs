@@ -12,7 +12,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use floe_group::{Action, Answer, Departure, Event, MemberRefusal, MemberRequest, Ticket};
+use floe_group::{
+    Action, Answer, Departure, Event, MemberRefusal, MemberRequest, Ticket, consumer,
+};
 use floe_metadata::State;
 use floe_model::ordering::{CollectMap as _, OrderBy as _};
 use floe_model::{GroupName, Level, MemberId, MembershipKind};
@@ -163,14 +165,19 @@ impl ActiveCoordinator {
             else {
                 return false;
             };
-            let session_ms = match kind {
-                MembershipKind::Consumer => self.core.config.consumer_groups.session_timeout_ms,
-                MembershipKind::Classic | MembershipKind::Native | MembershipKind::Share => {
-                    member.session_timeout_ms
-                }
-            };
             // The group itself expires a member for which only this coordinator has waited.
-            if *earlier_ms > 0 && *earlier_ms + own_ms >= u64::from(session_ms) {
+            if *earlier_ms == 0 {
+                return true;
+            }
+
+            let session_ms = match kind {
+                MembershipKind::Consumer if !consumer::is_classic(member) => {
+                    let limits = self.feature.consumer_timeouts(&state, name);
+                    limits.session_timeout_ms
+                }
+                _ => member.session_timeout_ms,
+            };
+            if *earlier_ms + own_ms >= u64::from(session_ms) {
                 expired.push((name.clone(), departure(kind, id.clone())));
             }
             true

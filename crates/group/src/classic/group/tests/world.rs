@@ -268,7 +268,7 @@ impl World {
         assert!(fence.members.contains_key(&joined.member_id));
         self.heard = generation;
         let id = |one: &MemberMetadata| one.member_id.as_str().to_owned();
-        known.is_leader = joined.leader == joined.member_id;
+        known.is_leader = joined.leader.as_ref() == Some(&joined.member_id);
         known.members = joined.members.iter().map(id).collect();
         known.member_id = Some(joined.member_id.as_str().to_owned());
         known.generation = generation;
