@@ -55,6 +55,12 @@ pub(crate) struct Reservation {
     growth: u64,
 }
 
+impl Reservation {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.growth == 0
+    }
+}
+
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.usage.lock().reserved -= self.growth;

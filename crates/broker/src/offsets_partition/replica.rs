@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_model::LeaderEpoch;
-use floe_raft::{OnFullDisk, Proposal, ProposeError, RaftGroup, ReadIndexError, RoleState};
+use floe_raft::{
+    AppliedEntry, OnFullDisk, Proposal, ProposeError, RaftGroup, ReadIndexError, RoleState,
+};
 use floe_rpc::LeaderHint;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
@@ -114,9 +116,24 @@ impl OffsetsReplica {
         epoch: LeaderEpoch,
         command: Bytes,
     ) -> Result<Bytes, ProposeError> {
-        let proposed = self
-            .raft
-            .propose(epoch, Proposal::Control(command, OnFullDisk::Accept));
+        self.outcome(self.queue(epoch, command)).await
+    }
+
+    /// Queues a command at once. The future has no timeout, and dropping it does not withdraw the command.
+    pub(crate) fn queue(
+        &self,
+        epoch: LeaderEpoch,
+        command: Bytes,
+    ) -> impl Future<Output = Result<AppliedEntry, ProposeError>> + Send + 'static {
+        let proposal = Proposal::Control(command, OnFullDisk::Accept);
+        self.raft.propose(epoch, proposal)
+    }
+
+    /// Waits, for a limited time, for the encoded result of a queued command.
+    pub(crate) async fn outcome(
+        &self,
+        proposed: impl Future<Output = Result<AppliedEntry, ProposeError>>,
+    ) -> Result<Bytes, ProposeError> {
         let applied = self.in_time(std::pin::pin!(proposed)).await;
         Ok(applied.map_err(|_| ProposeError::Unknown)??.outcome)
     }

@@ -198,6 +198,43 @@ async fn a_full_budget_of_offsets_accepts_commits_that_replace_offsets() {
     cluster.stop().await;
 }
 
+#[tokio::test]
+async fn a_cancelled_commit_keeps_its_share_of_the_budget_until_it_is_applied() {
+    const PARTITIONS: u32 = 6;
+    let cluster = Cluster::start_with(1, |config| {
+        config.state_limits.offsets_bytes = 8 * (16 << 10)
+    })
+    .await;
+    let broker = cluster.broker(1);
+    let topic = create_topic(&broker, "orders", PARTITIONS).await;
+    let store = |partition, bytes| {
+        let committed = CommittedOffset {
+            offset: Offset(0),
+            leader_epoch: None,
+            metadata: "m".repeat(bytes),
+        };
+        let offsets = vec![(key_of(&topic, partition), committed)];
+        Box::pin(broker.store_offsets(group(), Claimant::Standalone, offsets))
+    };
+    eventually("the coordinator", async || store(0, 0).await.is_ok()).await;
+
+    // The first poll asks the coordinator, which answers in order. The second poll proposes the commit.
+    let mut commits = Vec::from_iter((1..PARTITIONS).map(|partition| store(partition, 4000)));
+    for commit in &mut commits {
+        assert!(futures::poll!(commit).is_pending());
+    }
+    store(0, 0).await.unwrap();
+    for mut commit in commits {
+        drop(futures::poll!(&mut commit));
+    }
+
+    // This commit is applied after the cancelled ones, of which the budget fits one.
+    store(0, 0).await.unwrap();
+    let stored = broker.stable_offsets(&group(), None).await.unwrap();
+    assert_eq!(stored.committed.len(), 2);
+    cluster.stop().await;
+}
+
 async fn init(cluster: &Cluster, id: &TransactionalId) -> Result<TransactionalProducer, Error> {
     let ask =
         |broker: Broker| async move { broker.init_transactions(id.clone(), 60_000, None).await };

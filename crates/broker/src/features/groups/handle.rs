@@ -18,12 +18,14 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Groups;
 use super::request::{CoordinatorRequest, ListedGroup, Readership};
+use crate::core::Core;
 use crate::error::Error;
 use crate::metadata::{Budget, Grower, Reservation};
 use crate::offsets_partition::{CoordinatorHandle, OffsetsReplica, SilentMembers};
 
 /// The coordinator of the consumer groups that hash to one offsets partition.
 pub(crate) struct Coordinator {
+    pub(super) core: Arc<Core>,
     pub(crate) replica: Arc<OffsetsReplica>,
     /// The committed offsets of each consumer group, and each group's fence. Only the Raft state machine changes this
     /// value.
@@ -122,8 +124,12 @@ impl Coordinator {
         epoch: LeaderEpoch,
         command: &offsets::Command,
     ) -> Result<offsets::OffsetsEffect, Error> {
-        let _reserved = self.admit(command)?;
-        match self.propose(epoch, command).await {
+        let outcome = match self.admit(command)?.filter(|it| !it.is_empty()) {
+            Some(reserved) => self.propose_reserved(epoch, command, reserved).await,
+            None => self.propose(epoch, command).await,
+        };
+
+        match outcome {
             Ok(Ok(applied)) => Ok(applied),
             Ok(Err(refused)) => Err(refused.into()),
             Err(ProposeError::NotLeader { .. }) => Err(Error::NotCoordinator(None)),
@@ -168,12 +174,36 @@ impl Coordinator {
         command: &offsets::Command,
     ) -> Result<offsets::Outcome, ProposeError> {
         let bytes = offsets::encode(command).into();
-        let outcome = self.replica.propose(epoch, bytes).await?;
-        offsets::decode_outcome(&outcome).map_err(|error| {
-            tracing::error!(%error, "unreadable outcome of an offsets command");
-            ProposeError::Unknown
-        })
+        decode_outcome(&self.replica.propose(epoch, bytes).await?)
     }
+
+    /// Holds the reservation in a task, because the command is applied even if the caller is cancelled or times out.
+    /// Raft's limit on unanswered proposals bounds these tasks.
+    async fn propose_reserved(
+        &self,
+        epoch: LeaderEpoch,
+        command: &offsets::Command,
+        reserved: Reservation,
+    ) -> Result<offsets::Outcome, ProposeError> {
+        let queued = self.replica.queue(epoch, offsets::encode(command).into());
+        let (reply, response) = oneshot::channel();
+        self.core.spawn_until_stop(async move {
+            let applied = queued.await;
+            drop(reserved);
+            // The caller may have stopped waiting.
+            drop(reply.send(applied));
+        });
+
+        let applied = async { response.await.unwrap_or(Err(ProposeError::Unknown)) };
+        decode_outcome(&self.replica.outcome(applied).await?)
+    }
+}
+
+fn decode_outcome(outcome: &[u8]) -> Result<offsets::Outcome, ProposeError> {
+    offsets::decode_outcome(outcome).map_err(|error| {
+        tracing::error!(%error, "unreadable outcome of an offsets command");
+        ProposeError::Unknown
+    })
 }
 
 impl CoordinatorHandle for Coordinator {
