@@ -7,10 +7,13 @@
 //!   order and can share a journal write.
 //! - Consecutive queries for offsets run together, so that they share the round trips that confirm
 //!   their leaders. The first of them starts like any other request.
+//! - Consecutive offset commits run as one batch, in the turn of the first, so that they share a sync.
 //! - Any other request starts only after all earlier requests on the connection are answered, as on
 //!   a Kafka broker. A client may therefore rely on the effects of its earlier requests.
 
 pub(crate) mod addresses;
+mod commit_batches;
+pub(crate) mod element_budget;
 pub(crate) mod frame_reader;
 pub(crate) mod frame_writer;
 pub(crate) mod limits;
@@ -30,6 +33,7 @@ use floe_access::{Protocol, UserName};
 use floe_broker::SESSION_END_GRACE;
 use floe_broker::api::AuthenticationMethod;
 use floe_env::{AcceptedConnection, Connection, SecuredStream, TlsError};
+use floe_kafka_codec::ApiKey;
 use futures::StreamExt as _;
 use futures::future::select;
 use futures::stream::FuturesUnordered;
@@ -40,6 +44,7 @@ use tokio_util::sync::CancellationToken;
 use crate::GatewayLimits;
 use crate::api::produce::Producer;
 use crate::connection::addresses::AddressPermit;
+use crate::connection::commit_batches::CommitBatches;
 use crate::connection::frame_reader::{FrameReader, ReadEnd, RequestFrame};
 use crate::connection::frame_writer::write_frame;
 use crate::connection::limits::within;
@@ -262,6 +267,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
 ) -> ReadEnd {
     let limits = setting.limits;
     let producer = Producer::new(setting.budget.clone());
+    let mut commits = CommitBatches::default();
     let mut reader = FrameReader::new(stream, setting.budget, limits);
     let (mut wait, mut size_max) = (limits.first_request_limit, limits.first_frame_bytes_max);
     loop {
@@ -294,14 +300,22 @@ async fn read_requests<R: AsyncRead + Unpin>(
         }
         let mut query = None;
         let answer = match login.admit(&mut cx, &frame.bytes).await {
+            Admission::Request(received) if received.is_commit() => {
+                dispatch::count(&cx, ApiKey::OffsetCommit, &received);
+                commits.add(cx.clone(), received)
+            }
             // A Produce request may wait here until the node has memory for it. During that wait, the client's
             // later requests stay unread in the socket.
             Admission::Request(received) => {
+                commits.end_batch();
                 query = received.is_query().then(|| Query::new(received.body.len()));
                 let turn = query.as_ref().map(|query| query.turn.clone());
                 dispatch::begin(cx.clone(), received, &producer, turn).await
             }
-            Admission::Answered(answer) => Box::pin(std::future::ready(answer)),
+            Admission::Answered(answer) => {
+                commits.end_batch();
+                Box::pin(std::future::ready(answer))
+            }
         };
         pipeline.push(PendingAnswer {
             answer,

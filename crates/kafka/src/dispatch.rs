@@ -3,6 +3,8 @@
 //! [`SERVED`] lists the supported APIs. Each is advertised in all versions that the codec
 //! implements. Any other API is rejected, even if the codec could decode it.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use floe_broker::ResponseKind;
 use floe_kafka_codec::messages::{
@@ -27,14 +29,18 @@ use floe_kafka_codec::messages::{
     ShareGroupHeartbeatRequest, SyncGroupRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest,
     UpdateFeaturesRequest,
 };
-use floe_kafka_codec::{ApiKey, DecodeError, EncodeError, Frame, Request, RequestHeader};
+use floe_kafka_codec::{
+    ApiKey, DecodeError, Decoded, EncodeError, Frame, Message as _, Request, RequestHeader,
+};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use crate::api;
+use crate::api::offset_commit::CommitRequest;
 use crate::api::produce::{Outcome, Producer};
+use crate::connection::element_budget::ElementShare;
 use crate::context::RequestContext;
 
 /// A response up to this size fits the buffer of any socket, and needs no share of the memory budget.
@@ -56,6 +62,18 @@ impl RawRequest {
             Some(ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch | ApiKey::OffsetFetch)
         )
     }
+
+    /// Whether the request is an OffsetCommit in a supported version, which belongs to [`answer_commits`].
+    pub(crate) fn is_commit(&self) -> bool {
+        let api = ApiKey::OffsetCommit;
+        self.header.api() == Some(api) && api.versions().serves(self.header.api_version)
+    }
+}
+
+/// An OffsetCommit request that waits for the turn of its batch.
+pub(crate) struct WaitingCommit {
+    pub(crate) cx: RequestContext,
+    pub(crate) received: RawRequest,
 }
 
 /// What the connection does in response to a request.
@@ -73,9 +91,9 @@ pub(crate) enum Answer {
 }
 
 macro_rules! served {
-    ($($key:ident $request:ident $module:ident;)*) => {
-        /// The supported APIs, in ascending key order. Produce is dispatched separately; see
-        /// [`begin`].
+    ($($key:ident $($request:ident $module:ident)?;)*) => {
+        /// The supported APIs, in ascending key order. Produce and OffsetCommit are dispatched separately; see
+        /// [`begin`] and [`answer_commits`].
         pub(crate) const SERVED: &[ApiKey] = &[ApiKey::Produce, $(ApiKey::$key,)*];
 
         fn name_of(api: ApiKey) -> &'static str {
@@ -85,21 +103,28 @@ macro_rules! served {
             }
         }
 
-        async fn handle(api: ApiKey, cx: &RequestContext, received: &RawRequest) -> Answer {
+        /// Returns `None` if the request must first wait for its `share`.
+        async fn try_handle(
+            api: ApiKey,
+            cx: &RequestContext,
+            received: &RawRequest,
+            share: &mut ElementShare<'_>,
+        ) -> Option<Answer> {
             match api {
-                $(ApiKey::$key => {
-                    let request = match decode::<$request>(cx, received) {
-                        Some(request) => request,
-                        None => return Answer::Close,
+                $($(ApiKey::$key => {
+                    let request = match decode_counting::<$request>(cx, received) {
+                        Some(decoded) if share.try_reserve(api, decoded.elements) => decoded.message,
+                        Some(_) => return None,
+                        None => return Some(Answer::Close),
                     };
                     let version = received.header.api_version;
                     // Box the handler, so that the largest handler does not determine the size of
                     // every future.
                     let handling = Box::pin(api::$module::handle(cx, version, request));
                     let response = cx.timed(handling).await;
-                    encode::<$request>(&response, &received.header)
-                })*
-                _ => Answer::Close,
+                    Some(encode::<$request>(&response, &received.header))
+                })?)*
+                _ => Some(Answer::Close),
             }
         }
     };
@@ -109,7 +134,7 @@ served! {
     Fetch FetchRequest fetch;
     ListOffsets ListOffsetsRequest list_offsets;
     Metadata MetadataRequest metadata;
-    OffsetCommit OffsetCommitRequest offset_commit;
+    OffsetCommit;
     OffsetFetch OffsetFetchRequest offset_fetch;
     FindCoordinator FindCoordinatorRequest find_coordinator;
     JoinGroup JoinGroupRequest join_group;
@@ -171,6 +196,16 @@ served! {
     DescribeShareGroupOffsets DescribeShareGroupOffsetsRequest describe_share_group_offsets;
     AlterShareGroupOffsets AlterShareGroupOffsetsRequest alter_share_group_offsets;
     DeleteShareGroupOffsets DeleteShareGroupOffsetsRequest delete_share_group_offsets;
+}
+
+async fn handle(api: ApiKey, cx: &RequestContext, received: &RawRequest) -> Answer {
+    let mut share = cx.shared.elements.share();
+    loop {
+        if let Some(answer) = try_handle(api, cx, received, &mut share).await {
+            return answer;
+        }
+        Box::pin(share.wait()).await;
+    }
 }
 
 fn answer(api: ApiKey, cx: &RequestContext, received: &RawRequest) -> impl Future<Output = Answer> {
@@ -334,6 +369,38 @@ async fn begin_produce(
     answer.boxed()
 }
 
+/// Handles consecutive commits of a connection. Returns the answers to those before the first malformed one.
+pub(crate) async fn answer_commits(waiting: Vec<WaitingCommit>) -> VecDeque<Answer> {
+    let mut batch = Vec::with_capacity(waiting.len());
+    for WaitingCommit { cx, received } in &waiting {
+        let Some(request) = decode::<OffsetCommitRequest>(cx, received) else {
+            break;
+        };
+        batch.push(CommitRequest {
+            cx,
+            version: received.header.api_version,
+            request,
+        });
+    }
+    let Some(broker) = batch.first().map(|first| first.cx.broker()) else {
+        return VecDeque::new();
+    };
+
+    let count = u32::try_from(batch.len()).unwrap_or(u32::MAX);
+    let handling = Box::pin(api::offset_commit::handle(batch));
+    let (responses, busy) = broker.for_client(broker.timed(handling)).await;
+
+    let mut answers = VecDeque::with_capacity(responses.len());
+    for (mut response, commit) in responses.into_iter().zip(&waiting) {
+        if broker.has_quotas() {
+            response.throttle(commit.cx.charge_time(busy / count));
+        }
+        let header = &commit.received.header;
+        answers.push_back(encode::<OffsetCommitRequest>(&response, header));
+    }
+    answers
+}
+
 /// Logs a request for an unsupported API or version, for which no response can be encoded.
 fn refuse(cx: &RequestContext, api_key: i16, version: i16) {
     let (peer_addr, client_id) = (cx.peer_addr, cx.client_id.as_deref().unwrap_or(""));
@@ -352,8 +419,13 @@ fn downgrade(header: &RequestHeader) -> Answer {
 }
 
 pub(crate) fn decode<R: Request>(cx: &RequestContext, received: &RawRequest) -> Option<R> {
+    decode_counting(cx, received).map(|decoded| decoded.message)
+}
+
+fn decode_counting<R: Request>(cx: &RequestContext, received: &RawRequest) -> Option<Decoded<R>> {
     let version = received.header.api_version;
-    R::decode(&received.body, version)
+    let elements_max = cx.shared.elements.elements_max(R::API);
+    R::decode_within(&received.body, version, elements_max)
         .inspect_err(|error| log_malformed(cx, R::API, version, error))
         .ok()
 }

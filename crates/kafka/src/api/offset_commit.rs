@@ -3,12 +3,16 @@
 //! An unknown partition or oversized metadata fails individually. The other offsets are committed
 //! atomically, provided that the sender is a member of the current generation or the group is
 //! empty.
+//!
+//! Consecutive commits of one sender are merged into one log entry, so that they share a sync (ADR 85).
+//!
+//! Invariant: a commit is sent to the coordinator together with the earlier ones of its batch, or after they have ended.
 
 pub(crate) mod standalone;
 
 use std::collections::BTreeMap;
 
-use floe_broker::api::{Claim, Claimant, CommittedOffset};
+use floe_broker::api::{Claim, Claimant, CommittedOffset, Error};
 use floe_kafka_codec::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -32,40 +36,155 @@ const ANEW_FROM: i64 = -2;
 /// The errors of the offsets that fail individually, by the positions of their topic and partition in the request.
 pub(crate) type Refusals = BTreeMap<(usize, usize), KafkaError>;
 
-pub(crate) async fn handle(
-    cx: &RequestContext,
+/// One request of a batch.
+pub(crate) struct CommitRequest<'a> {
+    pub(crate) cx: &'a RequestContext,
+    pub(crate) version: i16,
+    pub(crate) request: OffsetCommitRequest,
+}
+
+/// The offsets of a request that are to be stored.
+struct Commit {
+    group: GroupName,
+    claimant: Claimant,
+    offsets: Vec<(TopicIdPartition, CommittedOffset)>,
+    /// A reset is stored alone, because it has its own audit record.
+    is_reset: bool,
+}
+
+/// A request that has been authorized and validated.
+struct Checked<'a> {
+    cx: &'a RequestContext,
     version: i16,
-    request: OffsetCommitRequest,
-) -> OffsetCommitResponse {
+    topics: Vec<OffsetCommitRequestTopic>,
+    refusals: Refusals,
+    /// `None` if the request has nothing to store.
+    commit: Option<Commit>,
+    /// The result of the partitions that are not in `refusals`.
+    error: KafkaError,
+}
+
+impl Checked<'_> {
+    fn can_merge_with(&self, next: &Self) -> bool {
+        let (Some(one), Some(next)) = (&self.commit, &next.commit) else {
+            return false;
+        };
+        let is_same_sender = one.group == next.group && one.claimant == next.claimant;
+        is_same_sender && !one.is_reset && !next.is_reset
+    }
+
+    fn record(&mut self, stored: &Result<(), Error>) {
+        if let Err(failure) = stored {
+            self.error = error_for_version(self.version, group_error(failure));
+        }
+    }
+}
+
+/// Handles consecutive requests of one connection, and returns their responses in order.
+pub(crate) async fn handle(batch: Vec<CommitRequest<'_>>) -> Vec<OffsetCommitResponse> {
+    let mut checked = Vec::with_capacity(batch.len());
+    for request in batch {
+        checked.push(check(request).await);
+    }
+
+    let runs: Vec<_> = checked.chunk_by_mut(Checked::can_merge_with).collect();
+    for run in runs {
+        if !store_merged(run).await {
+            for request in run {
+                store_alone(request).await;
+            }
+        }
+    }
+
+    let response = |request: Checked<'_>| OffsetCommitResponse {
+        topics: outcomes(request.topics, &request.refusals, request.error),
+        ..OffsetCommitResponse::default()
+    };
+    checked.into_iter().map(response).collect()
+}
+
+async fn check(received: CommitRequest<'_>) -> Checked<'_> {
+    let (cx, mut request) = (received.cx, received.request);
+    let mut checked = Checked {
+        cx,
+        version: received.version,
+        topics: std::mem::take(&mut request.topics),
+        refusals: Refusals::new(),
+        commit: None,
+        error: KafkaError::NONE,
+    };
+
     let api = ApiKey::OffsetCommit;
     if let Err(error) = cx.may_use_group(api, &request.group_id).await {
-        return OffsetCommitResponse {
-            topics: outcomes(request.topics, &Refusals::new(), error),
-            ..OffsetCommitResponse::default()
-        };
+        checked.error = error;
+        return checked;
     }
+
     let claimed = claimant(cx, &request);
-    let (stored, refusals) = check_offsets(cx, api, &request.topics).await;
-    let outcome = match claimed {
-        Ok((group, claimant)) if !stored.is_empty() => {
-            let offsets = stored.iter().map(|(id, committed)| (*id, committed.offset));
-            let commits = &cx.connection.standalone_commits;
+    let (offsets, refusals) = check_offsets(cx, api, &checked.topics).await;
+    checked.refusals = refusals;
+
+    match claimed {
+        Err(error) => checked.error = error,
+        Ok(_) if offsets.is_empty() => {}
+        Ok((group, claimant)) => {
+            let positions = offsets.iter().map(|(id, to)| (*id, to.offset));
+            let series = &cx.connection.standalone_commits;
             let is_reset = matches!(claimant, Claimant::Standalone)
-                && commits.is_reset(&group, offsets, cx.env().clock.now());
-            let stored = match is_reset {
-                true => cx.admin().reset_offsets(group, stored).await,
-                false => cx.broker().store_offsets(group, claimant, stored).await,
-            };
-            stored.map_err(|failure| error_for_version(version, group_error(&failure)))
+                && series.is_reset(&group, positions, cx.env().clock.now());
+            checked.commit = Some(Commit {
+                group,
+                claimant,
+                offsets,
+                is_reset,
+            });
         }
-        Ok(_) => Ok(()),
-        Err(error) => Err(error),
-    };
-    let otherwise = outcome.err().unwrap_or(KafkaError::NONE);
-    OffsetCommitResponse {
-        topics: outcomes(request.topics, &refusals, otherwise),
-        ..OffsetCommitResponse::default()
     }
+    checked
+}
+
+/// Stores several commits of one sender as one. Returns whether that has decided all of them.
+async fn store_merged(run: &mut [Checked<'_>]) -> bool {
+    let [first, _, ..] = &*run else {
+        return false;
+    };
+    let Some(sender) = &first.commit else {
+        return false;
+    };
+
+    let mut offsets = Vec::new();
+    for commit in run.iter().filter_map(|request| request.commit.as_ref()) {
+        offsets.extend_from_slice(&commit.offsets);
+    }
+    let (group, claimant) = (sender.group.clone(), sender.claimant.clone());
+    let broker = first.cx.broker();
+    let stored = broker.store_offsets(group, claimant, offsets).await;
+
+    // A refusal may concern the partitions or the size of only some of the commits.
+    if let Err(Error::Group(_) | Error::Offsets(_) | Error::OverBudget(_)) = stored {
+        return false;
+    }
+
+    for request in run {
+        request.record(&stored);
+    }
+    true
+}
+
+async fn store_alone(request: &mut Checked<'_>) {
+    let Some(commit) = request.commit.take() else {
+        return;
+    };
+
+    let cx = request.cx;
+    let stored = if commit.is_reset {
+        cx.admin().reset_offsets(commit.group, commit.offsets).await
+    } else {
+        cx.broker()
+            .store_offsets(commit.group, commit.claimant, commit.offsets)
+            .await
+    };
+    request.record(&stored);
 }
 
 /// Separates the offsets that can be committed from those that fail individually.
