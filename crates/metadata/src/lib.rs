@@ -28,8 +28,8 @@ pub use floe_model::versioned::DecodeError;
 pub use outcome::{MetadataEffect, Outcome, decode_outcome, encode_outcome};
 pub use refusal::{AssignmentFault, MetadataRefusal};
 pub use share_settings::{
-    DEAD_LETTER_CONTENT, DEAD_LETTER_CONTENT_DENIED, DEAD_LETTER_TOPIC, SHARE_SETTINGS,
-    ShareSetting, ShareSettingKind, ShareSettings, ShareStart,
+    CONSUMER_SETTINGS, DEAD_LETTER_CONTENT, DEAD_LETTER_CONTENT_DENIED, DEAD_LETTER_TOPIC,
+    SHARE_SETTINGS, ShareSetting, ShareSettingKind, ShareSettings, ShareStart,
 };
 pub use state::bucket::BACKUPS_RECORDED_MAX;
 pub use state::cluster::{ClientListener, DeadReplica, Formation, NodeRecord, NodeRegistration};

@@ -1,4 +1,6 @@
-//! The settings of share groups, under Kafka's names.
+//! The settings of groups, under Kafka's names. All but two are for share groups.
+//!
+//! As in Kafka, settings belong to a name. They neither create a group nor decide its kind.
 //!
 //! Invariant: stored values have been validated, and a value that this build cannot parse counts as the default.
 
@@ -18,14 +20,14 @@ pub enum ShareSettingKind {
     Text,
 }
 
-/// One setting of a share group.
+/// One setting of a group.
 #[derive(Clone, Copy, Debug)]
 pub struct ShareSetting {
     /// Its name.
     pub key: &'static str,
     /// Its values.
     pub kind: ShareSettingKind,
-    /// Its value unless it is set.
+    /// Its value unless it is set. It is empty for [`CONSUMER_SETTINGS`].
     pub default: &'static str,
     /// What it does.
     pub doc: &'static str,
@@ -119,6 +121,18 @@ pub const SHARE_SETTINGS: &[ShareSetting] = &[
         |to, _, ms| to.session_timeout_ms = ms),
 ];
 
+/// The settings of a group with `group.protocol=consumer`, sorted by name. They require feature level 18. Each overrides a
+/// setting of the coordinator's node, and has the same range.
+#[rustfmt::skip]
+pub const CONSUMER_SETTINGS: &[ShareSetting] = &[
+    setting!("consumer.heartbeat.interval.ms", Int(100, 60_000), "",
+        "How often members send heartbeats.",
+        |to, _, ms| to.consumer_heartbeat_interval_ms = Some(ms)),
+    setting!("consumer.session.timeout.ms", Int(1_000, HOUR_MS / 2), "",
+        "A member is removed if it sends no heartbeat for this long.",
+        |to, _, ms| to.consumer_session_timeout_ms = Some(ms)),
+];
+
 fn dead_letter_topic(text: &str) -> Result<Option<TopicName>, &'static str> {
     match TopicName::new(text) {
         _ if text.is_empty() => Ok(None),
@@ -182,7 +196,7 @@ fn duration_ms(text: &str) -> Option<i64> {
     Some(total_ms as i64)
 }
 
-/// The effective settings of a share group. [`SHARE_SETTINGS`] describes the fields.
+/// The effective settings of a group. [`SHARE_SETTINGS`] and [`CONSUMER_SETTINGS`] describe the fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<String, String>", into = "BTreeMap<String, String>")]
 #[expect(missing_docs, reason = "the table has the descriptions")]
@@ -202,13 +216,21 @@ pub struct ShareSettings {
     pub jitter_percent: u32,
     pub delay_ms: u32,
     pub session_timeout_ms: u32,
+    pub consumer_heartbeat_interval_ms: Option<u32>,
+    pub consumer_session_timeout_ms: Option<u32>,
 }
 
 impl ShareSetting {
-    /// The setting with this name.
+    /// The setting of share groups with this name.
     #[must_use]
     pub fn named(key: &str) -> Option<&'static Self> {
         SHARE_SETTINGS.iter().find(|setting| setting.key == key)
+    }
+
+    /// The setting of consumer groups with this name.
+    #[must_use]
+    pub fn of_consumers(key: &str) -> Option<&'static Self> {
+        CONSUMER_SETTINGS.iter().find(|setting| setting.key == key)
     }
 
     fn store(&self, to: &mut ShareSettings, value: &str) -> Result<(), String> {
@@ -254,11 +276,14 @@ impl ShareSettings {
             };
             let unknown = || {
                 format!(
-                    "'{}' is not a setting of share groups",
+                    "'{}' is not a setting of groups",
                     key.chars().take(100).collect::<String>()
                 )
             };
-            let (setting, value) = (ShareSetting::named(&key).ok_or_else(unknown)?, value.trim());
+            let setting = ShareSetting::named(&key).or_else(|| ShareSetting::of_consumers(&key));
+            let setting = setting.ok_or_else(unknown)?;
+
+            let value = value.trim();
             if value.len() > VALUE_BYTES_MAX {
                 return Err(format!(
                     "the value of {key} is longer than {VALUE_BYTES_MAX} bytes"
@@ -296,8 +321,10 @@ impl From<BTreeMap<String, String>> for ShareSettings {
             jitter_percent: 0,
             delay_ms: 0,
             session_timeout_ms: 0,
+            consumer_heartbeat_interval_ms: None,
+            consumer_session_timeout_ms: None,
         };
-        for setting in SHARE_SETTINGS {
+        for setting in SHARE_SETTINGS.iter().chain(CONSUMER_SETTINGS) {
             let own = overrides.get(setting.key).map(String::as_str);
             for value in [Some(setting.default), own].into_iter().flatten() {
                 drop(setting.store(&mut settings, value));
@@ -354,6 +381,8 @@ mod tests {
             ),
             (DELAY, "-1", "from 0 to 86400000"),
             (JITTER, "101", "from 0 to 100"),
+            ("consumer.session.timeout.ms", "999", "from 1000 to 1800000"),
+            ("consumer.heartbeat.interval.ms", "", "from 100 to 60000"),
             ("share.colour", "red", "not a setting"),
         ] {
             assert!(

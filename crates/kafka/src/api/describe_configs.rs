@@ -1,20 +1,24 @@
 //! `DescribeConfigs`: returns the settings of topics, of this node and of consumer groups.
 
+use std::collections::BTreeSet;
+
 use floe_broker::api::TopicConfig;
 use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, DescribeConfigsResult,
 };
-use futures::future::join_all;
+use futures::{StreamExt as _, stream};
 
 use crate::configs::entries::{
-    ConfigEntry, all_nodes_entries, described, group_entries, node_entries, origin_entry,
-    topic_entries,
+    ConfigEntry, all_nodes_entries, described, node_entries, origin_entry, topic_entries,
 };
 use crate::configs::resource::{ConfigResourceKind, is_this_node};
 use crate::configs::share_groups;
 use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, topic_name};
+
+/// How many resources are described at a time, so that they share the round trips to the controller.
+const CONCURRENT: usize = 1024;
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -22,11 +26,17 @@ pub(crate) async fn handle(
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
-    let resources = request.resources.into_iter();
-    // Describe all resources concurrently, so that they share the round trips to the controller.
-    let results = resources.map(|resource| describe(cx, resource, synonyms, documentation));
+    let mut resources = request.resources;
+    let mut seen = BTreeSet::new();
+    resources.retain(|it| {
+        let keys = it.configuration_keys.clone();
+        seen.insert((it.resource_type, it.resource_name.clone(), keys))
+    });
+
+    let results =
+        stream::iter(resources).map(|resource| describe(cx, resource, synonyms, documentation));
     DescribeConfigsResponse {
-        results: join_all(results).await,
+        results: results.buffered(CONCURRENT).collect().await,
         ..DescribeConfigsResponse::default()
     }
 }
@@ -70,9 +80,7 @@ async fn entries(
             Ok(entries)
         }
         ConfigResourceKind::Broker if is_this_node(cx, name)? => Ok(node_entries(cx)),
-        ConfigResourceKind::Group => {
-            Ok([group_entries(cx), share_groups::entries(cx, name).await].concat())
-        }
+        ConfigResourceKind::Group => Ok(share_groups::entries(cx, name).await),
         ConfigResourceKind::Broker => {
             // Tools read the defaults back right after a change. Without a controller, the local metadata must do.
             let _caught_up = cx.broker().topic_defaults().await;

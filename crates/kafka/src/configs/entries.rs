@@ -1,7 +1,7 @@
 //! Builds the configuration entries of Kafka's admin responses: each setting's value, type, source
 //! and synonyms.
 
-use floe_broker::api::{Effect, SETTINGS, Setting, SettingKind, TopicConfig};
+use floe_broker::api::{Effect, SETTINGS, Setting, SettingKind, ShareSetting, TopicConfig};
 use floe_kafka_codec::messages::{DescribeConfigsResourceResult, DescribeConfigsSynonym};
 use floe_model::ordering::OrderBy as _;
 
@@ -73,12 +73,6 @@ impl ConfigType {
         }
     }
 }
-
-/// Settings that Kafka has per group, and that Floe has per node.
-const GROUP_KEYS: [&str; 2] = [
-    "consumer.heartbeat.interval.ms",
-    "consumer.session.timeout.ms",
-];
 
 /// One setting and its value.
 #[derive(Clone, Debug)]
@@ -195,12 +189,12 @@ pub(crate) fn all_nodes_entries(cx: &RequestContext) -> Vec<ConfigEntry> {
     entries
 }
 
-/// Returns the settings of a consumer group, sorted by name. All groups use this node's values.
+/// Returns this node's defaults for the settings of a consumer group, sorted by name.
 pub(crate) fn group_entries(cx: &RequestContext) -> Vec<ConfigEntry> {
     let settings = node_settings(cx).into_iter();
     let of_group = |one: NodeSetting| {
         let name = one.name.strip_prefix("group.")?;
-        GROUP_KEYS.contains(&name).then(|| node_entry(name, one))
+        ShareSetting::of_consumers(name).map(|_| node_entry(name, one))
     };
     settings.filter_map(of_group).collect()
 }

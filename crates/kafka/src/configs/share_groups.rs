@@ -1,4 +1,4 @@
-//! Describes and changes the settings of share groups, which are the only settings that a group resource can change.
+//! Describes and changes the settings of a group resource: those of share groups, and the timeouts of consumer groups.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use floe_kafka_codec::KafkaError;
 use floe_model::GroupName;
 
 use crate::api::alter_configs::TIMEOUT_MS;
-use crate::configs::entries::{ConfigEntry, ConfigSource, ConfigType};
+use crate::configs::entries::{ConfigEntry, ConfigSource, ConfigType, group_entries};
 use crate::configs::resource::{ConfigResourceKind, audit_refusal};
 use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, intent};
@@ -46,7 +46,20 @@ pub(crate) async fn entries(cx: &RequestContext, name: &str) -> Vec<ConfigEntry>
             synonyms,
         }
     };
-    let mut entries: Vec<_> = SHARE_SETTINGS.iter().map(entry).collect();
+
+    let mut entries = group_entries(cx);
+    for entry in &mut entries {
+        entry.read_only = false;
+        if let Some(group) = &group
+            && let Some(own) = state.shares().settings(group).overrides().get(entry.name)
+        {
+            entry.value = Some(own.clone());
+            entry.source = ConfigSource::Group;
+            let synonym = (entry.name, own.clone(), ConfigSource::Group);
+            entry.synonyms.insert(0, synonym);
+        }
+    }
+    entries.extend(SHARE_SETTINGS.iter().map(entry));
 
     if let Some(group) = &group
         && state.shares().settings(group).copies_records
@@ -76,10 +89,8 @@ fn values(
     for (name, edit) in edits {
         let value = match edit? {
             ConfigEdit::Reset => None,
-            _ if name.starts_with("consumer.") || name.starts_with("streams.") => {
-                return Err(AdminError::invalid(
-                    "only the settings of share groups can be changed per group; other groups use the settings of their coordinator's node",
-                ));
+            _ if name.starts_with("streams.") => {
+                return Err(AdminError::invalid("streams groups are not supported"));
             }
             ConfigEdit::Set(value) => Some(value),
             ConfigEdit::Append(_) | ConfigEdit::Subtract(_) => {

@@ -17,7 +17,7 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Reach, groups};
-use crate::share_settings::DELAY_SETTINGS;
+use crate::share_settings::{CONSUMER_SETTINGS, DELAY_SETTINGS};
 use crate::{MetadataEffect, MetadataRefusal, ShareOrigin, ShareStart, State, Subscription};
 
 /// One change of a share group. Variants are stored in the log, so they may only be appended.
@@ -217,11 +217,14 @@ fn configure(
     let settings = before.edited(values).map_err(refuse)?;
 
     // Older nodes refuse these as unknown, and all replicas must decide alike.
-    for key in DELAY_SETTINGS {
-        if state.level() < Level::CONSISTENT_BACKUPS && settings.overrides().contains_key(key) {
+    let of_delays = DELAY_SETTINGS.map(|key| (key, Level::CONSISTENT_BACKUPS));
+    let of_consumers = CONSUMER_SETTINGS
+        .iter()
+        .map(|setting| (setting.key, Level::LARGE_GROUPS));
+    for (key, level) in of_consumers.chain(of_delays) {
+        if state.level() < level && settings.overrides().contains_key(key) {
             return Err(refuse(format!(
-                "{key} requires feature level {}; upgrade all nodes, and run floe cluster upgrade",
-                Level::CONSISTENT_BACKUPS
+                "{key} requires feature level {level}; upgrade all nodes, and run floe cluster upgrade"
             )));
         }
     }

@@ -32,6 +32,11 @@ impl Admin<'_> {
         let action = match edits.last() {
             Some(ShareEdit::Reset(_)) => "reset_offsets",
             Some(ShareEdit::Unsubscribe(_)) => "delete_offsets",
+            Some(ShareEdit::Configure { values, .. })
+                if values.keys().any(|name| name.starts_with("consumer.")) =>
+            {
+                "alter_config"
+            }
             _ => "alter_queue",
         };
         let mut change = self
@@ -42,7 +47,7 @@ impl Admin<'_> {
                 // The value of an unknown setting could be a password.
                 ShareEdit::Configure { values, .. } => {
                     values.iter().fold(change, |change, (name, value)| {
-                        match ShareSetting::named(name) {
+                        match ShareSetting::named(name).or(ShareSetting::of_consumers(name)) {
                             Some(_) => change.with(name, value),
                             None => change.with("unknown_setting", name),
                         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use floe_group::classic::Sync as SyncRequest;
 use floe_group::classic::{Join, SyncReply};
-use floe_group::consumer::{Heartbeat, HeartbeatReply};
+use floe_group::consumer::{Heartbeat, HeartbeatReply, Limits};
 use floe_group::offsets::CommittedOffset;
 use floe_group::{Claim, Departure, Description, MemberRefusal};
 use floe_model::{GroupName, NodeAddress, NodeId, Offset, PartitionIndex, TopicIdPartition};
@@ -119,6 +119,13 @@ impl Broker {
         departures: Vec<Departure>,
     ) -> impl Future<Output = Result<Vec<Result<(), MemberRefusal>>, Error>> {
         self.features.groups.leave_kafka_group(group, departures)
+    }
+
+    /// The session timeout and heartbeat interval of a KIP-848 group.
+    #[must_use]
+    pub fn consumer_timeouts(&self, group: &GroupName) -> Limits {
+        let state = self.metadata_state();
+        self.features.groups.consumer_timeouts(&state, group)
     }
 
     /// Serves a KIP-848 heartbeat, with which a member joins, stays in or leaves a group.

@@ -22,6 +22,7 @@ pub(crate) mod rebalances;
 pub(crate) mod recreated_topics;
 mod redrive_marks;
 pub(crate) mod request;
+mod timeouts;
 
 use std::sync::Arc;
 

@@ -55,6 +55,10 @@ impl Queues {
         let confirmed = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
         let mut next = State::clone(&confirmed);
         floe_metadata::apply(&mut next, command.clone())?;
+        self.groups.check_consumer_timeouts(
+            confirmed.shares().settings(&group),
+            next.shares().settings(&group),
+        )?;
 
         if intent == Intent::Check {
             return Ok(());

@@ -65,6 +65,40 @@ async fn a_queue_of_a_mirrored_topic_finishes_the_offsets_without_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_groups_timeouts_stay_in_their_cluster_through_a_failover_and_a_recovery() {
+    let (mut old, new) = Site::pair(1, &[]).await;
+    let session = |ms| [("consumer.session.timeout.ms", Some(ms))];
+    let mut source = old.kafka().await;
+    for group in ["billing", "shipping"] {
+        let configured = source.configure_group(group, &session("60000")).await;
+        configured.unwrap();
+    }
+    let mut standby = new.kafka().await;
+    let configured = standby.configure_group("billing", &session("90000")).await;
+    configured.unwrap();
+
+    old.write(&["first"]).await;
+    old.commit(1).await;
+    new.add(Vec::new()).await.unwrap();
+    eventually("the offset", async || new.committed().await == Some(1)).await;
+    new.fail_over().await;
+
+    for (group, expected) in [("billing", "90000"), ("shipping", "45000")] {
+        let setting = standby.session_timeout(group).await;
+        assert_eq!(setting.value.as_deref(), Some(expected));
+    }
+    for site in [&old, &new] {
+        assert_eq!(site.admin().queues().await.unwrap(), []);
+    }
+
+    let backup = old.back_up().await;
+    old.survive(backup.path()).await;
+    let recovered = old.kafka().await.session_timeout("billing").await;
+    assert_eq!(recovered.value.as_deref(), Some("60000"));
+    old.stop(new).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_manual_lists_the_metrics_that_a_mirror_has() {
     let (old, new) = with_gaps().await;
     let manual = include_str!("../../../../../docs/mirroring.md");
