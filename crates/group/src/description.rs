@@ -60,7 +60,7 @@ pub struct MemberDescription {
     pub topics: BTreeSet<TopicName>,
     /// The pattern of topics it named.
     pub pattern: Option<String>,
-    /// The partitions currently assigned to the member.
+    /// The partitions that the member holds, including those that it has yet to release.
     pub assigned: BTreeSet<TopicIdPartition>,
     /// The member's target assignment.
     pub target: BTreeSet<TopicIdPartition>,

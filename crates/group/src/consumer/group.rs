@@ -578,7 +578,7 @@ impl Membership for ConsumerGroup {
             epoch: member.epoch,
             topics: member.topics.clone(),
             pattern: member.pattern.as_ref().map(|one| one.original().to_owned()),
-            assigned: member.assigned.clone(),
+            assigned: member.held().collect(),
             target: member.target.clone(),
             ..MemberDescription::new(member_id, &member.client)
         };

@@ -289,6 +289,19 @@ fn a_partition_is_handed_over_only_when_its_holder_says_it_gave_it_up() {
 }
 
 #[test]
+fn a_partition_that_is_being_revoked_is_described_under_the_member_that_still_holds_it() {
+    let mut group = group(&[2]);
+    said(&mut group, 0, join("a")).unwrap();
+    said(&mut group, 0, join("b")).unwrap();
+    assert_eq!(said(&mut group, 0, beat("a", 1)), told(1, &[1]));
+
+    let members = group.describe().members;
+    assert_eq!(members[0].assigned, parts(&[0, 1]));
+    assert_eq!(members[0].target, parts(&[1]));
+    assert_eq!(members[1].assigned, parts(&[]));
+}
+
+#[test]
 fn a_member_that_revokes_twice_in_one_epoch_frees_nothing_until_that_epoch_ends() {
     let mut group = group(&[6]);
     let confirm = |group: &mut ConsumerGroup| {
