@@ -369,21 +369,43 @@ async fn begin_produce(
     answer.boxed()
 }
 
-/// Handles consecutive commits of a connection. Returns the answers to those before the first malformed one.
-pub(crate) async fn answer_commits(waiting: Vec<WaitingCommit>) -> VecDeque<Answer> {
+/// Decodes commits up to the first malformed one. Returns `None` if `share` must wait for their elements.
+fn try_decode_commits<'a>(
+    waiting: &'a [WaitingCommit],
+    share: &mut ElementShare<'_>,
+) -> Option<Vec<CommitRequest<'a>>> {
+    let api = ApiKey::OffsetCommit;
     let mut batch = Vec::with_capacity(waiting.len());
-    for WaitingCommit { cx, received } in &waiting {
-        let Some(request) = decode::<OffsetCommitRequest>(cx, received) else {
+    let mut elements = 0;
+    for WaitingCommit { cx, received } in waiting {
+        let Some(decoded) = decode_counting::<OffsetCommitRequest>(cx, received) else {
             break;
         };
+
+        // A batch that exceeds the whole budget takes all of it.
+        elements = (elements + decoded.elements).min(cx.shared.elements.elements_max(api));
         batch.push(CommitRequest {
             cx,
             version: received.header.api_version,
-            request,
+            request: decoded.message,
         });
     }
-    let Some(broker) = batch.first().map(|first| first.cx.broker()) else {
+    share.try_reserve(api, elements).then_some(batch)
+}
+
+/// Handles consecutive commits of a connection. Returns the answers to those before the first malformed one.
+pub(crate) async fn answer_commits(waiting: Vec<WaitingCommit>) -> VecDeque<Answer> {
+    let Some(first) = waiting.first() else {
         return VecDeque::new();
+    };
+    let broker = first.cx.broker();
+
+    let mut share = first.cx.shared.elements.share();
+    let batch = loop {
+        if let Some(batch) = try_decode_commits(&waiting, &mut share) {
+            break batch;
+        }
+        share.wait().await;
     };
 
     let count = u32::try_from(batch.len()).unwrap_or(u32::MAX);
