@@ -160,7 +160,7 @@ floe_model::replicated_fields! {
         token_keys: TokenKeys,
         base_terms: LeaderEpochs,
         bucket: Bucket,
-        shares: Queues,
+        shares: Queues | GroupTimeouts,
         schemas: Schemas,
         restores: TopicRestores | Bucket,
     }

@@ -63,6 +63,11 @@ kinds! {
         survive: "Removes the members, and skips numbers",
         mirror: "Does not copy them",
     }
+    GroupTimeouts = "The timeouts of consumer groups" {
+        backup: "Keeps them",
+        survive: "Keeps them",
+        mirror: "Does not copy them",
+    }
     Queues = "Queues and their settings" {
         backup: "Keeps them",
         survive: "Keeps them",
