@@ -67,6 +67,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "acks-all-weakened" "offsets-miscounted"
         "zombie-commit-accepted" "commits-lost-at-failover" "two-owners" "partition-unassigned"
         "live-offsets-dropped" "token-not-bumped" "generation-unchecked" "member-epoch-unchecked"
+        "upgrade-forgets-assignment" "downgrade-hides-owners"
         "unfinished-committed" "dropped-counts-as-handled" "key-order-ignored" "revoked-before-drain"
         "failed-upload-deleted" "dropped-before-commit" "unstable-uploaded" "footer-without-aborts"
         "row-gap-accepted" "name-reused" "fold-loses-row" "sweep-takes-pending-upload"

@@ -4,6 +4,7 @@
 //! and every partition must acknowledge again in bounded time), stop, an optional power cut of all nodes, and
 //! the final read. The scenarios `backup` and `zones` have phases of their own, in [`disasters`] and [`zones`].
 
+mod conversions;
 mod days;
 mod disasters;
 mod episodes;
@@ -39,10 +40,9 @@ use crate::workload::transactions::{
     TOPICS, TransactionVersion, read_from_followers, read_transactions, revisit_transactions,
 };
 use crate::workload::{
-    GROUP, GroupProtocol, KAFKA_GROUP, TOPIC, Topic, Workload, churn, client_host,
-    compare_replicas, connect, contend, hoard, look_up, make_topics, mirror, probe,
-    process_concurrently, run_zombies, storm, trim, use_queues, use_registry, use_table, witness,
-    write_backlog,
+    GROUP, KAFKA_GROUP, Rollout, TOPIC, Topic, Workload, churn, client_host, compare_replicas,
+    connect, contend, hoard, look_up, make_topics, mirror, probe, process_concurrently,
+    run_zombies, storm, trim, use_queues, use_registry, use_table, witness, write_backlog,
 };
 
 const CLIENTS: u32 = 3;
@@ -367,10 +367,7 @@ impl Stage {
                 label: TOPIC.to_owned(),
                 partitions: plan.partitions,
             },
-            group_protocol: match rng.chance(0.5) {
-                true => GroupProtocol::Classic,
-                false => GroupProtocol::Consumer,
-            },
+            rollout: Rollout::new(CLIENTS, &signals, rng.fork()),
             transaction_version: match rng.chance(0.5) {
                 true => TransactionVersion::One,
                 false => TransactionVersion::Two,
@@ -450,6 +447,7 @@ impl Stage {
             self.check_liveness(sim, liveness)?;
         }
         self.converge(sim, plan)?;
+        self.await_conversions(sim)?;
         self.stop_clients(sim)?;
         self.await_healing(sim)?;
         self.settle(sim)?;

@@ -34,7 +34,7 @@ pub mod zones;
 pub use bytes_compared::{compare_logs, compare_replicas};
 pub use churn::churn;
 pub use hoard::{hoard, hoard_producers};
-pub use kafka::{GroupProtocol, KAFKA_GROUP, transactions};
+pub use kafka::{KAFKA_GROUP, Rollout, transactions};
 pub use liveness::{BACKLOG_TOPIC, witness, write_backlog};
 pub use lookups::look_up;
 pub use migrate::migrate;
@@ -97,8 +97,8 @@ pub struct Workload {
     pub seeds: String,
     /// The topic that everybody uses.
     pub topic: Topic,
-    /// What Kafka's consumers speak in this run.
-    pub group_protocol: GroupProtocol,
+    /// Decides which group protocol the Kafka consumers use.
+    pub rollout: Rollout,
     /// The version of the transaction protocol in this run.
     pub transaction_version: transactions::TransactionVersion,
     /// Whether the budgets of replicated state are so small that a client can fill them.
@@ -249,7 +249,7 @@ pub async fn client_host(workload: Workload, env: Env, number: u32) {
             workload.restarting(|| live::read(&workload, &client, Follower::Reader(0), &reader)),
             workload.restarting(|| live::consume(&workload, &client, GROUP, SESSION, &member)),
             workload.restarting(|| kafka::produce(&workload, &env, &kafka_producer)),
-            workload.restarting(|| kafka::consume(&workload, &env, &kafka_member)),
+            workload.restarting(|| kafka::consume(&workload, &env, &kafka_member, number)),
             workload.restarting(|| transactions::transact(&workload, &env, &transactional, number)),
         );
     }

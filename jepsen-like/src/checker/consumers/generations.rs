@@ -3,7 +3,8 @@
 //! In some groups the members advance one at a time, and a member may commit in its old generation until it
 //! learns of the new one. Such a commit is too late only if its log has been reassigned, or if every possible
 //! sender has advanced: the process itself or, if it never joined, all members of that generation. A KIP-848
-//! member may even commit in an old epoch for a log that it has held ever since (KIP-1251).
+//! member may even commit in an old epoch for a log that it has held ever since (KIP-1251). When a classic group
+//! converts to KIP-848, its members keep their logs, and their generation becomes their epoch.
 //!
 //! In a classic group, the coordinator announces a generation only after it has stopped accepting commits from
 //! all others. A commit is therefore too late if any member had completed a join of a later generation before
@@ -24,6 +25,8 @@ pub(super) struct Generations<'a> {
     logs: BTreeMap<(&'a str, &'a Key), (KnownGeneration, u64)>,
     /// For KIP-848 members: the generation since which a process has held each log without interruption.
     kept: BTreeMap<(&'a str, u64), BTreeMap<&'a Key, i64>>,
+    /// The last join of each process, while that was a classic one.
+    classic_joins: BTreeMap<(&'a str, u64), &'a Join>,
     members: BTreeMap<(&'a str, &'a str), KnownGeneration>,
     processes: BTreeMap<(&'a str, u64), KnownGeneration>,
     crowds: BTreeMap<(&'a str, i64), Crowd>,
@@ -70,6 +73,9 @@ impl<'a> Generations<'a> {
         raise(&mut self.processes, (group, process), here);
         if join.protocol == Some(Protocol::Consumer) {
             let kept = self.kept.entry((group, process)).or_default();
+            if let Some(classic) = self.classic_joins.remove(&(group, process)) {
+                kept.extend(classic.keys.iter().map(|key| (key, classic.generation)));
+            }
             kept.retain(|key, _| join.keys.contains(key));
             for key in &join.keys {
                 kept.entry(key).or_insert(join.generation);
@@ -77,6 +83,8 @@ impl<'a> Generations<'a> {
         }
         if join.protocol == Some(Protocol::Classic) {
             raise(&mut self.classic, group, here);
+            self.kept.remove(&(group, process));
+            self.classic_joins.insert((group, process), join);
         }
         let before = self.members.get(&(group, &*join.member)).copied();
         if !raise(&mut self.members, (group, &join.member), here) {

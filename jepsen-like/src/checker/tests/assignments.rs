@@ -111,3 +111,25 @@ fn a_member_commits_in_a_former_epoch_only_what_it_has_had_since() {
     let given_away = join(read(), 2, &[key()]).join_by(Protocol::Consumer, 6, "b", 3, &[key()]);
     commit(given_away).is(&zombie);
 }
+
+#[test]
+fn a_conversion_keeps_only_the_logs_of_their_owner() {
+    let zombie = [AnomalyKind::ZombieCommit];
+    let classic = || {
+        let joined = sound().join_by(Protocol::Classic, 5, "a", 1, &[key()]);
+        joined.poll_as(5, Stage::Ok, &ALL)
+    };
+    let upgraded = |process, member, keys: &[Key]| {
+        classic().join_by(Protocol::Consumer, process, member, 2, keys)
+    };
+    let commit = |story: Story, generation| story.commit_as(5, generation, Stage::Ok, 3);
+
+    commit(upgraded(5, "a", &[key()]), 1).is(&[]);
+    commit(upgraded(6, "b", &[]), 1).is(&[]);
+    commit(upgraded(5, "a", &[]), 1).is(&zombie);
+    commit(upgraded(6, "b", &[key()]), 1).is(&zombie);
+
+    let downgraded = || upgraded(5, "a", &[key()]).join_by(Protocol::Classic, 5, "a", 3, &[key()]);
+    commit(downgraded(), 3).is(&[]);
+    commit(downgraded(), 2).is(&zombie);
+}

@@ -16,6 +16,8 @@ use super::wire::TIMEOUT;
 /// In which members make their own ids.
 const VERSION: i16 = 1;
 const LEAVE_EPOCH: i32 = -1;
+/// A static member leaves with this epoch, which keeps its partitions for its successor.
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// What the member has told its coordinator, and what it must tell next.
 struct Talk {
@@ -37,7 +39,7 @@ pub async fn live(
     };
     let turns = 20 + rng.below(150);
     for _ in 0..turns {
-        if member.workload.is_over() {
+        if member.must_stop() {
             break;
         }
         heartbeat(member, &mut talk, rng, tally).await?;
@@ -45,7 +47,7 @@ pub async fn live(
             member.work(rng, tally).await?;
         }
     }
-    if member.generation > 0 && rng.chance(0.5) {
+    if member.generation > 0 && member.stops_gracefully(rng) {
         leave(member).await;
     }
     Ok(())
@@ -72,6 +74,8 @@ async fn heartbeat(
     match answer.error_code {
         KafkaError::NONE => {
             talk.says_all = false;
+            let rollout = &member.workload.rollout;
+            rollout.note_consumer_epoch(answer.member_epoch);
             follow(member, talk, &answer, rng, tally).await
         }
         KafkaError::NOT_COORDINATOR
@@ -81,6 +85,7 @@ async fn heartbeat(
             member.lose_coordinator().await;
             Ok(())
         }
+        KafkaError::GROUP_ID_NOT_FOUND if member.generation == 0 => Err(member.roll_back()),
         _ => Err(MembershipEnd),
     }
 }
@@ -122,6 +127,7 @@ fn request(member: &Member<'_>, talk: &Talk) -> ConsumerGroupHeartbeatRequest {
         group_id: GROUP.to_owned(),
         member_id: member.id.clone(),
         member_epoch: member.generation,
+        instance_id: member.instance.id.clone(),
         ..ConsumerGroupHeartbeatRequest::default()
     };
     if !talk.says_all {
@@ -150,10 +156,15 @@ async fn leave(member: &mut Member<'_>) {
     let Some(coordinator) = member.coordinator().await else {
         return;
     };
+    let member_epoch = match member.instance.id {
+        Some(_) => STATIC_LEAVE_EPOCH,
+        None => LEAVE_EPOCH,
+    };
     let request = ConsumerGroupHeartbeatRequest {
         group_id: GROUP.to_owned(),
         member_id: member.id.clone(),
-        member_epoch: LEAVE_EPOCH,
+        member_epoch,
+        instance_id: member.instance.id.clone(),
         ..ConsumerGroupHeartbeatRequest::default()
     };
     let answer = member.wire.call(coordinator, VERSION, &request, TIMEOUT);

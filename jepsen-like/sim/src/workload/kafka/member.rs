@@ -2,7 +2,8 @@
 //!
 //! It also sends commits that must be refused. It sometimes sleeps past its session timeout and then commits,
 //! or commits in its previous generation, as a delayed request would. A KIP-848 member may commit in an old
-//! epoch for partitions that it still holds, so this member also commits for partitions that were revoked.
+//! epoch for partitions that it still holds, so this member also commits for partitions that were revoked. A static
+//! member repeats the last commit of its predecessor.
 //!
 //! Invariant: after a commit without a response, the member commits no more, because that commit could be
 //! applied late and undo a newer one.
@@ -41,17 +42,32 @@ pub struct MembershipEnd;
 
 /// What a commit says.
 struct Claim {
+    member_id: String,
     generation: i32,
     positions: BTreeMap<u32, Offset>,
+}
+
+/// The settings of one host's consumer, which all its memberships share.
+pub struct Instance {
+    host: u32,
+    /// The instance id, if it is a static member.
+    pub id: Option<String>,
+    /// Whether it keeps its partitions during a rebalance of the classic protocol.
+    pub is_cooperative: bool,
 }
 
 /// One membership.
 pub struct Member<'a> {
     pub workload: &'a Workload,
+    pub instance: &'a Instance,
     pub wire: Wire<'a>,
     pub process: u64,
     /// Its name in the group.
     pub id: String,
+    /// The protocol of the member's requests.
+    protocol: GroupProtocol,
+    /// The protocol of the group when the member received its generation.
+    pub(super) group_protocol: GroupProtocol,
     /// The member's generation or epoch, which is 0 before it has joined.
     pub generation: i32,
     /// The partitions that are its own.
@@ -60,33 +76,54 @@ pub struct Member<'a> {
     positions: BTreeMap<u32, Offset>,
     /// The member's positions and epoch in the partitions that were last revoked from it.
     revoked: Option<Claim>,
+    /// The last position of the static member that this one replaces.
+    predecessor: Option<Claim>,
     coordinator: Option<u32>,
     /// The fetch session with each node.
     sessions: BTreeMap<u32, FetchSession>,
 }
 
-/// Consumes until the run is over.
-pub async fn run(workload: &Workload, env: &Env, rng: &Rng) {
+/// Consumes on the client host `host` until the run is over.
+pub async fn run(workload: &Workload, env: &Env, rng: &Rng, host: u32) {
+    let instance_id = format!("instance-{}", workload.book.new_process());
+    let instance = Instance {
+        host,
+        id: rng.chance(0.3).then_some(instance_id),
+        is_cooperative: rng.chance(0.6),
+    };
+
     let mut tally = Tally::new("kafka-commit");
+    let mut predecessor = None;
     while !workload.is_over() {
-        let process = workload.book.new_process();
+        let protocol = workload.rollout.protocol_of(host);
         let mut member = Member {
             workload,
+            instance: &instance,
             wire: Wire::new(env, workload.nodes),
-            process,
+            process: workload.book.new_process(),
             id: String::new(),
+            protocol,
+            group_protocol: protocol,
             generation: 0,
             held: BTreeSet::new(),
             positions: BTreeMap::new(),
             revoked: None,
+            predecessor: predecessor.take(),
             coordinator: None,
             sessions: BTreeMap::new(),
         };
-        let is_over = match workload.group_protocol {
+
+        let outcome = match protocol {
             GroupProtocol::Classic => classic::live(&mut member, rng, &mut tally).await,
             GroupProtocol::Consumer => consumer::live(&mut member, rng, &mut tally).await,
         };
-        if is_over.is_err() {
+        if instance.id.is_some() && !member.positions.is_empty() {
+            predecessor = Some(member.claim());
+        } else {
+            predecessor = member.predecessor;
+        }
+
+        if outcome.is_err() {
             tokio::time::sleep(RETRY).await;
         }
     }
@@ -94,6 +131,36 @@ pub async fn run(workload: &Workload, env: &Env, rng: &Rng) {
 }
 
 impl Member<'_> {
+    /// Whether the run is over, or the deployment has moved this host to the other protocol.
+    pub fn must_stop(&self) -> bool {
+        let rollout = &self.workload.rollout;
+        self.workload.is_over() || rollout.protocol_of(self.instance.host) != self.protocol
+    }
+
+    /// Decides whether the member tells the coordinator that it stops. Otherwise its session must expire.
+    pub fn stops_gracefully(&self, rng: &Rng) -> bool {
+        if !self.must_stop() {
+            return rng.chance(0.5);
+        }
+        self.workload.signals.phase() != Phase::Faults || rng.chance(0.8)
+    }
+
+    /// Gives up a protocol that the group has refused.
+    pub fn roll_back(&self) -> MembershipEnd {
+        let rollout = &self.workload.rollout;
+        rollout.roll_back(self.instance.host, self.protocol);
+        MembershipEnd
+    }
+
+    /// What a commit would say now.
+    fn claim(&self) -> Claim {
+        Claim {
+            member_id: self.id.clone(),
+            generation: self.generation,
+            positions: self.positions.clone(),
+        }
+    }
+
     /// The node that coordinates the group.
     pub async fn coordinator(&mut self) -> Option<u32> {
         if self.coordinator.is_none() {
@@ -112,23 +179,21 @@ impl Member<'_> {
 
     /// Takes `held` as the assignment in `generation`. From now on a commit in the former generation is too late.
     pub async fn is_given(&mut self, generation: i32, held: BTreeSet<u32>, rng: &Rng) {
-        let former = Claim {
-            generation: self.generation,
-            positions: self.positions.clone(),
-        };
+        let former = self.claim();
         (self.generation, self.held) = (generation, held);
         self.positions
             .retain(|partition, _| self.held.contains(partition));
-        if self.workload.group_protocol == GroupProtocol::Consumer {
-            self.note_revoked(&former);
-        }
+        self.note_revoked(&former);
+
+        // A static member's successor continues its generation, so the history must know both as one member.
+        let name = self.instance.id.as_ref().unwrap_or(&self.id);
         let join = || {
             Action::Join(Join {
                 group: GROUP.to_owned(),
-                member: self.id.clone(),
+                member: name.clone(),
                 generation: i64::from(generation),
                 keys: self.held.iter().map(|one| self.key(*one)).collect(),
-                protocol: Some(match self.workload.group_protocol {
+                protocol: Some(match self.group_protocol {
                     GroupProtocol::Classic => Protocol::Classic,
                     GroupProtocol::Consumer => Protocol::Consumer,
                 }),
@@ -136,9 +201,18 @@ impl Member<'_> {
         };
         let open = self.workload.book.begin(self.process, join());
         self.workload.book.end(open, Stage::Ok, join(), None);
+
         let is_late = former.generation < generation && !former.positions.is_empty();
         if is_late && rng.chance(0.5) {
             self.commit_late(&former).await;
+        }
+        if let Some(claim) = self.predecessor.take()
+            && self.commit_late(&claim).await
+        {
+            self.workload.book.trouble(format!(
+                "the static member {} committed after {} had replaced it",
+                claim.member_id, self.id
+            ));
         }
     }
 
@@ -148,6 +222,7 @@ impl Member<'_> {
             let mut positions = claim.positions.clone();
             positions.retain(|partition, _| !self.held.contains(partition));
             (!positions.is_empty()).then_some(Claim {
+                member_id: claim.member_id.clone(),
                 generation: claim.generation,
                 positions,
             })
@@ -155,12 +230,15 @@ impl Member<'_> {
         self.revoked = not_held(former).or_else(|| self.revoked.as_ref().and_then(not_held));
     }
 
-    /// Commits as a separate process of the history, so that the member can continue whatever the outcome.
-    async fn commit_late(&mut self, claim: &Claim) {
+    /// Commits as a separate process of the history, so that the member can continue whatever the outcome. Returns
+    /// whether the commit was accepted.
+    async fn commit_late(&mut self, claim: &Claim) -> bool {
         let process = self.workload.book.new_process();
-        if let Err(error) = self.store(process, claim).await {
+        let outcome = self.store(process, claim).await;
+        if let Err(error) = &outcome {
             tracing::debug!(%error, "no answer to a late commit");
         }
+        matches!(outcome, Ok(None))
     }
 
     /// Forgets where it stands; the group knows.
@@ -211,7 +289,7 @@ impl Member<'_> {
             return;
         };
         let indexes = missing.iter().map(|one| i32::try_from(*one).unwrap_or(0));
-        let has_epoch = self.workload.group_protocol == GroupProtocol::Consumer;
+        let has_epoch = self.protocol == GroupProtocol::Consumer;
         let request = OffsetFetchRequest {
             groups: vec![OffsetFetchRequestGroup {
                 group_id: GROUP.to_owned(),
@@ -249,13 +327,19 @@ impl Member<'_> {
         if self.positions.is_empty() {
             return Ok(());
         }
-        let claim = Claim {
-            generation: self.generation,
-            positions: self.positions.clone(),
-        };
+
+        // A member whose partitions stay the same need not rejoin after a conversion, so only its commit reveals that.
+        let rollout = &self.workload.rollout;
+        let proves_upgrade = self.group_protocol == GroupProtocol::Classic
+            && rollout.has_consumer_after(self.generation);
+
+        let claim = self.claim();
         match self.store(self.process, &claim).await {
             Ok(None) => {
                 tally.count();
+                if proves_upgrade {
+                    rollout.note_upgrade(self.generation);
+                }
                 for (partition, next) in &self.positions {
                     self.workload.signals.consumed(GROUP, *partition, *next);
                 }
@@ -316,7 +400,8 @@ impl Member<'_> {
         OffsetCommitRequest {
             group_id: GROUP.to_owned(),
             generation_id_or_member_epoch: claim.generation,
-            member_id: self.id.clone(),
+            member_id: claim.member_id.clone(),
+            group_instance_id: self.instance.id.clone(),
             topics: vec![OffsetCommitRequestTopic {
                 name: self.workload.topic.name.to_owned(),
                 partitions: partitions.collect(),
