@@ -501,8 +501,12 @@ impl Consumer {
                 return None;
             }
             if let Some(current) = &mut self.current {
-                if let Some(message) = current.next(&mut holding) {
-                    return Some(Ok(message));
+                if let Some(outcome) = current.next(&mut holding) {
+                    if outcome.is_err() {
+                        self.current = None;
+                        shared.fetch_wake.notify_one();
+                    }
+                    return Some(outcome);
                 }
                 self.current = None;
             }

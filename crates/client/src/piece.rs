@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::{ErrorCode, Offset, TopicPartition, limits};
-use floe_record::{BatchError, Compression, StampedBatch};
+use floe_record::{BatchError, BatchRecords, Compression, StampedBatch};
 use floe_rpc::{Fetch, FetchPart, FetchPartReply};
 
 use crate::connection::Connections;
@@ -15,8 +15,10 @@ use crate::{Client, Error, Message};
 
 /// The timeout of one fetch request to one node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A piece ends after the batch with which its messages reach this size in memory, because batches can expand a thousandfold.
+/// A piece ends after the batch with which it has decompressed this much, because batches can expand a thousandfold.
 const DECODED_BYTES_MAX: usize = 64 << 20;
+/// A piece ends, even inside a batch, once its messages and their lists of headers take this much memory.
+const MESSAGES_BYTES_MAX: usize = 16 << 20;
 
 /// A chunk of consecutive records from one partition. Returned by [`PieceReader::read`].
 #[derive(Clone, Debug)]
@@ -49,7 +51,7 @@ impl PieceReader {
     }
 
     /// Reads about `bytes_max` bytes of records, starting at `offset`. Returns at least one batch
-    /// if one is available, and does not wait for new records.
+    /// if one is available, or the first part of a batch with very many records or headers. Does not wait for new records.
     ///
     /// # Errors
     /// `NotFound`, `OutOfRange`, `Corrupt`, `Unavailable`.
@@ -180,16 +182,28 @@ impl Piece {
         let topic = Arc::new(target.topic.clone());
         let wanted = self.next_offset;
         let mut decoded_bytes = 0;
+        let mut messages_bytes = 0;
 
         for batch in batches {
             let batch = batch?;
-            for (offset, record) in records_of(&batch)? {
-                // The first batch may begin below the wanted offset.
-                if offset < wanted {
-                    continue;
-                }
+            let records = records_of(&batch)?;
+            decoded_bytes += records.as_ref().map_or(0, BatchRecords::payload_bytes);
 
-                decoded_bytes += size_of::<Message>() + record.size_bytes_max();
+            // The first batch may begin below the wanted offset.
+            for record in records
+                .into_iter()
+                .flatten()
+                .filter(|it| it.offset >= wanted)
+            {
+                let offset = record.offset;
+                self.next_offset = offset;
+
+                messages_bytes += size_of::<Message>() + record.headers.decoded_bytes();
+                if messages_bytes > MESSAGES_BYTES_MAX && !self.messages.is_empty() {
+                    return Ok(());
+                }
+                record.headers.check_count()?;
+
                 self.messages.push(Message {
                     topic: Arc::clone(&topic),
                     partition: target.partition,
@@ -198,7 +212,7 @@ impl Piece {
                     timestamp_ms: record.timestamp_ms,
                     key: record.key,
                     value: record.value,
-                    headers: record.headers,
+                    headers: record.headers.to_vec(),
                 });
             }
 

@@ -8,7 +8,7 @@
 //! same request, and encoding that gives the same bytes: nothing is read that cannot be written.
 
 use bytes::Bytes;
-use floe_kafka_codec::{ApiKey, Request, RequestHeader, messages};
+use floe_kafka_codec::{ApiKey, DecodeError, Request, RequestHeader, messages};
 
 /// Size prefix of an encoded frame, bytes.
 const SIZE_BYTES: usize = 4;
@@ -52,9 +52,15 @@ impl Target {
 }
 
 fn decode<R: Request + PartialEq>(header: &RequestHeader, body: &Bytes) -> Outcome {
-    let Ok(request) = R::decode(body, header.api_version) else {
+    let Ok(decoded) = R::decode_within(body, header.api_version, usize::MAX) else {
         return Outcome::Refused;
     };
+    if let Some(fewer) = decoded.elements.checked_sub(1) {
+        let refused = R::decode_within(body, header.api_version, fewer);
+        assert!(matches!(refused, Err(DecodeError::TooManyElements { .. })));
+    }
+
+    let request = decoded.message;
     let frame = encoded(&request, header);
     let (again, body) = RequestHeader::decode(&frame).expect("an encoded header decodes");
     assert_eq!(&again, header, "{:?}: another header", R::API);

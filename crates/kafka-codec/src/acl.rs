@@ -276,7 +276,7 @@ fn canonical_host(host: String) -> String {
 }
 
 /// An ACL filter. A field that is absent matches everything.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AclFilter {
     resource_type: i8,
     resource_name: Option<String>,

@@ -69,6 +69,14 @@ pub enum DecodeError {
         /// The limit.
         limit: usize,
     },
+    /// The arrays together have more elements than the caller allows.
+    #[error("the array at byte {at} exceeds the limit of {limit} elements in one message")]
+    TooManyElements {
+        /// Where its elements start.
+        at: usize,
+        /// The limit.
+        limit: usize,
+    },
     /// The version is not served.
     #[error("version {version} of {api:?} is not supported")]
     UnsupportedVersion {

@@ -38,7 +38,7 @@ pub use error::{DecodeError, EncodeError};
 pub use frame::Frame;
 pub use header::{RequestHeader, ResponseHeader};
 pub use kafka_error::KafkaError;
-pub use message::{Message, Request};
+pub use message::{Decoded, Message, Request};
 pub use reader::decoded_bytes_max;
 pub use records::RecordSlices;
 pub use secret_bytes::SecretBytes;

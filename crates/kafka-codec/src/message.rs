@@ -7,6 +7,15 @@ use crate::wire::Wire;
 use crate::writer::Writer;
 use crate::{ApiKey, DecodeError, EncodeError, Frame, RequestHeader, ResponseHeader};
 
+/// A message with a measure of the work that it asks for.
+#[derive(Debug)]
+pub struct Decoded<M> {
+    /// The message.
+    pub message: M,
+    /// The elements of all its arrays.
+    pub elements: usize,
+}
+
 /// A request or a response.
 pub trait Message: Wire {
     /// The API it belongs to.
@@ -26,6 +35,18 @@ pub trait Message: Wire {
     /// # Errors
     /// The version is not supported, or the body is malformed.
     fn decode(body: &Bytes, version: i16) -> Result<Self, DecodeError> {
+        Self::decode_within(body, version, usize::MAX).map(|decoded| decoded.message)
+    }
+
+    /// Like [`Self::decode`], but limits the elements of all arrays together.
+    ///
+    /// # Errors
+    /// The version is not supported, or the body is malformed or has too many elements.
+    fn decode_within(
+        body: &Bytes,
+        version: i16,
+        elements_max: usize,
+    ) -> Result<Decoded<Self>, DecodeError> {
         let versions = Self::API.versions();
         if !versions.serves(version) {
             return Err(DecodeError::UnsupportedVersion {
@@ -33,11 +54,13 @@ pub trait Message: Wire {
                 version,
             });
         }
-        Self::read(&mut Reader::new(
-            body,
-            version,
-            versions.is_flexible(version),
-        ))
+
+        let is_flexible = versions.is_flexible(version);
+        let mut reader = Reader::new(body, version, is_flexible).with_elements_max(elements_max);
+        Ok(Decoded {
+            message: Self::read(&mut reader)?,
+            elements: reader.elements(),
+        })
     }
 }
 

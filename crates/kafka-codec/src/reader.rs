@@ -35,6 +35,9 @@ pub struct Reader<'a> {
     version: i16,
     flexible: bool,
     memory_left: usize,
+    /// The elements of all arrays that have begun so far.
+    elements: usize,
+    elements_max: usize,
 }
 
 impl<'a> Reader<'a> {
@@ -47,7 +50,19 @@ impl<'a> Reader<'a> {
             version,
             flexible,
             memory_left,
+            elements: 0,
+            elements_max: usize::MAX,
         }
+    }
+
+    /// Limits the elements of all arrays together.
+    pub(crate) fn with_elements_max(mut self, elements_max: usize) -> Self {
+        self.elements_max = elements_max;
+        self
+    }
+
+    pub(crate) fn elements(&self) -> usize {
+        self.elements
     }
 
     pub(crate) fn version(&self) -> i16 {
@@ -177,6 +192,13 @@ impl<'a> Reader<'a> {
                 remaining,
             });
         }
+
+        self.elements = self.elements.saturating_add(count);
+        if self.elements > self.elements_max {
+            let limit = self.elements_max;
+            return Err(DecodeError::TooManyElements { at, limit });
+        }
+
         // For a non-empty array, reserve at least one element. A `Vec` without capacity would allocate room for
         // four elements on the first push.
         let reserved = count.min((remaining / size_of::<T>()).max(1));

@@ -23,6 +23,7 @@ use crate::api::fetch::redirects::Redirects;
 use crate::api::fetch::sessions::{FetchSessions, PartitionFetch};
 use crate::api::offset_commit::standalone::StandaloneCommits;
 use crate::connection::addresses::Addresses;
+use crate::connection::element_budget::ElementBudget;
 use crate::connection::throttle::Pause;
 use crate::errors::admin::AdminError;
 use crate::lookup::endpoints::Endpoints;
@@ -37,6 +38,7 @@ pub(crate) struct GatewayCore {
     pub(crate) fetch_sessions: Arc<FetchSessions>,
     /// Limits the group descriptions in progress, which coordinators can build faster than connections take them.
     pub(crate) group_descriptions: Semaphore,
+    pub(crate) elements: ElementBudget,
     /// How long a large response may wait for memory.
     pub(crate) response_wait_limit: Duration,
     pub(crate) missing_topics: MissingTopics,

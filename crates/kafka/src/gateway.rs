@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::GatewayLimits;
 use crate::api::fetch::sessions::FetchSessions;
 use crate::connection::addresses::Addresses;
+use crate::connection::element_budget::ElementBudget;
 use crate::connection::request_budget::RequestBudget;
 use crate::connection::{ConnectionSetting, serve};
 use crate::context::{GatewayCore, KafkaListener};
@@ -65,6 +66,7 @@ impl Gateway {
             broker,
             env: env.clone(),
             group_descriptions: tokio::sync::Semaphore::new(GROUP_DESCRIPTIONS_MAX),
+            elements: ElementBudget::new(limits.elements_max),
             response_wait_limit: limits.response_wait_limit,
             missing_topics: MissingTopics::default(),
             warnings: WarningLimit::default(),

@@ -88,13 +88,13 @@ impl Compression {
     }
 
     /// Compresses `plain` in the variant of the format that every Kafka client can read.
-    pub(crate) fn compress(self, plain: Vec<u8>) -> Vec<u8> {
+    pub(crate) fn compress(self, plain: impl AsRef<[u8]> + Into<Vec<u8>>) -> Vec<u8> {
         match self {
-            Self::None => plain,
-            Self::Gzip => gzip::compress(&plain),
-            Self::Snappy => snappy::compress(&plain),
-            Self::Lz4 => lz4::compress(&plain),
-            Self::Zstd => zstd::compress(&plain),
+            Self::None => plain.into(),
+            Self::Gzip => gzip::compress(plain.as_ref()),
+            Self::Snappy => snappy::compress(plain.as_ref()),
+            Self::Lz4 => lz4::compress(plain.as_ref()),
+            Self::Zstd => zstd::compress(plain.as_ref()),
         }
     }
 

@@ -9,7 +9,9 @@
 //! Invariant: decoding allocates nothing. A forged header count is harmless, because decoding fails
 //! as soon as the input runs out.
 
-use crate::{RecordFault, varint};
+use floe_model::Offset;
+
+use crate::{BatchHeader, RecordFault, varint};
 
 /// The fields of a record as slices of the payload.
 pub(crate) struct RecordSlices<'a> {
@@ -17,10 +19,17 @@ pub(crate) struct RecordSlices<'a> {
     pub(crate) offset_delta: i32,
     pub(crate) key: Option<&'a [u8]>,
     pub(crate) value: Option<&'a [u8]>,
+    pub(crate) header_count: usize,
+    /// The encoded headers, without their count.
+    pub(crate) headers: &'a [u8],
 }
 
-/// Bytes of the shortest record: six one-byte fields and a length.
-pub(crate) const RECORD_BYTES_MIN: usize = 7;
+impl RecordSlices<'_> {
+    #[inline(always)]
+    pub(crate) fn offset_in(&self, batch: &BatchHeader) -> Offset {
+        Offset(batch.base_offset.0.saturating_add(self.offset_delta.into()))
+    }
+}
 
 /// Reads one record and advances `payload` past it. Calls `on_header` for each header in order.
 #[inline(always)]
@@ -36,16 +45,27 @@ pub(crate) fn read_record<'a>(
         offset_delta: varint::get_i32(&mut fields)?,
         key: read_nullable(&mut fields)?,
         value: read_nullable(&mut fields)?,
+        header_count: read_length(&mut fields)?,
+        headers: fields,
     };
-    for _ in 0..read_length(&mut fields)? {
-        let key_length = read_length(&mut fields)?;
-        let key = take(&mut fields, key_length)?;
-        on_header(key, read_nullable(&mut fields)?);
+    for _ in 0..record.header_count {
+        let (key, value) = read_header(&mut fields)?;
+        on_header(key, value);
     }
     match fields.len() {
         0 => Ok(record),
         count => Err(RecordFault::TrailingBytes { count }),
     }
+}
+
+/// Reads the key and the value of one header.
+#[inline(always)]
+pub(crate) fn read_header<'a>(
+    fields: &mut &'a [u8],
+) -> Result<(&'a [u8], Option<&'a [u8]>), RecordFault> {
+    let key_length = read_length(fields)?;
+    let key = take(fields, key_length)?;
+    Ok((key, read_nullable(fields)?))
 }
 
 #[inline(always)]

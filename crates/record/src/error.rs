@@ -3,7 +3,7 @@
 
 use floe_model::{LeaderEpoch, Offset};
 
-use crate::Compression;
+use crate::{Compression, HEADERS_MAX};
 
 /// Why a record batch is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -98,6 +98,12 @@ pub enum BatchError {
         /// What is wrong with it.
         #[source]
         fault: RecordFault,
+    },
+    /// A record has more than [`HEADERS_MAX`] headers.
+    #[error("a record has {count} headers, which exceeds the limit of {HEADERS_MAX}")]
+    TooManyHeaders {
+        /// How many it has.
+        count: usize,
     },
     /// Bytes follow the last record.
     #[error("{count} bytes follow the last record")]

@@ -70,14 +70,7 @@ pub fn retain_records(
         header.max_timestamp_ms = newest_ms;
     }
     let payload = header.compression()?.compress(kept);
-    let (size_bytes, limit_bytes) = (BATCH_HEADER_BYTES + payload.len(), limits.batch_bytes_max);
-    if size_bytes > limit_bytes {
-        return Err(BatchError::TooLarge {
-            size_bytes,
-            limit_bytes,
-        });
-    }
-    Ok(Some(assemble(&header, &payload)))
+    assemble_within(&header, &payload, limits).map(Some)
 }
 
 /// Returns a batch without records and timestamps that covers the same offsets as `batch`. A consumer that receives it
@@ -119,9 +112,8 @@ pub(crate) fn walk(
             index: index.unsigned_abs(),
             fault,
         })?;
-        let offset_delta = i64::from(slices.offset_delta);
         let record = RecordKey {
-            offset: Offset(header.base_offset.0.saturating_add(offset_delta)),
+            offset: slices.offset_in(&header),
             key: slices.key,
             is_tombstone: slices.value.is_none(),
         };
@@ -130,6 +122,22 @@ pub(crate) fn walk(
         visit(record, timestamp_ms, &from[..from.len() - rest.len()]);
     }
     check_end(rest)
+}
+
+/// Like [`assemble`], but fails if the batch would exceed `limits`.
+pub(crate) fn assemble_within(
+    header: &BatchHeader,
+    payload: &[u8],
+    limits: &Limits,
+) -> Result<StampedBatch, BatchError> {
+    let size_bytes = BATCH_HEADER_BYTES + payload.len();
+    if size_bytes > limits.batch_bytes_max {
+        return Err(BatchError::TooLarge {
+            size_bytes,
+            limit_bytes: limits.batch_bytes_max,
+        });
+    }
+    Ok(assemble(header, payload))
 }
 
 /// Encodes a batch from its header and payload, and computes its length and CRC.

@@ -9,6 +9,7 @@
 //! - No input can make this crate panic, loop forever or allocate beyond the caller's limits.
 //!   Lengths and counts are checked against the available bytes before anything is allocated.
 //! - Decoded keys and values are slices of the input or of its decompressed form, never copies.
+//! - Except for [`records`], a function needs at most a few times the memory of the decompressed payload.
 
 mod batch;
 mod builder;
@@ -25,6 +26,7 @@ mod marker;
 mod mirrored;
 mod record;
 mod select;
+mod stored;
 mod timestamps;
 mod validate;
 mod varint;
@@ -43,8 +45,9 @@ pub use marker::{MARKER_BYTES, marker_batch, read_marker};
 pub use mirrored::{skip_batches, without_producer};
 pub use record::{Header, Record};
 pub use select::select_records;
+pub use stored::{BatchRecords, EncodedHeaders, StoredRecord, records};
 pub use timestamps::{TimestampMatches, search_timestamps};
 pub use validate::{
-    BatchSummary, Limits, RecordObserver, records, validate, validate_and_observe,
+    BatchSummary, HEADERS_MAX, Limits, RecordObserver, validate, validate_and_observe,
     validate_and_summarize,
 };

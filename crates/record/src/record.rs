@@ -34,9 +34,19 @@ impl Record {
     /// An upper bound of the record's uncompressed bytes in a batch.
     #[must_use]
     pub fn size_bytes_max(&self) -> usize {
-        let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers = self.headers.iter();
-        let headers = headers.map(|h| HEADER_FIXED_BYTES_MAX + h.key.len() + len(&h.value));
-        FIXED_BYTES_MAX + len(&self.key) + len(&self.value) + headers.sum::<usize>()
+        let headers = headers.map(|header| (&header.key[..], header.value.as_deref()));
+        size_bytes_max(self.key.as_deref(), self.value.as_deref(), headers)
     }
+}
+
+#[inline]
+pub(crate) fn size_bytes_max<'a>(
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+    headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+) -> usize {
+    let len = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+    let headers = headers.map(|(key, value)| HEADER_FIXED_BYTES_MAX + key.len() + len(value));
+    FIXED_BYTES_MAX + len(key) + len(value) + headers.sum::<usize>()
 }

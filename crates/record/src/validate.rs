@@ -1,15 +1,17 @@
-//! Validates the batches that producers send, and decodes the records of fetched batches.
+//! Validates the batches that producers send.
 //!
 //! Invariants:
 //! - Any Kafka client can read every record of a batch that passes `validate`.
 //! - Validation allocates no more than the decompressed payload.
 
 use bytes::Bytes;
-use floe_model::Offset;
 
-use crate::decode::{RECORD_BYTES_MIN, read_record};
+use crate::decode::read_record;
 use crate::filter::NO_TIMESTAMP;
-use crate::{BatchError, BatchHeader, Header, Record, RecordFault, StampedBatch, TimestampType};
+use crate::{BatchError, BatchHeader, RecordFault, StampedBatch, TimestampType};
+
+/// The most headers that a produced record may have. A reader needs 64 MiB to list that many.
+pub const HEADERS_MAX: usize = 1 << 20;
 
 /// What a batch may cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +128,7 @@ fn validate_records(
                 found: record.offset_delta,
             }));
         }
+        check_header_count(record.header_count)?;
 
         let at_ms = header
             .base_timestamp_ms
@@ -150,63 +153,12 @@ fn validate_records(
     })
 }
 
-/// Decodes the records of a batch with their offsets, after checking its size and CRC. Keys, values
-/// and headers are slices of the batch or of its decompressed payload. Offset gaps from compaction
-/// are accepted, and a control batch yields its control record.
-///
-/// Allocation is at most 96 bytes per payload byte. Only a record made of empty headers reaches
-/// that bound; ordinary records need little more than their payload.
-///
-/// # Errors
-/// Returns the first check that fails.
-pub fn records(batch: &StampedBatch, limits: &Limits) -> Result<Vec<(Offset, Record)>, BatchError> {
-    let header = batch.header();
-    let payload = open(batch, &header, limits)?;
-    let mut rest = &payload[..];
-    let possible = rest.len() / RECORD_BYTES_MIN;
-    let claimed = usize::try_from(header.record_count).unwrap_or(0);
-    let mut records = Vec::with_capacity(claimed.min(possible));
-    let mut lowest_delta = 0;
-    for index in 0..header.record_count {
-        let fault = |fault| BatchError::Record {
-            index: index.unsigned_abs(),
-            fault,
-        };
-        let mut headers = Vec::new();
-        let slices = read_record(&mut rest, |key, value| {
-            let value = value.map(|value| payload.slice_ref(value));
-            headers.push(Header {
-                key: payload.slice_ref(key),
-                value,
-            });
-        })
-        .map_err(fault)?;
-        let found = slices.offset_delta;
-        if !(lowest_delta..=header.last_offset_delta).contains(&found) {
-            return Err(fault(RecordFault::OffsetDelta { found }));
-        }
-        lowest_delta = found.saturating_add(1);
-        let timestamp_ms = match header.timestamp_type() {
-            TimestampType::CreateTime => header
-                .base_timestamp_ms
-                .wrapping_add(slices.timestamp_delta_ms),
-            TimestampType::LogAppendTime => header.max_timestamp_ms,
-        };
-        let offset = Offset(header.base_offset.0.saturating_add(i64::from(found)));
-        let key = slices.key.map(|key| payload.slice_ref(key));
-        let value = slices.value.map(|value| payload.slice_ref(value));
-        records.push((
-            offset,
-            Record {
-                timestamp_ms,
-                key,
-                value,
-                headers,
-            },
-        ));
+#[inline(always)]
+pub(crate) fn check_header_count(count: usize) -> Result<(), BatchError> {
+    if count > HEADERS_MAX {
+        return Err(BatchError::TooManyHeaders { count });
     }
-    check_end(rest)?;
-    Ok(records)
+    Ok(())
 }
 
 /// Checks a batch's size and CRC, and returns its decompressed records.

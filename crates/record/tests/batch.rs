@@ -4,8 +4,9 @@
 use bytes::Bytes;
 use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use floe_record::{
-    BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, BatchBuilder, BatchError, BatchHeader, Compression,
-    Header, Limits, Record, RecordFault, StampedBatch, TimestampType, records, validate,
+    BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, BatchBuilder, BatchError, BatchHeader, BatchRecords,
+    Compression, HEADERS_MAX, Header, Limits, Record, RecordFault, StampedBatch, TimestampType,
+    records, validate,
 };
 use floe_testkit::{any_batch, any_record, batch_of, record};
 use proptest::prelude::*;
@@ -569,4 +570,47 @@ fn a_body_answers_for_its_buffer_and_a_small_one_leaves_it() {
     let quarter = slice().held_in(4 * body_bytes);
     assert_eq!((&quarter, quarter.held_bytes()), (&alone, 4 * body_bytes));
     assert!(frame.as_ptr_range().contains(&quarter.body().as_ptr()));
+}
+
+#[test]
+fn a_record_with_too_many_headers_is_refused_but_can_be_read_once_it_is_stored() {
+    let limits = Limits {
+        decompressed_bytes_max: 4 << 20,
+        ..LIMITS
+    };
+    let header = Header {
+        key: Bytes::new(),
+        value: None,
+    };
+
+    for count in [HEADERS_MAX, HEADERS_MAX + 1] {
+        let wide = Record {
+            headers: vec![header.clone(); count],
+            ..Record::default()
+        };
+        let batch = batch_of(Compression::Zstd, &[wide]);
+        let expected = (count > HEADERS_MAX).then_some(BatchError::TooManyHeaders { count });
+        assert_eq!(validate(&batch, &limits).err(), expected);
+
+        let stored = BatchRecords::open(&batch, &limits).unwrap().next().unwrap();
+        assert_eq!(stored.headers.check_count().err(), expected);
+        assert_eq!(stored.headers.iter().count(), count);
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_recompressed_batch_has_the_same_records_and_sizes(
+        (batch, sent) in any_batch(),
+        compression in floe_testkit::any_compression(),
+    ) {
+        let stored = BatchRecords::open(&batch, &LIMITS).unwrap();
+        let sizes = stored.clone().map(|it| it.size_bytes_max());
+        prop_assert!(sizes.eq(sent.iter().map(Record::size_bytes_max)));
+
+        let recompressed = stored.recompressed(compression, &LIMITS).unwrap();
+        let header = validate(&recompressed, &LIMITS).unwrap();
+        prop_assert_eq!(header.compression(), Ok(compression));
+        prop_assert_eq!(records(&recompressed, &LIMITS), records(&batch, &LIMITS));
+    }
 }

@@ -3,11 +3,12 @@
 //! While a frame is being decoded, a thread-local refers to it, and each [`Payload`] inside it
 //! becomes a slice of the frame.
 //!
-//! Invariant: under `PinPolicy::Bounded`, a payload keeps at most about [`PIN_FACTOR`] times its
-//! own size alive. Smaller payloads are copied, so that a few long-lived bytes cannot pin
-//! megabytes.
+//! Invariants under `PinPolicy::Bounded`:
+//! - A payload keeps at most about [`PIN_FACTOR`] times its own size alive. Smaller payloads are copied, so that a few
+//!   long-lived bytes cannot pin megabytes.
+//! - The number of payloads is limited by the frame's size, because an empty one takes 1 byte there and 32 in memory.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::ops::Deref;
 
@@ -20,6 +21,10 @@ use crate::limits::BUFFER_BYTES;
 /// Under `PinPolicy::Bounded`, a payload is copied out of the receive buffer if the buffer is more than this many
 /// times larger than the payload.
 const PIN_FACTOR: usize = 4;
+/// A request may have this many payloads, and one more for every [`FRAME_BYTES_PER_PAYLOAD`] of its frame. Only lists
+/// of batches are longer, and a batch has at least 61 bytes.
+const PAYLOADS_BASE: usize = 1 << 14;
+const FRAME_BYTES_PER_PAYLOAD: usize = 16;
 
 /// Opaque bytes on the wire.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
@@ -38,6 +43,7 @@ pub(crate) enum PinPolicy {
 
 thread_local! {
     static FRAME: RefCell<Option<(Bytes, PinPolicy)>> = const { RefCell::new(None) };
+    static PAYLOADS_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
 /// Sets the frame that this thread is decoding, until the guard is dropped.
@@ -46,6 +52,9 @@ pub(crate) struct FrameGuard(());
 impl FrameGuard {
     pub(crate) fn set(frame: &Bytes, pinning: PinPolicy) -> Self {
         FRAME.set(Some((frame.clone(), pinning)));
+        if pinning == PinPolicy::Bounded {
+            PAYLOADS_LEFT.set(PAYLOADS_BASE + frame.len() / FRAME_BYTES_PER_PAYLOAD);
+        }
         Self(())
     }
 }
@@ -53,6 +62,7 @@ impl FrameGuard {
 impl Drop for FrameGuard {
     fn drop(&mut self) {
         FRAME.set(None);
+        PAYLOADS_LEFT.set(usize::MAX);
     }
 }
 
@@ -103,6 +113,9 @@ impl Serialize for Payload {
 
 impl<'de> Deserialize<'de> for Payload {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let left = PAYLOADS_LEFT.get().checked_sub(1);
+        PAYLOADS_LEFT.set(left.ok_or_else(|| D::Error::custom("too many byte strings"))?);
+
         deserializer
             .deserialize_bytes(BytesVisitor(share))
             .map(Self)

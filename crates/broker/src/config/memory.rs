@@ -21,7 +21,7 @@ const CONNECTION_PAIR_BYTES: u64 = 128 << 10;
 const CONNECTIONS_MIN: usize = 4096;
 /// The smallest bound that holds while several of the largest batches are in flight.
 const LARGE_BATCHES_FROM_BYTES: u64 = 512 * MIB;
-/// The part of the bound that allows one compute thread, which can decompress a batch to an eighth of this.
+/// The part of the bound that allows one compute thread and one decoder. Each can decompress a batch to an eighth of this.
 const COMPUTE_THREAD_BYTES: u64 = 512 * MIB;
 
 /// The bound on a node's total memory. The default is no bound.
@@ -66,8 +66,12 @@ impl MemoryBound {
 
     /// How many threads may decompress large batches at the same time. They leave one core to other work.
     pub(crate) fn compute_threads(self, cores: usize) -> usize {
-        self.share_bytes(COMPUTE_THREAD_BYTES, cores.saturating_sub(1))
-            .max(1)
+        self.decoder_threads(cores.saturating_sub(1))
+    }
+
+    /// How many threads may decompress stored batches at the same time.
+    pub(crate) fn decoder_threads(self, cores: usize) -> usize {
+        self.share_bytes(COMPUTE_THREAD_BYTES, cores).max(1)
     }
 
     /// The memory for the receive buffers of client sockets.

@@ -78,6 +78,8 @@ pub(crate) struct Core {
     pub(crate) fetch_budget: FetchBudget,
     /// A search by timestamp holds a permit while it has batches from the disk, which may wait for a compute thread.
     pub(crate) search_permits: tokio::sync::Semaphore,
+    /// The threads that decompress stored batches. Each can need 64 MiB, so the memory bound limits their number.
+    pub(crate) decoders: floe_env::Spawn,
     scans: Scans,
     pub(crate) remote: Arc<RemoteReads>,
     pub(crate) metrics: RequestMetrics,
@@ -137,6 +139,10 @@ impl Core {
             offsets_partitions: OffsetsPartitions::default(),
             fetch_budget: FetchBudget::new(config.answer_bytes_max),
             search_permits: tokio::sync::Semaphore::new(4 * env.spawn.cores()),
+            decoders: env.spawn.clone().with_blocking_threads(
+                "floe-decode",
+                config.memory.decoder_threads(env.spawn.cores()),
+            ),
             scans: Scans::new(&env.spawn),
             remote: RemoteReads::new(&config, &env, &tasks, &stop),
             metrics: RequestMetrics::default(),

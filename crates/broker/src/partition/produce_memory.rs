@@ -65,6 +65,8 @@ pub(crate) struct ProduceMemory {
     // This field must be dropped before `charge`. Dropping `charge` wakes the connection, which must then find the
     // memory already released.
     _permit: OwnedSemaphorePermit,
+    /// The reservations for batches that have grown since they arrived.
+    growth: Mutex<Vec<OwnedSemaphorePermit>>,
     charge: Charge,
 }
 
@@ -86,6 +88,11 @@ impl Drop for Charge {
 }
 
 impl ProduceMemory {
+    /// Keeps a further reservation until the request's memory is released.
+    pub(crate) fn hold(&self, permit: OwnedSemaphorePermit) {
+        self.growth.lock().push(permit);
+    }
+
     /// See [`ProducerAccount::set_resends_in_order`].
     pub(super) fn client_resends_in_order(&self) -> bool {
         self.charge.account.resends_in_order.load(Ordering::Relaxed)
@@ -141,6 +148,7 @@ impl ProducerAccount {
         let request = window.admit(size_bytes, now);
         ProduceMemory {
             _permit: permit,
+            growth: Mutex::default(),
             charge: Charge {
                 account: Arc::clone(self),
                 request,

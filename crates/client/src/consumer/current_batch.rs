@@ -1,10 +1,9 @@
 //! The decoded batch from which the consumer is currently returning messages.
 
 use std::sync::Arc;
-use std::vec;
 
 use floe_model::{LeaderEpoch, Offset, TopicName, limits};
-use floe_record::{BatchError, Limits, Record, StampedBatch, records};
+use floe_record::{BatchError, BatchRecords, Limits, StampedBatch};
 use floe_rpc::PartitionKey;
 
 use super::assignment::{HeldPartitions, ReadyBatch};
@@ -21,19 +20,19 @@ pub(super) struct CurrentBatch {
     topic: Arc<TopicName>,
     leader_epoch: LeaderEpoch,
     next_offset: Offset,
-    records: vec::IntoIter<(Offset, Record)>,
+    records: Option<BatchRecords>,
 }
 
-/// Decodes the records of a batch. A control batch has no records for consumers.
-pub(crate) fn records_of(batch: &StampedBatch) -> Result<Vec<(Offset, Record)>, BatchError> {
+/// Opens the records of a batch. A control batch has no records for consumers.
+pub(crate) fn records_of(batch: &StampedBatch) -> Result<Option<BatchRecords>, BatchError> {
     let limits = Limits {
         batch_bytes_max: limits::FRAME_BYTES_MAX,
         decompressed_bytes_max: DECOMPRESSED_BYTES_MAX,
     };
     if batch.header().is_control() {
-        return Ok(Vec::new());
+        return Ok(None);
     }
-    records(batch, &limits)
+    BatchRecords::open(batch, &limits).map(Some)
 }
 
 impl CurrentBatch {
@@ -52,28 +51,38 @@ impl CurrentBatch {
             leader_epoch: batch.leader_epoch(),
             next_offset: batch.next_offset(),
             topic: ready.topic,
-            records: records.into_iter(),
+            records,
         })
     }
 
     /// Returns the next message and marks it as in progress. Returns `None` if the batch is
-    /// exhausted, or was invalidated by a seek, pause or revocation.
-    pub(super) fn next(&mut self, holding: &mut HeldPartitions) -> Option<Message> {
+    /// exhausted, or was invalidated by a seek, pause or revocation. A record that cannot be decoded stops its partition.
+    pub(super) fn next(&mut self, holding: &mut HeldPartitions) -> Option<Result<Message, Error>> {
         let partition = holding.readable(self.key, self.version)?;
         let position = partition.position.unwrap_or(Offset::ZERO);
         // The first batch may begin below the wanted offset.
-        let Some((offset, record)) = self.records.find(|(offset, _)| *offset >= position) else {
+        let records = self.records.as_mut();
+        let Some(record) = records.and_then(|it| it.find(|record| record.offset >= position))
+        else {
             if partition.position < Some(self.next_offset) {
                 partition.position = Some(self.next_offset);
                 partition.processed = partition.position;
             }
             return None;
         };
+
+        let offset = record.offset;
+        if let Err(source) = record.headers.check_count() {
+            holding.suspend(self.key, |partition| partition.is_stuck = true);
+            let error = Error::from(Cause::Corrupt { offset, source });
+            return Some(Err(error.in_partition(&self.topic, self.key.partition)));
+        }
+
         partition.position = Some(offset + 1);
         partition.returned = partition.returned.max(partition.position);
         partition.position_epoch = self.leader_epoch;
         holding.mark_in_progress(self.key, offset);
-        Some(Message {
+        Some(Ok(Message {
             topic: Arc::clone(&self.topic),
             partition: self.key.partition,
             offset,
@@ -81,7 +90,7 @@ impl CurrentBatch {
             timestamp_ms: record.timestamp_ms,
             key: record.key,
             value: record.value,
-            headers: record.headers,
-        })
+            headers: record.headers.to_vec(),
+        }))
     }
 }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use floe_record::EncodedHeaders;
 use floe_rpc::JobOutcome;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -17,7 +18,9 @@ const DELAY_MAX: Duration = Duration::from_secs(12 * 3600);
 /// A locked record that the application has not taken yet.
 pub(super) struct Unseen {
     pub(super) id: u64,
+    /// The message without its headers, which take much more memory once they are decoded.
     pub(super) message: Message,
+    pub(super) headers: EncodedHeaders,
     pub(super) deliveries: u16,
     pub(super) fetched_at: Duration,
     pub(super) lost: CancellationToken,
@@ -42,7 +45,10 @@ pub struct Job {
 impl Job {
     pub(super) fn new(record: Unseen, commands: mpsc::Sender<Command>) -> Self {
         Self {
-            message: record.message,
+            message: Message {
+                headers: record.headers.to_vec(),
+                ..record.message
+            },
             deliveries: record.deliveries,
             id: record.id,
             lost: record.lost,

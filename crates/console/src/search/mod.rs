@@ -11,11 +11,13 @@ mod field;
 mod filter;
 mod partitioners;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use bytes::Bytes;
 use floe_client::{
-    Error, ErrorKind, Message, Offset, PartitionIndex, PieceReader, TopicName, TopicPartition,
+    Error, ErrorKind, Header, Message, Offset, PartitionIndex, PieceReader, TopicName,
+    TopicPartition,
 };
 use floe_env::Env;
 use floe_model::ordering::{CollectMap as _, OrderBy as _};
@@ -31,6 +33,9 @@ pub(crate) const AT_ONCE: usize = 2;
 /// A search runs in steps that each return one page of results. These are the byte and time limits of one step.
 const STEP_BYTES: usize = 32 << 20;
 const STEP_TIME: Duration = Duration::from_secs(1);
+/// A step, and the read of one range, ends early once its matches take this much memory. Compressed records can be a
+/// thousand times larger than what was read.
+const FOUND_BYTES_MAX: usize = 32 << 20;
 /// The target size of one offset range that a search reads from a partition. The size is small because scanning the
 /// range blocks producers that are served by the same thread.
 const RANGE_BYTES: usize = 128 << 10;
@@ -90,9 +95,52 @@ struct Match {
 /// The result of reading one offset range.
 struct ScanResult {
     range: ScanRange,
-    found: Vec<Message>,
+    found: VecDeque<Message>,
+    /// The memory of `found`.
+    found_bytes: usize,
     records: u64,
     bytes: usize,
+}
+
+impl ScanResult {
+    /// Drops the oldest matches that exceed [`FOUND_BYTES_MAX`], but keeps one. Returns the offset after the dropped ones.
+    fn drop_oldest(&mut self) -> Option<Offset> {
+        let mut end = None;
+        while self.found_bytes > FOUND_BYTES_MAX
+            && self.found.len() > 1
+            && let Some(oldest) = self.found.pop_front()
+        {
+            self.found_bytes -= memory_bytes(&oldest);
+            end = Some(oldest.offset + 1);
+        }
+        end
+    }
+}
+
+/// The progress of one step.
+struct Step {
+    ranges: BTreeMap<PartitionIndex, ScanRange>,
+    found: Vec<Match>,
+    /// The memory of `found`.
+    found_bytes: usize,
+    /// The number and the size of the records that were looked at.
+    records: u64,
+    bytes: usize,
+    deadline: Duration,
+}
+
+impl Step {
+    fn add(&mut self, scanned: ScanResult) {
+        self.found
+            .extend(scanned.found.into_iter().map(|message| Match {
+                sort_ms: message.timestamp_ms,
+                message,
+            }));
+        self.found_bytes += scanned.found_bytes;
+        self.records += scanned.records;
+        self.bytes += scanned.bytes;
+        self.ranges.insert(scanned.range.partition, scanned.range);
+    }
 }
 
 /// What one step found.
@@ -125,13 +173,10 @@ impl Search<'_> {
         &self,
         places: impl IntoIterator<Item = (PartitionIndex, Offset, Offset)>,
     ) -> Result<SearchPage, Error> {
-        let is_search = !self.filter.is_empty();
-        let (length, at_once) = match is_search {
-            false => {
-                let page = i64::try_from(self.limit).unwrap_or(FIRST_RANGE);
-                (FIRST_RANGE.max(page), PARTITIONS_AT_ONCE)
-            }
-            true => (FIRST_RANGE_OF_SEARCH, PARTITIONS_AT_ONCE_OF_SEARCH),
+        let length = if self.filter.is_empty() {
+            FIRST_RANGE.max(i64::try_from(self.limit).unwrap_or(FIRST_RANGE))
+        } else {
+            FIRST_RANGE_OF_SEARCH
         };
         let range = |(partition, next, stop)| ScanRange {
             partition,
@@ -140,53 +185,89 @@ impl Search<'_> {
             reached_ms: None,
             length,
         };
-        let mut ranges: Vec<_> = places.into_iter().map(range).collect();
-        let deadline = self.env.clock.now() + STEP_TIME;
-        let (mut found, mut records, mut bytes) = (Vec::new(), 0, 0);
+        let mut step = Step {
+            ranges: places
+                .into_iter()
+                .map(|place| (place.0, range(place)))
+                .collect_map(),
+            found: Vec::new(),
+            found_bytes: 0,
+            records: 0,
+            bytes: 0,
+            deadline: self.env.clock.now() + STEP_TIME,
+        };
+
         loop {
-            self.sort(&mut found);
-            let worst = found.get(self.limit.saturating_sub(1));
-            let worst = worst.map(|worst| worst.sort_ms);
-            let is_due = |range: &ScanRange| {
-                let is_closer = match (worst, range.reached_ms) {
-                    (Some(worst), Some(reached)) => match self.direction {
-                        Direction::Backwards => reached > worst,
-                        Direction::Forwards => reached < worst,
-                    },
-                    _ => true,
-                };
-                !range.is_over(self.direction) && is_closer
-            };
-            let (due, rest): (Vec<_>, Vec<_>) = ranges.into_iter().partition(is_due);
-            let is_spent = bytes >= STEP_BYTES || self.env.clock.now() >= deadline;
-            // Stop at the byte or time limit only after at least one record has been read, so that every step of the
-            // search makes progress.
-            if due.is_empty() || (is_spent && records > 0) {
-                ranges = due.into_iter().chain(rest).collect();
-                break;
+            let mut due = self.due(&mut step);
+            let is_spent = step.bytes >= STEP_BYTES
+                || step.found_bytes >= FOUND_BYTES_MAX
+                || self.env.clock.now() >= step.deadline;
+            // Stop at a limit only after at least one record has been read, so that every step of the search makes progress.
+            if due.is_empty() || (is_spent && step.records > 0) {
+                return Ok(self.finish(step));
             }
-            ranges = rest;
-            let mut begun = self.env.clock.now();
-            let reading = due.into_iter().map(|range| self.read(range));
-            let mut reading = futures::stream::iter(reading).buffer_unordered(at_once);
-            while let Some(scanned) = reading.next().await {
-                let scanned = scanned?;
-                found.extend(scanned.found.into_iter().map(|message| Match {
-                    sort_ms: message.timestamp_ms,
-                    message,
-                }));
-                records += scanned.records;
-                bytes += scanned.bytes;
-                ranges.push(scanned.range);
-                if is_search {
-                    let now = self.env.clock.now();
-                    let rest = now.saturating_sub(begun) * REST;
-                    tokio::time::sleep(rest.min(deadline.saturating_sub(now))).await;
-                    begun = self.env.clock.now();
+
+            while !due.is_empty() && step.found_bytes < FOUND_BYTES_MAX {
+                self.read_due(&mut step, &mut due).await?;
+                if step.found_bytes >= FOUND_BYTES_MAX {
+                    self.drop_surplus(&mut step);
                 }
             }
         }
-        Ok(self.finish(ranges, found, records))
+    }
+
+    /// The partitions that could still hold a record for the page.
+    fn due(&self, step: &mut Step) -> BTreeSet<PartitionIndex> {
+        self.sort(&mut step.found);
+        let worst = step.found.get(self.limit.saturating_sub(1));
+        let worst = worst.map(|worst| worst.sort_ms);
+
+        let is_due = |range: &&ScanRange| {
+            let is_closer = match (worst, range.reached_ms) {
+                (Some(worst), Some(reached)) => match self.direction {
+                    Direction::Backwards => reached > worst,
+                    Direction::Forwards => reached < worst,
+                },
+                _ => true,
+            };
+            !range.is_over(self.direction) && is_closer
+        };
+        let due = step.ranges.values().filter(is_due);
+        due.map(|range| range.partition).collect()
+    }
+
+    /// Reads one range of each partition in `due` and removes it from there, until the matches take too much memory.
+    async fn read_due(
+        &self,
+        step: &mut Step,
+        due: &mut BTreeSet<PartitionIndex>,
+    ) -> Result<(), Error> {
+        let is_search = !self.filter.is_empty();
+        let at_once = if is_search {
+            PARTITIONS_AT_ONCE_OF_SEARCH
+        } else {
+            PARTITIONS_AT_ONCE
+        };
+        let ranges: Vec<_> = due.iter().map(|partition| step.ranges[partition]).collect();
+        let reading = ranges.into_iter().map(|range| self.read(range));
+        let mut reading = futures::stream::iter(reading).buffer_unordered(at_once);
+
+        let mut begun = self.env.clock.now();
+        while step.found_bytes < FOUND_BYTES_MAX
+            && let Some(scanned) = reading.next().await
+        {
+            let scanned = scanned?;
+            due.remove(&scanned.range.partition);
+            step.add(scanned);
+
+            if is_search {
+                let now = self.env.clock.now();
+                let rest = now.saturating_sub(begun) * REST;
+                tokio::time::sleep(rest.min(step.deadline.saturating_sub(now))).await;
+                begun = self.env.clock.now();
+            }
+        }
+        Ok(())
     }
 
     /// Sorts the matches, closest to the start position first.
@@ -212,41 +293,40 @@ impl Search<'_> {
         }
     }
 
-    /// Builds the page of results. If more records matched than the page can hold, rewinds the cursor so that the
-    /// next step of the search finds the surplus records again.
-    fn finish(
-        &self,
-        mut ranges: Vec<ScanRange>,
-        mut found: Vec<Match>,
-        records: u64,
-    ) -> SearchPage {
-        let left = found.split_off(self.limit.min(found.len()));
-        let is_over = |range: &&ScanRange| !range.is_over(self.direction);
-        let reached = ranges.iter().filter(is_over);
-        let reached = reached.filter_map(|range| range.reached_ms);
-        let reached_ms = match self.direction {
-            Direction::Backwards => reached.max(),
-            Direction::Forwards => reached.min(),
-        };
-        for Match { message, .. } in left {
-            let range = ranges
-                .iter_mut()
-                .find(|range| range.partition == message.partition);
-            if let Some(range) = range {
+    /// Drops the matches that the page cannot hold, and rewinds their ranges so that a later read finds them again.
+    fn drop_surplus(&self, step: &mut Step) {
+        self.sort(&mut step.found);
+
+        for Match { message, .. } in step.found.split_off(self.limit.min(step.found.len())) {
+            step.found_bytes -= memory_bytes(&message);
+            if let Some(range) = step.ranges.get_mut(&message.partition) {
                 range.next = match self.direction {
                     Direction::Backwards => range.next.max(message.offset + 1),
                     Direction::Forwards => range.next.min(message.offset),
                 };
             }
         }
-        let open = ranges.iter().filter(|range| !range.is_over(self.direction));
+    }
+
+    /// Builds the page of results.
+    fn finish(&self, mut step: Step) -> SearchPage {
+        let is_open = |range: &&ScanRange| !range.is_over(self.direction);
+        let reached = step.ranges.values().filter(is_open);
+        let reached = reached.filter_map(|range| range.reached_ms);
+        let reached_ms = match self.direction {
+            Direction::Backwards => reached.max(),
+            Direction::Forwards => reached.min(),
+        };
+
+        self.drop_surplus(&mut step);
+        let open = step.ranges.values().filter(is_open);
         let open = open
             .map(|range| (range.partition, range.next))
             .collect_map();
         SearchPage {
-            messages: found.into_iter().map(|one| one.message).collect(),
+            messages: step.found.into_iter().map(|one| one.message).collect(),
             next: (!open.is_empty()).then_some(Cursor(open)),
-            records,
+            records: step.records,
             reached_ms,
         }
     }
@@ -265,11 +345,13 @@ impl Search<'_> {
         };
         let mut scanned = ScanResult {
             range,
-            found: Vec::new(),
+            found: VecDeque::new(),
+            found_bytes: 0,
             records: 0,
             bytes: 0,
         };
         let mut next = begin;
+        let mut unread_end = begin;
         while next < end {
             let piece = self.pieces.read(&place, next, RANGE_BYTES, READ_TIMEOUT);
             let piece = match piece.await {
@@ -298,15 +380,17 @@ impl Search<'_> {
                     Direction::Forwards => message.timestamp_ms.max(*reached),
                 };
                 if self.filter.takes(&message, &decoded) {
-                    scanned.found.push(message);
+                    scanned.found_bytes += memory_bytes(&message);
+                    scanned.found.push_back(detached(message));
                 }
             }
             if self.direction == Direction::Forwards {
                 break;
             }
+            unread_end = scanned.drop_oldest().unwrap_or(unread_end);
         }
         range.next = match self.direction {
-            Direction::Backwards => begin,
+            Direction::Backwards => unread_end,
             // The read returned nothing, because the records were deleted or are not readable yet. Skip the
             // range.
             Direction::Forwards if next == begin => end,
@@ -331,8 +415,23 @@ fn longer(records: u64, bytes: usize) -> i64 {
     fitting.clamp(1, RANGE_MAX)
 }
 
+/// Copies the contents, because each match could otherwise keep a whole decompressed batch in memory.
+fn detached(mut message: Message) -> Message {
+    message.key = message.key.as_deref().map(Bytes::copy_from_slice);
+    message.value = message.value.as_deref().map(Bytes::copy_from_slice);
+    for header in &mut message.headers {
+        header.key = Bytes::copy_from_slice(&header.key);
+        header.value = header.value.as_deref().map(Bytes::copy_from_slice);
+    }
+    message
+}
+
+fn memory_bytes(message: &Message) -> usize {
+    size_of::<Match>() + message.headers.len() * size_of::<Header>() + size_bytes(message)
+}
+
 fn size_bytes(message: &Message) -> usize {
-    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
+    let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let headers = message.headers.iter();
     let headers = headers.map(|header| header.key.len() + length(&header.value));
     // The approximate overhead per record.

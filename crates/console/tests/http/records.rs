@@ -98,6 +98,33 @@ async fn pages_keep_the_offset_order_when_timestamps_are_out_of_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn records_that_exceed_the_memory_of_a_search_are_each_listed_once() {
+    let served = serve().await;
+    served.become_ready().await;
+    let begin_ms = fill(&served, 0).await;
+    let client = served.client().await;
+    let producer = client.producer("orders");
+    let producer = producer.compression(floe_client::Compression::Zstd);
+    let producer = producer.build().await.unwrap();
+
+    // The first partition alone has 42 MB.
+    let value = bytes::Bytes::from(vec![0xff; 6_000_000]);
+    for (second, partition) in (0..).zip([0, 0, 1, 0, 0, 0, 1, 0, 0]) {
+        let record = Record::new(value.clone()).partition(partition);
+        let record = record.timestamp_ms(begin_ms + second * 1000);
+        producer.send(record).await.unwrap();
+    }
+    producer.close().await.unwrap();
+
+    for query in ["from=start&limit=4", "limit=4", "limit=100"] {
+        let mut seconds = read_all(&served, query, begin_ms).await;
+        seconds.sort_unstable();
+        assert_eq!(seconds, Vec::from_iter(0..9), "{query}");
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn long_numbers_stay_as_they_are_and_long_values_are_cut() {
     let served = serve().await;
     served.become_ready().await;

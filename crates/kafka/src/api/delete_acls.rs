@@ -44,7 +44,14 @@ async fn delete(
 ) -> Result<Vec<DeleteAclsFilterResult>, AdminError> {
     may_change_acls(cx, ApiKey::DeleteAcls).await?;
     let access = cx.broker().newest_access().await?;
-    let matching = filters.iter().map(|filter| matching(&access, filter));
+    let mut seen = BTreeSet::new();
+    let matching = filters.iter().map(|filter| {
+        // The first of equal filters deletes the ACLs, so the response does not repeat them.
+        if !seen.insert(filter) && filter.check().is_ok() {
+            return Ok(Vec::new());
+        }
+        matching(&access, filter)
+    });
     let matching: Vec<_> = matching.collect();
     for error in matching.iter().filter_map(|one| one.as_ref().err()) {
         cx.audit_refusal("delete_acl", "the cluster", error);

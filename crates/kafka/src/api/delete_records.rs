@@ -74,7 +74,8 @@ async fn delete_in(
             Ok(log_start) => (log_start.0, KafkaError::NONE),
             Err(error) => {
                 let partition = partition.partition_index;
-                tracing::info!(topic = name, partition, error = %error.message, "failed to delete records");
+                let topic = format!("{name:.255}");
+                tracing::info!(topic, partition, error = %error.message, "failed to delete records");
                 (NO_OFFSET, error.code)
             }
         };

@@ -1,5 +1,7 @@
 //! DescribeProducers: lists the producers of partitions, with their open transactions. Any replica can serve it.
 
+use std::collections::BTreeSet;
+
 use floe_broker::api::{ActiveProducer as Known, PartitionKey};
 use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{
@@ -22,6 +24,7 @@ pub(crate) async fn handle(
     let names = request.topics.iter().map(|topic| topic.name.as_str());
     let allowed = cx.may_use_topics(ApiKey::DescribeProducers, names).await;
     let mut topics = Vec::with_capacity(request.topics.len());
+    let mut seen = BTreeSet::new();
     for topic in request.topics {
         let topic_id = match allowed.check(&topic.name) {
             Ok(()) => find(cx, &topic.name).await,
@@ -30,6 +33,7 @@ pub(crate) async fn handle(
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for partition_index in topic.partition_indexes {
             let outcome = match &topic_id {
+                Ok(topic_id) if !seen.insert((*topic_id, partition_index)) => continue,
                 Ok(topic_id) => producers(cx, *topic_id, partition_index).await,
                 Err(error) => Err(error.clone()),
             };

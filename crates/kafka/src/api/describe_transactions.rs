@@ -3,7 +3,7 @@
 //! The response lists only the partitions of topics that the client may describe. A transaction's offsets partitions
 //! are not listed, because `__consumer_offsets` is only a view in Floe.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use floe_broker::api::{PartitionKey, TransactionInfo};
 use floe_kafka_codec::messages::{
@@ -24,7 +24,11 @@ pub(crate) async fn handle(
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut transaction_states = Vec::with_capacity(request.transactional_ids.len());
+    let mut seen = BTreeSet::new();
     for transactional_id in request.transactional_ids {
+        if !seen.insert(transactional_id.clone()) {
+            continue;
+        }
         transaction_states.push(match find(cx, &transactional_id).await {
             Ok(found) => described(cx, found),
             Err(error_code) => DescribedTransaction {

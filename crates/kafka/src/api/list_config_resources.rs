@@ -1,5 +1,7 @@
 //! ListConfigResources: lists the resources that have a configuration.
 
+use std::collections::BTreeSet;
+
 use floe_kafka_codec::messages::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
@@ -29,7 +31,9 @@ pub(crate) async fn handle(
     } else if request.resource_types.is_empty() {
         Ok(ConfigResourceKind::ALL.to_vec())
     } else {
+        let mut seen = BTreeSet::new();
         let types = request.resource_types.iter();
+        let types = types.filter(|&&code| seen.insert(code));
         types.map(|&code| ConfigResourceKind::of(code)).collect()
     };
     let Ok(kinds) = kinds else {

@@ -15,6 +15,7 @@ use futures::future::join_all;
 
 use crate::api::fetch::isolation_of;
 use crate::context::RequestContext;
+use crate::errors::admin::repeated;
 use crate::errors::{RequestFamily, kafka_error};
 use crate::lookup::topic_lookup::{self, partition_key};
 use crate::offsets_topic;
@@ -37,7 +38,7 @@ pub(crate) async fn handle(
     let allowed = cx.may_use_topics(ApiKey::ListOffsets, names).await;
     let twice = named_twice(&request.topics);
     let isolation = isolation_of(request.isolation_level);
-    let topics = request.topics.into_iter();
+    let topics = request.topics.iter();
     // Look up all partitions concurrently, so that they share the round trips that confirm
     // leadership.
     let topics = topics.map(|topic| in_topic(cx, version, isolation, topic, &twice, &allowed));
@@ -48,24 +49,19 @@ pub(crate) async fn handle(
 }
 
 /// Returns the partitions that the request names more than once. The request is ambiguous for these partitions.
-fn named_twice(topics: &[ListOffsetsTopic]) -> BTreeSet<(String, i32)> {
-    let mut seen = BTreeSet::new();
-    let names = topics.iter().flat_map(|topic| {
+fn named_twice(topics: &[ListOffsetsTopic]) -> BTreeSet<(&str, i32)> {
+    repeated(topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(|partition| (topic.name.as_str(), partition.partition_index))
-    });
-    let twice = names.filter(|&name| !seen.insert(name));
-    twice
-        .map(|(topic, index)| (topic.to_owned(), index))
-        .collect()
+    }))
 }
 
 async fn in_topic(
     cx: &RequestContext,
     version: i16,
     isolation: Isolation,
-    topic: ListOffsetsTopic,
-    twice: &BTreeSet<(String, i32)>,
+    topic: &ListOffsetsTopic,
+    twice: &BTreeSet<(&str, i32)>,
     allowed: &AllowedTopics,
 ) -> ListOffsetsTopicResponse {
     let denied = allowed.check(&topic.name).err();
@@ -74,22 +70,22 @@ async fn in_topic(
         None if topic.name == offsets_topic::NAME => Ok(offsets_topic::ID),
         None => topic_lookup::by_name(cx, &topic.name).await,
     };
-    let partitions = topic.partitions.into_iter().map(|partition| {
+    let partitions = topic.partitions.iter().map(|partition| {
         let index = partition.partition_index;
-        let key = match twice.contains(&(topic.name.clone(), index)) {
+        let key = match twice.contains(&(topic.name.as_str(), index)) {
             true => Err(denied.unwrap_or(KafkaError::INVALID_REQUEST)),
             false => found.and_then(|id| partition_key(id, index)),
         };
         async move {
             match key {
-                Ok(key) => find(cx, version, isolation, key, &partition).await,
-                Err(error) => failed(&partition, error),
+                Ok(key) => find(cx, version, isolation, key, partition).await,
+                Err(error) => failed(partition, error),
             }
         }
     });
     let partitions = join_all(partitions).await;
     ListOffsetsTopicResponse {
-        name: topic.name,
+        name: topic.name.clone(),
         partitions,
     }
 }

@@ -115,7 +115,13 @@ async fn named(
     let confirmed = confirm_missing(cx, wanted().filter(is_allowed).collect()).await;
     let mut topics = Vec::new();
     let mut seen = BTreeSet::new();
-    for wanted in wanted().filter(|one| seen.insert((&one.name, one.topic_id))) {
+    for wanted in wanted() {
+        // An id takes precedence, so other names do not make it another topic.
+        let name = wanted.name.as_ref().filter(|_| wanted.topic_id == NO_TOPIC);
+        if !seen.insert((name, wanted.topic_id)) {
+            continue;
+        }
+
         if let Some(error_code) = allowed.refusal(wanted) {
             topics.push(MetadataResponseTopic {
                 error_code,

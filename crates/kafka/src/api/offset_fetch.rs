@@ -25,8 +25,10 @@ use crate::lookup::topic_lookup::{self, TopicNames};
 pub(crate) async fn handle(
     cx: &RequestContext,
     version: i16,
-    request: OffsetFetchRequest,
+    mut request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
+    drop_repetitions(&mut request);
+
     let require_stable = request.require_stable;
     if version >= 8 {
         let mut groups = Vec::with_capacity(request.groups.len());
@@ -71,6 +73,26 @@ pub(crate) async fn handle(
             error_code,
             ..OffsetFetchResponse::default()
         },
+    }
+}
+
+/// Keeps each question only once, because an answer can have thousands of offsets, or 4 KiB of metadata.
+fn drop_repetitions(request: &mut OffsetFetchRequest) {
+    let mut asked_for_all = BTreeSet::new();
+    request
+        .groups
+        .retain(|group| group.topics.is_some() || asked_for_all.insert(group.group_id.clone()));
+
+    let groups = request.groups.iter_mut();
+    let groups = groups.map(|group| (&group.group_id, &mut group.topics));
+
+    let mut asked = BTreeMap::<&str, BTreeMap<&str, BTreeSet<i32>>>::new();
+    for (group_id, topics) in groups.chain([(&request.group_id, &mut request.topics)]) {
+        let asked = asked.entry(group_id).or_default();
+        for topic in topics.iter_mut().flatten() {
+            let asked = asked.entry(&topic.name).or_default();
+            topic.partition_indexes.retain(|index| asked.insert(*index));
+        }
     }
 }
 

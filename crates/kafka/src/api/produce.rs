@@ -47,6 +47,8 @@ use crate::security::permissions::AllowedTopics;
 const ADDS_PARTITIONS_FROM: i16 = 12;
 /// How many invalid records of a batch repeat the reason, for clients that show only a record's own message.
 const RECORD_MESSAGES_MAX: usize = 16;
+/// Once a response names this many invalid records, it names only the first one of each further batch.
+const RECORD_ERRORS_MAX: usize = 1 << 16;
 
 /// What the connection does after a Produce request.
 pub(crate) enum Outcome {
@@ -327,6 +329,7 @@ async fn respond(
     let mut replies = replies.map(Vec::into_iter);
     let mut hints = LeaderHints::new(&cx);
     let mut failed = false;
+    let mut record_errors = 0;
     let mut responses = Vec::with_capacity(topics.len());
     for topic in topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -344,6 +347,12 @@ async fn respond(
                     refused_response(&Box::pin(unknown_topic_refusal(&cx, name)).await)
                 }
             };
+
+            if record_errors >= RECORD_ERRORS_MAX {
+                response.record_errors.truncate(1);
+                response.record_errors.shrink_to_fit();
+            }
+            record_errors += response.record_errors.len();
 
             response.index = index;
             response.error_code =

@@ -7,6 +7,9 @@ use floe_broker::NodeConfig;
 use futures::future::poll_immediate;
 use tokio::time::error::Elapsed;
 
+/// An element of a request takes up to about 500 bytes while it is handled, so all of them fit a quarter of the bound.
+const BOUND_BYTES_PER_ELEMENT: u64 = 2 << 10;
+
 /// Like Tokio's `timeout`, but creates a timer only if `operation` has to wait, which most socket operations do not.
 pub(crate) async fn within<T>(
     limit: Duration,
@@ -43,6 +46,8 @@ pub struct GatewayLimits {
     pub large_in_progress_bytes_max: usize,
     /// The separate memory budget, in bytes, for small requests other than Produce.
     pub small_in_progress_bytes_max: usize,
+    /// The maximum number of array elements in one request, and in the wide requests that are handled at the same time.
+    pub elements_max: usize,
     /// How long a new connection may take for its first request.
     pub first_request_limit: Duration,
     /// How long a connection without pending requests may stay idle. The default is the same as
@@ -78,6 +83,7 @@ impl GatewayLimits {
                 .clamp(in_progress_bytes, defaults.in_progress_bytes_max),
             small_in_progress_bytes_max: bound
                 .share_bytes(32, defaults.small_in_progress_bytes_max),
+            elements_max: bound.share_bytes(BOUND_BYTES_PER_ELEMENT, defaults.elements_max),
             ..defaults
         }
     }
@@ -95,6 +101,7 @@ impl Default for GatewayLimits {
             in_progress_bytes_max: 64 << 20,
             large_in_progress_bytes_max: 100 << 20,
             small_in_progress_bytes_max: 64 << 20,
+            elements_max: 1 << 21,
             first_request_limit: Duration::from_secs(30),
             idle_limit: Duration::from_secs(600),
             stall_limit: Duration::from_secs(30),
@@ -122,6 +129,7 @@ mod tests {
         assert_eq!(limits.large_in_progress_bytes_max, 32 << 20);
         assert_eq!(limits.in_progress_bytes_max, 32 << 20);
         assert_eq!(limits.small_in_progress_bytes_max, 16 << 20);
+        assert_eq!(limits.elements_max, 1 << 18);
         config.produce_bytes_max = 48 << 20;
         let limits = GatewayLimits::for_node(&config);
         assert_eq!(limits.in_progress_bytes_max, 48 << 20);

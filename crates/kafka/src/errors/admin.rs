@@ -65,7 +65,8 @@ pub(crate) fn code_and_text<T>(outcome: &Result<T, AdminError>) -> (KafkaError, 
 /// A topic's name, checked.
 pub(crate) fn topic_name(name: &str) -> Result<TopicName, AdminError> {
     TopicName::new(name).map_err(|error| {
-        let text = format!("topic '{name}': {error}");
+        // A response can repeat this text for each partition.
+        let text = format!("topic '{name:.255}': {error}");
         AdminError::new(KafkaError::INVALID_TOPIC_EXCEPTION, text)
     })
 }

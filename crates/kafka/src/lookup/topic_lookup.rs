@@ -10,6 +10,9 @@ use futures::future::join_all;
 use crate::context::RequestContext;
 use crate::errors::{RequestFamily, kafka_error};
 
+/// These share the round trips to the controller. Each has a future that is much larger than its name.
+const CONCURRENT_LOOKUPS: usize = 1024;
+
 /// Looks up a topic by name. A topic is reported as missing only after the controller confirms it,
 /// because this node's metadata may be stale.
 pub(crate) async fn by_name(cx: &RequestContext, name: &str) -> Result<TopicId, KafkaError> {
@@ -36,7 +39,12 @@ pub(crate) async fn by_names<'a>(
     names: impl IntoIterator<Item = &'a str>,
 ) -> BTreeMap<&'a str, Result<TopicId, KafkaError>> {
     let names: BTreeSet<&str> = names.into_iter().collect();
-    let found = join_all(names.iter().map(|name| by_name(cx, name))).await;
+    let names = Vec::from_iter(names);
+
+    let mut found = Vec::with_capacity(names.len());
+    for chunk in names.chunks(CONCURRENT_LOOKUPS) {
+        found.extend(join_all(chunk.iter().map(|name| by_name(cx, name))).await);
+    }
     names.into_iter().zip(found).collect()
 }
 

@@ -142,6 +142,11 @@ impl Server {
         self.cluster.broker(NODE.0)
     }
 
+    #[allow(dead_code, reason = "only the hostile tests use it")]
+    pub(crate) fn native_addr(&self) -> String {
+        self.cluster.client_addr(NODE)
+    }
+
     pub(crate) async fn connect(&self) -> Client {
         Client::connect(&self.gateway).await
     }

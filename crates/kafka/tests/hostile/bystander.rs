@@ -50,8 +50,18 @@ impl Bystander {
     /// Works still, in a process that has not grown.
     pub(crate) async fn ends_well(mut self) {
         self.works().await;
+        self.check_memory("all requests");
+    }
+
+    /// Fails if the process has grown by too much since the previous check. What the allocator keeps does not add up.
+    pub(crate) fn check_memory(&mut self, after: &str) {
         let grown = peak_bytes().saturating_sub(self.memory_before_bytes);
-        assert!(grown < MEMORY_LIMIT_BYTES, "{} MiB more", grown >> 20);
+        assert!(
+            grown < MEMORY_LIMIT_BYTES,
+            "{} MiB more after {after}",
+            grown >> 20
+        );
+        self.memory_before_bytes = resident_bytes();
     }
 }
 

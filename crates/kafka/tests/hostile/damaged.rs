@@ -22,7 +22,7 @@ const HEAD_BYTES: usize = 8;
 /// Hostile requests between two looks at the bystander.
 const BETWEEN_LOOKS: usize = 100;
 
-fn corpus() -> Vec<Vec<u8>> {
+pub(crate) fn corpus() -> Vec<Vec<u8>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../kafka-codec/corpus");
     let files = std::fs::read_dir(folder).unwrap();
     let mut paths: Vec<_> = files.map(|file| file.unwrap().path()).collect();

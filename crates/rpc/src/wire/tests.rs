@@ -216,3 +216,16 @@ proptest! {
         decode_all(&bytes.into());
     }
 }
+
+#[test]
+fn a_request_has_only_as_many_payloads_as_its_size_justifies() {
+    for (payload_bytes, count, fits) in [(0, 10_000, true), (0, 20_000, false), (61, 20_000, true)]
+    {
+        let frame = bytes_of(&vec![Payload::from(vec![0; payload_bytes]); count]).slice(1..);
+        let decodes =
+            |pinning| decode_large_frame::<Vec<Payload>>(&frame, BYTES_MAX, pinning).is_ok();
+
+        assert_eq!(decodes(PinPolicy::Bounded), fits);
+        assert!(decodes(PinPolicy::Free));
+    }
+}

@@ -18,6 +18,7 @@ use floe_model::{Acks, ProducerIdentity, TransactionError};
 use floe_rpc::PartitionKey;
 use tokio::sync::Semaphore;
 
+use super::growth::{GrowthBudget, RequestMemory};
 use super::validation::{BatchValidator, Interruption};
 use super::work::{OverBudget, WorkBudget};
 use super::{Refusal, producer_sequences};
@@ -38,6 +39,8 @@ const INLINE_PERMITS_PER_CORE: usize = 8;
 const TURN_NS: usize = 1_000_000;
 /// How long a request, and therefore its connection, waits for the controller to confirm the registry.
 const CONFIRM_LIMIT: Duration = Duration::from_secs(1);
+/// A request that waits for memory checks at least this often whether the node still serves.
+const GROWTH_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The batches for one partition. Validation ends at the first invalid one.
 pub(super) struct PartValidation {
@@ -88,11 +91,13 @@ impl PartValidation {
         }
     }
 
-    /// Validates the remaining batches until one is invalid, one needs confirmed metadata, or `work` is used up.
+    /// Validates the remaining batches until one is invalid, one needs confirmed metadata or memory, or `work` is
+    /// used up.
     fn advance(
         &mut self,
         acks: Acks,
-        admitted: &Arc<ProduceMemory>,
+        memory: &mut RequestMemory,
+        growth: &GrowthBudget,
         work: &mut WorkBudget,
     ) -> Result<(), OverBudget> {
         while self.invalid.is_none()
@@ -100,12 +105,17 @@ impl PartValidation {
         {
             let size_bytes = sent.len();
             match self.validator.validate_within(self.valid.len(), sent, work) {
-                Ok((batch, identity)) => self.accept(NewBatch {
-                    batch,
-                    identity,
-                    acks,
-                    admitted: Arc::clone(admitted),
-                }),
+                Ok((batch, identity)) => {
+                    if !memory.grow(growth, batch.size_bytes().saturating_sub(size_bytes)) {
+                        return Err(OverBudget);
+                    }
+                    self.accept(NewBatch {
+                        batch,
+                        identity,
+                        acks,
+                        admitted: Arc::clone(&memory.admitted),
+                    });
+                }
                 Err(Interruption::Invalid(error))
                     if self.schema_doubt == SchemaDoubt::None && names_foreign_schema(&error) =>
                 {
@@ -152,6 +162,18 @@ impl Part {
             .is_ok_and(|validation| validation.schema_doubt == SchemaDoubt::Open)
     }
 
+    /// Refuses the batches that are not validated yet with a retriable error.
+    fn defer_remaining(&mut self, core: &Core) {
+        let Ok(validation) = &mut self.validation else {
+            return;
+        };
+
+        validation.invalid = Some(Error::Busy);
+        if let Location::Here(partition) = core.locate(self.key) {
+            partition.remember_refused(producer_sequences(validation.remaining.as_slice()));
+        }
+    }
+
     /// Keeps later batches of the same producers from overtaking these.
     fn remember_refused(&self, core: &Core) {
         if let Ok(validation) = &self.validation
@@ -178,7 +200,7 @@ pub(super) struct RequestValidation {
     pub(super) idle: Duration,
     finished_parts: usize,
     acks: Acks,
-    admitted: Arc<ProduceMemory>,
+    memory: RequestMemory,
 }
 
 impl RequestValidation {
@@ -188,7 +210,7 @@ impl RequestValidation {
             idle: Duration::ZERO,
             finished_parts: 0,
             acks,
-            admitted: Arc::new(memory),
+            memory: RequestMemory::new(memory),
         }
     }
 
@@ -226,15 +248,30 @@ impl RequestValidation {
         self.finished_parts = 0;
     }
 
+    /// Waits for the memory that the next batch needs. If the request has all that it can get, the client must send the
+    /// rest of the current part again.
+    async fn wait_for_memory(&mut self, core: &Core, growth: &GrowthBudget, deadline: Duration) {
+        let began_at = core.env.clock.now();
+        let limit = deadline.saturating_sub(began_at).min(GROWTH_WAIT_MAX);
+        let waited = tokio::time::timeout(limit, self.memory.wait(growth)).await;
+        self.idle += core.env.clock.now().saturating_sub(began_at);
+
+        if waited == Ok(false) {
+            self.parts[self.finished_parts].defer_remaining(core);
+        }
+    }
+
     fn is_finished(&self) -> bool {
         self.finished_parts == self.parts.len()
     }
 
     /// Validates the unfinished parts in order, until `work` is used up.
-    fn advance(&mut self, work: &mut WorkBudget) {
+    fn advance(&mut self, growth: &GrowthBudget, work: &mut WorkBudget) {
         for part in &mut self.parts[self.finished_parts..] {
             if let Ok(validation) = &mut part.validation
-                && validation.advance(self.acks, &self.admitted, work).is_err()
+                && validation
+                    .advance(self.acks, &mut self.memory, growth, work)
+                    .is_err()
             {
                 return;
             }
@@ -248,12 +285,14 @@ pub(super) struct Scheduler {
     /// A task that has done more than light work keeps its permit until the other ready tasks have run. That bounds their
     /// delay, however many connections and pipelined requests there are.
     inline_permits: Semaphore,
+    growth: Arc<GrowthBudget>,
 }
 
 impl Scheduler {
-    pub(super) fn new(cores: usize) -> Self {
+    pub(super) fn new(cores: usize, growth_bytes_max: usize) -> Self {
         Self {
             inline_permits: Semaphore::new(INLINE_PERMITS_PER_CORE * cores),
+            growth: Arc::new(GrowthBudget::new(growth_bytes_max)),
         }
     }
 
@@ -279,8 +318,10 @@ impl Scheduler {
             if request.is_finished() {
                 Box::pin(request.settle_schema_doubts(core)).await;
                 self.validate_inline(core, &mut request).await;
+            } else if request.memory.is_lacking() {
+                Box::pin(request.wait_for_memory(core, &self.growth, deadline)).await;
             } else {
-                request = Box::pin(take_turn(core, request)).await?;
+                request = Box::pin(take_turn(core, Arc::clone(&self.growth), request)).await?;
             }
         }
         Ok(request)
@@ -289,21 +330,22 @@ impl Scheduler {
     /// Validates in short steps, until they are used up or a batch is too large for one.
     async fn validate_inline(&self, core: &Core, request: &mut RequestValidation) {
         let Ok(_permit) = self.inline_permits.try_acquire() else {
-            request.advance(&mut WorkBudget::strict(LIGHT_NS));
+            request.advance(&self.growth, &mut WorkBudget::strict(LIGHT_NS));
             return;
         };
 
         for _ in 0..STEPS_MAX {
             let before = request.position();
             let mut work = WorkBudget::strict(STEP_NS);
-            request.advance(&mut work);
+            request.advance(&self.growth, &mut work);
 
             if work.spent_ns() > LIGHT_NS {
                 let yielded_at = core.env.clock.now();
                 tokio::task::yield_now().await;
                 request.idle += core.env.clock.now().saturating_sub(yielded_at);
             }
-            if request.is_finished() || request.position() == before {
+            if request.is_finished() || request.memory.is_lacking() || request.position() == before
+            {
                 return;
             }
         }
@@ -313,6 +355,7 @@ impl Scheduler {
 /// Continues the validation for one turn on a compute thread.
 async fn take_turn(
     core: &Core,
+    growth: Arc<GrowthBudget>,
     mut request: RequestValidation,
 ) -> Result<RequestValidation, Error> {
     let clock = Arc::clone(&core.env.clock);
@@ -320,7 +363,7 @@ async fn take_turn(
 
     let turn = core.env.spawn.compute(move || {
         request.idle += clock.now().saturating_sub(queued_at);
-        request.advance(&mut WorkBudget::whole_batches(TURN_NS));
+        request.advance(&growth, &mut WorkBudget::whole_batches(TURN_NS));
         request
     });
     turn.await.map_err(|_| Error::ShuttingDown)

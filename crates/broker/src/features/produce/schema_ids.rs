@@ -10,9 +10,9 @@
 use std::sync::Arc;
 
 use floe_metadata::{Schemas, SubjectStrategy};
+use floe_model::TopicName;
 use floe_model::schema::{SchemaGuid, SchemaId, Subject, unframe};
-use floe_model::{Offset, TopicName};
-use floe_record::{Record, RecordObserver};
+use floe_record::{BatchRecords, RecordObserver};
 
 use super::validation::RECORDS_REPORTED_MAX;
 use crate::error::{BatchFault, RecordFault, RecordPart};
@@ -141,14 +141,14 @@ impl SchemaRules {
     }
 
     /// Lists the records that break the rules, with the reason of the first.
-    pub(super) fn find_faults(&self, records: &[(Offset, Record)]) -> Option<BatchFault> {
+    pub(super) fn find_faults(&self, records: BatchRecords) -> Option<BatchFault> {
         let mut check = self.check();
         let mut first = None;
         let mut indexes = Vec::new();
 
-        for (index, (_, record)) in (0..).zip(records) {
-            for header in &record.headers {
-                check.header(&header.key, header.value.as_deref());
+        for (index, record) in (0..).zip(records) {
+            for (key, value) in record.headers.iter() {
+                check.header(key, value);
             }
             check.record(record.key.as_deref(), record.value.as_deref());
             let Some(violation) = check.violation.take() else {

@@ -3,16 +3,17 @@
 //! Normally a batch is stored exactly as it arrived. It is rewritten only if the topic requires another
 //! compression, or if its header misstates the largest timestamp.
 //!
-//! Invariant: the leader rewrites a batch before proposing it, so all replicas store the same bytes.
+//! Invariants:
+//! - The leader rewrites a batch before proposing it, so all replicas store the same bytes.
+//! - Records are examined one at a time, so memory depends only on the size of the decompressed payload.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use floe_model::Offset;
 use floe_record::{
-    BatchBuilder, BatchError, BatchHeader, BatchSummary, Compression, Limits, Record, StampedBatch,
-    TimestampType, records, validate_and_observe, validate_and_summarize,
+    BatchError, BatchRecords, BatchSummary, Compression, Limits, StampedBatch, StoredRecord,
+    TimestampType, validate_and_observe, validate_and_summarize,
 };
 
 use super::schema_ids::SchemaRules;
@@ -138,7 +139,7 @@ impl BatchValidator {
             .filter(|&wanted| wanted != compression);
         if recompress.is_some() || self.may_break_rules(&summary, compression) {
             work.begin_decoding(summary.decompressed_bytes, recompress)?;
-            batch = self.check_records(index, batch, &header, recompress)?;
+            batch = self.check_records(index, batch, recompress)?;
         }
         Ok((batch, BatchIdentity::of(&header)))
     }
@@ -191,11 +192,11 @@ impl BatchValidator {
 
     /// Decodes a batch that breaks the schema rules, to name the records at fault.
     fn explain_schema_fault(&self, index: usize, batch: &StampedBatch) -> Error {
-        let fault = match records(batch, &self.limits) {
+        let fault = match BatchRecords::open(batch, &self.limits) {
             Ok(records) => self
                 .schema_rules
                 .as_ref()
-                .and_then(|rules| rules.find_faults(&records)),
+                .and_then(|rules| rules.find_faults(records)),
             Err(error) => Some(error.into()),
         };
 
@@ -221,25 +222,27 @@ impl BatchValidator {
         &self,
         index: usize,
         batch: StampedBatch,
-        header: &BatchHeader,
         recompress: Option<Compression>,
     ) -> Result<StampedBatch, Error> {
         let refused = |error: BatchError| invalid(index, error.into());
-        let records = records(&batch, &self.limits).map_err(refused)?;
+        let records = BatchRecords::open(&batch, &self.limits).map_err(refused)?;
 
-        self.check_topic_rules(&records, header)
+        let is_compressed = batch.header().compression() != Ok(Compression::None);
+        self.check_topic_rules(&records, is_compressed)
             .map_err(|fault| invalid(index, fault))?;
 
         match recompress {
-            Some(compression) => self.rebuild(&records, header, compression).map_err(refused),
+            Some(compression) => records
+                .recompressed(compression, &self.limits)
+                .map_err(refused),
             None => Ok(batch),
         }
     }
 
     fn check_topic_rules(
         &self,
-        records: &[(Offset, Record)],
-        header: &BatchHeader,
+        records: &BatchRecords,
+        is_compressed: bool,
     ) -> Result<(), BatchFault> {
         if let Some(accepted) = self.timestamps_ms() {
             refuse_records(records, RecordFault::Timestamp, |record| {
@@ -253,7 +256,6 @@ impl BatchValidator {
             })?;
         }
 
-        let is_compressed = header.compression().ok() != Some(Compression::None);
         if is_compressed && let Some(bytes_max) = self.policy.decompressed_record_bytes_max {
             refuse_records(records, RecordFault::TooLarge, |record| {
                 record.size_bytes_max() > bytes_max
@@ -261,47 +263,17 @@ impl BatchValidator {
         }
         Ok(())
     }
-
-    /// Builds a batch with the same producer and records, but with another compression.
-    fn rebuild(
-        &self,
-        records: &[(Offset, Record)],
-        header: &BatchHeader,
-        compression: Compression,
-    ) -> Result<StampedBatch, BatchError> {
-        let mut builder = BatchBuilder::new(compression);
-        builder.producer(
-            header.producer_id,
-            header.producer_epoch,
-            header.base_sequence,
-        );
-        if header.is_transactional() {
-            builder.transactional();
-        }
-        for (_, record) in records {
-            builder.push(record);
-        }
-
-        let stored = builder.build();
-        if stored.len() > self.limits.batch_bytes_max {
-            return Err(BatchError::TooLarge {
-                size_bytes: stored.len(),
-                limit_bytes: self.limits.batch_bytes_max,
-            });
-        }
-        StampedBatch::split(stored)
-    }
 }
 
 /// Fails with `fault` and the indexes of the records at fault, if there are any.
 fn refuse_records(
-    records: &[(Offset, Record)],
+    records: &BatchRecords,
     fault: RecordFault,
-    is_at_fault: impl Fn(&Record) -> bool,
+    is_at_fault: impl Fn(&StoredRecord) -> bool,
 ) -> Result<(), BatchFault> {
     let mut indexes = Vec::new();
-    for (index, (_, record)) in (0..).zip(records) {
-        if is_at_fault(record) {
+    for (index, record) in (0..).zip(records.clone()) {
+        if is_at_fault(&record) {
             indexes.push(index);
         }
         if indexes.len() == RECORDS_REPORTED_MAX {

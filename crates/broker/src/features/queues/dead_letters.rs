@@ -13,7 +13,9 @@ use bytes::Bytes;
 use floe_metadata::{State, Topic};
 use floe_model::{Acks, Backoff, GroupName, Offset, PartitionIndex, SubscriptionId, TopicName};
 use floe_queue::DeadRecords;
-use floe_record::{BatchBuilder, Compression, Header, Record, StampedBatch, records};
+use floe_record::{
+    BatchBuilder, BatchRecords, Compression, Header, Record, StampedBatch, StoredRecord,
+};
 use floe_rpc::{ClusterRequest, PartitionKey, Payload};
 
 use super::leader::LeaderState;
@@ -29,6 +31,8 @@ const WRITE_TIMEOUT_MS: u32 = 5_000;
 const BATCH_BYTES: usize = 512 << 10;
 /// How many offsets one batch of dead letters spans at most.
 const OFFSETS_MAX: i64 = 1_000;
+/// More headers would take much memory, and fit no letter of the default `max.message.bytes`.
+const INHERITED_HEADERS_MAX: usize = 1 << 17;
 /// The header with the record's timestamp. The letter's own is the time of the failure, from which its retention counts.
 const TIMESTAMP_HEADER: &str = "floe.record.timestamp";
 
@@ -221,8 +225,8 @@ async fn append(
     batches: Vec<StampedBatch>,
 ) -> Result<Offset, Failure> {
     let source_index = letters.source_key.partition;
-    let spawn = &queues.core.env.spawn;
-    let built = spawn.blocking(move || letters.build(&batches)).await;
+    let decoders = &queues.core.decoders;
+    let built = decoders.blocking(move || letters.build(&batches)).await;
     let Built { builder, end } = built
         .unwrap_or(Err(Error::ShuttingDown))
         .map_err(Failure::Read)?;
@@ -348,13 +352,16 @@ impl Letters {
             }
 
             let stored = if batch.header().is_control() {
-                Vec::new()
+                None
             } else {
-                records(batch, &reading::LIMITS).map_err(|_| Error::StorageFailed)?
+                let opened = BatchRecords::open(batch, &reading::LIMITS);
+                Some(opened.map_err(|_| Error::StorageFailed)?)
             };
+            let mut stored = stored.into_iter().flatten().peekable();
 
             while let Some((offset, why)) = dead.next_if(|(offset, _)| *offset < end) {
-                let record = record_at(&stored, offset);
+                while stored.next_if(|record| record.offset < offset).is_some() {}
+                let record = stored.next_if(|record| record.offset == offset);
                 let letter = self.letter(offset, record, why, letter_bytes_max);
 
                 let size_bytes = builder.size_bytes() + letter.size_bytes_max();
@@ -380,21 +387,24 @@ impl Letters {
         })
     }
 
-    /// A letter that exceeds `bytes_max` loses its key and value, and then the record's headers.
+    /// A letter that exceeds `bytes_max` loses its key and value, and then the record's headers. It loses all three if the
+    /// record has more than [`INHERITED_HEADERS_MAX`] headers.
     fn letter(
         &self,
         offset: Offset,
-        record: Option<&Record>,
+        record: Option<StoredRecord>,
         why: &DeadRecords,
         bytes_max: usize,
     ) -> Record {
-        let record = if self.may_copy { record } else { None };
+        let mut record = record.filter(|_| self.may_copy);
         let mut own_headers = self.describe(offset, why);
-        if let Some(record) = record {
+        if let Some(record) = &record {
             own_headers.push(header(TIMESTAMP_HEADER, &record.timestamp_ms));
         }
 
-        let mut letter = record.cloned().unwrap_or_default();
+        record.take_if(|record| record.headers.count() > INHERITED_HEADERS_MAX);
+        let is_copied = record.is_some() && self.copies_records;
+        let mut letter = record.map(StoredRecord::into_record).unwrap_or_default();
         letter.timestamp_ms = self.at_ms;
 
         // A producer must not be able to make a redrive reopen other records.
@@ -404,7 +414,7 @@ impl Letters {
         let inherited_count = letter.headers.len();
         letter.headers.extend(own_headers);
 
-        if record.is_none() || !self.copies_records || letter.size_bytes_max() > bytes_max {
+        if !is_copied || letter.size_bytes_max() > bytes_max {
             letter.key = None;
             letter.value = None;
             letter.headers.push(Header {
@@ -430,14 +440,6 @@ impl Letters {
             header("floe.topic.id", &self.source_key.topic_id),
         ]
     }
-}
-
-fn record_at(records: &[(Offset, Record)], wanted: Offset) -> Option<&Record> {
-    let index = records
-        .binary_search_by_key(&wanted, |(offset, _)| *offset)
-        .ok()?;
-    let (_, record) = &records[index];
-    Some(record)
 }
 
 fn header(key: &'static str, value: &dyn ToString) -> Header {

@@ -43,10 +43,13 @@ impl DecodedBatches {
         Some(batch)
     }
 
+    /// Whether the batch can be inserted.
+    pub(super) fn fits(batch: &IndexedBatch) -> bool {
+        batch.size_bytes() <= BYTES_MAX
+    }
+
     pub(super) fn insert(&mut self, key: BatchKey, batch: Arc<IndexedBatch>) {
-        if batch.size_bytes() > BYTES_MAX {
-            return;
-        }
+        debug_assert!(Self::fits(&batch));
         self.remove(key);
         self.push(key, batch);
 

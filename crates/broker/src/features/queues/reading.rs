@@ -1,6 +1,6 @@
 //! Finds out which offsets of a read hold deliverable records, and removes the others from a response.
 //!
-//! Batches are decoded on the blocking pool and cached, unless they are small and uncompressed.
+//! Batches are decoded on the decoder threads and cached, unless they are small and uncompressed.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use floe_queue::{Acquired, Read};
 use floe_record::{Compression, IndexedBatch, Limits, StampedBatch, retain_records};
 
 use super::Queues;
-use super::decoded::BatchKey;
+use super::decoded::{BatchKey, DecodedBatches};
 use crate::error::Error;
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
 
@@ -21,8 +21,10 @@ pub(super) const LIMITS: Limits = Limits {
 };
 /// Handing a batch to another thread takes longer than decoding this much.
 const INLINE_BYTES_MAX: usize = 64 << 10;
+/// A read ends after this many ranges of offsets, because a small compacted batch can have millions of holes.
+const RANGES_MAX: usize = 1 << 16;
 
-/// Whether decoding the batch is so quick that neither the blocking pool nor the cache would pay.
+/// Whether decoding the batch is so quick that neither another thread nor the cache would pay.
 fn is_light(batch: &StampedBatch) -> bool {
     matches!(batch.header().compression(), Ok(Compression::None))
         && batch.size_bytes() <= INLINE_BYTES_MAX
@@ -77,32 +79,53 @@ impl Queues {
         from: Offset,
         batches: &[StampedBatch],
     ) -> Result<Read, Error> {
-        let mut present = Vec::<Range<Offset>>::new();
-        let mut add = |offsets: Range<Offset>| match present.last_mut() {
-            Some(last) if last.end >= offsets.start => last.end = last.end.max(offsets.end),
-            Some(_) | None => present.push(offsets),
-        };
+        let mut present = Vec::new();
+        let mut end = from;
 
         let mut work = InlineWork::default();
         for batch in batches {
+            end = batch.next_offset();
+
+            let mut sparse = None;
             if is_sparse(batch) {
                 work.add(batch).await;
-                if let Some(decoded) = Box::pin(self.decode(group, batch)).await? {
-                    for offset in decoded.offsets() {
-                        add(offset..offset + 1);
-                    }
-                    continue;
-                }
+                sparse = Box::pin(self.present_in(group, batch, from)).await?;
             }
 
-            // Consumers must also see a batch that cannot be decoded, or its records would be finished unnoticed.
-            if record_count(batch) > 0 {
-                add(batch.base_offset()..batch.next_offset());
+            match sparse {
+                Some(ranges) => ranges.into_iter().for_each(|it| extend(&mut present, it)),
+                // Consumers must also see a batch that cannot be decoded, or its records would be finished unnoticed.
+                None if record_count(batch) > 0 => extend(&mut present, batch.base_offset()..end),
+                None => {}
+            }
+
+            if present.len() >= RANGES_MAX {
+                end = present.last().map_or(end, |last| last.end);
+                break;
             }
         }
 
-        let covered = from..batches.last().map_or(from, StampedBatch::next_offset);
+        let covered = from..end;
         Ok(Read { covered, present })
+    }
+
+    /// The first ranges of a batch's records from the offset `from` on, or `None` if the batch is malformed.
+    async fn present_in(
+        &self,
+        group: RaftGroupId,
+        batch: &StampedBatch,
+        from: Offset,
+    ) -> Result<Option<Vec<Range<Offset>>>, Error> {
+        let list = move |decoded: &IndexedBatch| present_from(decoded, from);
+        if is_light(batch) {
+            return Ok(IndexedBatch::new(batch, &LIMITS).as_ref().ok().map(list));
+        }
+
+        let cached = self.decoded.lock().get(BatchKey::new(group, batch));
+        match cached {
+            Some(decoded) => Ok(Some(list(&decoded))),
+            None => self.decode(group, batch, list).await,
+        }
     }
 
     /// Keeps the batches with acquired records, and reduces those of which fewer than half were acquired.
@@ -148,49 +171,93 @@ impl Queues {
         batch: &StampedBatch,
         wanted: Vec<Range<Offset>>,
     ) -> Result<Option<StampedBatch>, Error> {
-        let Some(decoded) = self.decode(group, batch).await? else {
+        let key = BatchKey::new(group, batch);
+        let cached = self.decoded.lock().get(key);
+
+        let part = match cached {
+            Some(decoded) if decoded.is_small_part(&wanted) => Some(Part::of(&decoded, &wanted)),
+            Some(decoded) => {
+                let building = move || Part::of(&decoded, &wanted);
+                let built = self.core.decoders.blocking(building).await;
+                Some(built.map_err(|_| Error::ShuttingDown)?)
+            }
+            None => {
+                let build = move |decoded: &IndexedBatch| Part::of(decoded, &wanted);
+                self.decode(group, batch, build).await?
+            }
+        };
+        let Some(part) = part else {
             return Ok(None);
         };
 
         // Only retries return to a batch whose last record is delivered, so an empty queue leaves little in the cache.
-        let wanted_end = wanted.last().map(|offsets| offsets.end);
-        let last_offset = decoded.offsets().next_back();
-        if wanted_end > last_offset {
-            self.decoded.lock().remove(BatchKey::new(group, batch));
+        if part.reaches_end {
+            self.decoded.lock().remove(key);
         }
-
-        if decoded.is_small_part(&wanted) {
-            return Ok(decoded.part(&wanted));
-        }
-        let part = self.core.env.spawn.blocking(move || decoded.part(&wanted));
-        part.await.map_err(|_| Error::ShuttingDown)
+        Ok(part.batch)
     }
 
-    /// Returns `None` if the batch is malformed.
-    async fn decode(
+    /// Decodes a batch, passes it to `read` and caches it. Returns `None` if the batch is malformed.
+    async fn decode<T: Send + 'static>(
         &self,
         group: RaftGroupId,
         batch: &StampedBatch,
-    ) -> Result<Option<Arc<IndexedBatch>>, Error> {
-        let index = |batch: &StampedBatch| IndexedBatch::new(batch, &LIMITS).ok().map(Arc::new);
-        if is_light(batch) {
-            return Ok(index(batch));
-        }
-
+        read: impl FnOnce(&IndexedBatch) -> T + Send + 'static,
+    ) -> Result<Option<T>, Error> {
         let key = BatchKey::new(group, batch);
-        let cached = self.decoded.lock().get(key);
-        if cached.is_some() {
-            return Ok(cached);
-        }
-
         let batch = batch.clone();
-        let decoding = self.core.env.spawn.blocking(move || index(&batch));
-        let decoded = decoding.await.map_err(|_| Error::ShuttingDown)?;
-        if let Some(decoded) = &decoded {
-            self.decoded.lock().insert(key, Arc::clone(decoded));
+
+        // What the cache cannot hold is freed on the thread, so that the number of threads limits its memory.
+        let decoding = self.core.decoders.blocking(move || {
+            let decoded = IndexedBatch::new(&batch, &LIMITS).ok()?;
+            Some((read(&decoded), Some(decoded).filter(DecodedBatches::fits)))
+        });
+        let Some((outcome, cacheable)) = decoding.await.map_err(|_| Error::ShuttingDown)? else {
+            return Ok(None);
+        };
+
+        if let Some(decoded) = cacheable {
+            self.decoded.lock().insert(key, Arc::new(decoded));
         }
-        Ok(decoded)
+        Ok(Some(outcome))
     }
+}
+
+/// The wanted records of a batch.
+struct Part {
+    batch: Option<StampedBatch>,
+    /// Whether the batch has no later record.
+    reaches_end: bool,
+}
+
+impl Part {
+    fn of(decoded: &IndexedBatch, wanted: &[Range<Offset>]) -> Self {
+        let wanted_end = wanted.last().map(|offsets| offsets.end);
+        Self {
+            batch: decoded.part(wanted),
+            reaches_end: wanted_end > decoded.offsets().next_back(),
+        }
+    }
+}
+
+/// Appends `offsets` to the ascending ranges, as a part of the last one if they touch it.
+fn extend(ranges: &mut Vec<Range<Offset>>, offsets: Range<Offset>) {
+    match ranges.last_mut() {
+        Some(last) if last.end >= offsets.start => last.end = last.end.max(offsets.end),
+        Some(_) | None => ranges.push(offsets),
+    }
+}
+
+/// The offsets of the records from `from` on. They end early only with [`RANGES_MAX`] ranges.
+fn present_from(decoded: &IndexedBatch, from: Offset) -> Vec<Range<Offset>> {
+    let mut present = Vec::new();
+    for offset in decoded.offsets().filter(|offset| *offset >= from) {
+        extend(&mut present, offset..offset + 1);
+        if present.len() == RANGES_MAX {
+            break;
+        }
+    }
+    present
 }
 
 /// Builds a batch of only the wanted records, without the cache.
@@ -202,4 +269,28 @@ fn light_part(batch: &StampedBatch, wanted: &[Range<Offset>]) -> Option<StampedB
             .is_some_and(|offsets| offsets.contains(&offset))
     };
     retain_records(batch, &LIMITS, |record| is_wanted(record.offset)).ok()?
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_record::{BatchBuilder, Record};
+
+    use super::*;
+
+    #[test]
+    fn the_ranges_of_a_batch_with_very_many_holes_are_listed_in_parts() {
+        let count = 2 * RANGES_MAX as i64 + 4;
+        let mut builder = BatchBuilder::new(Compression::None);
+        (0..count).for_each(|_| builder.push(&Record::default()));
+        let whole = StampedBatch::split(builder.build()).unwrap();
+        let sparse = retain_records(&whole, &LIMITS, |it| it.offset.0 % 2 == 1).unwrap();
+        let decoded = IndexedBatch::new(&sparse.unwrap(), &LIMITS).unwrap();
+
+        let first = present_from(&decoded, Offset(0));
+        assert_eq!(first.len(), RANGES_MAX);
+
+        let rest = present_from(&decoded, first[RANGES_MAX - 1].end);
+        let expected = [count - 3, count - 1].map(|at| Offset(at)..Offset(at + 1));
+        assert_eq!(rest, expected);
+    }
 }

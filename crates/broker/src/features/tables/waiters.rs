@@ -85,8 +85,8 @@ impl Waiters {
             for (length, _) in state.prefix_lengths.range(..=record.key.len()) {
                 has_woken |= wake_all(state.by_prefix.remove(&record.key[..*length]));
             }
-            if has_woken {
-                state.cache(record.copy());
+            if has_woken && let Ok(copy) = record.copy() {
+                state.cache(copy);
             }
         }
     }
@@ -170,7 +170,7 @@ mod tests {
     use floe_record::{BatchBuilder, Compression, Record, StampedBatch};
     use futures::FutureExt as _;
 
-    use super::super::decoding::keyed_records;
+    use super::super::decoding::visit_keyed;
     use super::*;
 
     fn records(keys: &[&'static str]) -> Vec<KeyedRecord> {
@@ -183,7 +183,14 @@ mod tests {
         }
         let batch = StampedBatch::split(builder.build()).unwrap();
         let offsets = Offset::ZERO..batch.next_offset();
-        keyed_records(&batch, &offsets, batch.size_bytes(), |_, _| true).unwrap()
+
+        let mut records = Vec::new();
+        let keep = |record| {
+            records.push(record);
+            std::ops::ControlFlow::Continue(())
+        };
+        visit_keyed(&batch, &offsets, batch.size_bytes(), |_, _| true, keep).unwrap();
+        records
     }
 
     #[test]
@@ -206,7 +213,7 @@ mod tests {
             let woken = registration.changed().now_or_never();
             assert_eq!(woken.is_some(), *is_woken, "{keys:?}");
         }
-        assert_eq!(waiters.cached(records[2].offset), Some(records[2].copy()));
+        assert_eq!(waiters.cached(records[2].offset), records[2].copy().ok());
         assert_eq!(waiters.cached(records[0].offset), None);
         drop(registered);
         let state = waiters.state.lock();

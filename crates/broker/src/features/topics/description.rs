@@ -43,8 +43,10 @@ impl TopicCatalog {
         let mut slices = Slices::default();
         let mut topics = Vec::new();
         if let Some(names) = names {
+            // A repeated name would repeat all of the topic's partitions.
+            let mut seen = std::collections::BTreeSet::new();
             for name in names {
-                let Some(topic) = state.topic_named(name) else {
+                let Some(topic) = state.topic_named(name).filter(|_| seen.insert(name)) else {
                     continue;
                 };
                 if is_listing {

@@ -87,10 +87,17 @@ impl Driver {
                 }
             };
 
-            for (offset, record) in records {
+            for record in records.into_iter().flatten() {
+                let offset = record.offset;
                 let Some(deliveries) = delivery_count(&part.locked, offset) else {
                     continue;
                 };
+                if let Err(source) = record.headers.check_count() {
+                    let error = Error::from(Cause::Corrupt { offset, source });
+                    self.failure = Some(error.in_partition(&topic, key.partition));
+                    continue;
+                }
+
                 let record_id = RecordId { key, offset };
                 let Some((id, lost)) = self.locks.fetched(record_id, deliveries, grant, now) else {
                     // The record already has a job.
@@ -105,11 +112,12 @@ impl Driver {
                     timestamp_ms: record.timestamp_ms,
                     key: record.key,
                     value: record.value,
-                    headers: record.headers,
+                    headers: Vec::new(),
                 };
                 self.enqueue(Unseen {
                     id,
                     message,
+                    headers: record.headers,
                     deliveries,
                     fetched_at: now,
                     lost,

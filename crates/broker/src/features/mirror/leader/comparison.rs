@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use floe_model::Offset;
 use floe_model::limits::BATCH_BYTES_MAX;
-use floe_record::{BatchHeader, Limits, Record, StampedBatch, records};
+use floe_record::{BatchHeader, BatchRecords, Limits, StampedBatch, StoredRecord};
 
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
 
@@ -18,6 +18,8 @@ const LIMITS: Limits = Limits {
     batch_bytes_max: BATCH_BYTES_MAX,
     decompressed_bytes_max: DECOMPRESSED_BYTES_MAX,
 };
+/// These take about 12 MB.
+const PENDING_MAX: usize = 200_000;
 
 /// How the sides differ at one offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -73,32 +75,37 @@ pub(super) struct Comparison {
     pub(super) keys: KeyShard,
     /// The records on one side that no later record has replaced so far, by the hashes of their keys.
     pub(super) pending: BTreeMap<u64, Difference>,
+    /// Whether a record is missing from `pending`, because that was full.
+    pub(super) has_overflowed: bool,
     pub(super) equal: u64,
 }
 
 /// One side's records in the order of their offsets. It decodes one batch at a time.
 struct Cursor {
     batches: VecDeque<StampedBatch>,
-    decoded: VecDeque<(Offset, Record)>,
+    /// The next record of the batch that is being decoded, and the records after it.
+    next: Option<StoredRecord>,
+    rest: Option<BatchRecords>,
 }
 
 impl Cursor {
     fn new(batches: Vec<StampedBatch>) -> Self {
         Self {
             batches: batches.into(),
-            decoded: VecDeque::new(),
+            next: None,
+            rest: None,
         }
     }
 
     /// No record that remains has a lower offset.
     fn position(&self) -> Option<Offset> {
-        let decoded = self.decoded.front().map(|(offset, _)| *offset);
+        let decoded = self.next.as_ref().map(|record| record.offset);
         decoded.or_else(|| self.batches.front().map(StampedBatch::base_offset))
     }
 
     /// The next batch, unless the previous one has records left.
     fn whole_batch(&self) -> Option<&StampedBatch> {
-        if self.decoded.is_empty() {
+        if self.next.is_none() {
             self.batches.front()
         } else {
             None
@@ -106,20 +113,28 @@ impl Cursor {
     }
 
     /// Takes the next record if it has this offset.
-    fn take(&mut self, offset: Offset) -> Result<Option<Record>, Difference> {
-        if self.decoded.is_empty()
+    fn take(&mut self, offset: Offset) -> Result<Option<StoredRecord>, Difference> {
+        if self.next.is_none()
             && self.position() == Some(offset)
             && let Some(batch) = self.batches.pop_front()
         {
-            self.decoded = records(&batch, &LIMITS)
-                .map_err(|_| Difference::at(offset, Mismatch::Undecodable))?
-                .into();
+            let opened = BatchRecords::open(&batch, &LIMITS);
+            self.rest = Some(opened.map_err(|_| Difference::at(offset, Mismatch::Undecodable))?);
+            self.advance();
         }
 
-        if self.decoded.front().is_none_or(|(next, _)| *next != offset) {
-            return Ok(None);
+        let taken = self.next.take_if(|record| record.offset == offset);
+        if taken.is_some() {
+            self.advance();
         }
-        Ok(self.decoded.pop_front().map(|(_, record)| record))
+        Ok(taken)
+    }
+
+    fn advance(&mut self) {
+        self.next = self.rest.as_mut().and_then(Iterator::next);
+        if self.next.is_none() {
+            self.rest = None;
+        }
     }
 }
 
@@ -164,8 +179,8 @@ impl Comparison {
     fn add_record(
         &mut self,
         offset: Offset,
-        here: Option<Record>,
-        there: Option<Record>,
+        here: Option<StoredRecord>,
+        there: Option<StoredRecord>,
         is_copied: bool,
     ) -> Result<(), Difference> {
         let mut one_sided = None;
@@ -187,10 +202,14 @@ impl Comparison {
             && let Some(hash) = record.key.as_deref().map(hash_of)
             && self.keys.contains(hash)
         {
-            match one_sided {
-                Some(difference) if record.value.is_some() => self.pending.insert(hash, difference),
-                Some(_) | None => self.pending.remove(&hash),
-            };
+            self.pending.remove(&hash);
+            if let Some(difference) = one_sided.filter(|_| record.value.is_some()) {
+                if self.pending.len() < PENDING_MAX {
+                    self.pending.insert(hash, difference);
+                } else {
+                    self.has_overflowed = true;
+                }
+            }
         }
         Ok(())
     }
@@ -220,7 +239,7 @@ fn is_same(one: &StampedBatch, other: &StampedBatch) -> bool {
 #[cfg(test)]
 mod tests {
     use floe_model::LeaderEpoch;
-    use floe_record::{BatchBuilder, Compression};
+    use floe_record::{BatchBuilder, Compression, Record};
 
     use super::*;
 
@@ -302,6 +321,30 @@ mod tests {
             }
             assert_eq!(comparison.equal, 9);
         }
+    }
+
+    #[test]
+    fn one_batch_cannot_add_more_pending_keys_than_the_limit() {
+        let mut builder = BatchBuilder::new(Compression::None);
+        for number in 0..=PENDING_MAX {
+            builder.push(&Record {
+                key: Some(number.to_string().into()),
+                value: Some("".into()),
+                ..Record::default()
+            });
+        }
+        let batch = StampedBatch::split(builder.build()).unwrap();
+        let end = batch.next_offset();
+
+        let mut comparison = Comparison {
+            is_compacted: true,
+            ..Comparison::default()
+        };
+        let offsets = Offset(0)..end;
+        comparison
+            .add(Vec::new(), vec![batch], &offsets, end)
+            .unwrap();
+        assert!(comparison.has_overflowed && comparison.pending.len() == PENDING_MAX);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use super::MirroredPartition;
 use super::comparison::{Comparison, Mismatch};
 use super::fault::Fault;
 use super::verification::is_compacted;
+use crate::error::Error;
 use crate::features::fetch::Isolation;
 use crate::features::mirror::Mirroring;
 use crate::features::mirror::link::{PartitionReader, Received};
@@ -55,9 +56,15 @@ pub(super) async fn difference(
             .filter(has_records)
             .collect();
         let offsets = from.max(mirrored.partition.log_start_offset())..copied.end.min(end);
-        if let Err(difference) = comparison.add(here, there, &offsets, end) {
-            return Ok(Some(difference.offset));
-        }
+        let work = mirroring.core.decoders.blocking(move || {
+            comparison
+                .add(here, there, &offsets, end)
+                .map(|()| comparison)
+        });
+        comparison = match work.await.map_err(|_| Error::ShuttingDown)? {
+            Ok(comparison) => comparison,
+            Err(difference) => return Ok(Some(difference.offset)),
+        };
 
         // The rest of the response is copied, so that it is not downloaded twice.
         if copied.end > end {

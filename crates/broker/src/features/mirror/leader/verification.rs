@@ -24,8 +24,6 @@ use crate::features::mirror::link::{Link, Received};
 use crate::partition::MirrorStep;
 
 const READ_BYTES: usize = 1 << 20;
-/// These take about 12 MB.
-const PENDING_MAX: usize = 200_000;
 /// How often in a row a read may fail or make no progress.
 const ATTEMPTS: u32 = 25;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -253,7 +251,7 @@ impl Pass<'_> {
             let there = self.there.take(&offsets);
             let end = self.end;
 
-            let work = core.env.spawn.blocking(move || {
+            let work = core.decoders.blocking(move || {
                 comparison
                     .add(here, there, &offsets, end)
                     .map(|()| comparison)
@@ -262,7 +260,7 @@ impl Pass<'_> {
                 Ok(comparison) => comparison,
                 Err(difference) => return Ok(PassOutcome::Different(difference)),
             };
-            if comparison.pending.len() > PENDING_MAX {
+            if comparison.has_overflowed {
                 return Ok(PassOutcome::TooManyKeys);
             }
             compared = compared.max(reached);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use floe_metadata::TopicConfig;
 use floe_model::{ErrorCode, Level, ProducerEpoch, ProducerId, Sequence};
+use floe_record::{BatchBuilder, Record, records};
 
 use super::*;
 

@@ -9,6 +9,7 @@
 //! - File operations are never abandoned, so none is in progress once the task has ended.
 
 use std::io;
+use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::merger;
 use crate::features::tables::Tables;
-use crate::features::tables::decoding::{KeyedRecord, inline_limit_bytes, keyed_records};
+use crate::features::tables::decoding::{KeyedRecord, inline_limit_bytes, visit_keyed};
 use crate::features::tables::replica::IndexedReplica;
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
 use crate::partition::{Partition, read_failure};
@@ -36,6 +37,8 @@ const REBUILDING_RECORDS: i64 = 10_000;
 const MAP_BYTES_MAX: usize = 8 << 20;
 /// The key map is checked against its limit at the latest after growing by this much.
 const MAP_GROWTH_BYTES_MAX: usize = 4 * READ_BYTES;
+/// A batch with more records is indexed in several steps.
+const STEP_RECORDS: usize = 1 << 14;
 /// The key map is flushed after this much of the log, or after the index's share of [`NODE_LOG_BYTES_MAX`]. The two
 /// limits determine how much a restarted node has to read again.
 const LOG_BYTES_MAX: usize = 32 << 20;
@@ -304,8 +307,9 @@ impl Indexer<'_> {
         if is_small && index_within(replica, &batches, inline_limit_bytes).is_ok() {
             floe_env::yield_to_ready_tasks().await;
         } else {
-            self.blocking(move |replica| index_batches(replica, &batches))
-                .await??;
+            let replica = Arc::clone(replica);
+            let indexing = move || index_batches(&replica, &batches);
+            self.tables.core.decoders.blocking(indexing).await??;
         }
         Ok(())
     }
@@ -343,9 +347,6 @@ fn index_within(
 ) -> Result<(), BatchError> {
     let map_bytes_max = replica.index.map_bytes() + MAP_GROWTH_BYTES_MAX;
     for batch in batches {
-        if replica.index.map_bytes() > map_bytes_max {
-            break;
-        }
         let offsets = replica.index.end()..batch.next_offset();
         if offsets.is_empty() {
             continue;
@@ -357,9 +358,42 @@ fn index_within(
         if offsets.end - offsets.start != present {
             note_gap(replica);
         }
-        let records = keyed_records(batch, &offsets, limit_bytes(batch), |_, _| true)?;
-        advance(replica, &records, offsets.end);
+
+        index_batch(replica, batch, &offsets, limit_bytes(batch), map_bytes_max)?;
+        if replica.index.end() < offsets.end || replica.index.map_bytes() > map_bytes_max {
+            break;
+        }
     }
+    Ok(())
+}
+
+/// Adds the records in `offsets`. Stops inside the batch only once the key map exceeds `map_bytes_max`.
+fn index_batch(
+    replica: &IndexedReplica,
+    batch: &StampedBatch,
+    offsets: &Range<Offset>,
+    limit_bytes: usize,
+    map_bytes_max: usize,
+) -> Result<(), BatchError> {
+    let mut step = Vec::new();
+    let mut end = offsets.end;
+
+    let add = |record: KeyedRecord| {
+        if step.len() == STEP_RECORDS {
+            advance(replica, &step, record.offset);
+            step.clear();
+
+            if replica.index.map_bytes() > map_bytes_max {
+                end = record.offset;
+                return ControlFlow::Break(());
+            }
+        }
+        step.push(record);
+        ControlFlow::Continue(())
+    };
+    visit_keyed(batch, offsets, limit_bytes, |_, _| true, add)?;
+
+    advance(replica, &step, end);
     Ok(())
 }
 

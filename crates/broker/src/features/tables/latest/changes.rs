@@ -6,7 +6,7 @@
 //! Invariant: a result reflects the log at one offset, which is not below the last stable offset at the call.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use floe_rpc::{KeySelection, Latest, LatestRecord, Payload};
 use super::{behind, catch_up, records};
 use crate::core::Core;
 use crate::error::Error;
+use crate::features::tables::decoding::KeyedRecord;
 use crate::features::tables::replica::IndexedReplica;
 
 /// The changes of a prefix are read from the log if they span at most this many offsets and bytes.
@@ -205,6 +206,29 @@ fn scan(
     Ok(page.into())
 }
 
+/// The newest record of each key among those that were read from the log.
+#[derive(Default)]
+struct RecentRecords {
+    newest: BTreeMap<Bytes, LatestRecord>,
+    copied_bytes: usize,
+    is_incomplete: bool,
+}
+
+impl RecentRecords {
+    fn add(&mut self, record: &KeyedRecord) -> ControlFlow<()> {
+        if self.copied_bytes <= RECENT_BYTES_MAX
+            && let Ok(copy) = record.copy()
+        {
+            self.copied_bytes += copy.size_bytes();
+            self.newest.insert(copy.key.0.clone(), copy);
+            return ControlFlow::Continue(());
+        }
+
+        self.is_incomplete = true;
+        ControlFlow::Break(())
+    }
+}
+
 /// Finds the changes of a prefix in the log. Returns `None` if there is too much to read, or if compaction has
 /// removed some of the records.
 async fn in_recent_log(
@@ -219,10 +243,9 @@ async fn in_recent_log(
         return Ok(None);
     }
 
-    let mut newest = BTreeMap::new();
+    let mut recent = RecentRecords::default();
     let mut next = from;
     let mut read_bytes = 0;
-    let mut copied_bytes = 0;
     while next < end {
         let read = replica
             .partition
@@ -237,7 +260,7 @@ async fn in_recent_log(
             read_bytes += batch.size_bytes();
             let has_gap = batch.base_offset() > next
                 || i64::from(batch.header().record_count) != i64::from(batch.offset_count());
-            if has_gap || read_bytes.max(copied_bytes) > RECENT_BYTES_MAX {
+            if has_gap || read_bytes > RECENT_BYTES_MAX {
                 return Ok(None);
             }
             next = batch.next_offset();
@@ -246,14 +269,15 @@ async fn in_recent_log(
             let after = request.after.clone();
             let is_on_page =
                 move |_, key: &[u8]| key.starts_with(&prefix) && Some(key) > after.as_deref();
-            for record in records::decode(core, batch, from..end, is_on_page).await? {
-                let record = record.copy();
-                copied_bytes += record.size_bytes();
-                newest.insert(record.key.0.clone(), record);
+            let add = RecentRecords::add;
+            recent = records::fold(core, batch, from..end, is_on_page, recent, add).await?;
+            if recent.is_incomplete {
+                return Ok(None);
             }
         }
     }
 
+    let newest = recent.newest;
     let keys = newest
         .iter()
         .map(|(key, record)| (key.clone(), record.offset));

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_model::limits::LEGACY_FRAME_BYTES_MAX;
-use floe_rpc::{Latest, LatestPage, LatestRecord, OversizedRecord, Payload};
+use floe_rpc::{Latest, LatestPage, LatestRecord, Payload};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::records::RecordReader;
+use super::records::{CopiedRecord, RecordReader};
 use super::{committed, expired};
 use crate::core::Core;
 use crate::error::Error;
@@ -23,8 +22,6 @@ use crate::features::tables::replica::IndexedReplica;
 const READ_LIMIT: Duration = Duration::from_millis(500);
 /// Smaller pages need no reservation in the fetch budget.
 const UNRESERVED_BYTES_MAX: usize = 16 << 10;
-/// The largest record that fits into a response together with its key as `resume_after`.
-const RECORD_BYTES_MAX: usize = LEGACY_FRAME_BYTES_MAX - (64 << 10);
 
 pub(super) async fn read(
     tables: &Tables,
@@ -96,7 +93,15 @@ impl<'a> PageBuilder<'a> {
     }
 
     /// Adds the record of the next key, if the key has one. Returns false if the page must end before that key.
-    fn push(&mut self, record: Option<LatestRecord>, is_first: bool) -> Result<bool, Error> {
+    fn push(&mut self, record: Option<CopiedRecord>, is_first: bool) -> Result<bool, Error> {
+        let record = match record.transpose() {
+            Ok(record) => record,
+            Err(oversized) if is_first => {
+                return Err(Error::invalid_request(oversized.to_string()));
+            }
+            Err(_) => return Ok(false),
+        };
+
         let bytes_max = self.request.bytes_max as usize;
         let size_bytes = self.size_bytes + record.as_ref().map_or(0, LatestRecord::size_bytes);
         let is_full = size_bytes > bytes_max
@@ -109,11 +114,6 @@ impl<'a> PageBuilder<'a> {
         let Some(record) = record else {
             return Ok(true);
         };
-        if size_bytes + record.key.len() > RECORD_BYTES_MAX {
-            let offset = record.offset;
-            let reason = OversizedRecord { offset, size_bytes };
-            return Err(Error::invalid_request(reason.to_string()));
-        }
 
         if size_bytes > UNRESERVED_BYTES_MAX && self.memory.is_none() {
             self.memory = self.core.fetch_budget.take(None, size_bytes.max(bytes_max));

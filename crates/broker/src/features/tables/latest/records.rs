@@ -4,21 +4,21 @@
 //! proves that a record exists, because compaction and retention remove records without updating the index.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_journal::ReadError;
 use floe_model::Offset;
-use floe_record::{Compression, StampedBatch};
-use floe_rpc::{KeySelection, Latest, LatestRecord};
+use floe_record::{BatchError, Compression, StampedBatch};
+use floe_rpc::{KeySelection, Latest, LatestRecord, OversizedRecord};
 
 use super::changes;
 use super::changes::Found;
 use crate::core::Core;
 use crate::error::Error;
 use crate::features::tables::decoding::{
-    INLINE_DECOMPRESSED_BYTES_MAX, KeyedRecord, inline_limit_bytes, keyed_records,
+    INLINE_DECOMPRESSED_BYTES_MAX, KeyedRecord, inline_limit_bytes, visit_keyed,
 };
 use crate::features::tables::replica::IndexedReplica;
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
@@ -26,34 +26,75 @@ use crate::partition::read_failure;
 
 /// The size limit of the records that are kept for later keys of the page, because they were in the same batch.
 const READ_AHEAD_BYTES_MAX: usize = Latest::BYTES_MAX;
-/// A batch with more records is searched on the blocking pool.
+/// A batch with more records is searched on a decoder thread.
 const INLINE_RECORDS_MAX: i32 = 8192;
 
-/// Decodes the records in `offsets` that `is_wanted` accepts, on the blocking pool if that may take long.
-pub(super) async fn decode(
+/// A record for a page, or the reason why no page can hold it.
+pub(super) type CopiedRecord = Result<LatestRecord, OversizedRecord>;
+
+/// Passes the records in `offsets` that `is_wanted` accepts to `add` until it breaks, on a decoder thread if that may take
+/// long. `add` must copy what it keeps in `state`, so that the decompressed batch is freed on that thread.
+pub(super) async fn fold<S: Send + 'static>(
     core: &Core,
     batch: StampedBatch,
     offsets: Range<Offset>,
     is_wanted: impl Fn(Offset, &[u8]) -> bool + Send + 'static,
-) -> Result<Vec<KeyedRecord>, Error> {
+    mut state: S,
+    add: fn(&mut S, &KeyedRecord) -> ControlFlow<()>,
+) -> Result<S, Error> {
     let header = batch.header();
     let may_be_quick = header.record_count <= INLINE_RECORDS_MAX
         && (matches!(header.compression(), Ok(Compression::None))
             || batch.size_bytes() <= INLINE_DECOMPRESSED_BYTES_MAX / 4);
-    if may_be_quick
-        && let Ok(records) = keyed_records(&batch, &offsets, inline_limit_bytes(&batch), &is_wanted)
-    {
-        return Ok(records);
-    }
+    let inline_bytes = inline_limit_bytes(&batch);
 
-    let decoding = move || keyed_records(&batch, &offsets, DECOMPRESSED_BYTES_MAX, is_wanted);
-    let Ok(decoded) = core.env.spawn.blocking(decoding).await else {
-        return Err(Error::ShuttingDown);
+    let decode = move |state: &mut S, limit_bytes| {
+        let visit = |record| add(state, &record);
+        visit_keyed(&batch, &offsets, limit_bytes, &is_wanted, visit)
     };
-    decoded.map_err(|error| {
+    let undecodable = |error: BatchError| {
         tracing::error!(%error, "a stored batch cannot be decoded");
         Error::Internal
-    })
+    };
+
+    if may_be_quick {
+        match decode(&mut state, inline_bytes) {
+            Ok(()) => return Ok(state),
+            // No record has been added yet.
+            Err(BatchError::DecompressedTooLarge { .. }) => {}
+            Err(error) => return Err(undecodable(error)),
+        }
+    }
+
+    let decoding = move || decode(&mut state, DECOMPRESSED_BYTES_MAX).map(|()| state);
+    let decoded = core.decoders.blocking(decoding).await;
+    decoded
+        .map_err(|_| Error::ShuttingDown)?
+        .map_err(undecodable)
+}
+
+/// What a read takes from one batch.
+struct BatchRead {
+    key: Bytes,
+    offset: Offset,
+    found: Option<CopiedRecord>,
+    /// The page's other records, and the size of all that were read ahead for the page.
+    read_ahead: Vec<LatestRecord>,
+    read_ahead_bytes: usize,
+}
+
+impl BatchRead {
+    fn add(&mut self, record: &KeyedRecord) -> ControlFlow<()> {
+        if record.offset == self.offset {
+            self.found = (record.key == self.key).then(|| record.copy());
+        } else if self.read_ahead_bytes < READ_AHEAD_BYTES_MAX
+            && let Ok(copy) = record.copy()
+        {
+            self.read_ahead_bytes += copy.size_bytes();
+            self.read_ahead.push(copy);
+        }
+        ControlFlow::Continue(())
+    }
 }
 
 /// Reads the records of one page.
@@ -90,11 +131,9 @@ impl<'a> RecordReader<'a> {
         &mut self,
         key: &Bytes,
         mut offset: Offset,
-    ) -> Result<Option<LatestRecord>, Error> {
+    ) -> Result<Option<CopiedRecord>, Error> {
         loop {
-            if let Some(record) = self.read(offset).await?
-                && record.key.0 == *key
-            {
+            if let Some(record) = self.read(key, offset).await? {
                 return Ok(Some(record));
             }
 
@@ -110,12 +149,12 @@ impl<'a> RecordReader<'a> {
         }
     }
 
-    /// Reads the record at `offset` if the log still has it, and keeps the page's other records from the same batch.
-    async fn read(&mut self, offset: Offset) -> Result<Option<LatestRecord>, Error> {
+    /// Reads the record of `key` at `offset` if the log still has it, and keeps the page's other records from the same batch.
+    async fn read(&mut self, key: &Bytes, offset: Offset) -> Result<Option<CopiedRecord>, Error> {
         self.wanted.remove(&offset);
         let known = self.read_ahead.remove(&offset);
         if let Some(record) = known.or_else(|| self.replica.waiters.cached(offset)) {
-            return Ok(Some(record));
+            return Ok((record.key.0 == *key).then_some(Ok(record)));
         }
 
         let partition = &self.replica.partition;
@@ -132,18 +171,20 @@ impl<'a> RecordReader<'a> {
         let offsets = batch.base_offset()..last + 1;
         let is_selected = move |offset, _: &[u8]| selected.contains(&offset);
 
-        let mut found = None;
-        for record in decode(self.core, batch, offsets, is_selected).await? {
-            if record.offset == offset {
-                found = Some(record.copy());
-            } else if self.read_ahead_bytes < READ_AHEAD_BYTES_MAX
-                && self.wanted.remove(&record.offset)
-            {
-                let record = record.copy();
-                self.read_ahead_bytes += record.size_bytes();
-                self.read_ahead.insert(record.offset, record);
-            }
+        let read = BatchRead {
+            key: key.clone(),
+            offset,
+            found: None,
+            read_ahead: Vec::new(),
+            read_ahead_bytes: self.read_ahead_bytes,
+        };
+        let read = fold(self.core, batch, offsets, is_selected, read, BatchRead::add).await?;
+
+        self.read_ahead_bytes = read.read_ahead_bytes;
+        for record in read.read_ahead {
+            self.wanted.remove(&record.offset);
+            self.read_ahead.insert(record.offset, record);
         }
-        Ok(found)
+        Ok(read.found)
     }
 }

@@ -7,7 +7,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use tokio::sync::SemaphorePermit;
 use super::{CATCH_UP_LIMIT, records};
 use crate::error::Error;
 use crate::features::tables::Tables;
+use crate::features::tables::decoding::KeyedRecord;
 use crate::features::tables::replica::IndexedReplica;
 use crate::features::tables::searches::{SearchProgress, TailKeys};
 use crate::features::tables::tail::{Run, TailSummary, WINDOW_BYTES, hash_of};
@@ -178,9 +179,7 @@ impl<'a> TailSearch<'a> {
                 let producer = producer_of(&batch);
                 let size_bytes = batch.size_bytes();
                 let offsets = batch.base_offset()..batch.next_offset();
-                let records =
-                    records::decode(&self.tables.core, batch, offsets.clone(), |_, _| true).await?;
-                let hashes = records.iter().map(|record| hash_of(&record.key)).collect();
+                let hashes = self.hashes_of(batch).await?;
 
                 let memory = &self.tables.indexes.tail_memory;
                 if !summary.push(Run::new(producer, offsets, hashes), size_bytes, memory) {
@@ -189,6 +188,23 @@ impl<'a> TailSearch<'a> {
             }
         }
         Ok(())
+    }
+
+    async fn hashes_of(&self, batch: StampedBatch) -> Result<Vec<u32>, Error> {
+        let offsets = batch.base_offset()..batch.next_offset();
+        let add = |hashes: &mut Vec<u32>, record: &KeyedRecord| {
+            hashes.push(hash_of(&record.key));
+            ControlFlow::Continue(())
+        };
+        records::fold(
+            &self.tables.core,
+            batch,
+            offsets,
+            |_, _| true,
+            Vec::new(),
+            add,
+        )
+        .await
     }
 
     /// Adds the committed records of the selected keys in `offsets` to `progress`, skipping what it has already scanned.
@@ -214,10 +230,15 @@ impl<'a> TailSearch<'a> {
 
                 let request = Arc::clone(&self.request);
                 let is_selected = move |_, key: &[u8]| selects(&request, key);
-                for record in records::decode(&self.tables.core, batch, wanted, is_selected).await?
-                {
-                    progress.found.insert(&record);
-                }
+                let add = |progress: &mut SearchProgress, record: &KeyedRecord| {
+                    progress.found.insert(record);
+                    ControlFlow::Continue(())
+                };
+
+                // A failure loses all progress, so no scanned range is left without its records.
+                let taken = std::mem::take(progress);
+                let core = &self.tables.core;
+                *progress = records::fold(core, batch, wanted, is_selected, taken, add).await?;
             }
 
             next = progress.skip_scanned(next.min(offsets.end));
