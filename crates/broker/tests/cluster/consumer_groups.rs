@@ -256,7 +256,7 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets() {
     assert!(back.generation.0 > a.member_epoch);
     assert_eq!(stored(&cluster).await[0].1.offset, Offset(6));
     let gone = beaten(&cluster, beat("a", a.member_epoch, Partitions::new())).await;
-    assert_eq!(refused(gone), MemberRefusal::UnknownGroup);
+    assert_eq!(refused(gone), MemberRefusal::UnknownMember);
     cluster.stop().await;
 }
 

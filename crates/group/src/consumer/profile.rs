@@ -149,5 +149,10 @@ mod tests {
         let golden = format!("{golden} 01 01 0170").replace(' ', "");
         assert_eq!(floe_model::to_hex(&classic.encode()), golden);
         assert_eq!(Profile::decode(&classic.encode()).unwrap(), classic);
+
+        let record = |profile: &Profile| crate::Client::default().record(profile.encode(), 1);
+        assert!(is_classic(&record(&classic)));
+        assert!(!is_classic(&record(&decoded)));
+        assert_eq!(held_partitions(&classic.encode()), assigned);
     }
 }

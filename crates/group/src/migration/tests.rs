@@ -117,10 +117,10 @@ fn a_group_is_upgraded_only_after_its_rebalance() {
 
 #[test]
 fn the_first_leader_after_a_downgrade_sees_one_generation() {
-    let mut world = World::of(2, &[Cooperative, Cooperative, Modern, Cooperative]);
-    assert_ne!(world.clients[0].epoch, world.clients[3].epoch);
+    let mut world = World::of(2, &[Modern, Cooperative, Cooperative, Cooperative]);
+    assert_ne!(world.clients[1].epoch, world.clients[3].epoch);
 
-    world.close(2);
+    world.close(0);
     let list = |client: &Consumer| match &client.step {
         Step::Sync(members) if !members.is_empty() => Some(members.clone()),
         _ => None,

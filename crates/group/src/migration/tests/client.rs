@@ -219,21 +219,21 @@ impl Consumer {
             Ok(Answer::Sync(reply)) => {
                 let indexes = assigned_partitions(&reply.assignment).unwrap_or_default();
                 let indexes = indexes.into_values().flatten();
-                self.accept(indexes.map(|index| at(shape, index)).collect());
+                self.accept(&indexes.map(|index| at(shape, index)).collect());
                 if self.holds != self.told {
                     self.step = Step::Join;
                 }
             }
             Ok(Answer::ConsumerHeartbeat(reply)) => {
                 self.epoch = reply.member_epoch;
-                self.accept(reply.assignment.unwrap_or_else(|| self.told.clone()));
+                self.accept(&reply.assignment.unwrap_or_else(|| self.told.clone()));
             }
             Ok(_) => {}
             Err(refusal) => self.hear_refusal(refusal),
         }
     }
 
-    fn accept(&mut self, assignment: Partitions) {
+    fn accept(&mut self, assignment: &Partitions) {
         // A classic client knows partitions by name, so it keeps its position in a re-created topic.
         let is_classic = self.style != Style::Consumer;
         let namesake = |id: &TopicIdPartition| {

@@ -126,6 +126,21 @@ fn a_group_of_30_000_topics_forms_and_each_partition_stays_within_its_estimate()
 }
 
 #[test]
+fn a_thousand_members_share_30_000_partitions_that_the_first_one_had() {
+    let mut group = group(&[10_000; 3]);
+    let join = |number: u64| asked(number, by_pattern(&format!("m{number}"), "t.*"));
+    group.on_event(0, join(0));
+    for number in 1..1_000 {
+        assert_eq!(group.on_event(0, join(number)), []);
+    }
+
+    let answers = settle(&mut group, 0, committed(1));
+    assert_eq!(answers.iter().flatten().count(), 1_000);
+    assert!(group.members.values().all(|one| one.target.len() == 30));
+    assert!(record_bytes(&group) < 1 << 20);
+}
+
+#[test]
 fn members_that_keep_their_partitions_keep_their_epoch_and_cause_no_proposal() {
     let mut group = group(&[2]);
     let names = ["a", "b", "c", "d"];
