@@ -35,6 +35,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         let dead: Vec<NodeId> = dead.collect();
         let now = core.env.clock.now();
         core.cluster.peer_facts.note_silent(&dead, now);
+        core.cluster.peer_facts.retain_outages_of(&peers);
         let is_urgent = has_news || !dead.is_empty();
         let recent = |peer: &NodeId| {
             let last = core.cluster.peer_facts.get(*peer);

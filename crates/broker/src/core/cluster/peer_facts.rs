@@ -142,6 +142,12 @@ impl PeerFacts {
             silent.entry(node).or_insert(now);
         }
     }
+
+    /// Forgets the outages of nodes that have left the cluster.
+    pub(crate) fn retain_outages_of(&self, peers: &[NodeId]) {
+        let mut returned_at = self.returned_at.lock();
+        returned_at.retain(|node, _| peers.contains(node));
+    }
 }
 
 #[cfg(test)]
@@ -208,6 +214,11 @@ mod tests {
         known.note_silent(&[node], 101 * SECOND);
         known.note_silent(&[], 102 * SECOND);
         assert_eq!(known.since_outage(node, 110 * SECOND), Some(10 * SECOND));
+
+        known.retain_outages_of(&[node]);
+        assert!(known.since_outage(node, 110 * SECOND).is_some());
+        known.retain_outages_of(&[]);
+        assert_eq!(known.since_outage(node, 110 * SECOND), None);
     }
 
     #[test]
