@@ -39,6 +39,9 @@ pub(super) struct Member {
     pub(super) last_seen_ms: u64,
     /// The time at which the member was told to release the partitions in `revoking`.
     pub(super) revoking_since_ms: u64,
+    /// Whether `assigned` has changed, and the member has yet to report it as owned. This is not stored,
+    /// because members send a full heartbeat to a new coordinator.
+    pub(super) is_unconfirmed: bool,
 }
 
 impl Member {
@@ -59,6 +62,7 @@ impl Member {
             target: BTreeSet::new(),
             last_seen_ms: now_ms,
             revoking_since_ms: now_ms,
+            is_unconfirmed: false,
         }
     }
 
@@ -139,7 +143,7 @@ impl Member {
 
     /// Whether [`Self::update`] would change the member.
     pub(super) fn is_changed_by(&self, beat: &Heartbeat) -> bool {
-        fn differs<T: PartialEq>(given: Option<T>, own: Option<T>) -> bool {
+        fn differs<T: Copy + PartialEq>(given: Option<T>, own: Option<T>) -> bool {
             given.is_some() && given != own
         }
 

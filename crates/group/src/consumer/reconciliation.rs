@@ -8,6 +8,7 @@
 //!   commit offsets for it.
 //! - A member keeps its epoch while its subscription and its partitions stay the same. Otherwise the heartbeat of every
 //!   member would rewrite the group's record after any change.
+//! - A changed assignment is repeated in every response until the member reports it as owned.
 
 use std::collections::BTreeSet;
 
@@ -46,11 +47,16 @@ impl ConsumerGroup {
         let is_reassigned = self.reconcile(now_ms, &beat.member_id, owned, is_resubscribed);
 
         // Another request in the same batch may have removed the member.
-        let member = self.members.get(&beat.member_id);
+        let member = self.members.get_mut(&beat.member_id);
         let member = member.ok_or(MemberRefusal::UnknownMember)?;
+
+        // After a timeout, librdkafka sends an ordinary heartbeat, which need not reveal that a response was lost.
+        let must_repeat = member.is_unconfirmed && owned != Some(&member.assigned);
+        member.is_unconfirmed = is_reassigned || must_repeat;
+
         Ok(HeartbeatReply {
             member_epoch: member.epoch,
-            assignment: (must_tell || is_reassigned).then(|| member.assigned.clone()),
+            assignment: (must_tell || member.is_unconfirmed).then(|| member.assigned.clone()),
         })
     }
 

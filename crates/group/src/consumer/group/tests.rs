@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod large;
+mod targets;
 mod world;
 
 use std::collections::BTreeSet;
@@ -205,6 +206,11 @@ fn group_of_two() -> ConsumerGroup {
         panic!("b was to get two");
     };
     assert!(kept.is_disjoint(&gained));
+    let confirmed = Heartbeat {
+        owned: Some(gained),
+        ..beat("b", 2)
+    };
+    assert_eq!(said(&mut group, 0, confirmed), unchanged(2));
     assert_eq!(group.state(), GroupState::Stable);
     group
 }
@@ -270,8 +276,8 @@ fn a_partition_is_handed_over_only_when_its_holder_says_it_gave_it_up() {
         panic!("nothing to give up");
     };
     // Member `b` receives nothing until `a` confirms that it released the revoked partitions.
-    assert_eq!(said(&mut group, 0, holding("a", 1, &[0, 1])), unchanged(1));
-    assert_eq!(said(&mut group, 0, beat("a", 1)), unchanged(1));
+    assert_eq!(said(&mut group, 0, holding("a", 1, &[0, 1])), told(1, &[1]));
+    assert_eq!(said(&mut group, 0, beat("a", 1)), told(1, &[1]));
     assert_eq!(said(&mut group, 0, beat("b", 2)), unchanged(2));
     assert_eq!(group.state(), GroupState::Reconciling);
     let freed = Heartbeat {
@@ -286,6 +292,25 @@ fn a_partition_is_handed_over_only_when_its_holder_says_it_gave_it_up() {
     });
     assert_eq!(said(&mut group, 0, beat("b", 2)), expected);
     assert_eq!(group.state(), GroupState::Stable);
+}
+
+#[test]
+fn a_changed_assignment_is_repeated_until_the_member_reports_it() {
+    let mut group = group(&[2]);
+    said(&mut group, 0, join("a")).unwrap();
+    said(&mut group, 0, join("b")).unwrap();
+
+    for _ in 0..3 {
+        assert_eq!(said(&mut group, 0, beat("a", 1)), told(1, &[1]));
+    }
+    assert_eq!(said(&mut group, 0, holding("a", 1, &[1])), unchanged(2));
+    assert_eq!(said(&mut group, 0, beat("a", 2)), unchanged(2));
+
+    for _ in 0..3 {
+        assert_eq!(said(&mut group, 0, beat("b", 2)), told(2, &[0]));
+    }
+    assert_eq!(said(&mut group, 0, holding("b", 2, &[0])), unchanged(2));
+    assert_eq!(said(&mut group, 0, beat("b", 2)), unchanged(2));
 }
 
 #[test]
@@ -451,7 +476,7 @@ fn a_silent_member_is_out_after_its_session_and_one_that_gives_nothing_up_after_
     for now_ms in [10_000, 20_000, 29_999] {
         assert_eq!(
             said(&mut group, now_ms, holding("a", 1, &[0, 1])),
-            unchanged(1)
+            told(1, &[1])
         );
         assert_eq!(said(&mut group, now_ms, beat("b", 2)), unchanged(2));
     }
@@ -520,64 +545,6 @@ fn a_static_member_that_does_not_come_back_is_out_after_its_session() {
         panic!("refused");
     };
     assert_eq!(assignment, Some(parts(&[0, 1])));
-}
-
-#[test]
-fn a_pattern_takes_in_topics_that_come_later() {
-    let mut group = group(&[1]);
-    let all = Heartbeat {
-        topics: None,
-        pattern: Some("t[0-9]".to_owned()),
-        ..join("a")
-    };
-    assert_eq!(said(&mut group, 0, all), told(1, &[0]));
-    settle(&mut group, 0, Event::TopicsChanged(topics(&[1, 1]).into()));
-    let both = Ok(HeartbeatReply {
-        member_epoch: 2,
-        assignment: Some([at(1, 0), at(2, 0)].into()),
-    });
-    assert_eq!(said(&mut group, 0, beat("a", 1)), both);
-    // A change to a topic without subscribers does not start a new epoch.
-    settle(&mut group, 0, Event::TopicsChanged(topics(&[1, 1]).into()));
-    assert_eq!(said(&mut group, 0, beat("a", 2)), unchanged(2));
-    let bad = Heartbeat {
-        pattern: Some("(".to_owned()),
-        ..beat("a", 2)
-    };
-    assert_eq!(said(&mut group, 0, bad), Err(MemberRefusal::InvalidPattern));
-    assert!(group.is_subscribed("t7") && !group.is_subscribed("orders"));
-}
-
-#[test]
-fn most_members_choose_the_way_to_assign() {
-    let mut group = group(&[5]);
-    let ranged = |name| Heartbeat {
-        assignor: Some(Assignor::Range),
-        ..join(name)
-    };
-    said(&mut group, 0, join("a")).unwrap();
-    assert_eq!(group.describe().assignor, Some(Assignor::StickyCooperative));
-    said(&mut group, 0, ranged("b")).unwrap();
-    assert_eq!(group.describe().assignor, Some(Assignor::Range));
-    let target = |name: &str| group.members[&member(name)].target.clone();
-    assert_eq!(
-        (target("a"), target("b")),
-        (parts(&[0, 1, 2]), parts(&[3, 4]))
-    );
-}
-
-#[test]
-fn ranges_follow_the_instance_ids_of_static_members() {
-    let mut group = group(&[4]);
-    let fixed = |name, instance: &str| Heartbeat {
-        assignor: Some(Assignor::Range),
-        instance_id: Some(instance.to_owned()),
-        ..join(name)
-    };
-    said(&mut group, 0, fixed("a", "second")).unwrap();
-    said(&mut group, 0, fixed("b", "first")).unwrap();
-    let target = |name: &str| group.members[&member(name)].target.clone();
-    assert_eq!((target("a"), target("b")), (parts(&[2, 3]), parts(&[0, 1])));
 }
 
 #[test]
