@@ -13,6 +13,7 @@ from confluent_kafka.admin import (
     NewPartitions,
     NewTopic,
 )
+from confluent_kafka_member import Member
 from protocol import CA, PASSWORD, RACK, TOKEN_URL, USER, Lacks, Record, Refused, event, row, seen, serve
 
 ADMIN_LIMIT_S = 30
@@ -36,6 +37,7 @@ class Driver:
             tls |= {"sasl.username": USER, "sasl.password": PASSWORD}
         self.where = {"bootstrap.servers": bootstrap, **tls}
         self.admin = AdminClient(self.where)
+        self.members: dict[str, Member] = {}
 
     def about(self):
         return {"version": f"{confluent_kafka.__version__} (librdkafka {confluent_kafka.libversion()[0]})"}
@@ -182,6 +184,13 @@ class Driver:
             consumer.commit(last, asynchronous=False)
         consumer.close()
         return {"records": read}
+
+    def member_start(self, member: str, **fields: object) -> None:
+        self.members[member] = Member(self.where | {"topic.metadata.refresh.interval.ms": 2000}, member, **fields)
+        self.members[member].start()
+
+    def member_stop(self, member: str) -> None:
+        self.members.pop(member).stop()
 
     # --- transactions
 

@@ -24,10 +24,12 @@ type driver struct {
 	admin  *kadm.Client
 	plain  *kgo.Client
 	sharer *shareConsumer
+	// members has the function that stops each running member.
+	members map[string]context.CancelFunc
 }
 
 func main() {
-	d := &driver{seeds: strings.Split(os.Args[1], ",")}
+	d := &driver{seeds: strings.Split(os.Args[1], ","), members: map[string]context.CancelFunc{}}
 	serve(d.answer)
 }
 
@@ -45,6 +47,13 @@ func (d *driver) answer(r *request, lines <-chan *request) (fields, error) {
 		return d.group(r, lines)
 	case "group_read":
 		return d.groupRead(r)
+	case "member_start":
+		d.startMember(r)
+		return nil, nil
+	case "member_stop":
+		d.members[r.Member]()
+		delete(d.members, r.Member)
+		return nil, nil
 	case "transact":
 		return d.transact(r, lines)
 	case "copy":
@@ -220,16 +229,24 @@ func row(one *kgo.Record) fields {
 	return fields{"offset": one.Offset, "timestamp": one.Timestamp.UnixMilli(), "key": one.Key, "value": one.Value, "headers": headers}
 }
 
+// inGroup returns the options that select the request's group, topic and protocol, followed by more.
+func inGroup(r *request, more ...kgo.Opt) []kgo.Opt {
+	options := []kgo.Opt{kgo.ConsumerGroup(r.Group), kgo.ConsumeTopics(r.Topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())}
+	if r.Protocol == "consumer" {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	return append(options, more...)
+}
+
 func (d *driver) group(r *request, lines <-chan *request) (fields, error) {
 	report := func(kind string) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, parts map[string][]int32) { event(fields{kind: parts[r.Topic]}) }
 	}
 	session := time.Duration(r.SessionMs) * time.Millisecond
-	client, err := d.client(
-		kgo.ConsumerGroup(r.Group), kgo.ConsumeTopics(r.Topic), kgo.SessionTimeout(session), kgo.HeartbeatInterval(session/6),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.AutoCommitInterval(500*time.Millisecond),
+	client, err := d.client(inGroup(r,
+		kgo.SessionTimeout(session), kgo.HeartbeatInterval(session/6), kgo.AutoCommitInterval(500*time.Millisecond),
 		kgo.OnPartitionsAssigned(report("assigned")), kgo.OnPartitionsRevoked(report("revoked")), kgo.OnPartitionsLost(report("revoked")),
-	)
+	)...)
 	if err != nil {
 		return nil, err
 	}
@@ -251,9 +268,7 @@ func (d *driver) group(r *request, lines <-chan *request) (fields, error) {
 }
 
 func (d *driver) groupRead(r *request) (fields, error) {
-	client, err := d.client(
-		kgo.ConsumerGroup(r.Group), kgo.ConsumeTopics(r.Topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.DisableAutoCommit(),
-	)
+	client, err := d.client(inGroup(r, kgo.DisableAutoCommit())...)
 	if err != nil {
 		return nil, err
 	}

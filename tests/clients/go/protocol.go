@@ -60,6 +60,12 @@ type request struct {
 	Isolation       string        `json:"isolation"`
 	LingerMs        int           `json:"linger_ms"`
 
+	Member      string `json:"member"`
+	Protocol    string `json:"protocol"`
+	Cooperative bool   `json:"cooperative"`
+	InstanceID  string `json:"instance_id"`
+	HeartbeatMs int    `json:"heartbeat_ms"`
+
 	RecordLimit      bool              `json:"record_limit"`
 	Acknowledgements []acknowledgement `json:"acknowledgements"`
 	API              int16             `json:"api"`

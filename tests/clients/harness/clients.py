@@ -75,7 +75,7 @@ def all_clients(layout, floe_binary):
         Client("confluent-javascript", "@confluentinc/kafka-javascript", ("javascript", "librdkafka"), node("confluent")),
         Client("java", "Java client", ("java", "java-logging"), java("Driver")),
         Client("console", "Kafka tools", ("java",), python("console", sys.executable), classpath),
-        Client("franz-go", "franz-go", ("go",), (layout.cached("go", "franz-go"),), no_consumer_protocol="has only experimental support for the consumer protocol"),
+        Client("franz-go", "franz-go", ("go",), (layout.cached("go", "franz-go"),)),
         Client("rdkafka", "rust-rdkafka", ("rust", "librdkafka"), rust("rdkafka-driver")),
         Client("rskafka", "rskafka", ("rust",), rust("rskafka-driver"), no_consumer_protocol="has no consumer groups"),
     ]

@@ -13,7 +13,7 @@ from unittest import mock
 
 from launcher import floe_binary, free_base_port
 
-from . import access, delivery, failover, install, matrix, older, pairwise, snippets, sso, tables, transactions
+from . import access, delivery, failover, install, matrix, older, pairwise, snippets, sso, switching, tables, transactions
 from .clients import Layout, all_clients
 from .driver import Driver, Failed, Lacks, Silent
 from .fetching import followers, queues, tiered
@@ -208,6 +208,7 @@ def steady_checks(run: Run, only: str | None, issuer: Issuer | None) -> None:
 
 def failover_checks(run: Run, only: str | None) -> None:
     """The groups of checks that kill or pause nodes."""
+    switching.run(run, lambda cell: wanted(only, cell))
     queues.run(run, lambda cell: wanted(only, cell))
     tables.run(run, lambda cell: wanted(only, cell))
     transactions.run(run, lambda cell: wanted(only, cell))

@@ -13,6 +13,7 @@ import socket
 import struct
 import threading
 import time
+from collections.abc import Iterator
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, CREATE_TOPICS = (0, 3), (1, 4), (2, 1), (3, 4), (19, 4)
 SASL_HANDSHAKE, SASL_AUTHENTICATE = (17, 1), (36, 0)
@@ -20,6 +21,8 @@ SASL_HANDSHAKE, SASL_AUTHENTICATE = (17, 1), (36, 0)
 PRODUCE_ANY_CODEC = (0, 7)
 # The oldest version that can ask for the local start offset. It has compact lengths and tagged fields.
 LIST_OFFSETS_TIERED, EARLIEST_LOCAL = (2, 8), -4
+# Version 5 of ListGroups is the first with group types.
+FIND_COORDINATOR, LIST_GROUPS = (10, 0), (16, 5)
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 RETRIABLE = {3, 5, 6, 7, 14, 15, 16, 19, 20, 72, 78}
 
@@ -82,6 +85,10 @@ class Reader:
         return self.bytes(self.take("h")).decode()
 
     def varint(self):
+        number = self.unsigned_varint()
+        return (number >> 1) ^ -(number & 1)
+
+    def unsigned_varint(self) -> int:
         number = shift = 0
         while True:
             byte = self.data[self.place]
@@ -89,7 +96,7 @@ class Reader:
             number |= (byte & 127) << shift
             shift += 7
             if byte < 128:
-                return (number >> 1) ^ -(number & 1)
+                return number
 
 
 def _batch(values):
@@ -264,6 +271,38 @@ class Wire:
                 raise WireError(5)
             time.sleep(0.1)
         return leaders[partition][1]
+
+    def coordinator(self, group: str) -> int:
+        """Returns the node id of the group's coordinator, once there is one."""
+        deadline = time.monotonic() + self.patience_s
+        while time.monotonic() < deadline:
+            for answer in self._ask_running_nodes(FIND_COORDINATOR, _string(group)):
+                code, node = answer.take("hi")
+                if code == 0:
+                    return node
+                if code not in RETRIABLE:
+                    raise WireError(code)
+            time.sleep(0.1)
+        raise TimeoutError(f"group {group} has no coordinator")
+
+    def group_type(self, group: str) -> str | None:
+        """Returns `classic` or `consumer`, or None if no node lists the group."""
+        # The request has two empty filters between the tagged fields of the header and of the body.
+        for answer in self._ask_running_nodes(LIST_GROUPS, b"\0\1\1\0"):
+            answer.take("xih")
+            for _ in range(answer.unsigned_varint() - 1):
+                name, _protocol_type, _state, group_type = (answer.bytes(answer.unsigned_varint() - 1).decode() for _ in range(4))
+                answer.take("x")
+                if name == group:
+                    return group_type.lower()
+        return None
+
+    def _ask_running_nodes(self, api: tuple[int, int], body: bytes) -> Iterator[Reader]:
+        for address in self.bootstrap:
+            try:
+                yield self._call(address, api, body)
+            except OSError:
+                continue
 
     def _at_leader(self, topic, partition, api, body, errors):
         """Sends to the leader until it answers without a retriable error; `errors` reads the code."""

@@ -25,6 +25,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 public final class Driver {
   private final String bootstrap;
   private final Protocol protocol = new Protocol();
+  private final Map<String, GroupMember> members = new HashMap<>();
   private Admin admin;
   private Shares shares;
 
@@ -50,6 +51,12 @@ public final class Driver {
       case "consume_to_end": return consumeToEnd(fields);
       case "group": return group(fields);
       case "group_read": return groupRead(fields);
+      case "member_start":
+        members.put(fields.get("member").asText(), GroupMember.start(bootstrap, fields));
+        return Map.of();
+      case "member_stop":
+        members.remove(fields.get("member").asText()).stop();
+        return Map.of();
       case "transact": return new Transactions(bootstrap, protocol).transact(fields);
       case "copy": return new Transactions(bootstrap, protocol).copy(fields);
       case "read_isolated": return new Transactions(bootstrap, protocol).readIsolated(fields);
