@@ -49,7 +49,7 @@ pub(crate) async fn start_with_gateway(
 /// A node that serves Kafka clients.
 pub(crate) struct Server {
     pub(crate) gateway: Gateway,
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
 }
 
 impl Server {
@@ -140,11 +140,6 @@ impl Server {
 
     pub(crate) fn broker(&self) -> floe_broker::Broker {
         self.cluster.broker(NODE.0)
-    }
-
-    #[allow(dead_code, reason = "only the hostile tests use it")]
-    pub(crate) fn native_addr(&self) -> String {
-        self.cluster.client_addr(NODE)
     }
 
     pub(crate) async fn connect(&self) -> Client {

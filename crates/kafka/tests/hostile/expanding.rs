@@ -4,7 +4,7 @@ use bytes::Bytes;
 use floe_client::{Client, Start, TopicPartition};
 use floe_kafka::GatewayLimits;
 use floe_kafka_codec::KafkaError;
-use floe_model::{Offset, PartitionIndex, TopicName};
+use floe_model::{NodeId, Offset, PartitionIndex, TopicName};
 use floe_record::{
     BatchBuilder, Compression, Header, IndexedBatch, Limits, Record, StampedBatch, records,
     retain_records, search_timestamps,
@@ -18,6 +18,11 @@ const LIMITS: Limits = Limits {
     batch_bytes_max: 16 << 20,
     decompressed_bytes_max: 64 << 20,
 };
+
+async fn native_client(server: &Server) -> Client {
+    let addr = server.cluster.client_addr(NodeId(1));
+    Client::connect(&addr).await.unwrap()
+}
 
 fn repeated(record: &Record, count: usize) -> Bytes {
     let mut builder = BatchBuilder::new(Compression::Zstd);
@@ -50,7 +55,7 @@ pub(crate) async fn batches_are_read_without_decoding_them_at_once() {
     let large = ("max.message.bytes", "8000000");
     let compacted = [("cleanup.policy", "compact"), large];
     server.topic("compacted", 1, &compacted).await;
-    let native = Client::connect(&server.native_addr()).await.unwrap();
+    let native = native_client(&server).await;
     let mut bystander = Bystander::new(&server).await;
     let mut client = server.connect().await;
 
@@ -123,7 +128,7 @@ pub(crate) async fn the_key_index_takes_a_batch_in_steps() {
     const KEYS: usize = 120_000;
     let server = Server::start().await;
     server.topic("t", 1, &[("key.index.enable", "true")]).await;
-    let native = Client::connect(&server.native_addr()).await.unwrap();
+    let native = native_client(&server).await;
     let bystander = Bystander::new(&server).await;
 
     let mut builder = BatchBuilder::new(Compression::Zstd);
