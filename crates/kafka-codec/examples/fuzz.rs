@@ -12,6 +12,8 @@ mod batch;
 mod corpus;
 #[path = "../fuzz/legacy.rs"]
 mod legacy;
+#[path = "../fuzz/memory.rs"]
+mod memory;
 #[path = "../fuzz/mutation.rs"]
 mod mutation;
 #[path = "../fuzz/target.rs"]

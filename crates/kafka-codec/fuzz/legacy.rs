@@ -7,12 +7,16 @@ use std::io::Write as _;
 
 use bytes::{BufMut as _, Bytes};
 use floe_model::Offset;
-use floe_record::{LegacyConverter, Limits, records};
+use floe_record::{LegacyConverter, Limits, StampedBatch, records};
+
+use crate::memory;
 
 const LIMITS: Limits = Limits {
     batch_bytes_max: 1 << 20,
     decompressed_bytes_max: 4 << 20,
 };
+/// The content of a wrapper in a vector that is doubling, and the buffers of its codec.
+const MEMORY_BYTES_MAX: usize = 5 * LIMITS.decompressed_bytes_max;
 const CRC_AT: usize = 12;
 const MAGIC_AT: usize = 16;
 const SNAPPY: u8 = 2;
@@ -46,16 +50,20 @@ pub(crate) fn seeds() -> Vec<(String, Vec<u8>)> {
     seeds
 }
 
-fn convert(messages: Vec<Vec<u8>>) -> bool {
-    let mut next = Offset(1);
-    let mut converter = LegacyConverter::new(next, &LIMITS);
+fn converted(from: Offset, messages: Vec<Vec<u8>>) -> Vec<StampedBatch> {
+    let mut converter = LegacyConverter::new(from, &LIMITS);
     for message in messages {
         if converter.push(Bytes::from(message)).is_err() {
             break;
         }
     }
+    converter.finish()
+}
 
-    let batches = converter.finish();
+fn convert(messages: Vec<Vec<u8>>) -> bool {
+    let mut next = Offset(1);
+    let batches = memory::within(MEMORY_BYTES_MAX, || converted(next, messages));
+
     for batch in &batches {
         assert!(batch.base_offset() >= next);
         next = batch.next_offset();

@@ -2,6 +2,7 @@
 #![no_main]
 
 mod legacy;
+mod memory;
 
 use std::sync::LazyLock;
 

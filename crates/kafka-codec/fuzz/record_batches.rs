@@ -2,6 +2,7 @@
 #![no_main]
 
 mod batch;
+mod memory;
 
 use libfuzzer_sys::fuzz_target;
 

@@ -1,6 +1,7 @@
 //! libFuzzer on every request decoder: a frame goes to that of the API that it names.
 #![no_main]
 
+mod memory;
 mod target;
 
 use libfuzzer_sys::fuzz_target;

@@ -5,10 +5,13 @@
 //! that each input reaches the decoder that it is meant for.
 //!
 //! Invariant checked: decoding gives a request or an error. A request encodes, the frame decodes to the
-//! same request, and encoding that gives the same bytes: nothing is read that cannot be written.
+//! same request, and encoding that gives the same bytes: nothing is read that cannot be written. Decoding
+//! allocates memory only in proportion to the frame.
 
 use bytes::Bytes;
-use floe_kafka_codec::{ApiKey, DecodeError, Request, RequestHeader, messages};
+use floe_kafka_codec::{ApiKey, DecodeError, Request, RequestHeader, decoded_bytes_max, messages};
+
+use crate::memory;
 
 /// Size prefix of an encoded frame, bytes.
 const SIZE_BYTES: usize = 4;
@@ -52,9 +55,13 @@ impl Target {
 }
 
 fn decode<R: Request + PartialEq>(header: &RequestHeader, body: &Bytes) -> Outcome {
-    let Ok(decoded) = R::decode_within(body, header.api_version, usize::MAX) else {
+    // While a vector doubles, it exists in both sizes.
+    let bytes_max = 3 * decoded_bytes_max(body.len());
+    let decoding = || R::decode_within(body, header.api_version, usize::MAX);
+    let Ok(decoded) = memory::within(bytes_max, decoding) else {
         return Outcome::Refused;
     };
+
     if let Some(fewer) = decoded.elements.checked_sub(1) {
         let refused = R::decode_within(body, header.api_version, fewer);
         assert!(matches!(refused, Err(DecodeError::TooManyElements { .. })));

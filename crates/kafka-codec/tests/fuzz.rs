@@ -8,12 +8,16 @@ mod batch;
 mod corpus;
 #[path = "../fuzz/legacy.rs"]
 mod legacy;
+#[path = "../fuzz/memory.rs"]
+mod memory;
 #[path = "../fuzz/mutation.rs"]
 mod mutation;
 #[path = "../fuzz/target.rs"]
 mod target;
 
+use bytes::Bytes;
 use floe_kafka_codec::APIS;
+use floe_record::{BatchBuilder, Compression, HEADERS_MAX, Header, Record, StampedBatch, records};
 
 use mutation::Mutator;
 use target::{Outcome, TARGETS};
@@ -67,6 +71,30 @@ fn damaged_record_batches_give_records_or_errors() {
     let readable = (0..INPUTS).filter(|_| batch::run(&mutator.input())).count();
     assert!(readable > INPUTS / 50, "{readable}");
     assert!(readable < INPUTS * 49 / 50, "{readable}");
+}
+
+#[test]
+fn batches_of_empty_records_or_headers_are_read_without_building_them() {
+    let header = Header {
+        key: Bytes::new(),
+        value: None,
+    };
+    let wide = Record {
+        headers: vec![header; HEADERS_MAX],
+        ..Record::default()
+    };
+
+    for (record, count) in [(wide, 1), (Record::default(), 300_000)] {
+        let mut builder = BatchBuilder::new(Compression::Zstd);
+        (0..count).for_each(|_| builder.push(&record));
+        let batch = StampedBatch::split(builder.build()).unwrap();
+        assert!(batch::run(batch.body()));
+
+        // A reader that builds them all would fail the check.
+        let (built, bytes) = memory::peak_bytes(|| records(&batch, &batch::LIMITS));
+        assert_eq!(built.unwrap().len(), count);
+        assert!(bytes > batch::MEMORY_BYTES_MAX, "{bytes}");
+    }
 }
 
 #[test]
