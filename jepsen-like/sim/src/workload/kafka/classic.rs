@@ -150,8 +150,9 @@ async fn take_assignment(
     } else {
         GroupProtocol::Classic
     };
+    let rollout = &member.workload.rollout;
+    rollout.note_group(group_protocol);
     if member.generation > 0 && group_protocol != member.group_protocol {
-        let rollout = &member.workload.rollout;
         match group_protocol {
             GroupProtocol::Consumer => rollout.note_upgrade(member.generation),
             GroupProtocol::Classic => rollout.note_downgrade(joined.generation_id),

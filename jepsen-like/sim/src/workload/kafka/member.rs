@@ -139,10 +139,11 @@ impl Member<'_> {
 
     /// Decides whether the member tells the coordinator that it stops. Otherwise its session must expire.
     pub fn stops_gracefully(&self, rng: &Rng) -> bool {
-        if !self.must_stop() {
-            return rng.chance(0.5);
-        }
-        self.workload.signals.phase() != Phase::Faults || rng.chance(0.8)
+        // After the faults, an expiring session would only prolong the wait for a missing conversion.
+        let is_awaited = self.workload.signals.phase() != Phase::Faults
+            && !self.workload.rollout.has_converted_both_ways();
+        let chance = if self.must_stop() { 0.8 } else { 0.5 };
+        is_awaited || rng.chance(chance)
     }
 
     /// Gives up a protocol that the group has refused.

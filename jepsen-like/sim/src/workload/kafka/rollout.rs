@@ -13,15 +13,12 @@ use floe_env::Rng;
 use parking_lot::Mutex;
 
 use super::GroupProtocol;
-use super::member::SESSION;
 use crate::book::now;
 use crate::signals::{Phase, Signals};
 
 /// The shortest time between two steps, and the spread above it.
 const STEP: Duration = Duration::from_millis(400);
 const STEP_SPREAD: Duration = Duration::from_millis(1_200);
-/// How long a step waits for a conversion. The group may first have to wait for the session of a member that has not left.
-const CONVERSION_WAIT: Duration = SESSION.saturating_mul(2);
 
 /// The state of the deployment. Clones share it.
 #[derive(Clone)]
@@ -36,8 +33,8 @@ struct State {
     protocols: Vec<GroupProtocol>,
     /// The protocol to which hosts are being moved.
     target: GroupProtocol,
-    /// Whether the group has converted to `target` since that was chosen.
-    is_converted: bool,
+    /// Whether a classic member has seen the group follow the hosts to `target`.
+    has_group_followed: bool,
     /// `None` until the first member starts.
     next_step_at: Option<Duration>,
     /// The highest epoch that a KIP-848 member has received.
@@ -59,7 +56,7 @@ impl Rollout {
         let state = State {
             protocols: vec![first; hosts as usize],
             target: first.other(),
-            is_converted: false,
+            has_group_followed: false,
             next_step_at: None,
             consumer_epoch: 0,
             upgraded_from: 0,
@@ -85,12 +82,7 @@ impl Rollout {
         let mut state = self.state.lock();
 
         let due_at = *state.next_step_at.get_or_insert_with(|| self.step_time());
-        let wait = if state.awaits_conversion() {
-            CONVERSION_WAIT
-        } else {
-            Duration::ZERO
-        };
-        if is_running && now() >= due_at + wait {
+        if is_running && now() >= due_at && !state.awaits_group() {
             state.step(&self.rng);
             state.next_step_at = Some(self.step_time());
         }
@@ -118,12 +110,17 @@ impl Rollout {
         self.state.lock().consumer_epoch > generation
     }
 
+    /// Notes the protocol of the group that a classic member has joined. The group may have been empty in between.
+    pub(super) fn note_group(&self, protocol: GroupProtocol) {
+        self.state.lock().see_group(protocol);
+    }
+
     /// Notes that a member of the classic generation `generation` has become a member of a KIP-848 group.
     pub(super) fn note_upgrade(&self, generation: i32) {
         let mut state = self.state.lock();
         if generation > state.upgraded_from {
             state.upgraded_from = generation;
-            state.is_converted |= state.target == GroupProtocol::Consumer;
+            state.see_group(GroupProtocol::Consumer);
             self.count("group-upgrades");
         }
     }
@@ -133,14 +130,13 @@ impl Rollout {
         let mut state = self.state.lock();
         if generation > state.downgraded_to {
             state.downgraded_to = generation;
-            state.is_converted |= state.target == GroupProtocol::Classic;
             self.count("group-downgrades");
         }
     }
 
     fn count(&self, effect: &str) {
         self.signals.count_effect(effect, 1);
-        if self.signals.phase() == Phase::Faults {
+        if self.signals.phase() < Phase::Converge {
             self.signals
                 .count_effect(&format!("{effect}-under-faults"), 1);
         }
@@ -148,11 +144,17 @@ impl Rollout {
 }
 
 impl State {
-    /// Whether the hosts' protocols call for a conversion that has not been seen yet.
-    fn awaits_conversion(&self) -> bool {
+    /// Whether the hosts' protocols call for a change of the group's protocol that has not been seen yet.
+    fn awaits_group(&self) -> bool {
         let has_consumer = self.protocols.contains(&GroupProtocol::Consumer);
         let is_called_for = has_consumer == (self.target == GroupProtocol::Consumer);
-        is_called_for && !self.is_converted
+        is_called_for && !self.has_group_followed
+    }
+
+    fn see_group(&mut self, protocol: GroupProtocol) {
+        if protocol == self.target && self.awaits_group() {
+            self.has_group_followed = true;
+        }
     }
 
     /// Moves one more host to the target. Half of the upgrades are rolled back early.
@@ -162,7 +164,7 @@ impl State {
         let is_finished = !self.protocols.contains(&self.target.other());
         if is_finished || (is_upgrading && has_begun && rng.chance(0.5)) {
             self.target = self.target.other();
-            self.is_converted = false;
+            self.has_group_followed = false;
         }
 
         let target = self.target;
