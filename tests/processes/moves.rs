@@ -8,6 +8,8 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::ledger::{Workload, connect};
+use crate::nodes::await_balance;
+use crate::process::floe;
 
 const TOPIC: &str = "ledger";
 const PARTITIONS: u32 = 6;
@@ -30,20 +32,48 @@ fn order(cluster: &Cluster, node: u32, partition: u32, replicas: &[u32]) -> bool
     request.extend(replicas.iter().flat_map(|node| node.to_be_bytes()));
     // No tagged fields, of the partition, the topic and the request.
     request.extend([0, 0, 0]);
+    // Correlation id, tags, throttle time, error code, no message, one topic, its name, one
+    // partition, its index, its error code.
+    let code_at = 4 + 1 + 4 + 2 + 1 + 1 + 1 + TOPIC.len() + 1 + 4;
+    succeeds(cluster, node, &request, code_at)
+}
+
+/// Limits the recovery of replicas on all nodes, as Kafka's tools do; says whether the cluster accepted.
+fn throttle(cluster: &Cluster, bytes_per_s: i64) -> bool {
+    const HEADER: [u8; 10] = [0, 44, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
+    let string = |text: &str| {
+        let length = u16::try_from(text.len()).unwrap();
+        [&length.to_be_bytes(), text.as_bytes()].concat()
+    };
+
+    let mut request = HEADER.to_vec();
+    // One resource, the brokers' default, with one setting.
+    request.extend([0, 0, 0, 1, 4, 0, 0, 0, 0, 0, 1]);
+    request.extend(string("leader.replication.throttled.rate"));
+    // The operation SET.
+    request.push(0);
+    request.extend(string(&bytes_per_s.to_string()));
+    // No dry run.
+    request.push(0);
+
+    // The error code follows the correlation id, the throttle time and the number of resources.
+    succeeds(cluster, 1, &request, 12)
+}
+
+/// Sends a Kafka request to a node, and says whether the error code at `code_at` in the response is zero.
+fn succeeds(cluster: &Cluster, node: u32, request: &[u8], code_at: usize) -> bool {
     let answer = || -> std::io::Result<Vec<u8>> {
         let mut stream = TcpStream::connect(cluster.kafka_addr(node))?;
         stream.set_read_timeout(Some(Duration::from_secs(15)))?;
         stream.write_all(&u32::try_from(request.len()).unwrap().to_be_bytes())?;
-        stream.write_all(&request)?;
+        stream.write_all(request)?;
+
         let mut size = [0; 4];
         stream.read_exact(&mut size)?;
         let mut answer = vec![0; usize::try_from(u32::from_be_bytes(size)).unwrap()];
         stream.read_exact(&mut answer)?;
         Ok(answer)
     };
-    // Correlation id, tags, throttle time, error code, no message, one topic, its name, one
-    // partition, its index, its error code.
-    let code_at = 4 + 1 + 4 + 2 + 1 + 1 + 1 + TOPIC.len() + 1 + 4;
     answer().is_ok_and(|answer| answer.get(code_at..code_at + 2) == Some(&[0, 0]))
 }
 
@@ -106,4 +136,26 @@ async fn kill_nine_in_the_middle_of_moves_loses_nothing() {
         workload.progress(300).await;
     }
     workload.verify().await;
+}
+
+#[test]
+fn a_balance_fails_while_a_running_node_recovers_its_replicas() {
+    let cluster = Cluster::up(3);
+    let created = cluster.floe(&["topic", "create", TOPIC, "--partitions", "1"]);
+    assert!(created.status.success(), "{created:?}");
+    let input = format!("{}\n", "x".repeat(100_000)).repeat(200);
+    let produced = floe(&cluster.servers(), &["produce", TOPIC], input.as_bytes());
+    assert!(produced.status.success(), "{produced:?}");
+    assert!(throttle(&cluster, 100_000));
+
+    cluster.kill(3);
+    std::fs::remove_dir_all(cluster.data_dir(3)).unwrap();
+    cluster.start_with(3, &[]);
+
+    let skipped = "under-replicated partitions (1) may not be balanced";
+    await_balance(&cluster, &["--dry-run"], 0, skipped);
+    await_balance(&cluster, &[], 5, skipped);
+
+    assert!(throttle(&cluster, i64::MAX));
+    await_balance(&cluster, &[], 0, "are balanced");
 }

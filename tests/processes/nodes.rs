@@ -73,7 +73,7 @@ fn await_doctor(cluster: &Cluster, texts: &[&str]) {
 }
 
 /// Waits until `floe cluster balance` exits with `code`, and says `text`.
-fn await_balance(cluster: &Cluster, flags: &[&str], code: i32, text: &str) {
+pub(crate) fn await_balance(cluster: &Cluster, flags: &[&str], code: i32, text: &str) {
     floe_testkit::eventually_blocking(text, || {
         let output = cluster.floe(&[&["cluster", "balance"], flags].concat());
         let said = String::from_utf8_lossy(&output.stderr);

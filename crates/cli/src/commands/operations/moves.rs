@@ -3,18 +3,18 @@
 //! The controller carries out a reassignment. The command only reports progress, so it can be interrupted
 //! safely.
 
+pub(crate) mod balance;
+
 use std::time::Duration;
 
-use floe_client::{
-    CopyOf, Level, MoveOrder, MovePlan, NodeId, NodeOrder, NodeState, PartitionInfo, PlannedMove,
-    UpgradeCluster,
-};
+use floe_client::{CopyOf, MoveOrder, MovePlan, NodeId, NodeOrder, NodeState, PlannedMove};
 use floe_process::Signals;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
 use indicatif::{HumanBytes, HumanDuration};
 use serde::Serialize;
 
+use self::balance::BalanceWatch;
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
 use crate::ui::output::Stdout;
@@ -26,15 +26,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// When stderr is not a terminal, a progress line is printed once per this many polls.
 const POLLS_PER_LINE: u64 = 5;
-/// How many times `floe cluster balance` polls the cluster while it waits for the new preferred leaders to take over.
-const LEADER_POLLS_MAX: u32 = 10;
 /// The rate, in bytes per second, at which a node is assumed to copy replica data while it also serves clients. It is
 /// used to estimate the duration of a reassignment.
 const COPY_RATE: u64 = 64 << 20;
 /// How many replica moves are assumed to complete per second, however small the replicas are. Each takes several commits.
 const MOVES_PER_S: u64 = 30;
-/// How many polls may still find moves after balancing has ended. A node reuses its measurements for a few seconds.
-const POLLS_AFTER_END_MAX: u64 = 5;
 /// A poll makes a node plan the remaining moves. In a large cluster, the pause is this many times as long as that took.
 const PAUSE_PER_POLL: u32 = 4;
 
@@ -151,45 +147,14 @@ pub(crate) async fn follow(
             .next(format!("cancel it:  {}", order.cancel))
     };
     let mut signals = Signals::install()?;
-    let nodes = tokio::select! {
+    tokio::select! {
         waited = wait(connection, order, plan.bytes) => waited?,
         () = signals.next() => return Err(left("interrupted before the reassignment finished")),
         () = patience(limit) => return Err(left("the reassignment did not finish in time")),
-    };
-
-    if matches!(order.what, MoveOrder::Balance { .. }) {
-        if let Some(what) = left_out(&nodes) {
-            return Err(CommandError::new(ExitStatus::Partial, what)
-                .next("run the command again when those nodes are back or drained"));
-        }
-        warn_of_drains(&nodes);
     }
+
     say(&order.done);
     Ok(())
-}
-
-/// Describes the partitions that a balance cannot change, if there are any.
-pub(crate) fn left_out(nodes: &[NodeState]) -> Option<String> {
-    let absent = ids_where(nodes, |it| !it.alive && it.copies > 0)?;
-    Some(format!(
-        "partitions with a replica on unreachable nodes ({absent}) are not balanced"
-    ))
-}
-
-/// A forgotten drain can keep a balance from restoring the spread over racks.
-pub(crate) fn warn_of_drains(nodes: &[NodeState]) {
-    if let Some(drained) = ids_where(nodes, |it| it.order == NodeOrder::Drain) {
-        say(format_args!(
-            "warning: drained nodes ({drained}) receive no replicas, even if the spread over racks needs them; \
-             to use one again:  floe node drain NODE --cancel"
-        ));
-    }
-}
-
-fn ids_where(nodes: &[NodeState], is_wanted: impl Fn(&&NodeState) -> bool) -> Option<String> {
-    let wanted = nodes.iter().filter(is_wanted);
-    let ids: Vec<String> = wanted.map(|it| it.node.to_string()).collect();
-    (!ids.is_empty()).then(|| ids.join(", "))
 }
 
 pub(crate) fn print_moved(plan: &MovePlan, output: &OutputArgs) -> Result<(), CommandError> {
@@ -230,12 +195,12 @@ async fn patience(limit: Option<Duration>) {
     }
 }
 
-/// Shows the progress of a reassignment until it is complete, and returns the nodes as they are then.
+/// Shows the progress of a reassignment until it is complete.
 async fn wait(
     connection: &Connection,
     order: &Reassignment,
     bytes: u64,
-) -> Result<Vec<NodeState>, CommandError> {
+) -> Result<(), CommandError> {
     let bar = progress::bar("copied bytes", Some(bytes));
     let mut said = String::new();
     let mut balance = match order.what {
@@ -243,10 +208,9 @@ async fn wait(
         MoveOrder::Node { .. } => None,
     };
 
-    let mut nodes = Vec::new();
     for poll in 1_u64.. {
         let states = connection.working_admin().node_states().await;
-        nodes = states.map_err(|error| connection.explain(&error))?;
+        let nodes = states.map_err(|error| connection.explain(&error))?;
         if is_over(order.what, &nodes)? {
             break;
         }
@@ -258,10 +222,8 @@ async fn wait(
                 if let Some(balance) = &mut balance
                     && balance.is_done(&plan, poll)?
                 {
-                    if left_out(&nodes).is_none() {
-                        wait_for_leaders(connection).await;
-                    }
-                    break;
+                    bar.finish_and_clear();
+                    return balance::verify(connection, &nodes).await;
                 }
                 bar.set_length(bytes.max(plan.bytes));
                 bar.set_position(bytes.saturating_sub(plan.bytes));
@@ -292,48 +254,7 @@ async fn wait(
         tokio::time::sleep(pause).await;
     }
     bar.finish_and_clear();
-    Ok(nodes)
-}
-
-/// Detects the end of balancing. The remaining moves alone do not show it, because they depend on the present traffic.
-#[derive(Default)]
-struct BalanceWatch {
-    /// The last poll that found balancing in effect. Clusters below feature level 18 do not report that.
-    in_effect_at: Option<u64>,
-}
-
-impl BalanceWatch {
-    /// Watches a balance that was just requested, and may end before the first poll.
-    async fn begin(connection: &Connection) -> Self {
-        let dry_run = UpgradeCluster {
-            without: Vec::new(),
-            is_question: true,
-        };
-        let cluster = connection.admin().upgrade_cluster(dry_run).await;
-        let is_reported = cluster.is_ok_and(|cluster| cluster.level >= Level::LARGE_CLUSTERS);
-
-        Self {
-            in_effect_at: is_reported.then_some(0),
-        }
-    }
-
-    fn is_done(&mut self, plan: &MovePlan, poll: u64) -> Result<bool, CommandError> {
-        if plan.is_ordered {
-            self.in_effect_at = Some(poll);
-            return Ok(false);
-        }
-
-        let has_ended = self
-            .in_effect_at
-            .is_some_and(|last| poll > last + POLLS_AFTER_END_MAX);
-        if has_ended && plan.moves_total > 0 {
-            let what = format!("balancing has ended with {} moves left", plan.moves_total);
-            return Err(CommandError::new(ExitStatus::Partial, what)
-                .at("it was cancelled, or the nodes or the traffic have changed")
-                .next("run the command again"));
-        }
-        Ok(plan.moves_total == 0)
-    }
+    Ok(())
 }
 
 /// Describes what a reassignment is still waiting for.
@@ -354,29 +275,6 @@ fn remaining(
             state.node
         ),
         _ => "waiting for the controller to finish".to_owned(),
-    }
-}
-
-/// Waits a limited time for leadership to move to the partitions' preferred leaders. A leader that an operator chose
-/// manually is not moved.
-async fn wait_for_leaders(connection: &Connection) {
-    let is_elsewhere = |info: &&PartitionInfo| info.leader.as_ref() != info.replicas.first();
-    let mut elsewhere = 0;
-    for _ in 0..LEADER_POLLS_MAX {
-        if let Ok(topics) = connection.admin().topics().await {
-            let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-            elsewhere = partitions.filter(is_elsewhere).count();
-            if elsewhere == 0 {
-                return;
-            }
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    if elsewhere > 0 {
-        say(format_args!(
-            "{elsewhere} partitions are not led by their preferred replica yet:  floe cluster elect{}",
-            connection.here()
-        ));
     }
 }
 
@@ -499,24 +397,6 @@ impl MoveRow {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_balance_is_followed_until_the_controller_ends_it() {
-        let plan = |is_ordered, moves_total| MovePlan {
-            is_ordered,
-            moves_total,
-            ..MovePlan::default()
-        };
-        let mut watch = BalanceWatch::default();
-
-        // An older cluster reports only the moves.
-        assert_eq!(watch.is_done(&plan(false, 3), 100).ok(), Some(false));
-
-        assert_eq!(watch.is_done(&plan(true, 0), 101).ok(), Some(false));
-        assert_eq!(watch.is_done(&plan(false, 3), 102).ok(), Some(false));
-        assert_eq!(watch.is_done(&plan(false, 0), 103).ok(), Some(true));
-        assert!(watch.is_done(&plan(false, 3), 110).is_err());
-    }
 
     #[test]
     fn the_estimate_follows_a_throttle_below_the_usual_rate() {

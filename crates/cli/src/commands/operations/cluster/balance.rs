@@ -3,7 +3,6 @@
 use clap::Args;
 use floe_client::MoveOrder;
 use floe_process::failure::CommandError;
-use floe_process::stderr::say;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::commands::operations::moves::{self, Reassignment};
@@ -42,11 +41,6 @@ pub(super) async fn balance(args: BalanceArgs) -> Result<(), CommandError> {
         return moves::carry_out(&connection, &order, &args.connect, &args.output).await;
     }
 
-    let nodes = connection.working_admin().node_states().await;
-    let nodes = nodes.map_err(|error| connection.explain(&error))?;
-    if let Some(what) = moves::left_out(&nodes) {
-        say(format_args!("warning: {what}"));
-    }
-    moves::warn_of_drains(&nodes);
+    moves::balance::warn_of_gaps(&connection).await?;
     moves::show(&connection, &order, &args.output).await
 }
