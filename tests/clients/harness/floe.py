@@ -29,9 +29,6 @@ class FloeCluster:
 
     def up(self):
         own = self.TIMING | self._tls() | self._remote() | self.settings
-        # The steady checks cover the default. The others would only wait for it.
-        if self.tests_failover:
-            own = {"groups.initial_rebalance_delay": "0ms"} | own
         pairs = default_settings(self.binary, self.tests_failover) + [f"{key}={value}" for key, value in own.items()]
 
         # The script keeps the settings of the caller's shell away from the nodes.

@@ -197,12 +197,13 @@ def steady_checks(run: Run, only: str | None, issuer: Issuer | None) -> None:
     if issuer:
         sso.run(run, issuer, lambda cell: wanted(only, cell))
 
-    run.scenarios(only)
-    if wanted(only, "pairwise"):
-        pairwise.run(run)
-    if wanted(only, "snippets"):
-        snippets.run(run)
-    delivery.run(run, lambda cell: wanted(only, cell))
+    with switching.beside_steady_checks(run, lambda cell: wanted(only, cell)):
+        run.scenarios(only)
+        if wanted(only, "pairwise"):
+            pairwise.run(run)
+        if wanted(only, "snippets"):
+            snippets.run(run)
+        delivery.run(run, lambda cell: wanted(only, cell))
     tiered.run(run, lambda cell: wanted(only, cell))
 
 

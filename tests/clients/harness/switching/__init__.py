@@ -9,9 +9,9 @@ OffsetFetch for its new partitions.
 """
 
 import itertools
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
 from ..clients import Client
@@ -25,8 +25,28 @@ CLIENTS = ("confluent-kafka", "java", "franz-go")
 RECORD_INTERVAL_S = 0.2
 
 
+@contextmanager
+def beside_steady_checks(run: "Run", wanted: Callable[[str], bool]) -> Iterator[None]:
+    """Runs the checks without a kill during the `with` block, if the run is a quick one."""
+    with ThreadPoolExecutor(1) as pool:
+        switching = pool.submit(_switch, run, wanted, kills=False) if _is_quick(run) else None
+        yield
+    if switching:
+        switching.result()
+
+
 def run(run: "Run", wanted: Callable[[str], bool]) -> None:
-    """Runs the checks whose names are `wanted`."""
+    """Runs the checks whose names are `wanted`, unless they have run beside the steady checks."""
+    if not _is_quick(run):
+        _switch(run, wanted, kills=True)
+
+
+def _is_quick(run: "Run") -> bool:
+    """The quick suite has only Python clients, and no time for checks that need the cluster to themselves."""
+    return not any(client.name in ("java", "franz-go") for client in run.clients)
+
+
+def _switch(run: "Run", wanted: Callable[[str], bool], kills: bool) -> None:
     kinds = [kind for kind in KINDS if wanted(kind.cell)]
     clients = [client for client in run.clients if client.name in CLIENTS]
     if not kinds or not clients:
@@ -49,10 +69,12 @@ def run(run: "Run", wanted: Callable[[str], bool]) -> None:
         with Ticker(run.cluster.bootstrap, topic, PARTITIONS, RECORD_INTERVAL_S):
             _in_all(deployments, Deployment.begin_upgrade)
 
-            # The coordinator may have moved since the names were chosen.
-            victim = run.topics.wire.coordinator(deployments[0].group)
-            run.cluster.kill(victim)
-            cleanup.callback(run.cluster.start, victim)
+            if kills:
+                # The coordinator may have moved since the names were chosen.
+                victim = run.topics.wire.coordinator(deployments[0].group)
+                run.cluster.kill(victim)
+                cleanup.callback(run.cluster.start, victim)
+
             _in_all(deployments, Deployment.finish_upgrade_and_downgrade)
 
         _in_all(deployments, Deployment.drain)

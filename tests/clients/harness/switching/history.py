@@ -25,6 +25,7 @@ EXPECTED_REFUSALS = {
     113: "STALE_MEMBER_EPOCH",
     -142: "librdkafka's _ASSIGNMENT_LOST",
     -180: "librdkafka's _WAIT_COORD",
+    -185: "librdkafka's _TIMED_OUT",
     -195: "librdkafka's _TRANSPORT",
 }
 
