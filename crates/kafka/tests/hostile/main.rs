@@ -7,6 +7,8 @@ mod amplified;
 mod bystander;
 mod damaged;
 mod expanding;
+#[path = "../../../kafka-codec/fuzz/memory.rs"]
+mod memory;
 mod out_of_range;
 #[path = "../gateway/server.rs"]
 mod server;
