@@ -39,9 +39,11 @@ pub(super) struct Member {
     pub(super) last_seen_ms: u64,
     /// The time at which the member was told to release the partitions in `revoking`.
     pub(super) revoking_since_ms: u64,
-    /// Whether `assigned` has changed, and the member has yet to report it as owned. This is not stored,
-    /// because members send a full heartbeat to a new coordinator.
-    pub(super) is_unconfirmed: bool,
+    /// The assigned partitions that a KIP-848 member has yet to report as owned. This is not stored, because members send
+    /// a full heartbeat to a new coordinator.
+    pub(super) unreported: BTreeSet<TopicIdPartition>,
+    /// The last time at which `unreported` was empty.
+    pub(super) reported_at_ms: u64,
 }
 
 impl Member {
@@ -62,7 +64,8 @@ impl Member {
             target: BTreeSet::new(),
             last_seen_ms: now_ms,
             revoking_since_ms: now_ms,
-            is_unconfirmed: false,
+            unreported: BTreeSet::new(),
+            reported_at_ms: now_ms,
         }
     }
 
@@ -204,6 +207,7 @@ impl Member {
         self.epoch = 0;
         self.previous_epoch = 0;
         self.since.clear();
+        self.unreported.clear();
         self.revoking.clear();
     }
 

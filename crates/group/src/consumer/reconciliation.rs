@@ -9,6 +9,8 @@
 //! - A member keeps its epoch while its subscription and its partitions stay the same. Otherwise the heartbeat of every
 //!   member would rewrite the group's record after any change.
 //! - A changed assignment is repeated in every response until the member reports it as owned.
+//! - Nothing is revoked from a member that is still taking partitions. Its report would omit them, which looks like their
+//!   release.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +21,7 @@ use super::census::Census;
 use super::group::ConsumerGroup;
 use super::member::Member;
 use super::{Heartbeat, HeartbeatReply};
-use crate::MemberRefusal;
+use crate::{MemberRefusal, Topics};
 
 impl ConsumerGroup {
     /// Moves the sender of an accepted heartbeat one step toward its target assignment, and builds the
@@ -43,20 +45,28 @@ impl ConsumerGroup {
             }
         };
 
-        let owned = beat.owned.as_ref();
-        let is_reassigned = self.reconcile(now_ms, &beat.member_id, owned, is_resubscribed);
-
         // Another request in the same batch may have removed the member.
         let member = self.members.get_mut(&beat.member_id);
         let member = member.ok_or(MemberRefusal::UnknownMember)?;
+        let owned = beat.owned.as_ref();
+        let is_joining = member.epoch == 0;
+        member.note_report(now_ms, owned);
+
+        let mut is_reassigned = false;
+        if is_joining || !member.must_report_first(now_ms, &self.topics) {
+            is_reassigned = self.reconcile(now_ms, &beat.member_id, owned, is_resubscribed);
+        }
+
+        let member = self.members.get_mut(&beat.member_id);
+        let member = member.ok_or(MemberRefusal::UnknownMember)?;
+        member.unreported.retain(|id| member.assigned.contains(id));
 
         // After a timeout, librdkafka sends an ordinary heartbeat, which need not reveal that a response was lost.
-        let must_repeat = member.is_unconfirmed && owned != Some(&member.assigned);
-        member.is_unconfirmed = is_reassigned || must_repeat;
-
+        let is_unconfirmed = !member.unreported.is_empty() || !member.revoking.is_empty();
+        let must_tell = must_tell || is_reassigned || is_unconfirmed;
         Ok(HeartbeatReply {
             member_epoch: member.epoch,
-            assignment: (must_tell || member.is_unconfirmed).then(|| member.assigned.clone()),
+            assignment: must_tell.then(|| member.assigned.clone()),
         })
     }
 
@@ -104,6 +114,9 @@ impl ConsumerGroup {
 
         member.revoking.clear();
         member.assigned.extend(&gained);
+        if member.classic.is_none() {
+            member.unreported.extend(&gained);
+        }
         self.census.held_count += gained.len();
         self.census.held.extend(gained);
         if member.epoch != self.epoch {
@@ -116,6 +129,33 @@ impl ConsumerGroup {
 }
 
 impl Member {
+    /// Records the partitions that a heartbeat lists as owned. `None` means that they have not changed.
+    fn note_report(&mut self, now_ms: u64, owned: Option<&BTreeSet<TopicIdPartition>>) {
+        let was_reported = self.unreported.is_empty();
+        if let Some(owned) = owned {
+            self.unreported = &self.assigned - owned;
+        }
+        if was_reported || self.unreported.is_empty() {
+            self.reported_at_ms = now_ms;
+        }
+    }
+
+    /// Whether a revocation has to wait, because the member may be about to consume partitions that it has not reported.
+    /// A client does that within its rebalance timeout, unless their topic was deleted or is no longer subscribed.
+    fn must_report_first(&self, now_ms: u64, topics: &Topics) -> bool {
+        let waited_ms = now_ms.saturating_sub(self.reported_at_ms);
+        let is_overdue = waited_ms >= u64::from(self.client.rebalance_timeout_ms);
+        if self.unreported.is_empty() || is_overdue || self.assigned.is_subset(&self.target) {
+            return false;
+        }
+
+        let names = self.reads(topics);
+        let shapes = names.iter().filter_map(|name| topics.get(name));
+        let topic_ids: BTreeSet<_> = shapes.map(|shape| shape.topic_id).collect();
+        let mut unreported = self.unreported.iter();
+        unreported.any(|id| topic_ids.contains(&id.topic_id))
+    }
+
     /// The partitions that the member is due to receive, and that no member holds.
     pub(super) fn free_targets(&self, census: &Census) -> impl Iterator<Item = TopicIdPartition> {
         let missing = self.target.difference(&self.assigned).copied();

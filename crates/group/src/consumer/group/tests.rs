@@ -188,7 +188,7 @@ fn group_of_two() -> ConsumerGroup {
     let Ok(HeartbeatReply {
         member_epoch: 1,
         assignment: Some(kept),
-    }) = said(&mut group, 0, beat("a", 1))
+    }) = said(&mut group, 0, holding("a", 1, &[0, 1, 2, 3]))
     else {
         panic!("a was to give up two");
     };
@@ -271,7 +271,7 @@ fn a_partition_is_handed_over_only_when_its_holder_says_it_gave_it_up() {
     let Ok(HeartbeatReply {
         assignment: Some(kept),
         ..
-    }) = said(&mut group, 0, beat("a", 1))
+    }) = said(&mut group, 0, holding("a", 1, &[0, 1]))
     else {
         panic!("nothing to give up");
     };
@@ -299,6 +299,7 @@ fn a_changed_assignment_is_repeated_until_the_member_reports_it() {
     let mut group = group(&[2]);
     said(&mut group, 0, join("a")).unwrap();
     said(&mut group, 0, join("b")).unwrap();
+    said(&mut group, 0, holding("a", 1, &[0, 1])).unwrap();
 
     for _ in 0..3 {
         assert_eq!(said(&mut group, 0, beat("a", 1)), told(1, &[1]));
@@ -314,11 +315,41 @@ fn a_changed_assignment_is_repeated_until_the_member_reports_it() {
 }
 
 #[test]
+fn nothing_is_revoked_from_a_member_that_is_still_taking_its_partitions() {
+    let mut group = group(&[2]);
+    assert_eq!(said(&mut group, 0, join("a")), told(1, &[0, 1]));
+    said(&mut group, 0, join("b")).unwrap();
+
+    assert_eq!(said(&mut group, 0, holding("a", 1, &[])), told(1, &[0, 1]));
+    assert_eq!(said(&mut group, 0, beat("a", 1)), told(1, &[0, 1]));
+    assert_eq!(said(&mut group, 0, beat("b", 2)), unchanged(2));
+
+    assert_eq!(said(&mut group, 0, holding("a", 1, &[0, 1])), told(1, &[1]));
+    assert_eq!(said(&mut group, 0, holding("a", 1, &[1])), unchanged(2));
+    assert_eq!(said(&mut group, 0, beat("b", 2)), told(2, &[0]));
+}
+
+#[test]
+fn a_member_that_cannot_take_its_partitions_does_not_block_their_revocation() {
+    let mut group = group(&[2]);
+    said(&mut group, 0, join("a")).unwrap();
+    said(&mut group, 0, join("b")).unwrap();
+    let mut deleted = group.clone();
+
+    let empty = || holding("a", 1, &[]);
+    assert_eq!(said(&mut group, 29_999, empty()), told(1, &[0, 1]));
+    assert_eq!(said(&mut group, 30_000, empty()), told(2, &[1]));
+
+    settle(&mut deleted, 0, Event::TopicsChanged(topics(&[]).into()));
+    assert_eq!(said(&mut deleted, 0, empty()), told(3, &[]));
+}
+
+#[test]
 fn a_partition_that_is_being_revoked_is_described_under_the_member_that_still_holds_it() {
     let mut group = group(&[2]);
     said(&mut group, 0, join("a")).unwrap();
     said(&mut group, 0, join("b")).unwrap();
-    assert_eq!(said(&mut group, 0, beat("a", 1)), told(1, &[1]));
+    assert_eq!(said(&mut group, 0, holding("a", 1, &[0, 1])), told(1, &[1]));
 
     let members = group.describe().members;
     assert_eq!(members[0].assigned, parts(&[0, 1]));
@@ -414,7 +445,7 @@ fn a_join_that_is_repeated_changes_nothing_and_one_of_a_fenced_member_gives_a_ne
     assert_eq!(said(&mut group, 0, join("a")), told(1, &[0, 1]));
     assert_eq!(said(&mut group, 0, join("a")), told(1, &[0, 1]));
     assert_eq!(said(&mut group, 0, join("b")), told(2, &[]));
-    said(&mut group, 0, beat("a", 1)).unwrap();
+    said(&mut group, 0, holding("a", 1, &[0, 1])).unwrap();
     let kept: Vec<_> = held_by(&group, "a")
         .iter()
         .map(|id| id.partition.0)
@@ -434,7 +465,9 @@ fn a_member_commits_in_a_former_epoch_what_it_has_had_since_then_and_nothing_els
     let mut group = group(&[2]);
     assert_eq!(said(&mut group, 0, join("a")), told(1, &[0, 1]));
     assert_eq!(said(&mut group, 0, join("b")), told(2, &[]));
-    let kept = said(&mut group, 0, beat("a", 1)).unwrap().assignment;
+    let kept = said(&mut group, 0, holding("a", 1, &[0, 1]))
+        .unwrap()
+        .assignment;
     let kept: Vec<_> = kept.unwrap().into_iter().collect();
     let given_up = parts(&[0, 1]).into_iter().find(|id| !kept.contains(id));
     let given_up = [given_up.unwrap()];
@@ -471,7 +504,7 @@ fn a_silent_member_is_out_after_its_session_and_one_that_gives_nothing_up_after_
     let mut group = group(&[2]);
     assert_eq!(said(&mut group, 0, join("a")), told(1, &[0, 1]));
     assert_eq!(said(&mut group, 0, join("b")), told(2, &[]));
-    said(&mut group, 0, beat("a", 1)).unwrap();
+    said(&mut group, 0, holding("a", 1, &[0, 1])).unwrap();
     assert_eq!(group.next_deadline_ms(), Some(30_000));
     for now_ms in [10_000, 20_000, 29_999] {
         assert_eq!(
