@@ -40,6 +40,16 @@ fn join(member_id: &str) -> ConsumerGroupHeartbeatRequest {
     }
 }
 
+/// The heartbeat with which a member reports that it owns the assignment of `response`.
+fn confirm(response: &ConsumerGroupHeartbeatResponse) -> ConsumerGroupHeartbeatRequest {
+    let member_id = response.member_id.as_deref().expect("a member id");
+    let assignment = response.assignment.as_ref().expect("an assignment");
+    ConsumerGroupHeartbeatRequest {
+        topic_partitions: Some(assignment.topic_partitions.clone()),
+        ..beat(member_id, response.member_epoch)
+    }
+}
+
 /// Asks again while the coordinator takes office.
 async fn said(
     client: &mut Client,
@@ -154,7 +164,7 @@ async fn members_join_share_commit_in_their_epoch_and_leave() {
     let b = said(&mut client, &join("b")).await;
     assert_eq!((b.member_epoch, held(&b)), (2, vec![]));
     // `a` hears what to give up, says that it did, and is in the epoch of `b`.
-    let told = said(&mut client, &beat("a", 1)).await;
+    let told = said(&mut client, &confirm(&a)).await;
     let kept = held(&told);
     assert_eq!((told.member_epoch, kept.len()), (1, 1));
     let freed = ConsumerGroupHeartbeatRequest {

@@ -143,17 +143,11 @@ async fn waiting_commits_share_entries_and_later_requests_come_after_them() {
 async fn a_refused_commit_does_not_affect_those_around_it() {
     let (cluster, mut client) = node_with_topic().await;
     let joined = said(&mut client, &join("a")).await;
-    let topic_id = joined.assignment.unwrap().topic_partitions[0].topic_id;
     said(&mut client, &join("b")).await;
-    let kept = held(&said(&mut client, &beat("a", 1)).await)[0];
+    let told = said(&mut client, &confirm(&joined)).await;
+    let kept = held(&told)[0];
     let revoked = 1 - kept;
-    let release = ConsumerGroupHeartbeatRequest {
-        topic_partitions: Some(vec![TopicIdPartitions {
-            topic_id,
-            partitions: vec![kept],
-        }]),
-        ..beat("a", 1)
-    };
+    let release = confirm(&told);
 
     let mut burst = Burst::default();
     for offset in 1..=5 {
