@@ -4,12 +4,12 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use floe_client::Record;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::ledger::{Workload, connect};
 use crate::nodes::await_balance;
-use crate::process::floe;
 
 const TOPIC: &str = "ledger";
 const PARTITIONS: u32 = 6;
@@ -138,14 +138,25 @@ async fn kill_nine_in_the_middle_of_moves_loses_nothing() {
     workload.verify().await;
 }
 
+/// Writes 40 MB to one partition. A replica votes once it is within a hundred entries of its leader, so each record gets an
+/// entry of its own.
+#[tokio::main]
+async fn write_a_long_log(cluster: &Cluster) {
+    let client = connect(&cluster.servers()).await;
+    let topic = client.admin().create_topic(TOPIC).partitions(1);
+    topic.send().await.unwrap();
+
+    let producer = client.producer(TOPIC).build().await.unwrap();
+    for _ in 0..400 {
+        let record = Record::new(vec![b'x'; 100_000]);
+        producer.send(record).await.unwrap();
+    }
+}
+
 #[test]
 fn a_balance_fails_while_a_running_node_recovers_its_replicas() {
     let cluster = Cluster::up(3);
-    let created = cluster.floe(&["topic", "create", TOPIC, "--partitions", "1"]);
-    assert!(created.status.success(), "{created:?}");
-    let input = format!("{}\n", "x".repeat(100_000)).repeat(200);
-    let produced = floe(&cluster.servers(), &["produce", TOPIC], input.as_bytes());
-    assert!(produced.status.success(), "{produced:?}");
+    write_a_long_log(&cluster);
     assert!(throttle(&cluster, 100_000));
 
     cluster.kill(3);
