@@ -19,6 +19,15 @@ pub(super) struct DeletedSegment {
     first_index: LogIndex,
     /// The first entry that was appended to the log after the deletion.
     later_index: LogIndex,
+    /// Whether that entry belongs to a later segment, which was deleted too.
+    has_deleted_successor: bool,
+}
+
+impl DeletedSegment {
+    /// Whether the entry `later_index` belongs to the segment that begins at `first_index`, or to a later one.
+    fn is_succeeded_at(&self, first_index: LogIndex) -> bool {
+        (self.first_index..=self.later_index).contains(&first_index)
+    }
 }
 
 /// The Raft group whose directory has this file.
@@ -49,6 +58,15 @@ impl Server {
 
         // The file existed, so the node had restored it after any earlier deletion.
         life.deleted_segments.retain(|earlier| earlier.path != path);
+
+        let first_index = path.file_name().and_then(|it| first_index_of(it.to_str()?));
+        for earlier in &mut life.deleted_segments {
+            let is_beside = earlier.path.parent() == path.parent();
+            if is_beside && first_index.is_some_and(|first| earlier.is_succeeded_at(first)) {
+                earlier.has_deleted_successor = true;
+            }
+        }
+
         life.deleted_segments.extend(segment);
         true
     }
@@ -86,6 +104,7 @@ impl Server {
             replica_id: replica.replica_id(),
             first_index,
             later_index: progress.last?.index.next(),
+            has_deleted_successor: false,
         })
     }
 
@@ -100,8 +119,9 @@ impl Server {
             let has_file = self
                 .segments_beside(&deleted.path)
                 .iter()
-                .any(|first| (deleted.first_index..=deleted.later_index).contains(first));
+                .any(|&first| deleted.is_succeeded_at(first));
             !has_file
+                && !deleted.has_deleted_successor
                 && deleted
                     .log
                     .progress()
