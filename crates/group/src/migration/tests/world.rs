@@ -16,7 +16,7 @@ use crate::{
 
 /// A commit that a client may have sent while it held the partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Tenure {
+struct Ownership {
     partition: TopicIdPartition,
     member_id: MemberId,
     epoch: i32,
@@ -32,9 +32,9 @@ pub(super) struct World {
     backend: Backend,
     wanted: VecDeque<Action>,
     tickets: u64,
-    tenures: BTreeSet<Tenure>,
-    /// The tenures whose partition another member has received since.
-    ended: BTreeSet<Tenure>,
+    ownerships: BTreeSet<Ownership>,
+    /// The ownerships whose partition another member has received since.
+    ended: BTreeSet<Ownership>,
 }
 
 fn group_name() -> GroupName {
@@ -76,7 +76,7 @@ impl World {
             backend: Backend::default(),
             wanted: VecDeque::new(),
             tickets: 0,
-            tenures: BTreeSet::new(),
+            ownerships: BTreeSet::new(),
             ended: BTreeSet::new(),
         }
     }
@@ -285,40 +285,40 @@ impl World {
     }
 
     /// What the clients hold and can commit for.
-    fn current_tenures(&mut self) -> Vec<Tenure> {
-        let mut tenures = Vec::new();
+    fn current_ownerships(&mut self) -> Vec<Ownership> {
+        let mut ownerships = Vec::new();
         for who in 0..self.clients.len() {
             let epoch = self.clients[who].epoch;
             if let Some(member_id) = self.clients[who].id.clone()
                 && self.may_commit(&member_id, epoch)
             {
-                tenures.extend(self.clients[who].holds.iter().map(|&partition| Tenure {
+                ownerships.extend(self.clients[who].holds.iter().map(|&partition| Ownership {
                     partition,
                     member_id: member_id.clone(),
                     epoch,
                 }));
             }
         }
-        tenures
+        ownerships
     }
 
     /// Checks that no partition has two owners, and that no commit of a former owner can succeed.
     fn check(&mut self) {
         let mut owned = BTreeSet::new();
-        for tenure in self.current_tenures() {
+        for ownership in self.current_ownerships() {
             assert!(
-                owned.insert(tenure.partition),
+                owned.insert(ownership.partition),
                 "two owners: {:#?}",
                 self.clients
             );
 
-            let is_ended = |former: &Tenure| {
-                former.partition == tenure.partition && former.member_id != tenure.member_id
+            let is_ended = |former: &Ownership| {
+                former.partition == ownership.partition && former.member_id != ownership.member_id
             };
             self.ended
-                .extend(self.tenures.iter().filter(|it| is_ended(it)).cloned());
-            self.tenures.retain(|it| !is_ended(it));
-            self.tenures.insert(tenure);
+                .extend(self.ownerships.iter().filter(|it| is_ended(it)).cloned());
+            self.ownerships.retain(|it| !is_ended(it));
+            self.ownerships.insert(ownership);
         }
 
         // The id of a member that has left never returns with one of its epochs.
@@ -354,7 +354,7 @@ impl World {
     }
 
     fn is_settled(&mut self) -> bool {
-        let owned = self.current_tenures().len();
+        let owned = self.current_ownerships().len();
         let live: Vec<_> = self
             .clients
             .iter()
