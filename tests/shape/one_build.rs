@@ -5,17 +5,12 @@ use std::process::Command;
 
 use crate::tidy::root;
 
-/// The packages that Cargo reaches over these kinds of dependencies, each with its features.
-fn packages(edges: &str) -> BTreeSet<String> {
+/// The packages that `cargo tree` lists with these options, each with its features.
+fn packages(options: &[&str]) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
-        .args([
-            "tree",
-            "--workspace",
-            "--locked",
-            "--prefix=none",
-            "--color=never",
-        ])
-        .args(["--format={p} {f}", "--edges", edges])
+        .args(["tree", "--locked", "--prefix=none", "--color=never"])
+        .arg("--format={p} {f}")
+        .args(options)
         .current_dir(root())
         .output()
         .unwrap();
@@ -30,10 +25,21 @@ fn packages(edges: &str) -> BTreeSet<String> {
 
 #[test]
 fn the_tests_enable_no_feature_that_the_demo_lacks() {
-    let rebuilt = &packages("normal,build") - &packages("normal,build,dev");
+    let demo = packages(&["--workspace", "--edges=normal,build"]);
+    let rebuilt = &demo - &packages(&["--workspace"]);
 
     assert!(
         rebuilt.is_empty(),
         "the tests would compile these again; enable their features in tests/Cargo.toml: {rebuilt:#?}"
+    );
+}
+
+#[test]
+fn plain_cargo_test_shares_the_build_of_the_scripts() {
+    let rebuilt = &packages(&[]) - &packages(&["--workspace"]);
+
+    assert!(
+        rebuilt.is_empty(),
+        "`cargo test` would compile these again; enable their features in tests/Cargo.toml: {rebuilt:#?}"
     );
 }
