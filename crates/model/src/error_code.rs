@@ -80,7 +80,7 @@ codes! {
     /// The replication factor is zero or exceeds the number of nodes.
     InvalidReplication = 13, retriable: false, "invalid replication factor";
     /// An unknown topic setting, or a value outside its range.
-    InvalidConfig = 14, retriable: false, "invalid topic configuration";
+    InvalidConfig = 14, retriable: false, "invalid configuration";
     /// The request makes no sense.
     InvalidRequest = 15, retriable: false, "invalid request";
     /// No controller is known, or the controller changed during the request.
