@@ -19,6 +19,6 @@ mod state;
 mod tests;
 
 pub use command::{Command, CommittedOffset, Committer, OffsetCommit, Stage, decode, encode};
-pub use fence::Fence;
+pub use fence::{Fence, FenceDelta};
 pub use outcome::{OffsetsEffect, OffsetsRefusal, Outcome, decode_outcome, encode_outcome};
 pub use state::{Change, ChangeKind, OffsetsState, apply};

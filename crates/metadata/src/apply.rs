@@ -125,6 +125,7 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
         } => groups::coordinator_epoch(state, offsets_partition, epoch),
         Command::AllocateProducerIds { count } => groups::allocate_producer_ids(state, count),
         Command::CompleteRebalance(rebalance) => groups::complete_rebalance(state, rebalance),
+        Command::AmendGroup(delta) => groups::amend(state, delta),
         Command::StoreAssignment {
             group,
             generation,

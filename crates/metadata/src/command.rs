@@ -12,16 +12,16 @@ use std::ops::Range;
 use floe_access::{AccessChange, AccessEdit, Credential, Fingerprint, UserName};
 use floe_model::limits::ENTRY_BYTES_MAX;
 use floe_model::{
-    ClusterId, Generation, GroupName, Incarnation, LeaderEpoch, Level, MemberId, MemberRecord,
-    MembershipKind, NodeId, NodeUuid, Offset, RaftGroupId, ReplicaId, RequestId, TopicId,
-    TopicIdPartition, TopicName,
+    ClusterId, Generation, GroupName, Incarnation, LeaderEpoch, Level, MapDelta, MemberId,
+    MemberRecord, MembershipKind, NodeId, NodeUuid, Offset, RaftGroupId, ReplicaId, RequestId,
+    TopicId, TopicIdPartition, TopicName,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::versioned::{self, DecodeError};
 use crate::{
     ConfigEdit, DesiredNodeState, LeaderReport, MembershipReport, MoveRate, NodeListeners,
-    NodeRegistration, ShareEdit, TokenKeys,
+    NodeRegistration, ShareEdit, State, TokenKeys,
 };
 
 /// The first byte of an entry that has a request id. Other entries start with their format version.
@@ -400,6 +400,8 @@ pub enum Command {
         /// As in [`AlterAccess`](Self::AlterAccess).
         seed: [u8; 32],
     },
+    /// Like [`CompleteRebalance`](Self::CompleteRebalance), but names only what differs from the previous generation.
+    AmendGroup(RebalanceDelta),
 }
 
 impl Command {
@@ -411,6 +413,7 @@ impl Command {
                 desired: DesiredNodeState::RemoveLostRack,
                 ..
             } => Level::LARGE_CLUSTERS,
+            Self::AmendGroup(_) => Level::LARGE_GROUPS,
             Self::RestoreTopic { .. }
             | Self::ExpireBackups { .. }
             | Self::CopyAcls { .. }
@@ -510,6 +513,51 @@ pub struct Rebalance {
     /// The member that owns each partition. Only consumer groups that use Floe's own protocol, rather than Kafka's, set
     /// this field. Partitions of unknown topics are dropped.
     pub owners: BTreeMap<TopicIdPartition, MemberId>,
+}
+
+impl Rebalance {
+    /// The smallest command that stores this rebalance. `state` may be stale.
+    #[must_use]
+    pub fn into_command(self, state: &State) -> Command {
+        let amendment = self.delta(state).map(Command::AmendGroup);
+        let complete = Command::CompleteRebalance(self);
+
+        // A delta that replaces nearly everything is the larger one, and might not fit an entry.
+        let smaller = amendment.filter(|it| encode(it).len() < encode(&complete).len());
+        smaller.unwrap_or(complete)
+    }
+
+    fn delta(&self, state: &State) -> Option<RebalanceDelta> {
+        // The members of a classic group can change within a generation, so its number does not identify them.
+        if state.level() < Level::LARGE_GROUPS || self.kind == MembershipKind::Classic {
+            return None;
+        }
+
+        let base = state.group(&self.group)?;
+        if base.generation != self.expected_generation || base.kind != self.kind {
+            return None;
+        }
+
+        Some(RebalanceDelta {
+            group: self.group.clone(),
+            expected_generation: self.expected_generation,
+            coordinator_epoch: self.coordinator_epoch,
+            protocol: self.protocol.clone(),
+            members: MapDelta::between(&base.members, &self.members),
+            owners: MapDelta::between(&base.owner_ids(), &self.owners),
+        })
+    }
+}
+
+/// A [`Rebalance`] that keeps the group's kind, relative to the generation that it replaces.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RebalanceDelta {
+    pub(crate) group: GroupName,
+    pub(crate) expected_generation: Generation,
+    pub(crate) coordinator_epoch: LeaderEpoch,
+    pub(crate) protocol: String,
+    pub(crate) members: MapDelta<MemberId, MemberRecord>,
+    pub(crate) owners: MapDelta<TopicIdPartition, MemberId>,
 }
 
 /// The bytes of a log entry.

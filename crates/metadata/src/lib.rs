@@ -23,7 +23,7 @@ pub use apply::{
     MirrorEdit, NewRestore, NewVersion, RestoreStep, SchemaEdit, ShareEdit, apply, apply_request,
     place_on_live_nodes,
 };
-pub use command::{Command, NewTopic, Rebalance, decode, encode, encode_request};
+pub use command::{Command, NewTopic, Rebalance, RebalanceDelta, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
 pub use outcome::{MetadataEffect, Outcome, decode_outcome, encode_outcome};
 pub use refusal::{AssignmentFault, MetadataRefusal};

@@ -48,7 +48,7 @@ impl Level {
     pub const CONSISTENT_BACKUPS: Self = Self(17);
     /// The replica sets of new partitions vary, and balancing takes traffic into account.
     pub const LARGE_CLUSTERS: Self = Self(18);
-    /// Adds group records of several MiB, groups that mix both consumer protocols, and the timeouts of single groups.
+    /// Adds group records of several MiB and their deltas, groups that mix both consumer protocols, and the timeouts of single groups.
     pub const LARGE_GROUPS: Self = Self::LARGE_CLUSTERS;
     /// The newest that this build reads and writes.
     pub const NEWEST: Self = Self::LARGE_CLUSTERS;

@@ -8,6 +8,7 @@
 
 mod backoff;
 mod cluster;
+mod delta;
 mod error_code;
 mod hex;
 mod id;
@@ -29,6 +30,7 @@ pub mod versioned;
 
 pub use backoff::Backoff;
 pub use cluster::{Acks, MembershipKind, NodeAddress, TopicIdPartition, TopicPartition};
+pub use delta::MapDelta;
 pub use error_code::ErrorCode;
 pub use hex::{from_hex, to_hex};
 pub use id::{

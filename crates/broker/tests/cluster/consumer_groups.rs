@@ -202,6 +202,39 @@ async fn a_record_above_one_mib_reaches_a_remote_controller_and_outlives_its_coo
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarts_of_one_member_do_not_log_the_others_again() {
+    const RACK_BYTES: usize = 1 << 20;
+    let mut cluster = Cluster::start(1).await;
+    create_topic(&cluster.broker(1), "orders", 1).await;
+    let join = |id| beat(id, 0, Partitions::new());
+    let large = Heartbeat {
+        rack: Some("r".repeat(RACK_BYTES)),
+        ..join("b")
+    };
+    beaten(&cluster, join("a")).await.unwrap();
+    beaten(&cluster, large).await.unwrap();
+
+    let written_bytes = async || cluster.broker(1).node_stats().await.unwrap().bytes_written;
+    let before_bytes = written_bytes().await;
+    let mut epoch = 0;
+    for _ in 0..10 {
+        epoch = beaten(&cluster, join("c")).await.unwrap().member_epoch;
+    }
+
+    // The large member's own entry can still be on its way to a segment.
+    let cost_bytes = written_bytes().await - before_bytes;
+    assert!(cost_bytes < 4 * RACK_BYTES as u64, "{cost_bytes}");
+
+    let node = cluster.ids()[0];
+    cluster.kill_node(node).await;
+    cluster.start_node(node).await;
+    cluster.ready().await;
+    let answer = beaten(&cluster, beat("c", epoch, Partitions::new())).await;
+    assert_eq!(answer.unwrap().member_epoch, epoch);
+    cluster.stop().await;
+}
+
 async fn classic_joined(cluster: &Cluster, id: &str) -> Result<JoinOutcome, Error> {
     let ask = |broker: Broker| async move {
         let join = join(None, id, None);

@@ -275,10 +275,13 @@ impl ConsumerGroup {
     /// Proposes the next generation with the current members.
     pub(super) fn propose(&mut self, actions: &mut Vec<Action>) {
         let is_native = self.is_native();
+        let first_id = self.members.keys().next();
         let record = |(id, member): (&MemberId, &Member)| {
+            // If every record had the group's epoch, each new epoch would change all of them.
+            let stores_epoch = self.level < Level::LARGE_GROUPS || Some(id) == first_id;
             let record = match is_native {
                 true => member.native_record(),
-                false => member.record(self.epoch),
+                false => member.record(if stores_epoch { self.epoch } else { 0 }),
             };
             (id.clone(), record)
         };
@@ -468,7 +471,9 @@ impl Membership for ConsumerGroup {
                 self.is_stale = true;
                 continue;
             };
-            self.epoch = target_epoch;
+            if target_epoch > 0 {
+                self.epoch = target_epoch;
+            }
             self.put_member(member_id.clone(), member);
         }
         if self.is_native() {

@@ -24,8 +24,8 @@ pub(super) struct Profile {
     pub(super) pattern: Option<String>,
     pub(super) assignor: Option<Assignor>,
     pub(super) previous_epoch: i32,
-    /// The group epoch in which the target assignment was computed. All members of a group store the same
-    /// value.
+    /// The group epoch in which the target assignment was computed. From feature level 18 on, only the first member
+    /// stores it, and the others store 0.
     pub(super) target_epoch: i32,
     pub(super) assigned: ByTopic,
     pub(super) revoking: ByTopic,

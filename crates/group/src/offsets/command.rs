@@ -11,7 +11,7 @@ use floe_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::Fence;
+use super::{Fence, FenceDelta};
 use crate::versioned::{self, DecodeError};
 
 /// One entry of an offsets group's log.
@@ -117,6 +117,8 @@ pub enum Command {
         /// The partitions.
         partitions: BTreeSet<TopicIdPartition>,
     },
+    /// Like `Fence`, but names only what differs from the fence of the previous generation. It requires feature level 18.
+    AmendFence(FenceDelta),
 }
 
 /// The offsets that a transaction commits for one group.

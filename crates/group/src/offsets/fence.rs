@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use floe_model::{FencingToken, Generation, GroupName, MemberId, MembershipKind, TopicIdPartition};
+use floe_model::{
+    FencingToken, Generation, GroupName, Level, MapDelta, MemberId, MembershipKind,
+    TopicIdPartition,
+};
 use serde::{Deserialize, Serialize};
 
-use super::{Committer, OffsetCommit, OffsetsRefusal};
+use super::{Command, Committer, OffsetCommit, OffsetsRefusal, OffsetsState, encode};
 
 /// An entry in the offsets log that determines who may commit offsets for a group. It lists the members of one
 /// generation and the fencing tokens of their partitions, both copied from the cluster metadata.
@@ -23,7 +26,71 @@ pub struct Fence {
     pub tokens: BTreeMap<TopicIdPartition, FencingToken>,
 }
 
+/// A [`Fence`] that keeps the group's kind, relative to the fence of the previous generation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FenceDelta {
+    group: GroupName,
+    generation: Generation,
+    members: MapDelta<MemberId, i32>,
+    tokens: MapDelta<TopicIdPartition, FencingToken>,
+}
+
+impl FenceDelta {
+    /// The whole fence. A delta may also meet its own result, because a write with an unknown outcome is repeated.
+    pub(super) fn resolve(self, state: &OffsetsState) -> Result<Fence, OffsetsRefusal> {
+        let base = state.fenced(&self.group).ok_or(OffsetsRefusal::NotFenced)?;
+        if !base.precedes(self.generation) && base.generation != self.generation {
+            return Err(OffsetsRefusal::StaleGeneration {
+                current: base.generation,
+                given: self.generation,
+            });
+        }
+
+        Ok(Fence {
+            kind: base.kind,
+            members: self.members.applied_to(base.members.clone()),
+            tokens: self.tokens.applied_to(base.tokens.clone()),
+            group: self.group,
+            generation: self.generation,
+        })
+    }
+}
+
 impl Fence {
+    /// The smallest command that stores this fence. `state` may be stale.
+    #[must_use]
+    pub fn into_command(self, state: &OffsetsState, level: Level) -> Command {
+        let amendment = self.delta(state, level).map(Command::AmendFence);
+        let complete = Command::Fence(self);
+
+        let smaller = amendment.filter(|it| encode(it).len() < encode(&complete).len());
+        smaller.unwrap_or(complete)
+    }
+
+    fn delta(&self, state: &OffsetsState, level: Level) -> Option<FenceDelta> {
+        let base = state.fenced(&self.group)?;
+        if level < Level::LARGE_GROUPS || !base.precedes(self.generation) || base.kind != self.kind
+        {
+            return None;
+        }
+
+        // These can be replaced within their generation, so its number does not identify them.
+        if base.kind == MembershipKind::Classic || base.members.is_empty() {
+            return None;
+        }
+
+        Some(FenceDelta {
+            group: self.group.clone(),
+            generation: self.generation,
+            members: MapDelta::between(&base.members, &self.members),
+            tokens: MapDelta::between(&base.tokens, &self.tokens),
+        })
+    }
+
+    fn precedes(&self, generation: Generation) -> bool {
+        self.generation.0.checked_add(1) == Some(generation.0)
+    }
+
     /// Checks whether the committer may commit offsets for this group. For commits of Floe's own (native)
     /// protocol, [`Fence::owned`] additionally checks each partition.
     pub(super) fn admits(&self, committer: &Committer) -> Result<(), OffsetsRefusal> {

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use floe_model::limits::OFFSET_METADATA_BYTES_MAX;
-use floe_model::{Generation, GroupName, TopicIdPartition};
+use floe_model::{Generation, GroupName, TopicId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 
 pub use self::changes::{Change, ChangeKind};
@@ -96,6 +96,7 @@ pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome 
         } => state.commit(&group, Some(&committer), at_ms, offsets),
         Command::RestoreOffsets { group, offsets } => state.restore(&group, at_ms, offsets),
         Command::Fence(fence) => state.fence(at_ms, fence),
+        Command::AmendFence(delta) => state.fence(at_ms, delta.resolve(state)?),
         Command::DeleteOffsets { group, partitions } => {
             state.forget_unused(&group, |id, _| partitions.contains(id))?;
             state.staged.remove(&group, |id| partitions.contains(id));
@@ -103,14 +104,7 @@ pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome 
         }
         Command::DeleteGroup { group, generation } => state.delete_group(&group, generation),
         Command::ForgetTopics { topic_ids } => {
-            let gone = |id: &TopicIdPartition| topic_ids.contains(&id.topic_id);
-            state.staged.remove_everywhere(gone);
-            for group in state.groups.values_mut() {
-                if group.committed.keys().any(gone) {
-                    let committed = &mut Arc::make_mut(group).committed;
-                    state.totals.remove(committed, |id, _| gone(id));
-                }
-            }
+            state.forget_topics(&topic_ids);
             Ok(OffsetsEffect::Done)
         }
         Command::DeleteUnread {
@@ -397,6 +391,18 @@ impl OffsetsState {
         group.fence = Some(Arc::new(fence));
         self.totals.count_group(&name, group);
         Ok(OffsetsEffect::Done)
+    }
+
+    fn forget_topics(&mut self, topic_ids: &BTreeSet<TopicId>) {
+        let gone = |id: &TopicIdPartition| topic_ids.contains(&id.topic_id);
+        self.staged.remove_everywhere(gone);
+
+        for group in self.groups.values_mut() {
+            if group.committed.keys().any(gone) {
+                let committed = &mut Arc::make_mut(group).committed;
+                self.totals.remove(committed, |id, _| gone(id));
+            }
+        }
     }
 
     /// Forgets offsets of a group without members.

@@ -37,8 +37,11 @@ impl Backend {
             Action::Fence(fence) => {
                 let generation = fence.generation;
                 if happens {
-                    let fence = offsets::Command::Fence(fence);
-                    offsets::apply(&mut self.log, 0, fence).unwrap();
+                    let command = fence
+                        .clone()
+                        .into_command(&self.log, floe_model::Level::NEWEST);
+                    offsets::apply(&mut self.log, 0, command).unwrap();
+                    assert_eq!(self.log.fenced(&fence.group), Some(&fence));
                 }
                 match happens && is_heard {
                     true => Event::FenceApplied(generation),

@@ -16,7 +16,7 @@ use floe_model::{
 
 use super::{Change, Reach};
 use crate::state::group_record::RetiredGroup;
-use crate::{GroupRecord, MetadataEffect, MetadataRefusal, Rebalance, State};
+use crate::{GroupRecord, MetadataEffect, MetadataRefusal, Rebalance, RebalanceDelta, State};
 
 /// Most producer ids in one block.
 const PRODUCER_IDS_MAX: u32 = 1_000_000;
@@ -124,6 +124,24 @@ pub(super) fn complete_rebalance(state: &mut State, rebalance: Rebalance) -> Cha
         MetadataEffect::Rebalanced { generation, tokens },
         Reach::Facts,
     ))
+}
+
+pub(super) fn amend(state: &mut State, delta: RebalanceDelta) -> Change {
+    let Some(base) = state.group(&delta.group) else {
+        return Err(MetadataRefusal::UnknownGroup { group: delta.group });
+    };
+
+    // The comparison of the generations refuses a delta of any other base.
+    let rebalance = Rebalance {
+        kind: base.kind,
+        members: delta.members.applied_to(base.members.clone()),
+        owners: delta.owners.applied_to(base.owner_ids()),
+        group: delta.group,
+        expected_generation: delta.expected_generation,
+        coordinator_epoch: delta.coordinator_epoch,
+        protocol: delta.protocol,
+    };
+    complete_rebalance(state, rebalance)
 }
 
 /// The new generation makes a coordinator that is about to store another kind of group load this one instead.

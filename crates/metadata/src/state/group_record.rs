@@ -39,6 +39,12 @@ impl GroupRecord {
     pub fn token_of(&self, partition: &TopicIdPartition) -> Option<FencingToken> {
         self.owners.get(partition).map(|ownership| ownership.token)
     }
+
+    /// The owners without their tokens.
+    pub(crate) fn owner_ids(&self) -> BTreeMap<TopicIdPartition, MemberId> {
+        let owners = self.owners.iter();
+        owners.map(|(&id, it)| (id, it.member_id.clone())).collect()
+    }
 }
 
 /// The counters that are kept after a group is deleted.

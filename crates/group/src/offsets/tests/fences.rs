@@ -1,5 +1,7 @@
 //! Tests of which fences may replace each other, and of how deleting a group affects its fence.
 
+use floe_model::Level;
+
 use super::*;
 
 #[test]
@@ -122,4 +124,33 @@ fn a_repeated_fence_does_not_bring_a_deleted_group_back() {
     .unwrap();
     assert!(apply(&mut state, delete).is_err());
     assert_eq!(state.committed_by(&group()).count(), 1);
+}
+
+#[test]
+fn a_delta_has_these_bytes_and_applies_only_to_its_base_or_its_result() {
+    let fence_at = |generation| {
+        let members = [("a", 1), ("b", generation)];
+        fence(generation, MembershipKind::Consumer, &members, &[])
+    };
+    let state_at = |generation| {
+        let mut state = OffsetsState::new();
+        apply(&mut state, fence_at(generation)).unwrap();
+        state
+    };
+    let third = state_at(3).fenced(&group()).unwrap().clone();
+    let command = |base, level| third.clone().into_command(&state_at(base), level);
+
+    assert_eq!(command(2, Level::CONSISTENT_BACKUPS), fence_at(3));
+    assert_eq!(command(1, Level::LARGE_GROUPS), fence_at(3));
+    let delta = command(2, Level::LARGE_GROUPS);
+    assert_eq!(
+        floe_model::to_hex(&encode(&delta)),
+        "010f016706010162010600"
+    );
+
+    for (before, after) in [(1, 1), (2, 3), (3, 3), (4, 4)] {
+        let mut state = state_at(before);
+        assert_eq!(apply(&mut state, delta.clone()).is_ok(), after == 3);
+        assert_eq!(state, state_at(after));
+    }
 }

@@ -1,5 +1,7 @@
 //! Consumer groups, their coordinators, and producer ids.
 
+use floe_model::Level;
+
 use super::*;
 
 #[test]
@@ -233,4 +235,68 @@ fn the_hash_of_a_group_is_pinned() {
         ["a", "customer-ui", "analytics", "notifications"].map(of),
         [4, 6, 3, 7]
     );
+}
+
+/// A cluster at `level` with a group of `kind` in generation 1, and a rebalance in which one of its members leaves.
+fn before_a_departure(level: Level, kind: MembershipKind) -> (State, Rebalance) {
+    let mut state = formed(3);
+    apply(&mut state, Command::RaiseLevel { level, at_ms: 9 }).unwrap();
+    create(&mut state, 1, 2).unwrap();
+
+    let [first, second] = [(0, "b"), (1, "a")].map(|(expected, owner)| {
+        let owners = [(partition(1, 0), "a"), (partition(1, 1), owner)];
+        let mut next = rebalance(expected, 0, &owners);
+        next.kind = kind;
+        next.owners.retain(|_, _| kind == MembershipKind::Native);
+        next
+    });
+    apply(&mut state, Command::CompleteRebalance(first)).unwrap();
+    (state, second)
+}
+
+#[test]
+fn a_delta_has_these_bytes_and_the_effect_of_the_whole_rebalance_once() {
+    let (mut state, next) = before_a_departure(Level::LARGE_GROUPS, MembershipKind::Native);
+    let delta = next.clone().into_command(&state);
+    let topic = "01".repeat(16);
+    let golden = format!("01 2f 0167 02 00 0572616e6765 01 0162 00 01 {topic} 01 01 0161");
+    assert_eq!(
+        floe_model::to_hex(&crate::encode(&delta)),
+        golden.replace(' ', "")
+    );
+
+    let mut expected = state.clone();
+    let effect = apply(&mut expected, Command::CompleteRebalance(next)).unwrap();
+    assert_eq!(apply(&mut state, delta.clone()), Ok(effect));
+
+    let repeated = apply(&mut state, delta);
+    assert!(matches!(
+        repeated,
+        Err(MetadataRefusal::GenerationMismatch { .. })
+    ));
+    assert_eq!(state, expected);
+}
+
+#[test]
+fn a_delta_needs_its_feature_level_and_a_base_that_cannot_change() {
+    use MembershipKind::{Classic, Consumer};
+
+    for (level, stored, proposed, generation, is_delta) in [
+        (Level::LARGE_GROUPS, Consumer, Consumer, 1, true),
+        (Level::CONSISTENT_BACKUPS, Consumer, Consumer, 1, false),
+        (Level::LARGE_GROUPS, Consumer, Consumer, 2, false),
+        (Level::LARGE_GROUPS, Classic, Consumer, 1, false),
+        (Level::LARGE_GROUPS, Classic, Classic, 1, false),
+    ] {
+        let (state, mut next) = before_a_departure(level, stored);
+        next.kind = proposed;
+        next.expected_generation = Generation(generation);
+
+        let command = next.into_command(&state);
+        assert_eq!(
+            matches!(command, Command::AmendGroup(_)),
+            is_delta,
+            "{command:?}"
+        );
+    }
 }

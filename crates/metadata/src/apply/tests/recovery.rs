@@ -27,6 +27,34 @@ fn groups_continue_above_what_either_log_knows() {
 }
 
 #[test]
+fn a_restored_cluster_keeps_the_timeouts_of_its_groups() {
+    let mut state = formed(3);
+    let level = floe_model::Level::LARGE_GROUPS;
+    apply(&mut state, Command::RaiseLevel { level, at_ms: 9 }).unwrap();
+    let session = ("consumer.session.timeout.ms".into(), Some("7000".into()));
+    let configure = Command::EditShareGroup {
+        group: group(),
+        edits: vec![crate::ShareEdit::Configure {
+            replace: false,
+            values: [session].into(),
+        }],
+        at_ms: 9,
+    };
+    apply(&mut state, configure).unwrap();
+
+    let mut restored = State::from_snapshot(&state.snapshot()).unwrap();
+    let disk = (NodeId(1), NodeUuid([99; 16]));
+    restored.skip_lost_ids();
+    restored
+        .move_to_new_cluster(ClusterId([99; 16]), disk, Incarnation(1), 10)
+        .unwrap();
+    restored.evict_all_members(&[(group(), Generation(1))].into());
+
+    let settings = restored.shares.settings(&group());
+    assert_eq!(settings.consumer_session_timeout_ms, Some(7_000));
+}
+
+#[test]
 fn the_manual_has_every_kind_of_replicated_state() {
     let manual = include_str!("../../../../../docs/recovery.md");
     let rows = manual.lines().filter(|line| line.starts_with("| "));

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_group::offsets::{self, Fence};
+use floe_group::offsets::Fence;
 use floe_group::{Event, Failure, Proposal, Record};
 use floe_metadata::{Command, MetadataEffect, MetadataRefusal, Rebalance, State};
 use floe_model::{GroupName, LeaderEpoch};
@@ -25,6 +25,7 @@ pub(super) async fn propose(
     proposal: Proposal,
 ) -> Event {
     let core = &groups.core;
+    let name = group.clone();
     let (command, former) = match proposal {
         Proposal::Rebalance {
             expected,
@@ -42,7 +43,7 @@ pub(super) async fn propose(
                 members,
                 owners,
             };
-            (Command::CompleteRebalance(rebalance), expected)
+            (rebalance.into_command(&core.metadata.state()), expected)
         }
         Proposal::Assignments {
             generation,
@@ -76,10 +77,7 @@ pub(super) async fn propose(
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
         Ok(MetadataEffect::Rebalanced { generation, tokens }) => {
             groups.metrics.group_rebalances.inc();
-            if let Command::CompleteRebalance(rebalance) = &command {
-                let now = core.env.clock.now();
-                groups.rebalances.lock().note(&rebalance.group, now);
-            }
+            groups.rebalances.lock().note(&name, core.env.clock.now());
             Event::ProposalCommitted(generation, tokens)
         }
         // Only a rebalance starts a new generation. After any other command, the group keeps its former generation.
@@ -97,7 +95,9 @@ pub(super) async fn propose(
 /// Proposes a fence to the offsets log.
 pub(super) async fn fence(coordinator: &Coordinator, epoch: LeaderEpoch, fence: Fence) -> Event {
     let generation = fence.generation;
-    let command = offsets::Command::Fence(fence);
+    let level = coordinator.core.metadata.state().level();
+    let command = fence.into_command(&coordinator.state.lock(), level);
+
     match coordinator.propose(epoch, &command).await {
         Ok(Ok(_)) => Event::FenceApplied(generation),
         Ok(Err(refused)) => {
