@@ -67,6 +67,8 @@ pub(crate) struct Core {
     pub(crate) side: Connections,
     /// The connections of all tables and their watches.
     pub(crate) tables: TableConnections,
+    /// Whether pieces refuse a record with too many headers.
+    pub(crate) limits_headers: bool,
 }
 
 /// Counts of events that the client has handled transparently. Returned by [`Client::stats`].
@@ -107,7 +109,12 @@ impl Client {
         Ok(self)
     }
 
-    pub(crate) fn unconnected(env: Env, seeds: &str, dialler: Dialler) -> Result<Self, Error> {
+    pub(crate) fn unconnected(
+        env: Env,
+        seeds: &str,
+        dialler: Dialler,
+        limits_headers: bool,
+    ) -> Result<Self, Error> {
         let seeds = seeds::parse(seeds)?;
         let dialler = Arc::new(dialler);
         let core = Core {
@@ -121,6 +128,7 @@ impl Client {
             preferred: Mutex::new(None),
             second_opinion: Mutex::new(None),
             env,
+            limits_headers,
         };
         Ok(Self {
             core: Arc::new(core),

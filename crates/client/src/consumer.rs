@@ -501,12 +501,8 @@ impl Consumer {
                 return None;
             }
             if let Some(current) = &mut self.current {
-                if let Some(outcome) = current.next(&mut holding) {
-                    if outcome.is_err() {
-                        self.current = None;
-                        shared.fetch_wake.notify_one();
-                    }
-                    return Some(outcome);
+                if let Some(message) = current.next(&mut holding) {
+                    return Some(Ok(message));
                 }
                 self.current = None;
             }

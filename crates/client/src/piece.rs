@@ -155,7 +155,8 @@ impl PieceReader {
             .all(|it| it.header().compression() == Ok(Compression::None));
 
         let target = target.clone();
-        let decode = move || match piece.fill(&target, batches) {
+        let limits_headers = self.client.core.limits_headers;
+        let decode = move || match piece.fill(&target, batches, limits_headers) {
             Ok(()) => Ok(piece),
             Err(source) => Err(Error::from(Cause::Corrupt {
                 offset: piece.next_offset,
@@ -178,6 +179,7 @@ impl Piece {
         &mut self,
         target: &TopicPartition,
         batches: Vec<Result<StampedBatch, BatchError>>,
+        limits_headers: bool,
     ) -> Result<(), BatchError> {
         let topic = Arc::new(target.topic.clone());
         let wanted = self.next_offset;
@@ -202,7 +204,9 @@ impl Piece {
                 if messages_bytes > MESSAGES_BYTES_MAX && !self.messages.is_empty() {
                     return Ok(());
                 }
-                record.headers.check_count()?;
+                if limits_headers {
+                    record.headers.check_count()?;
+                }
 
                 self.messages.push(Message {
                     topic: Arc::clone(&topic),
@@ -239,9 +243,47 @@ impl std::fmt::Debug for PieceReader {
 #[cfg(test)]
 mod tests {
     use floe_model::{LeaderEpoch, PartitionIndex, TopicName};
-    use floe_record::{BatchBuilder, Record};
+    use floe_record::{BatchBuilder, HEADERS_MAX, Header, Record};
 
     use super::*;
+
+    fn filled(
+        batches: Vec<Result<StampedBatch, BatchError>>,
+        limits_headers: bool,
+    ) -> Result<Piece, BatchError> {
+        let target = TopicPartition {
+            topic: TopicName::new("orders").unwrap(),
+            partition: PartitionIndex(0),
+        };
+        let mut piece = Piece {
+            messages: Vec::new(),
+            next_offset: Offset(0),
+            log_start_offset: Offset(0),
+            high_watermark: Offset(12),
+        };
+        piece.fill(&target, batches, limits_headers).map(|()| piece)
+    }
+
+    #[test]
+    fn a_stored_record_is_read_with_all_its_headers_unless_they_are_limited() {
+        let count = HEADERS_MAX + 1;
+        let header = Header {
+            key: bytes::Bytes::new(),
+            value: None,
+        };
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.push(&Record {
+            headers: vec![header; count],
+            ..Record::default()
+        });
+        let batch = StampedBatch::split(builder.build()).unwrap();
+
+        let piece = filled(vec![Ok(batch.clone())], false).unwrap();
+        assert_eq!(piece.messages[0].headers.len(), count);
+
+        let refusal = filled(vec![Ok(batch)], true).err();
+        assert_eq!(refusal, Some(BatchError::TooManyHeaders { count }));
+    }
 
     #[test]
     fn a_piece_of_batches_that_expand_greatly_ends_early() {
@@ -256,18 +298,7 @@ mod tests {
             Ok(batch.clone())
         });
 
-        let target = TopicPartition {
-            topic: TopicName::new("orders").unwrap(),
-            partition: PartitionIndex(0),
-        };
-        let mut piece = Piece {
-            messages: Vec::new(),
-            next_offset: Offset(0),
-            log_start_offset: Offset(0),
-            high_watermark: Offset(12),
-        };
-        piece.fill(&target, batches.collect()).unwrap();
-
+        let piece = filled(batches.collect(), false).unwrap();
         assert_eq!(piece.messages.len(), 8);
         assert_eq!(piece.next_offset, Offset(8));
     }

@@ -140,7 +140,8 @@ impl Poller {
             permission: Mutex::default(),
             client_addr: options.client_addr.clone(),
             external_registry: options.external_registry.clone(),
-            builder,
+            // This client runs inside the node, and shares its memory.
+            builder: builder.limit_headers(),
             client: OnceCell::new(),
             latest: watch::Sender::default(),
             wanted: Mutex::default(),

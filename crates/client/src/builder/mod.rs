@@ -40,6 +40,7 @@ pub struct ClientBuilder {
     env: Option<Env>,
     login: Option<Login>,
     client_id: Option<Arc<str>>,
+    limits_headers: bool,
 }
 
 impl Client {
@@ -56,6 +57,14 @@ impl ClientBuilder {
     #[must_use]
     pub fn client_id(mut self, client_id: impl AsRef<str>) -> Self {
         self.client_id = Some(client_id.as_ref().into());
+        self
+    }
+
+    /// Makes [pieces](Client::pieces), tables and lists of dead letters fail with `Corrupt` at a record with more than
+    /// 1,048,576 headers, which would take over 64 MiB. Only mirrors and earlier releases store such records.
+    #[must_use]
+    pub fn limit_headers(mut self) -> Self {
+        self.limits_headers = true;
         self
     }
 
@@ -228,7 +237,7 @@ impl ClientBuilder {
         let env = self.machine()?;
         let mut dialler = Dialler::new(env.clone(), self.login);
         dialler.client_id = self.client_id;
-        Client::unconnected(env, seeds, dialler)
+        Client::unconnected(env, seeds, dialler, self.limits_headers)
     }
 
     fn claiming(self, claim: LoginClaim, password: impl Into<Vec<u8>>) -> Self {

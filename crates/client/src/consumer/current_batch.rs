@@ -56,8 +56,8 @@ impl CurrentBatch {
     }
 
     /// Returns the next message and marks it as in progress. Returns `None` if the batch is
-    /// exhausted, or was invalidated by a seek, pause or revocation. A record that cannot be decoded stops its partition.
-    pub(super) fn next(&mut self, holding: &mut HeldPartitions) -> Option<Result<Message, Error>> {
+    /// exhausted, or was invalidated by a seek, pause or revocation.
+    pub(super) fn next(&mut self, holding: &mut HeldPartitions) -> Option<Message> {
         let partition = holding.readable(self.key, self.version)?;
         let position = partition.position.unwrap_or(Offset::ZERO);
         // The first batch may begin below the wanted offset.
@@ -72,17 +72,11 @@ impl CurrentBatch {
         };
 
         let offset = record.offset;
-        if let Err(source) = record.headers.check_count() {
-            holding.suspend(self.key, |partition| partition.is_stuck = true);
-            let error = Error::from(Cause::Corrupt { offset, source });
-            return Some(Err(error.in_partition(&self.topic, self.key.partition)));
-        }
-
         partition.position = Some(offset + 1);
         partition.returned = partition.returned.max(partition.position);
         partition.position_epoch = self.leader_epoch;
         holding.mark_in_progress(self.key, offset);
-        Some(Ok(Message {
+        Some(Message {
             topic: Arc::clone(&self.topic),
             partition: self.key.partition,
             offset,
@@ -91,6 +85,6 @@ impl CurrentBatch {
             key: record.key,
             value: record.value,
             headers: record.headers.to_vec(),
-        }))
+        })
     }
 }

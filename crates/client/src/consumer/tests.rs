@@ -25,6 +25,7 @@ pub(super) fn member(auto_commit: Option<Duration>) -> Arc<ConsumerCore> {
     let env = Env::real().unwrap();
     let dialler = Arc::new(Dialler::new(env.clone(), None));
     let core = Core {
+        limits_headers: false,
         control: Connections::new(Arc::clone(&dialler)),
         side: Connections::new(Arc::clone(&dialler)),
         tables: Default::default(),

@@ -144,7 +144,7 @@ mod tests {
     async fn an_older_node_settles_only_its_own_attempts() {
         let env = Env::real().unwrap();
         let dialler = Dialler::new(env.clone(), None);
-        let client = Client::unconnected(env, "a:1", dialler).unwrap();
+        let client = Client::unconnected(env, "a:1", dialler, false).unwrap();
         let mut retry = RetryState::new(&client, ATTEMPT_TIMEOUT);
         let older = || {
             Error::from(Cause::OlderBuild {

@@ -90,6 +90,7 @@ fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
     };
     let dialler = Arc::new(Dialler::new(env.clone(), None));
     let core = Core {
+        limits_headers: false,
         control: Connections::new(Arc::clone(&dialler)),
         side: Connections::new(Arc::clone(&dialler)),
         tables: Default::default(),

@@ -92,12 +92,6 @@ impl Driver {
                 let Some(deliveries) = delivery_count(&part.locked, offset) else {
                     continue;
                 };
-                if let Err(source) = record.headers.check_count() {
-                    let error = Error::from(Cause::Corrupt { offset, source });
-                    self.failure = Some(error.in_partition(&topic, key.partition));
-                    continue;
-                }
-
                 let record_id = RecordId { key, offset };
                 let Some((id, lost)) = self.locks.fetched(record_id, deliveries, grant, now) else {
                     // The record already has a job.
