@@ -477,7 +477,7 @@ async fn a_rebalance_leaves_a_fetch_session_quiet_but_still_fences_its_records()
     let broker = cluster.broker(1);
     let topic = create_topic(&broker, "orders", 1).await;
     let key = key_of(&topic, 0);
-    let mut zombie = Member::new("zombie", 2_000);
+    let mut zombie = Member::new("zombie", SESSION_MS);
     zombie.join(&cluster).await;
     settle(&cluster, &mut [&mut zombie], &topic).await;
 
@@ -506,6 +506,12 @@ async fn a_rebalance_leaves_a_fetch_session_quiet_but_still_fences_its_records()
         outcome.filter(|_| examined > 0)
     };
     eventually("a quiet session", async || fetch().await.is_none()).await;
+
+    let leave = LeaveGroup {
+        group: zombie.group.clone(),
+        member_id: zombie.id.clone(),
+    };
+    broker.leave_group(leave).await.unwrap();
 
     let mut heir = Member::new("heir", SESSION_MS);
     heir.join(&cluster).await;

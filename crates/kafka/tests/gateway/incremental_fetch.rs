@@ -452,13 +452,13 @@ async fn a_follower_keeps_the_size_limit_and_names_the_leader_of_a_newer_epoch()
     request.topics[0].partitions[0].current_leader_epoch = epoch - 1;
     for node in [1, 2] {
         let mut client = cluster.connect(node).await;
+        let mut response = FetchResponse::default();
         eventually("a fenced fetch", async || {
-            let all = partitions(client.call(16, &request).await);
-            all[0].error_code == KafkaError::FENCED_LEADER_EPOCH
+            response = client.call(16, &request).await;
+            response.responses[0].partitions[0].error_code == KafkaError::FENCED_LEADER_EPOCH
         })
         .await;
 
-        let response = client.call(16, &request).await;
         let leader = &response.responses[0].partitions[0].current_leader;
         assert_eq!((leader.leader_id, leader.leader_epoch), (1, epoch));
         let endpoints = response.node_endpoints.iter();

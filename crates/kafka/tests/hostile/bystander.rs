@@ -27,7 +27,7 @@ impl Bystander {
             memory_before_bytes: 0,
         };
         bystander.works().await;
-        bystander.memory_before_bytes = resident_bytes();
+        bystander.memory_before_bytes = begin_measurement();
         bystander
     }
 
@@ -61,8 +61,15 @@ impl Bystander {
             "{} MiB more after {after}",
             grown >> 20
         );
-        self.memory_before_bytes = resident_bytes();
+        self.memory_before_bytes = begin_measurement();
     }
+}
+
+/// Forgets the earlier peak, which would otherwise count toward the next step, and returns the present size.
+fn begin_measurement() -> u64 {
+    // A kernel without this file keeps the peak, which only makes the check stricter.
+    drop(std::fs::write("/proc/self/clear_refs", "5"));
+    resident_bytes()
 }
 
 fn resident_bytes() -> u64 {

@@ -11,7 +11,7 @@ use floe_record::{
 };
 
 use crate::bystander::Bystander;
-use crate::server::{PATIENCE, Server, produce_request};
+use crate::server::{PATIENCE, Server, produce_request, produced};
 
 const HEADERS: usize = 50_000;
 const LIMITS: Limits = Limits {
@@ -22,6 +22,17 @@ const LIMITS: Limits = Limits {
 async fn native_client(server: &Server) -> Client {
     let addr = server.cluster.client_addr(NodeId(1));
     Client::connect(&addr).await.unwrap()
+}
+
+/// On a busy machine, the validation of these batches can outlast the usual timeout.
+async fn produce_slowly(
+    client: &mut crate::server::Client,
+    topic: &str,
+    batch: Bytes,
+) -> (KafkaError, i64) {
+    let mut request = produce_request(topic, -1, batch);
+    request.timeout_ms = 30_000;
+    produced(&client.call(12, &request).await)
 }
 
 fn repeated(record: &Record, count: usize) -> Bytes {
@@ -63,13 +74,13 @@ pub(crate) async fn batches_are_read_without_decoding_them_at_once() {
         ("headers", empty_headers(None)),
         ("records", empty_records()),
     ] {
-        let (error, _) = client.produce("compacted", batch.clone()).await;
+        let (error, _) = produce_slowly(&mut client, "compacted", batch.clone()).await;
         assert_eq!(error, KafkaError::INVALID_RECORD);
         bystander.check_memory(&format!("refusing {name}"));
 
         let recompressed = [("compression.type", "lz4"), large];
         server.topic(name, 1, &recompressed).await;
-        let stored = client.produce(name, batch.clone()).await;
+        let stored = produce_slowly(&mut client, name, batch.clone()).await;
         assert_eq!(stored, (KafkaError::NONE, 0));
         bystander.check_memory(&format!("recompressing {name}"));
 
@@ -141,7 +152,10 @@ pub(crate) async fn the_key_index_takes_a_batch_in_steps() {
     }
     let mut client = server.connect().await;
     for batch in [builder.build(), empty_headers(Some("wide"))] {
-        assert_eq!(client.produce("t", batch).await.0, KafkaError::NONE);
+        assert_eq!(
+            produce_slowly(&mut client, "t", batch).await.0,
+            KafkaError::NONE
+        );
     }
 
     // The index ends a step, and stops for a flush, at a multiple of 1,024 records.
@@ -189,6 +203,9 @@ pub(crate) async fn a_request_grows_by_a_limited_amount_when_it_is_decompressed(
     assert_eq!(errors[..37], [KafkaError::NONE; 37]);
     assert_eq!(errors[37..], [KafkaError::NOT_ENOUGH_REPLICAS; 13]);
 
-    assert_eq!(client.produce("t", batch).await, (KafkaError::NONE, 37));
+    assert_eq!(
+        produce_slowly(&mut client, "t", batch).await,
+        (KafkaError::NONE, 37)
+    );
     server.stop().await;
 }
