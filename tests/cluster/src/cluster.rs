@@ -4,6 +4,7 @@ mod faults;
 mod producing;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_broker::{
@@ -16,6 +17,7 @@ use floe_testkit::{GENEROUS_FENCE_AFTER, GENEROUS_SUSPECT_AFTER};
 use futures::future::BoxFuture;
 use tempfile::TempDir;
 
+use crate::disk::UnsharedDisk;
 use crate::end_of;
 
 /// Nothing here takes longer, however slow the machine.
@@ -144,7 +146,12 @@ impl Cluster {
 
     /// Starts a node with a changed [`Cluster::config`] in the caller's environment, which the cluster's faults do
     /// not affect. The caller can attach a gateway or a console to the returned broker.
-    pub fn start_node_in(&mut self, config: NodeConfig, env: Env) -> BoxFuture<'_, Broker> {
+    pub fn start_node_in(&mut self, config: NodeConfig, mut env: Env) -> BoxFuture<'_, Broker> {
+        env.vfs = Arc::new(UnsharedDisk {
+            inner: env.vfs,
+            real_dir: self.dir.path().to_owned(),
+        });
+
         Box::pin(async move {
             let id = config.node_id;
             self.nodes
