@@ -165,6 +165,8 @@ impl Copied {
         {
             match converter.push(rest.split_to(frame.size_bytes)) {
                 Ok(()) => reached = reached.max(frame.offset + 1),
+                // The next fetch returns this message again.
+                Err(LegacyError::Full) => rest.clear(),
                 Err(LegacyError::Corrupt) => fault = Some(BatchFault::Corrupt(frame.offset)),
                 Err(LegacyError::TooLarge) => fault = Some(BatchFault::TooLarge(frame.offset)),
             }

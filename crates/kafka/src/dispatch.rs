@@ -113,7 +113,7 @@ macro_rules! served {
             match api {
                 $($(ApiKey::$key => {
                     let request = match decode_counting::<$request>(cx, received) {
-                        Some(decoded) if share.try_reserve(api, decoded.elements) => decoded.message,
+                        Some(decoded) if share.try_reserve(decoded.elements) => decoded.message,
                         Some(_) => return None,
                         None => return Some(Answer::Close),
                     };
@@ -199,7 +199,7 @@ served! {
 }
 
 async fn handle(api: ApiKey, cx: &RequestContext, received: &RawRequest) -> Answer {
-    let mut share = cx.shared.elements.share();
+    let mut share = cx.shared.elements.share(api);
     loop {
         if let Some(answer) = try_handle(api, cx, received, &mut share).await {
             return answer;
@@ -390,7 +390,7 @@ fn try_decode_commits<'a>(
             request: decoded.message,
         });
     }
-    share.try_reserve(api, elements).then_some(batch)
+    share.try_reserve(elements).then_some(batch)
 }
 
 /// Handles consecutive commits of a connection. Returns the answers to those before the first malformed one.
@@ -400,7 +400,7 @@ pub(crate) async fn answer_commits(waiting: Vec<WaitingCommit>) -> VecDeque<Answ
     };
     let broker = first.cx.broker();
 
-    let mut share = first.cx.shared.elements.share();
+    let mut share = first.cx.shared.elements.share(ApiKey::OffsetCommit);
     let batch = loop {
         if let Some(batch) = try_decode_commits(&waiting, &mut share) {
             break batch;
@@ -446,7 +446,10 @@ pub(crate) fn decode<R: Request>(cx: &RequestContext, received: &RawRequest) -> 
 
 fn decode_counting<R: Request>(cx: &RequestContext, received: &RawRequest) -> Option<Decoded<R>> {
     let version = received.header.api_version;
-    let elements_max = cx.shared.elements.elements_max(R::API);
+    let elements_max = cx
+        .shared
+        .elements
+        .request_elements_max(R::API, received.body.len());
     R::decode_within(&received.body, version, elements_max)
         .inspect_err(|error| log_malformed(cx, R::API, version, error))
         .ok()

@@ -6,6 +6,7 @@
 //!
 //! Invariants:
 //! - The batches have the offsets, timestamps, keys and values that Kafka's Java consumer returns, and the same codecs.
+//! - The batches take at most a few times the memory of the messages, plus one batch.
 //! - A corrupt wrapper contributes no record.
 //! - The boundaries between batches depend on where the conversion began, so compare records instead of batches.
 
@@ -19,6 +20,10 @@ use crate::{BatchBuilder, BatchError, Compression, Limits, Record, StampedBatch}
 
 /// Before compression. None of the old formats' codecs looks back further, so larger batches would not compress better.
 const BATCH_BYTES: usize = 64 << 10;
+/// A conversion ends once its batches take this much memory, plus [`GROWTH_MAX`] times the size of its messages.
+const ROOM_BYTES: usize = 1 << 20;
+/// Ordinary messages shrink, but in a wrapper each record can need a batch of its own.
+const GROWTH_MAX: usize = 4;
 
 /// Why a message cannot be converted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,6 +34,9 @@ pub enum LegacyError {
     /// Its content or one of its records exceeds the limits.
     #[error("the message is too large")]
     TooLarge,
+    /// The batches have reached their limit. Another conversion must continue after the last one.
+    #[error("the conversion is full")]
+    Full,
 }
 
 /// Collects the records of consecutive messages into batches.
@@ -39,6 +47,8 @@ pub struct LegacyConverter {
     next: Offset,
     open: Option<OpenBatch>,
     batches: Vec<StampedBatch>,
+    /// The memory that further batches may take.
+    room_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -72,14 +82,20 @@ impl LegacyConverter {
             next: from,
             open: None,
             batches: Vec::new(),
+            room_bytes: ROOM_BYTES,
         }
     }
 
     /// Adds exactly one message, which begins with its offset and its size.
     ///
     /// # Errors
-    /// It is corrupt or too large. The earlier records are still converted.
+    /// It is corrupt or too large, or the conversion is full. The earlier records are still converted.
     pub fn push(&mut self, mut encoded: Bytes) -> Result<(), LegacyError> {
+        if self.room_bytes == 0 {
+            return Err(LegacyError::Full);
+        }
+        self.room_bytes += GROWTH_MAX * encoded.len();
+
         let message = Message::take(&mut encoded)?.ok_or(LegacyError::Corrupt)?;
         if !encoded.is_empty() {
             return Err(LegacyError::Corrupt);
@@ -134,6 +150,9 @@ impl LegacyConverter {
         if offset < self.next {
             return Ok(());
         }
+        if self.room_bytes == 0 {
+            return Err(LegacyError::Full);
+        }
         self.next = Offset(offset.0 + 1);
 
         if let Some(open) = &mut self.open
@@ -157,12 +176,20 @@ impl LegacyConverter {
         if batch.size_bytes() > self.limits.batch_bytes_max {
             return Err(LegacyError::TooLarge);
         }
-        self.batches.push(batch);
+        self.keep(batch);
         Ok(())
     }
 
     fn close(&mut self) {
-        self.batches.extend(self.open.take().map(OpenBatch::build));
+        if let Some(open) = self.open.take() {
+            self.keep(open.build());
+        }
+    }
+
+    fn keep(&mut self, batch: StampedBatch) {
+        let memory_bytes = batch.size_bytes() + size_of::<StampedBatch>();
+        self.room_bytes = self.room_bytes.saturating_sub(memory_bytes);
+        self.batches.push(batch);
     }
 }
 

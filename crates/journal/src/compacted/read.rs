@@ -15,7 +15,7 @@ use crate::compacted::segment_file::{BLOCK_BYTES, FileError, SegmentFile};
 use crate::compacted::store::SegmentSet;
 use crate::log::core::RaftGroupCore;
 use crate::log::read::first_offset;
-use crate::log::read::timestamps::{find_first, first_in_batches};
+use crate::log::read::timestamps::find_first;
 use crate::{ReadError, SegmentInfo};
 
 /// How many bytes are read at a time when the Raft log is searched for a timestamp.
@@ -132,12 +132,20 @@ impl RaftGroupCore {
             let segments = set.iter().flat_map(|set| &set.segments);
             let late = segments.filter(|one| one.summary.max_timestamp_ms >= timestamp_ms);
             for segment in late.cloned().collect::<Vec<_>>() {
-                let found = segment.read(self, move |file| first_in_file(file, timestamp_ms));
-                if let Some(found) = found.await? {
-                    let is_applied = found.0 < self.lock().applied.next_offset;
-                    return Ok(is_applied.then_some(found));
+                for skipped in 0.. {
+                    let read =
+                        segment.read(self, move |file| late_block(file, skipped, timestamp_ms));
+                    let Some(batches) = read.await? else {
+                        break;
+                    };
+
+                    if let Some(found) = find_first(self, &batches, timestamp_ms).await? {
+                        let is_applied = found.0 < self.lock().applied.next_offset;
+                        return Ok(is_applied.then_some(found));
+                    }
                 }
             }
+
             let end = set.as_ref().map_or(Offset::ZERO, |set| set.coverage.end);
             let found = match self.offset_for_timestamp(timestamp_ms).await {
                 Ok(Some((offset, _))) if offset < end => self.first_in_log(end, timestamp_ms).await,
@@ -234,18 +242,15 @@ pub(super) fn part_from(segment: SegmentInfo, from: Offset) -> SegmentInfo {
     }
 }
 
-fn first_in_file(
+/// Reads a block whose largest timestamp is `timestamp_ms` or later, after `skipped` such blocks.
+fn late_block(
     file: &SegmentFile,
+    skipped: usize,
     timestamp_ms: i64,
-) -> Result<Option<(Offset, i64)>, FileError> {
-    for block in file
-        .blocks
-        .iter()
-        .filter(|one| one.max_timestamp_ms >= timestamp_ms)
-    {
-        if let Some(found) = first_in_batches(&file.batches(block)?, timestamp_ms) {
-            return Ok(Some(found));
-        }
-    }
-    Ok(None)
+) -> Result<Option<Vec<StampedBatch>>, FileError> {
+    let blocks = file.blocks.iter();
+    let mut late = blocks.filter(|one| one.max_timestamp_ms >= timestamp_ms);
+    late.nth(skipped)
+        .map(|block| file.batches(block))
+        .transpose()
 }

@@ -19,7 +19,7 @@ use floe_model::{LogIndex, Offset};
 use floe_record::{Entry, StampedBatch};
 
 use self::cold::{ColdRead, Seek};
-use self::timestamps::{find_first, first_in_batches};
+use self::timestamps::find_first;
 use crate::log::core::RaftGroupCore;
 use crate::log::state::LogState;
 use crate::segment::reader::CHUNK_BYTES;
@@ -133,21 +133,28 @@ impl RaftGroupCore {
         timestamp_ms: i64,
     ) -> Result<Option<(Offset, i64)>, ReadError> {
         let mut from = LogIndex(0);
-        let mut tail_from = Offset::ZERO;
+        let mut searched_until = Offset::ZERO;
 
         loop {
+            let mut seek = Seek::Timestamp(timestamp_ms);
             let candidate = {
                 let state = self.lock();
                 let later = state.segments.list.iter().find(|segment| {
                     segment.max_timestamp_ms >= timestamp_ms && segment.end.next_index() > from
                 });
                 match later {
-                    Some(segment) => Candidate::Segment(ColdRead::of(
-                        &state,
-                        segment,
-                        Seek::Timestamp(timestamp_ms),
-                    )?),
-                    None => Candidate::Tail(late_batch_in_tail(&state, tail_from, timestamp_ms)),
+                    Some(segment) => {
+                        // Continue after a batch that overstated its timestamps. By offset, a hole would go unnoticed.
+                        let is_begun = (segment.first.next_offset + 1..segment.end.next_offset)
+                            .contains(&searched_until);
+                        if is_begun && state.suspects.holes.is_empty() {
+                            seek = Seek::Offset(searched_until);
+                        }
+                        Candidate::Segment(ColdRead::of(&state, segment, seek)?)
+                    }
+                    None => {
+                        Candidate::Tail(late_batch_in_tail(&state, searched_until, timestamp_ms))
+                    }
                 }
             };
 
@@ -155,7 +162,7 @@ impl RaftGroupCore {
                 Candidate::Segment(cold) => cold,
                 Candidate::Tail(None) => return Ok(None),
                 Candidate::Tail(Some(batch)) => {
-                    tail_from = batch.next_offset();
+                    searched_until = batch.next_offset();
                     match find_first(self, &[batch], timestamp_ms).await? {
                         None => continue,
                         found => return Ok(found),
@@ -164,15 +171,18 @@ impl RaftGroupCore {
             };
 
             let first_index = cold.first_index;
-            let collect = move |out: &mut Option<(Offset, i64)>, entry: Entry| {
-                *out = first_in_batches(entry.batches(), timestamp_ms);
+            let collect = move |out: &mut Option<StampedBatch>, entry: Entry| {
+                *out = first_late_batch(entry.batches().iter(), searched_until, timestamp_ms);
                 stop_when(out.is_some())
             };
-            let seek = Seek::Timestamp(timestamp_ms);
             match self.scan_cold(cold, seek, collect).await? {
-                Some(Some(found)) => return Ok(Some(found)),
-                // The batch header claimed a timestamp that none of its records has. Continue with
-                // the next segment.
+                Some(Some(batch)) => {
+                    searched_until = batch.next_offset();
+                    if let Some(found) = find_first(self, &[batch], timestamp_ms).await? {
+                        return Ok(Some(found));
+                    }
+                }
+                // A batch header claimed a timestamp that none of its records has.
                 Some(None) => from = self.end_of_segment(first_index),
                 // The segment has changed during the read.
                 None => {}
@@ -334,11 +344,22 @@ enum Candidate {
 
 /// The first applied batch from the offset `from` on whose header has `timestamp_ms` or a later timestamp.
 fn late_batch_in_tail(state: &LogState, from: Offset, timestamp_ms: i64) -> Option<StampedBatch> {
-    state
+    let batches = state
         .tail
         .from(LogIndex(0))
         .take_while(|slot| slot.entry.index < state.applied.next_index())
-        .flat_map(|slot| slot.entry.batches())
+        .flat_map(|slot| slot.entry.batches());
+    first_late_batch(batches, from, timestamp_ms)
+}
+
+/// The first batch from offset `from` on that has records, and whose header has `timestamp_ms` or a later timestamp.
+fn first_late_batch<'a>(
+    batches: impl Iterator<Item = &'a StampedBatch>,
+    from: Offset,
+    timestamp_ms: i64,
+) -> Option<StampedBatch> {
+    batches
+        .filter(|batch| batch.header().record_count > 0)
         .find(|batch| {
             batch.base_offset() >= from && batch.header().max_timestamp_ms >= timestamp_ms
         })

@@ -7,7 +7,7 @@ use floe_broker::NodeConfig;
 use futures::future::poll_immediate;
 use tokio::time::error::Elapsed;
 
-/// An element of a request takes up to about 500 bytes while it is handled, so all of them fit a quarter of the bound.
+/// An element of a request takes up to about 500 bytes while it is handled, so the widest request fits a quarter of the bound.
 const BOUND_BYTES_PER_ELEMENT: u64 = 2 << 10;
 
 /// Like Tokio's `timeout`, but creates a timer only if `operation` has to wait, which most socket operations do not.
@@ -47,6 +47,7 @@ pub struct GatewayLimits {
     /// The separate memory budget, in bytes, for small requests other than Produce.
     pub small_in_progress_bytes_max: usize,
     /// The maximum number of array elements in one request, and in the wide requests that are handled at the same time.
+    /// Fetches have as many of their own, and membership requests a quarter.
     pub elements_max: usize,
     /// How long a new connection may take for its first request.
     pub first_request_limit: Duration,

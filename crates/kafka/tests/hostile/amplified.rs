@@ -8,7 +8,8 @@ use floe_kafka_codec::messages::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeProducersRequest,
     DescribeProducersTopic, DescribeTransactionsRequest, FindCoordinatorRequest,
     ListConfigResourcesRequest, MetadataRequest, MetadataRequestTopic, OffsetFetchRequest,
-    OffsetFetchRequestGroup, OffsetFetchRequestTopic,
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic, ProducePartition, ProduceRequest,
+    ProduceTopic,
 };
 use floe_kafka_codec::{ApiKey, KafkaError, RequestHeader};
 
@@ -146,6 +147,32 @@ pub(crate) async fn a_request_has_a_limited_number_of_elements() {
 
     let mut client = server.connect().await;
     client.send(4, &request(4_001)).await;
+    assert!(client.is_closed().await);
+    server.stop().await;
+}
+
+pub(crate) async fn a_produce_request_has_only_the_elements_that_its_size_justifies() {
+    let server = Server::start().await;
+    let request = |records, topics| {
+        let topic = ProduceTopic {
+            name: "?".into(),
+            partition_data: vec![ProducePartition { index: 0, records }],
+        };
+        ProduceRequest {
+            acks: -1,
+            topic_data: vec![topic; topics],
+            ..ProduceRequest::default()
+        }
+    };
+
+    let mut client = server.connect().await;
+    let smallest = Some(vec![0; floe_record::BATCH_HEADER_BYTES].into());
+    for (records, topics) in [(smallest, 2_000), (None, 10)] {
+        let response = client.call(9, &request(records, topics)).await;
+        assert_eq!(response.responses.len(), topics);
+    }
+
+    client.send(9, &request(None, 2_000)).await;
     assert!(client.is_closed().await);
     server.stop().await;
 }

@@ -23,6 +23,7 @@ async fn hostile_requests_get_a_typed_error_or_a_disconnect_and_affect_no_other_
 
     amplified::names_are_not_copied_for_each_element().await;
     amplified::a_request_has_a_limited_number_of_elements().await;
+    amplified::a_produce_request_has_only_the_elements_that_its_size_justifies().await;
     amplified::a_repeated_name_is_answered_once().await;
 
     expanding::batches_are_read_without_decoding_them_at_once().await;

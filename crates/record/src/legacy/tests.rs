@@ -191,3 +191,20 @@ fn small_messages_share_batches_and_large_ones_are_limited() {
         Err(LegacyError::TooLarge)
     );
 }
+
+#[test]
+fn a_wrapper_whose_records_need_a_batch_each_is_converted_in_parts() {
+    let offsets: Vec<i64> = (0..16_000).map(|number| number << 31).collect();
+    let inner: Vec<_> = offsets.iter().map(|&offset| plain(0, offset)).collect();
+    let sparse = Bytes::from(wrapper(0, Compression::Snappy, offsets[15_999], &inner));
+
+    let mut converted: Vec<i64> = Vec::new();
+    for expected in [Err(LegacyError::Full), Ok(())] {
+        let from = converted.last().map_or(0, |last| last + 1);
+        let mut converter = LegacyConverter::new(Offset(from), &LIMITS);
+        assert_eq!(converter.push(sparse.clone()), expected);
+
+        converted.extend(decoded(&converter.finish()).iter().map(|it| it.0.0));
+    }
+    assert_eq!(converted, offsets);
+}

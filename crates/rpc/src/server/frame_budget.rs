@@ -7,6 +7,7 @@
 //! - No more than the first [`SMALL_BYTES_MAX`] of a frame are read until memory for the whole frame is reserved.
 //! - An announced size alone reserves nothing, and the sender must complete a frame whose memory is reserved in time.
 //! - The buffer of a large frame is freed together with its request.
+//! - Requests that can list names have a budget of their own, which allows for their growth when they are decoded.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,11 +27,15 @@ const LENGTH_BYTES: usize = 4;
 /// The time limit for a frame is this plus the time that the frame takes at [`BYTES_PER_S_MIN`].
 const ARRIVAL_LIMIT: Duration = Duration::from_secs(30);
 const BYTES_PER_S_MIN: usize = 64 << 10;
+/// A short name takes two bytes in a frame, and up to 64 when it is decoded.
+const NAME_GROWTH_MAX: usize = 32;
 
 /// The memory for large requests, from their arrival until their handlers finish. Clones share it.
 #[derive(Clone, Debug)]
 pub struct FrameBudget {
     permits: Arc<Semaphore>,
+    /// The same amount again for requests that can list names, so that those never delay records.
+    name_permits: Arc<Semaphore>,
     bytes_max: usize,
 }
 
@@ -41,6 +46,7 @@ impl FrameBudget {
         let bytes_max = bytes_max.min(Semaphore::MAX_PERMITS);
         Self {
             permits: Arc::new(Semaphore::new(bytes_max)),
+            name_permits: Arc::new(Semaphore::new(bytes_max)),
             bytes_max,
         }
     }
@@ -60,6 +66,8 @@ pub(super) struct BudgetedReader<Req> {
     frame_bytes_max: usize,
     /// Only clients have a budget, and their frames are plain.
     pub(super) budget: Option<FrameBudget>,
+    /// Whether the last large frame that was reported can list names.
+    lists_names: bool,
     /// The memory of the frame that is being read, and the time by which the frame must be complete.
     reserved: Option<(OwnedSemaphorePermit, Instant)>,
 }
@@ -70,6 +78,7 @@ impl<Req> BudgetedReader<Req> {
             inner: RequestReader::new(framing, frame_bytes_max),
             frame_bytes_max,
             budget: None,
+            lists_names: false,
             reserved: None,
         }
     }
@@ -77,9 +86,16 @@ impl<Req> BudgetedReader<Req> {
     /// Waits until the frame that was reported as [`Arrival::LargeFrame`] fits the budget. This is cancel safe.
     pub(super) async fn reserve(&mut self, size_bytes: usize) {
         let Some(budget) = &self.budget else { return };
-        let permits = u32::try_from(size_bytes.min(budget.bytes_max)).unwrap_or(u32::MAX);
-        let acquired = Arc::clone(&budget.permits).acquire_many_owned(permits);
+        let (pool, cost_bytes) = if self.lists_names {
+            (&budget.name_permits, size_bytes * NAME_GROWTH_MAX)
+        } else {
+            (&budget.permits, size_bytes)
+        };
+
+        let permits = u32::try_from(cost_bytes.min(budget.bytes_max)).unwrap_or(u32::MAX);
+        let acquired = Arc::clone(pool).acquire_many_owned(permits);
         let permit = acquired.await.expect("the semaphore is never closed");
+
         let transfer = Duration::from_secs((size_bytes / BYTES_PER_S_MIN) as u64);
         self.reserved = Some((permit, timer_deadline(ARRIVAL_LIMIT + transfer)));
     }
@@ -111,6 +127,7 @@ impl<Req: Message> Decoder for BudgetedReader<Req> {
             if !has_begun && arrived.capacity() < SMALL_BYTES_MAX {
                 move_to_new_buffer(arrived, SMALL_BYTES_MAX);
             }
+            self.lists_names = has_begun && Req::can_list_names(&arrived[LENGTH_BYTES..]);
             return Ok(has_begun.then_some(Arrival::LargeFrame { size_bytes }));
         }
         if arrived.capacity() < LENGTH_BYTES + size_bytes {
@@ -143,7 +160,7 @@ mod tests {
     use tokio_util::codec::FramedRead;
 
     use super::*;
-    use crate::{Payload, wire};
+    use crate::{ClientApiRequest, Payload, TopicsRequest, wire};
 
     const FRAME_BYTES_MAX: usize = 1 << 20;
 
@@ -208,6 +225,48 @@ mod tests {
         let budget = FrameBudget::new(50_000);
         let (_, permit) = next(&mut connection(Some(&budget), &[200_000])).await;
         assert_eq!(permit.unwrap().num_permits(), 50_000);
+    }
+
+    /// Reserves the memory of `request`, and returns by what factor it was charged to each of the two budgets.
+    async fn charges(request: ClientApiRequest) -> [usize; 2] {
+        let mut arrived = BytesMut::new();
+        let put = Framing::Plain.put(&mut arrived, |out| {
+            out.put_u8(0);
+            wire::append(&(u64::MAX, 1000_u32, &request), out, FRAME_BYTES_MAX)
+        });
+        put.unwrap();
+
+        let budget = FrameBudget::new(FRAME_BYTES_MAX);
+        let mut reader = BudgetedReader::<ClientApiRequest>::new(Framing::Plain, FRAME_BYTES_MAX);
+        reader.budget = Some(budget.clone());
+        let Ok(Some(Arrival::LargeFrame { size_bytes })) = reader.decode(&mut arrived) else {
+            panic!("the frame is not large");
+        };
+
+        reader.reserve(size_bytes).await;
+        [budget.permits, budget.name_permits]
+            .map(|it| (FRAME_BYTES_MAX - it.available_permits()) / size_bytes)
+    }
+
+    #[tokio::test]
+    async fn names_are_charged_with_their_growth_and_apart_from_partitions() {
+        let request = TopicsRequest {
+            names: Some(vec![floe_model::TopicName::new("t").unwrap(); 10_000]),
+            auto_create: false,
+        };
+        assert_eq!(charges(ClientApiRequest::Topics { request }).await, [0, 32]);
+
+        let key = crate::PartitionKey {
+            topic_id: floe_model::TopicId::default(),
+            partition: floe_model::PartitionIndex(0),
+        };
+        let request = crate::RecordTimes {
+            places: vec![(key, floe_model::Offset(0)); 1_000],
+        };
+        assert_eq!(
+            charges(ClientApiRequest::RecordTimes { request }).await,
+            [1, 0]
+        );
     }
 
     #[tokio::test]

@@ -45,10 +45,21 @@ pub(crate) trait Message: DeserializeOwned {
     /// Whether some connections of the service have the smaller limit of control frames. That limit needs a second
     /// copy of the type's decoder.
     const HAS_CONTROL_FRAMES: bool;
+
+    /// Whether the request whose frame begins with these bytes can list names, which grow most when they are decoded.
+    fn can_list_names(_begun: &[u8]) -> bool {
+        false
+    }
 }
 
 impl Message for ClientApiRequest {
     const HAS_CONTROL_FRAMES: bool = false;
+
+    fn can_list_names(begun: &[u8]) -> bool {
+        // The method follows the kind, the id and the timeout.
+        let head = wire::decode_start::<(u8, u64, u32, u32)>(begun);
+        head.is_ok_and(|((.., method), _)| super::methods::can_list_names(method as usize))
+    }
 }
 
 impl Message for ClientApiResponse {

@@ -31,6 +31,25 @@ pub const PROBE_CLOSURES: usize = 2;
 const CLOSURE_LIFETIME: Duration = Duration::from_secs(30);
 /// The first method that was appended after [`OffsetAt::HighWatermark`].
 const METHOD_AFTER_HIGH_WATERMARKS: usize = 47;
+/// The methods whose requests can be large, but list only partitions, offsets and payloads.
+const WITHOUT_NAME_LISTS: [&str; 16] = [
+    "Produce",
+    "ProduceInTransaction",
+    "Fetch",
+    "FetchInSession",
+    "ListOffsets",
+    "RecordTimes",
+    "GroupHeartbeat",
+    "CommitOffsets",
+    "FetchOffsets",
+    "StageOffsets",
+    "Latest",
+    "LatestInHistory",
+    "LocateKeys",
+    "QueueFetch",
+    "QueueAcknowledge",
+    "QueueClaim",
+];
 
 /// The methods that only some builds with this newest level have. All of them have the earlier methods, and none has
 /// later ones. The table is final, because newer builds announce their methods.
@@ -61,6 +80,13 @@ pub(crate) fn names() -> &'static [&'static str] {
     let mut reader = VariantNames(&[]);
     drop(ClientApiRequest::deserialize(&mut reader));
     reader.0
+}
+
+/// Whether a request of the method with this number can list names.
+pub(crate) fn can_list_names(number: usize) -> bool {
+    names()
+        .get(number)
+        .is_none_or(|name| !WITHOUT_NAME_LISTS.contains(name))
 }
 
 /// Receives the names that an enum passes to its deserializer.
@@ -310,6 +336,12 @@ mod tests {
         };
         let outcome = node.call(ClientApiRequest::Readiness {}, close).await;
         !UnsupportedMethod::is_cause_of(&outcome.unwrap_err())
+    }
+
+    #[test]
+    fn the_methods_without_name_lists_exist() {
+        let found = (0..names().len()).filter(|&number| !can_list_names(number));
+        assert_eq!(found.count(), WITHOUT_NAME_LISTS.len());
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Searches stored batches by timestamp without holding up other tasks.
 //!
-//! Invariant: a task decodes only small batches itself, and never while it holds a log's lock.
+//! Invariants:
+//! - A task decodes only small batches itself, and never while it holds a log's lock.
+//! - All others are decoded on the compute threads, whose number the memory bound limits.
 
 use floe_env::Spawn;
 use floe_model::Offset;
@@ -61,18 +63,6 @@ pub(crate) async fn find_first(
         }
     }
     Ok(None)
-}
-
-/// Like [`find_first`], for threads that may block.
-pub(crate) fn first_in_batches(
-    batches: &[StampedBatch],
-    timestamp_ms: i64,
-) -> Option<(Offset, i64)> {
-    let is_late = |batch: &&StampedBatch| batch.header().max_timestamp_ms >= timestamp_ms;
-    batches.iter().filter(is_late).find_map(|batch| {
-        let matches = search_timestamps(batch, &LIMITS, Offset::ZERO, timestamp_ms);
-        first_match(batch, matches.ok())
-    })
 }
 
 /// Falls back to the offset and the timestamp in the header if the records cannot be decoded.

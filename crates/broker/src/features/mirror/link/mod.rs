@@ -200,7 +200,7 @@ pub(super) async fn learn_brokers(mirroring: Arc<Mirroring>) {
 }
 
 impl Mirroring {
-    /// Runs [`copy_committed`], on the blocking pool if that can take long.
+    /// Runs [`copy_committed`], on another thread if that can take long.
     pub(super) async fn convert(
         &self,
         fetched: Fetched,
@@ -208,15 +208,17 @@ impl Mirroring {
         from: Offset,
     ) -> Result<Copied, crate::error::Error> {
         // A batch in which the source's log starts is decompressed, as are wrappers, to a size that is not known here.
-        if fetched.records.len() <= INLINE_BYTES_MAX && from <= end && !fetched.has_old_format() {
+        let may_decompress = from > end || fetched.has_old_format();
+        if fetched.records.len() <= INLINE_BYTES_MAX && !may_decompress {
             return Ok(copy_committed(&fetched, end, from));
         }
 
-        let converted = self
-            .core
-            .env
-            .spawn
-            .blocking(move || copy_committed(&fetched, end, from));
+        let threads = if may_decompress {
+            &self.core.decoders
+        } else {
+            &self.core.env.spawn
+        };
+        let converted = threads.blocking(move || copy_committed(&fetched, end, from));
         converted
             .await
             .map_err(|_| crate::error::Error::ShuttingDown)
