@@ -259,7 +259,8 @@ fn a_delta_has_these_bytes_and_the_effect_of_the_whole_rebalance_once() {
     let (mut state, next) = before_a_departure(Level::LARGE_GROUPS, MembershipKind::Native);
     let delta = next.clone().into_command(&state);
     let topic = "01".repeat(16);
-    let golden = format!("01 2f 0167 02 00 0572616e6765 01 0162 00 01 {topic} 01 01 0161");
+    let golden =
+        format!("01 2f 0772656164657273 02 00 0572616e6765 01 0162 00 01 {topic} 01 01 0161");
     assert_eq!(
         floe_model::to_hex(&crate::encode(&delta)),
         golden.replace(' ', "")
