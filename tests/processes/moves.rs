@@ -157,6 +157,10 @@ async fn write_a_long_log(cluster: &Cluster) {
 fn a_balance_fails_while_a_running_node_recovers_its_replicas() {
     let cluster = Cluster::up(3);
     write_a_long_log(&cluster);
+
+    // The throttle does not apply to entries that the leader still has in memory.
+    cluster.down();
+    cluster.up_again();
     assert!(throttle(&cluster, 100_000));
 
     cluster.kill(3);
