@@ -10,6 +10,7 @@ mod index_fill;
 pub(crate) mod queue;
 pub(crate) mod reclaim;
 mod reserve;
+mod segment_sync;
 pub(crate) mod segment_write;
 mod segment_writers;
 pub(crate) mod worker;

@@ -4,6 +4,9 @@
 //! then frees the journal segments that are no longer needed. Groups with a high write rate are
 //! also synced after each chunk, which keeps checkpoints short.
 //!
+//! A sync costs several disk operations however little it writes, so a checkpoint syncs only the groups that its
+//! [needs](CheckpointNeed) name. Under load, each group is therefore synced once per pass through the journal.
+//!
 //! Invariants:
 //! - A journal segment is freed only when each of its entries is in a synced partition segment, has
 //!   been superseded, or is durable in a newer journal segment.
@@ -13,38 +16,49 @@
 //! - Journal segments are freed strictly oldest first.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use floe_env::{OpenMode, VfsFile};
 use floe_model::{Level, RaftGroupId};
 
-use crate::background::checkpoint_image::{CheckpointImage, GrowingImage};
+use crate::background::checkpoint_image::CheckpointImage;
+use crate::background::direct_write::DirectWriter;
 use crate::background::image_file::{image_path, write_image};
-use crate::background::segment_write::WriteOutcome;
+use crate::background::segment_sync::{UnsyncedFiles, start_writeback, sync_group};
+use crate::background::segment_write::{WriteOutcome, next_chunk_bytes, write_chunk};
 use crate::crash_recovery::rescue::rescue_stranded;
 use crate::io_failure::IoFailure;
 use crate::log::core::RaftGroupCore;
-use crate::log::state::LogState;
+use crate::log::tail_budget::WRITE_CHUNK_BYTES_MIN;
 use crate::metrics::Counters;
-use crate::segment::format::{FileKind, file_name};
 use crate::shared::{Node, groups_dir};
-use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
 use crate::wal::prewriter::adopt;
 
 /// The number of groups that one step of a checkpoint syncs while unwritten entries pile up. One sync after the other
 /// would limit a node with many partitions to one small chunk for each round trip to the disk.
-const GROUPS_PER_STEP_BACKLOG: usize = 64;
-/// The kernel evicts only whole folios (groups of pages), which have at most this size.
-const FOLIO_BYTES_MAX: u64 = 2 << 20;
+const GROUPS_PER_STEP_MAX: usize = 64;
+/// Otherwise a step takes one more group for each this many. The groups of a step share the file system's transaction,
+/// which costs as many disk operations as their data.
+const DIRTY_GROUPS_PER_STEP_GROUP: usize = 500;
 
-/// Files of one group that were written since their last sync.
-struct UnsyncedFiles {
-    group: Arc<RaftGroupCore>,
-    files: BTreeSet<String>,
-    unsynced_bytes: u64,
-    new_names: bool,
+/// What a checkpoint is needed for, which determines the groups that it syncs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum CheckpointNeed {
+    /// All groups with unsynced files.
+    All,
+    /// The groups that keep the oldest journal segment from being freed.
+    JournalSpace,
+    /// The groups with entries that were written through, which a restart would have to verify.
+    WrittenThrough,
+    /// One group.
+    Group(RaftGroupId),
+}
+
+/// How far a step has taken a checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    Running,
+    Ended { has_freed: bool },
 }
 
 /// Tracks unsynced files and the progress of the current checkpoint.
@@ -54,6 +68,8 @@ pub(crate) struct Checkpointer {
     recent: Vec<RaftGroupId>,
     /// The groups that the running checkpoint has not synced yet.
     running: Option<VecDeque<RaftGroupId>>,
+    /// How many groups a step of the running checkpoint syncs while the worker keeps up.
+    groups_per_step: usize,
     new_group_dirs: bool,
     generation: u64,
     scan_from_seq: u64,
@@ -66,6 +82,7 @@ impl Checkpointer {
             dirty: BTreeMap::new(),
             recent: Vec::new(),
             running: None,
+            groups_per_step: 1,
             new_group_dirs: true,
             generation,
             scan_from_seq,
@@ -83,8 +100,10 @@ impl Checkpointer {
             files: BTreeSet::new(),
             unsynced_bytes: 0,
             new_names: false,
+            is_written_through: false,
         });
         dirty.new_names |= outcome.new_names;
+        dirty.is_written_through |= outcome.is_written_through;
         dirty.unsynced_bytes += outcome.bytes;
         self.recent.push(group.id);
         dirty.files.extend(outcome.files);
@@ -108,12 +127,28 @@ impl Checkpointer {
         self.running.is_some()
     }
 
-    /// Starts a checkpoint that will sync all Raft groups that currently have unsynced files. Does nothing if a
-    /// checkpoint is already running.
-    pub(crate) fn begin(&mut self) {
-        if self.running.is_none() {
-            self.running = Some(self.dirty.keys().copied().collect());
-        }
+    /// Starts a checkpoint that will sync the groups with unsynced files that `needs` name.
+    pub(crate) fn begin(&mut self, node: &Node, needs: &BTreeSet<CheckpointNeed>) {
+        debug_assert!(self.running.is_none());
+
+        let oldest = node.space.sealed().into_iter().next();
+        let oldest = oldest.filter(|_| needs.contains(&CheckpointNeed::JournalSpace));
+        let pins_oldest = |group: &RaftGroupCore| {
+            oldest.as_ref().is_some_and(|(seg_seq, entries)| {
+                let highest = entries.get(&group.id);
+                highest.is_some_and(|highest| group.lock().pins(*seg_seq, *highest))
+            })
+        };
+        let is_needed = |dirty: &&UnsyncedFiles| {
+            needs.contains(&CheckpointNeed::All)
+                || needs.contains(&CheckpointNeed::Group(dirty.group.id))
+                || (dirty.is_written_through && needs.contains(&CheckpointNeed::WrittenThrough))
+                || pins_oldest(&dirty.group)
+        };
+
+        let needed = self.dirty.values().filter(is_needed);
+        self.running = Some(needed.map(|dirty| dirty.group.id).collect());
+        self.groups_per_step = 1 + self.dirty.len() / DIRTY_GROUPS_PER_STEP_GROUP;
     }
 
     /// Syncs the recently written groups that have at least one chunk of unsynced bytes.
@@ -154,6 +189,13 @@ impl Checkpointer {
     /// Syncs the dirty files of the groups `ids` together.
     fn sync(&mut self, node: &Node, ids: &[RaftGroupId]) -> Result<(), IoFailure> {
         let groups: Vec<_> = ids.iter().filter_map(|id| self.dirty.remove(id)).collect();
+        if groups.len() > 1 {
+            let is_late = is_late(node);
+            for dirty in &groups {
+                start_writeback(node, dirty, is_late);
+            }
+        }
+
         let outcomes: Vec<_> = groups.iter().map(|_| OnceLock::new()).collect();
         node.vfs.run_overlapped(groups.len(), &|nth| {
             outcomes[nth].get_or_init(|| sync_group(node, &groups[nth]));
@@ -176,39 +218,67 @@ impl Checkpointer {
             .map_or(Ok(()), Err)
     }
 
-    /// Takes the groups that the next step of the running checkpoint syncs. While segment writes keep up, that is one
-    /// group, so that journal writes do not queue behind a burst of syncs.
+    /// Takes the groups that the next step of the running checkpoint syncs. While segment writes keep up, these are few,
+    /// so that journal writes do not queue behind a burst of syncs.
     fn next_to_sync(&mut self, node: &Node) -> Vec<RaftGroupId> {
         let count = match is_late(node) {
-            true => GROUPS_PER_STEP_BACKLOG,
-            false => 1,
+            true => GROUPS_PER_STEP_MAX,
+            false => self.groups_per_step.min(GROUPS_PER_STEP_MAX),
         };
         let Some(running) = &mut self.running else {
             return Vec::new();
         };
+
         let waiting = std::iter::from_fn(|| running.pop_front());
         let dirty = waiting.filter(|id| self.dirty.contains_key(id));
         dirty.take(count).collect()
     }
 
+    /// Writes the few entries that a group has gathered in memory. They add no operation to its coming sync, and
+    /// postpone its next one.
+    fn top_up(&mut self, node: &Node, id: RaftGroupId) -> Result<(), IoFailure> {
+        let Some(group) = self.dirty.get(&id).map(|dirty| dirty.group.clone()) else {
+            return Ok(());
+        };
+        if node.health.is_disk_full() || next_chunk_bytes(&group) >= WRITE_CHUNK_BYTES_MIN {
+            return Ok(());
+        }
+
+        let mut buffered = DirectWriter::disabled();
+        match write_chunk(node, &group, WRITE_CHUNK_BYTES_MIN, &mut buffered) {
+            Ok(outcome) => self.note(&group, outcome),
+            Err(failure @ IoFailure::Fatal { .. }) => return Err(failure),
+            // The write queue retries the write, and the checkpoint may free the space for it.
+            Err(failure) => drop(node.note_failure(failure)),
+        }
+        Ok(())
+    }
+
     /// Performs one step of the running checkpoint. A step either syncs some Raft groups' files or, at the end,
-    /// writes the checkpoint file. Returns `true` when the checkpoint is complete.
-    pub(crate) fn advance(&mut self, node: &Node) -> Result<bool, IoFailure> {
-        if self.running.is_none() {
-            return Ok(true);
-        }
+    /// writes the checkpoint file.
+    pub(crate) fn advance(&mut self, node: &Node) -> Result<Progress, IoFailure> {
+        debug_assert!(self.running.is_some());
         if self.sync_new_dirs(node)? {
-            return Ok(false);
+            return Ok(Progress::Running);
         }
+
         let ids = self.next_to_sync(node);
         if !ids.is_empty() {
-            return self.sync(node, &ids).map(|()| false);
+            ids.iter().try_for_each(|id| self.top_up(node, *id))?;
+            self.sync_new_dirs(node)?;
+            self.sync(node, &ids)?;
+            return Ok(Progress::Running);
         }
+
         rescue_stranded(node);
+        let scanned_from_seq = self.scan_from_seq;
         self.finish(node)?;
         self.running = None;
         Counters::add(&node.counters.checkpoints, 1);
-        Ok(true)
+
+        Ok(Progress::Ended {
+            has_freed: self.scan_from_seq > scanned_from_seq,
+        })
     }
 
     fn finish(&mut self, node: &Node) -> Result<(), IoFailure> {
@@ -340,87 +410,4 @@ pub(crate) fn reappend_oldest(node: &Node, in_flight: &Arc<()>) -> bool {
     }
     Counters::add(&node.counters.frames_reappended, frames);
     frames > 0
-}
-
-/// Syncs the unsynced files of a Raft group. Returns `false` if a concurrent truncation, purge or snapshot
-/// installation makes it uncertain up to which log position the files are synced.
-fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
-    let group = &dirty.group;
-    let (written, growing, resets, is_cached, synced_before) = {
-        let state = group.lock();
-        if state.deleted {
-            return Ok(true);
-        }
-        if state.structural_in_flight > 0 {
-            return Ok(false);
-        }
-        (
-            state.written,
-            growing_image(&state),
-            state.resets,
-            state.cache_use.is_worthwhile(node),
-            state.synced_growing.clone(),
-        )
-    };
-    let dir = node.group_dir(group.id);
-    for name in &dirty.files {
-        group.check_written_file(node, name);
-        let path = dir.join(name);
-        let file = match node.vfs.open(&path, OpenMode::WRITE) {
-            Ok(file) => file,
-            // The check above has reported the file unless it was purged.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(IoFailure::write(&path, error)),
-        };
-        group
-            .sync_file(node, &*file, &path)
-            .map_err(|error| IoFailure::sync(&path, error))?;
-        Counters::add(&node.counters.checkpoint_syncs, 1);
-        if !is_cached {
-            let is_this_file =
-                |before: &&GrowingImage| *name == file_name(before.first_index, FileKind::Log);
-            let before = synced_before.as_ref().filter(is_this_file);
-            evict_new_part(&*file, before.map_or(0, |before| before.len_bytes));
-        }
-    }
-    if dirty.new_names {
-        match node.vfs.sync_dir(&dir) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(IoFailure::sync(&dir, error));
-            }
-            _ => {}
-        }
-    }
-    let answered = node.space.answered();
-    let mut state = group.lock();
-    if state.structural_in_flight > 0 || state.resets != resets {
-        return Ok(false);
-    }
-    if !state.is_stranded && state.synced.next_index() < written.next_index() {
-        state.synced = written;
-        state.synced_growing = growing;
-        state.advance_replay_start(answered);
-    }
-    Ok(true)
-}
-
-/// Evicts what was written to `file` since it had `old_bytes`. The older part may have been cached for consumers.
-fn evict_new_part(file: &dyn VfsFile, old_bytes: u64) {
-    let len_bytes = file.len_bytes().unwrap_or(0);
-    // The last block stays, because the next write completes it.
-    let end = len_bytes - len_bytes % JOURNAL_BLOCK_BYTES as u64;
-    file.evict_from_cache(old_bytes - old_bytes % FOLIO_BYTES_MAX..end);
-}
-
-fn growing_image(state: &LogState) -> Option<GrowingImage> {
-    let last = state.segments.list.last().filter(|last| !last.sealed)?;
-    let first_index = last.first.next_index();
-    Some(GrowingImage {
-        first_index,
-        len_bytes: last.len_bytes,
-        control_bytes: last.control_bytes,
-        max_timestamp_ms: last.max_timestamp_ms,
-        terms: state.terms.between(first_index, last.end.next_index()),
-        last_points: Vec::new(),
-    })
 }

@@ -38,6 +38,14 @@ pub(crate) struct DirectWriter {
 }
 
 impl DirectWriter {
+    /// A writer that leaves every write to the page cache.
+    pub(crate) fn disabled() -> Self {
+        Self {
+            is_unsupported: true,
+            ..Self::default()
+        }
+    }
+
     /// Writes `slices`, which cover at least two blocks, at byte `at` of a segment. Returns `false`, and writes
     /// nothing, if the file system does not support direct I/O. The bytes are durable only after a sync.
     pub(crate) fn write(

@@ -5,7 +5,7 @@
 //!
 //! Invariant: a group is in the write queue at most once, however many entries it has.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use floe_env::IoWake;
 use floe_model::RaftGroupId;
 use parking_lot::Mutex;
 
+use crate::background::checkpointer::CheckpointNeed;
 use crate::log::core::RaftGroupCore;
 use crate::log::renewal::SetAside;
 
@@ -42,7 +43,8 @@ struct Inner {
     /// The groups that wait to be prepared for write-through, each at most once.
     unprepared: VecDeque<Arc<RaftGroupCore>>,
     files: VecDeque<FileWork>,
-    checkpoint_wanted: bool,
+    /// What the next checkpoint is needed for. Each group is named at most once.
+    needs: BTreeSet<CheckpointNeed>,
     journal_space_wanted: bool,
     file_check_wanted: bool,
     closing: bool,
@@ -62,7 +64,7 @@ pub(crate) struct PendingWork {
     /// The time since which the Raft group at the front of the write queue has had entries waiting to be written to
     /// its segment file.
     pub(crate) dirty_since: Option<Duration>,
-    pub(crate) checkpoint_wanted: bool,
+    pub(crate) dirty_groups: usize,
     pub(crate) journal_space_wanted: bool,
     pub(crate) closing: bool,
 }
@@ -143,10 +145,23 @@ impl BackgroundQueue {
         inner.dirty.front().map(|first| first.since)
     }
 
-    /// Asks for a checkpoint soon.
+    /// Asks for a checkpoint of all groups soon.
     pub(crate) fn want_checkpoint(&self) {
-        self.inner.lock().checkpoint_wanted = true;
+        self.want_checkpoint_for(CheckpointNeed::All);
+    }
+
+    /// Asks for a checkpoint soon that syncs at least the groups of `need`.
+    pub(crate) fn want_checkpoint_for(&self, need: CheckpointNeed) {
+        self.inner.lock().needs.insert(need);
         self.wake.wake();
+    }
+
+    pub(crate) fn is_checkpoint_wanted(&self) -> bool {
+        !self.inner.lock().needs.is_empty()
+    }
+
+    pub(crate) fn take_checkpoint_needs(&self) -> BTreeSet<CheckpointNeed> {
+        std::mem::take(&mut self.inner.lock().needs)
     }
 
     /// Requests journal space: the worker takes a checkpoint as soon as one can free a segment.
@@ -186,12 +201,12 @@ impl BackgroundQueue {
         self.wake.wake();
     }
 
-    /// Returns the pending work, and clears the requests for a checkpoint and for journal space.
+    /// Returns the pending work, and clears the request for journal space.
     pub(crate) fn pending(&self) -> PendingWork {
         let mut inner = self.inner.lock();
         PendingWork {
             dirty_since: inner.dirty.front().map(|first| first.since),
-            checkpoint_wanted: std::mem::take(&mut inner.checkpoint_wanted),
+            dirty_groups: inner.dirty.len(),
             journal_space_wanted: std::mem::take(&mut inner.journal_space_wanted),
             closing: inner.closing,
         }

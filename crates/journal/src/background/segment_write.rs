@@ -42,6 +42,8 @@ pub(crate) struct WriteOutcome {
     pub(crate) new_dir: bool,
     /// The bytes that were written to the page cache, and that the next sync has to write to the disk.
     pub(crate) bytes: u64,
+    /// Whether the journal writer had already written the entries through.
+    pub(crate) is_written_through: bool,
     /// Whether the group has more entries that are due to be written.
     pub(crate) more: bool,
 }
@@ -53,8 +55,7 @@ impl WriteOutcome {
             files,
             new_names: true,
             new_dir: true,
-            bytes: 0,
-            more: false,
+            ..Self::default()
         }
     }
 }
@@ -137,7 +138,10 @@ pub(crate) fn write_chunk(
             ..WriteOutcome::default()
         }),
         Plan::Roll(roll) => carry_out_roll(node, group, &roll),
-        Plan::Count(write) => Ok(count_as_written(node, group, &write, 0)),
+        Plan::Count(write) => Ok(WriteOutcome {
+            is_written_through: true,
+            ..count_as_written(node, group, &write, 0)
+        }),
         Plan::Write(write) => {
             let written = carry_out_write(node, group, &write, direct);
             group.lock().through.is_copying = false;
@@ -307,6 +311,7 @@ fn carry_out_roll(
         files,
         new_dir: false,
         bytes,
+        is_written_through: false,
         more,
     })
 }
@@ -388,6 +393,7 @@ fn count_as_written(
         new_names: write.is_new,
         new_dir: write.is_new && !group.dir_is_durable(),
         bytes: cached_bytes,
+        is_written_through: false,
         more,
     }
 }

@@ -17,7 +17,9 @@ use std::time::Duration;
 use floe_env::{IoMachine, Step};
 
 use crate::StoreError;
-use crate::background::checkpointer::{Checkpointer, awaits_writes, is_late, reappend_oldest};
+use crate::background::checkpointer::{
+    CheckpointNeed, Checkpointer, Progress, awaits_writes, is_late, reappend_oldest,
+};
 use crate::background::file_removal::{clean, reclaim_group};
 use crate::background::file_watch::FileWatch;
 use crate::background::queue::{DirtyRaftGroup, FileWork, PendingWork};
@@ -31,12 +33,13 @@ use crate::node_meta::NodeMeta;
 use crate::shared::Node;
 use crate::wal::write_through::preparation::prepare;
 
-/// The longest time that applied entries wait to be batched into a larger write. The effective
-/// value is capped at half the checkpoint interval.
+/// The usual time that applied entries wait to be batched into a larger write.
 const LINGER: Duration = Duration::from_secs(5);
+/// Closing a segment waits in the same queue, so even a long checkpoint interval allows no more than this.
+const SATURATED_LINGER: Duration = Duration::from_secs(15);
 /// The pause before a write is retried on a full disk.
 const SPACE_RETRY: Duration = Duration::from_millis(500);
-/// Pause between checkpoints while the journal is more than a quarter full.
+/// The shortest pause between checkpoints, unless they are freeing a journal that is more than a quarter full.
 const PRESSED_PAUSE: Duration = Duration::from_millis(100);
 /// The interval between free space checks while there is data to write. What producers add in this time must be much less
 /// than the disk reserve.
@@ -64,14 +67,12 @@ pub(crate) struct BackgroundWorker {
     file_watch: FileWatch,
     /// See [`reappend_oldest`].
     copies_in_flight: Arc<()>,
-    linger: Duration,
     /// The time at which the oldest data that is not in a synced segment appeared.
     unsynced_since: Option<Duration>,
     /// Set when a periodic checkpoint becomes due. Entries that were queued at or before this time are written to
     /// their segment files without further delay, so that the checkpoint includes them.
     write_up_to: Option<Duration>,
     last_checkpoint: Duration,
-    checkpoint_at: Option<Duration>,
     /// When to check next whether a checkpoint could free journal space.
     journal_space_at: Option<Duration>,
     space_checked: Option<Duration>,
@@ -88,7 +89,6 @@ pub(crate) struct BackgroundWorker {
 impl BackgroundWorker {
     pub(crate) fn new(node: Arc<Node>, checkpointer: Checkpointer) -> Self {
         let now = node.clock.now();
-        let interval = Duration::from_millis(node.config.checkpoint_interval_ms);
         Self {
             writers: SegmentWriters::new(&node.spawn),
             node,
@@ -97,11 +97,9 @@ impl BackgroundWorker {
             held_back: HeldBack::default(),
             file_watch: FileWatch::default(),
             copies_in_flight: Arc::default(),
-            linger: LINGER.min(interval / 2),
             unsynced_since: None,
             write_up_to: None,
             last_checkpoint: now,
-            checkpoint_at: None,
             journal_space_at: None,
             space_checked: None,
             refused_writes: 0,
@@ -145,6 +143,17 @@ impl BackgroundWorker {
         }
     }
 
+    /// The longest time that applied entries wait. On a saturated disk, many groups need longer to gather a worthwhile write.
+    fn linger(&self, now: Duration) -> Duration {
+        let node = &self.node;
+        let longest = Duration::from_millis(node.config.checkpoint_interval_ms) / 2;
+
+        match node.budget.allowance_bytes() > 0 && node.saturation.is_saturated(now) {
+            true => longest.min(SATURATED_LINGER),
+            false => longest.min(LINGER),
+        }
+    }
+
     /// Whether the group at the front of the write queue should be written now.
     fn is_write_due(&self, now: Duration, pending: PendingWork) -> bool {
         let Some(since) = pending.dirty_since else {
@@ -152,7 +161,7 @@ impl BackgroundWorker {
         };
         let usage = self.node.space.usage();
         pending.closing
-            || now >= since + self.linger
+            || now >= since + self.linger(now)
             || self.write_up_to.is_some_and(|upto| since <= upto)
             || self.node.budget.is_write_due()
             || usage.used * 2 > usage.max
@@ -297,57 +306,97 @@ impl BackgroundWorker {
         if self.write_up_to.is_none() && self.sync_at().is_some_and(|at| now >= at) {
             self.write_up_to = Some(now);
         }
-        let is_written = |upto| pending.dirty_since.is_none_or(|since| since > upto);
-        let due = self.write_up_to.is_some_and(is_written);
-        // Keep a minimum pause between checkpoints, however often they are requested.
-        let soonest = self.last_checkpoint + PRESSED_PAUSE;
-        if pending.checkpoint_wanted && !self.checkpointer.is_running() {
-            self.checkpoint_at = Some(self.checkpoint_at.map_or(soonest, |at| at.min(soonest)));
-        }
         if pending.journal_space_wanted {
+            let soonest = self.last_checkpoint + PRESSED_PAUSE;
             self.journal_space_at =
                 Some(self.journal_space_at.map_or(soonest, |at| at.min(soonest)));
         }
-        let mut asked = self.checkpoint_at.is_some_and(|at| now >= at);
-        if self.journal_space_at.is_some_and(|at| now >= at) {
-            // A checkpoint frees nothing until the entries of the oldest journal segment are written.
-            let too_early = awaits_writes(&self.node);
-            self.journal_space_at = too_early.then_some(now + PRESSED_PAUSE);
-            asked |= !too_early;
-        }
-        let ending = pending.closing && pending.dirty_since.is_none();
-        if due || asked || ending {
-            self.checkpoint_at = None;
-            if !self.checkpointer.is_running() {
-                self.unsynced_since = None;
-                self.write_up_to = None;
-                self.is_last = ending;
-                self.checkpointer.begin();
-            }
-        }
-        if !self.checkpointer.is_running() {
+
+        if !self.checkpointer.is_running() && !self.begin_checkpoint(now, pending) {
             return Ok(false);
         }
-        let running = &self.node.counters.checkpoint_is_running;
-        running.store(true, Ordering::Relaxed);
+
+        let was_late = is_late(&self.node);
         match self.checkpointer.advance(&self.node) {
-            Ok(true) => {
-                running.store(false, Ordering::Relaxed);
-                self.last_checkpoint = now;
-                self.closed = self.is_last;
-                let usage = self.node.space.usage();
-                let pressed = usage.used * 4 >= usage.max && usage.sealed > 0;
-                if pressed && !pending.closing {
-                    let queued = reappend_oldest(&self.node, &self.copies_in_flight);
-                    if queued || self.checkpointer.is_dirty() || usage.is_full {
-                        self.journal_space_at = Some(now + PRESSED_PAUSE);
-                    }
+            Ok(Progress::Running) => Ok(false),
+            Ok(Progress::Ended { has_freed }) => {
+                // The disk already syncs as fast as it can. A periodic checkpoint would only sync the same groups sooner.
+                if was_late && has_freed {
+                    self.restart_interval();
                 }
+                self.end_checkpoint(now, has_freed);
                 Ok(true)
             }
-            Ok(false) => Ok(false),
             Err(error) => Err(self.fail(error)),
         }
+    }
+
+    /// Begins a checkpoint if one is due, and returns whether it did.
+    fn begin_checkpoint(&mut self, now: Duration, pending: PendingWork) -> bool {
+        let is_written = |upto| pending.dirty_since.is_none_or(|since| since > upto);
+        let is_periodic = self.write_up_to.is_some_and(is_written);
+        let is_last = pending.closing && pending.dirty_since.is_none();
+        let is_wanted = self.wanted_checkpoint_at().is_some_and(|at| now >= at);
+
+        let mut frees_space = false;
+        if self.journal_space_at.is_some_and(|at| now >= at) {
+            // A checkpoint frees nothing until the entries of the oldest journal segment are written.
+            frees_space = !awaits_writes(&self.node);
+            self.journal_space_at = (!frees_space).then_some(now + PRESSED_PAUSE);
+        }
+        if !(is_periodic || is_last || is_wanted || frees_space) {
+            return false;
+        }
+
+        let mut needs = self.node.work.take_checkpoint_needs();
+        if frees_space {
+            needs.insert(CheckpointNeed::JournalSpace);
+        }
+        if is_periodic || is_last {
+            needs.insert(CheckpointNeed::All);
+        }
+        if needs.contains(&CheckpointNeed::All) {
+            self.restart_interval();
+        }
+
+        self.is_last = is_last;
+        self.checkpointer.begin(&self.node, &needs);
+        let running = &self.node.counters.checkpoint_is_running;
+        running.store(true, Ordering::Relaxed);
+        true
+    }
+
+    /// Schedules the next checkpoint if the journal is still more than a quarter full.
+    fn end_checkpoint(&mut self, now: Duration, has_freed: bool) {
+        let running = &self.node.counters.checkpoint_is_running;
+        running.store(false, Ordering::Relaxed);
+        self.last_checkpoint = now;
+        self.closed = self.is_last;
+
+        let usage = self.node.space.usage();
+        let is_pressed = usage.used * 4 >= usage.max && usage.sealed > 0;
+        if !is_pressed || self.node.work.is_closing() {
+            self.journal_space_at = None;
+            return;
+        }
+
+        let has_queued = reappend_oldest(&self.node, &self.copies_in_flight);
+        if has_freed {
+            self.journal_space_at = Some(now);
+        } else if has_queued || self.checkpointer.is_dirty() || usage.is_full {
+            self.journal_space_at = Some(now + PRESSED_PAUSE);
+        }
+    }
+
+    fn restart_interval(&mut self) {
+        self.unsynced_since = None;
+        self.write_up_to = None;
+    }
+
+    /// The time of the checkpoint that was requested, if any.
+    fn wanted_checkpoint_at(&self) -> Option<Duration> {
+        let is_wanted = self.node.work.is_checkpoint_wanted();
+        is_wanted.then(|| self.last_checkpoint + PRESSED_PAUSE)
     }
 
     /// The time of the next periodic checkpoint, or `None` if everything is synced.
@@ -402,8 +451,8 @@ impl BackgroundWorker {
     fn rest(&self, now: Duration) -> Step {
         let dirty_since = self.node.work.dirty_since();
         let wakes = [
-            dirty_since.map(|since| since + self.linger),
-            self.checkpoint_at,
+            dirty_since.map(|since| since + self.linger(now)),
+            self.wanted_checkpoint_at(),
             self.journal_space_at,
             self.reclaimer.due_at(),
             self.sync_at(),
@@ -438,6 +487,7 @@ impl BackgroundWorker {
         if self.closed {
             return Ok(Step::Done);
         }
+        self.node.budget.set_waiting_groups(pending.dirty_groups);
         if pending.dirty_since.is_some() || self.node.health.is_disk_full() {
             self.check_space(now);
         }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use floe_model::{LogIndex, Offset};
 
 use crate::RaftGroupLog;
+use crate::background::checkpointer::CheckpointNeed;
 use crate::compacted::manifest::NO_OFFSET;
 use crate::compacted::read::part_from;
 use crate::log::read::first_offset;
@@ -164,10 +165,11 @@ impl RaftGroupLog {
             .map_or(NO_OFFSET, |at| Offset(at.next_offset.0 - 1))
     }
 
-    /// Asks for a checkpoint soon. Only synced segments can be purged.
+    /// Asks for a checkpoint soon that syncs this log. Only synced segments can be purged.
     pub fn request_checkpoint(&self) {
         if let Ok(node) = self.core().node() {
-            node.work.want_checkpoint();
+            node.work
+                .want_checkpoint_for(CheckpointNeed::Group(self.id()));
         }
     }
 }

@@ -22,11 +22,15 @@ use crate::log::core::RaftGroupCore;
 const SHARE_BYTES_MIN: u64 = 256 << 10;
 /// The lower bound for the size of one write (chunk) to a partition segment. Entries are never split, so a write
 /// ends with the first entry that reaches the chunk size.
-const WRITE_CHUNK_BYTES_MIN: u64 = 256 << 10;
+pub(crate) const WRITE_CHUNK_BYTES_MIN: u64 = 256 << 10;
 pub(crate) const WRITE_CHUNK_BYTES_MAX: u64 = 1 << 20;
 /// The upper bound for the size of one write to a partition segment while unwritten entries pile up. Each segment
 /// sync waits for a journal write of up to 4 MiB, so smaller writes could never keep up with the journal.
 const WRITE_CHUNK_BYTES_BACKLOG: u64 = 8 << 20;
+
+/// What a waiting group may gather on average, as far as the memory allows. Its write then has about twice this size, at
+/// which a cloud volume reaches its limit on bytes before that on operations.
+const GATHERED_BYTES_PER_GROUP: u64 = 32 << 10;
 
 /// A direct write covers whole blocks, so it needs at least two blocks of data.
 const DIRECT_BYTES_MIN: u64 = 8 << 10;
@@ -36,6 +40,10 @@ pub(crate) struct TailBudget {
     limit_bytes: u64,
     /// The committed bytes that may accumulate before they are written to partition segments.
     gathered_bytes_max: u64,
+    /// The further bytes that may accumulate because many groups share them. The other thresholds for committed bytes
+    /// rise with this allowance.
+    allowance_bytes: AtomicU64,
+    allowance_bytes_max: u64,
     /// The cache limit. While the entries in memory exceed this size, those that are already in a partition segment
     /// are evicted.
     kept_bytes_max: u64,
@@ -49,17 +57,36 @@ pub(crate) struct TailBudget {
 impl TailBudget {
     /// Creates a budget of `limit_bytes` for a store whose journal has a size of `journal_bytes`.
     pub(crate) fn new(limit_bytes: u64, journal_bytes: u64) -> Self {
+        // Also scale with the size of the journal. Entries that are not yet in a partition segment keep journal
+        // space from being reused, and must be replayed after a restart.
+        let gathered_bytes_max = limit_bytes.min(journal_bytes) / 8;
+        let with_allowance_bytes = (limit_bytes / 2).min(journal_bytes / 8);
+
         Self {
             limit_bytes,
-            // Also scale with the size of the journal. Entries that are not yet in a partition segment keep journal
-            // space from being reused, and must be replayed after a restart.
-            gathered_bytes_max: limit_bytes.min(journal_bytes) / 8,
+            gathered_bytes_max,
+            allowance_bytes: AtomicU64::new(0),
+            allowance_bytes_max: with_allowance_bytes - gathered_bytes_max,
             kept_bytes_max: limit_bytes / 4,
             tail_bytes: AtomicU64::new(0),
             unwritten_bytes: AtomicU64::new(0),
             uncommitted_bytes: AtomicU64::new(0),
             turns: Mutex::new(VecDeque::new()),
         }
+    }
+
+    /// Adapts the allowance to the number of groups whose entries wait to be written.
+    pub(crate) fn set_waiting_groups(&self, count: usize) {
+        let wanted_bytes = count as u64 * GATHERED_BYTES_PER_GROUP;
+        let lacking_bytes = wanted_bytes.saturating_sub(self.gathered_bytes_max);
+        let allowance_bytes = lacking_bytes.min(self.allowance_bytes_max);
+
+        self.allowance_bytes
+            .store(allowance_bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn allowance_bytes(&self) -> u64 {
+        self.allowance_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn tail_bytes(&self) -> u64 {
@@ -103,9 +130,9 @@ impl TailBudget {
     /// `group_bytes` returns the size of that replica's unwritten entries.
     ///
     /// Such replicas leave half of the memory to producers, but each one may always use a small amount so that it
-    /// makes progress.
+    /// makes progress. They can always cause a backlog, without which their entries would be written slowly.
     pub(crate) fn is_recovery_ahead(&self, group_bytes: impl FnOnce() -> u64) -> bool {
-        self.unwritten_bytes() > self.limit_bytes / 2
+        self.unwritten_bytes() > self.limit_bytes / 2 + self.allowance_bytes() / 3
             && self.is_write_due()
             && group_bytes() > self.limit_bytes / 256
     }
@@ -134,14 +161,17 @@ impl TailBudget {
         self.gathered_bytes() > self.gathered_bytes_max + self.gathered_bytes_max / 8
     }
 
-    /// How much memory the committed entries take: 0 at a quarter of the limit, and 1 when proposals wait.
+    /// How much memory the committed entries take: 0 at a quarter of the limit beyond the allowance, and 1 when proposals wait.
     pub(crate) fn pressure(&self) -> f64 {
-        (4.0 * self.gathered_bytes() as f64 / self.limit_bytes as f64 - 1.0) / 2.0
+        let quarter_bytes = self.limit_bytes as f64 / 4.0;
+        let span_bytes = 2.0 * quarter_bytes - self.allowance_bytes() as f64;
+        (self.gathered_bytes() as f64 - quarter_bytes) / span_bytes
     }
 
+    /// The committed, unwritten bytes beyond the allowance.
     fn gathered_bytes(&self) -> u64 {
-        let uncommitted = self.uncommitted_bytes.load(Ordering::Relaxed);
-        self.unwritten_bytes().saturating_sub(uncommitted)
+        let exempt_bytes = self.uncommitted_bytes() + self.allowance_bytes();
+        self.unwritten_bytes().saturating_sub(exempt_bytes)
     }
 
     /// Whether adding `bytes` would take uncommitted entries above a quarter of the budget.
@@ -252,6 +282,34 @@ mod tests {
 
         assert!(budget.turns.lock().len() <= 4 * kept.len());
         assert!(kept.iter().all(|group| Arc::weak_count(group) == 1));
+    }
+
+    #[test]
+    fn many_groups_gather_more_but_are_written_and_paced_before_proposals_wait() {
+        let budget = TailBudget::new(256 << 20, 1 << 30);
+        let commit_mib = |mib: u64| {
+            budget.appended(mib << 20);
+            budget.committed(mib << 20);
+        };
+
+        commit_mib(127);
+        budget.set_waiting_groups(1000);
+        assert!(budget.is_backlogged());
+        budget.set_waiting_groups(100_000);
+        assert!(!budget.is_write_due());
+        assert!(budget.pressure() < 0.0);
+
+        commit_mib(20);
+        assert!(budget.is_backlogged());
+        assert!(!budget.is_recovery_ahead(|| u64::MAX));
+
+        commit_mib(45);
+        assert_eq!(budget.chunk_bytes(), WRITE_CHUNK_BYTES_BACKLOG);
+        assert!((budget.pressure() - 1.0).abs() < 1e-9);
+        assert!(budget.is_writer_behind(1));
+
+        budget.set_waiting_groups(0);
+        assert_eq!(budget.allowance_bytes(), 0);
     }
 
     #[test]

@@ -235,7 +235,7 @@ keys! {
         "A partition starts a new segment when the records of the current one span this much time.";
     CHECKPOINT_INTERVAL = "storage.checkpoint_interval", Kind::Time(100, 3600 * SECOND), "30s",
         "The longest time before committed records are copied from the journal to partition \
-         segments and synced.";
+         segments and synced, as long as the disk keeps up.";
     WRITE_THROUGH_SIZE = "storage.write_through_size", Kind::Bytes(0, TIB), "256 KiB",
         "If a partition appends this much during one journal write, these records are written \
          only to its segment, which halves the bytes but adds a sync. On a saturated disk, an \

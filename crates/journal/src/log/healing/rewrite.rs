@@ -15,6 +15,7 @@ use floe_env::{OpenMode, VfsFile};
 use floe_model::LogIndex;
 use floe_record::{ENTRY_HEADER_BYTES, Entry, EntryOutline};
 
+use crate::background::checkpointer::CheckpointNeed;
 use crate::background::queue::FileWork;
 use crate::io_failure::IoFailure;
 use crate::log::healing::check::Contents;
@@ -91,7 +92,8 @@ impl Healer<'_> {
             if holds(&mut self.group.lock()) {
                 return Ok(());
             }
-            self.node.work.want_checkpoint();
+            let need = CheckpointNeed::Group(self.group.id);
+            self.node.work.want_checkpoint_for(need);
             tokio::time::sleep(POLL).await;
         }
         Err(CompactionError::Superseded)

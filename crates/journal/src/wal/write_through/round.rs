@@ -10,6 +10,7 @@ use floe_env::Spawn;
 use floe_model::{Level, LogIndex, RaftGroupId};
 
 use crate::LogKind;
+use crate::background::checkpointer::CheckpointNeed;
 use crate::log::core::{RaftGroupCore, frame_bytes};
 use crate::log::state::LogState;
 use crate::metrics::Counters;
@@ -173,7 +174,8 @@ impl Rounds {
         }
         if self.unverified_bytes >= node.config.journal_bytes / 8 {
             self.unverified_bytes = 0;
-            node.work.want_checkpoint();
+            node.work
+                .want_checkpoint_for(CheckpointNeed::WrittenThrough);
         }
     }
 

@@ -1,5 +1,6 @@
 //! While committed entries pile up, a checkpoint syncs several groups together and leaders bypass the page cache.
 
+mod checkpoints;
 mod saturation;
 
 use std::sync::atomic::Ordering;

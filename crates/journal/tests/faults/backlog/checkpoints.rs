@@ -1,0 +1,133 @@
+//! A checkpoint syncs only the groups that it is needed for, and every group is still synced in time.
+
+use std::time::Duration;
+
+use floe_env::{CrashPlan, Env};
+use floe_journal::{Journal, JournalConfig, RaftGroupLog};
+use floe_model::{Level, LogIndex, NodeId, RaftGroupId};
+use futures::future::join_all;
+
+use crate::{GROUP, applied, config, create, disk, life, replicate, replicated_entry, until};
+
+const INTERVAL: Duration = Duration::from_secs(30);
+const JOURNAL_BYTES: u64 = 4 << 20;
+const SMALL_BYTES: usize = 1000;
+const LARGE_BYTES: usize = 64 << 10;
+
+async fn open(env: &Env) -> Journal {
+    let config = JournalConfig {
+        journal_bytes: JOURNAL_BYTES,
+        journal_segment_bytes: JOURNAL_BYTES / 16,
+        partition_segment_bytes: 64 << 20,
+        tail_bytes: 1 << 20,
+        uncommitted_group_bytes: 256 << 10,
+        write_through_bytes: 32 << 10,
+        checkpoint_interval_ms: INTERVAL.as_secs() * 1000,
+        ..config()
+    };
+
+    let journal = Journal::open(config, NodeId(1), env).await.unwrap();
+    journal.seal(Level::WRITE_ONCE).await.unwrap();
+    journal
+}
+
+/// Creates `count` logs that each have one entry in an unsynced segment.
+async fn unsynced_logs(journal: &Journal, count: u64) -> Vec<RaftGroupLog> {
+    let mut logs = Vec::new();
+    for nth in 1..=count {
+        let log = create(journal, RaftGroupId(GROUP.0 + nth)).await;
+        assert!(replicate(&log, 0, SMALL_BYTES).await);
+        applied(&log, 0);
+        logs.push(log);
+    }
+
+    until(|| journal.metrics().unwritten_bytes == 0).await;
+    assert_eq!(journal.metrics().checkpoint_syncs, 0);
+    logs
+}
+
+#[test]
+fn a_partition_that_is_written_through_syncs_no_quiet_one_before_its_time() {
+    const QUIET: u64 = 50;
+    life(&disk(), async |env| {
+        let journal = open(env).await;
+        unsynced_logs(&journal, QUIET).await;
+        let busy = create(&journal, GROUP).await;
+        let began_at = env.clock.now();
+
+        let mut syncs_before_interval = 0;
+        for index in 0..100 {
+            assert!(replicate(&busy, index, LARGE_BYTES).await);
+            applied(&busy, index);
+            if env.clock.now() < began_at + INTERVAL / 2 {
+                syncs_before_interval = journal.metrics().checkpoint_syncs;
+            }
+            tokio::time::sleep(INTERVAL / 100).await;
+        }
+
+        assert!(
+            (4..QUIET / 2).contains(&syncs_before_interval),
+            "{syncs_before_interval}"
+        );
+        // The checkpoints of the busy partition have not postponed the periodic one.
+        assert!(journal.metrics().checkpoint_syncs >= syncs_before_interval + QUIET);
+    });
+}
+
+#[test]
+fn the_request_of_one_log_syncs_only_that_log() {
+    life(&disk(), async |env| {
+        let journal = open(env).await;
+        let logs = unsynced_logs(&journal, 10).await;
+        let checkpoints = journal.metrics().checkpoints;
+
+        logs[3].request_checkpoint();
+        until(|| journal.metrics().checkpoints > checkpoints).await;
+
+        assert_eq!(journal.metrics().checkpoint_syncs, 1);
+    });
+}
+
+#[test]
+fn under_load_a_partition_is_synced_once_per_pass_through_the_journal() {
+    const LOGS: u64 = 400;
+    const ROUNDS: u64 = 16;
+    let vfs = disk();
+
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        let logs = unsynced_logs(&journal, LOGS).await;
+
+        // The worker cannot keep up with the journal, which needs one step for many entries.
+        vfs.set_stall(Duration::from_millis(5));
+        for index in 1..=ROUNDS {
+            for some in logs.chunks(40) {
+                until(|| some[0].admit(SMALL_BYTES as u64).is_ok()).await;
+                let appends = some.iter().map(|log| replicate(log, index, SMALL_BYTES));
+                assert!(!join_all(appends).await.contains(&false));
+                for log in some {
+                    applied(log, index);
+                }
+            }
+        }
+
+        // A checkpoint for space begins when three of the 16 files are full.
+        let metrics = journal.metrics();
+        let passes = metrics.journal_bytes_written / (3 * JOURNAL_BYTES / 16);
+        assert!(metrics.checkpoint_syncs > LOGS, "{metrics:?}");
+        assert!(metrics.checkpoint_syncs <= passes * LOGS, "{metrics:?}");
+    });
+
+    vfs.crash(CrashPlan::LoseUnsynced);
+    vfs.set_stall(Duration::ZERO);
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        for nth in 1..=LOGS {
+            let log = journal.group(RaftGroupId(GROUP.0 + nth)).unwrap();
+            for index in 0..=ROUNDS {
+                let read = log.read_entries(LogIndex(index)..LogIndex(index + 1), 1);
+                assert_eq!(read.await.unwrap(), [replicated_entry(index, SMALL_BYTES)]);
+            }
+        }
+    });
+}
