@@ -36,8 +36,9 @@ class Network:
 
 
 @contextlib.contextmanager
-def relayed(binary: Path, round_trip_ms: int, ports: Iterable[int]) -> Iterator[None]:
-    command = [*TIED, str(binary), str(round_trip_ms), *(f"{port + RELAY_OFFSET}:{port}" for port in ports)]
+def relayed(binary: Path, round_trip_ms: int, ports: Iterable[int], flow_mb_per_s: float | None = None) -> Iterator[None]:
+    limit = ["-flow-mb-per-s", str(flow_mb_per_s)] if flow_mb_per_s else []
+    command = [*TIED, str(binary), *limit, str(round_trip_ms), *(f"{port + RELAY_OFFSET}:{port}" for port in ports)]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, start_new_session=True) as relay:
         assert relay.stdout
         try:

@@ -5,6 +5,7 @@ import io
 import json
 import socket
 import tempfile
+import threading
 import time
 import unittest
 from collections.abc import Iterator
@@ -144,3 +145,22 @@ class Relay(unittest.TestCase):
             with receiver.makefile("rb") as stream:
                 self.assertEqual(stream.read(), message)
             self.assertGreaterEqual(time.monotonic() - began, 0.02)
+
+    def test_it_limits_a_flow(self) -> None:
+        binary = install.relay(Path(self.enterContext(tempfile.TemporaryDirectory())))
+        port = free_base_port()
+        listener = self.enterContext(socket.create_server(("127.0.0.1", port)))
+        self.enterContext(relayed(binary, 0, [port], flow_mb_per_s=5))
+        near = self.enterContext(socket.create_connection(("127.0.0.1", port + RELAY_OFFSET)))
+        far = self.enterContext(listener.accept()[0])
+        far.settimeout(60)
+        message = bytes(range(250)) * 4000
+
+        began = time.monotonic()
+        sender = threading.Thread(target=near.sendall, args=(message,))
+        sender.start()
+        with far.makefile("rb") as stream:
+            self.assertEqual(stream.read(len(message)), message)
+        sender.join()
+
+        self.assertGreaterEqual(time.monotonic() - began, 0.2)

@@ -1,6 +1,8 @@
 // Relays TCP connections on loopback and delays each direction, like a link between two zones or regions.
 //
-//   relay ROUND_TRIP_MS PORT:TARGET_PORT...
+//   relay [-flow-mb-per-s RATE] ROUND_TRIP_MS PORT:TARGET_PORT...
+//
+// The flag limits each direction of each connection, as cloud networks limit a single flow.
 //
 // It prints one line when all ports listen. Unlike netem, it needs neither root nor a kernel module. It shares the
 // processors with the nodes, so each direction of a connection is one thread that wakes only to read or to write.
@@ -8,6 +10,7 @@
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <err.h>
+#include <getopt.h>
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <pthread.h>
@@ -16,6 +19,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/prctl.h>
 #include <sys/queue.h>
 #include <time.h>
@@ -35,6 +39,8 @@ struct direction {
   int from, to;
   STAILQ_HEAD(, chunk) queue;
   size_t queued_bytes;
+  // When a limited flow will have transmitted everything that was read.
+  int64_t idle_at_ns;
 };
 
 struct route {
@@ -42,6 +48,9 @@ struct route {
 };
 
 static int64_t delay_ns;
+// Zero if flows are not limited.
+static double ns_per_byte;
+static size_t queued_bytes_max = QUEUED_BYTES_MAX;
 
 static int64_t now_ns(void) {
   struct timespec now;
@@ -67,8 +76,11 @@ static bool receive(struct direction *direction) {
   ssize_t length = read(direction->from, buffer, sizeof buffer);
   if (length <= 0) return false;
 
+  int64_t arrived_ns = now_ns();
+  direction->idle_at_ns = MAX(direction->idle_at_ns, arrived_ns) + (int64_t)(length * ns_per_byte);
+
   struct chunk *chunk = allocate(sizeof *chunk + length);
-  chunk->due_ns = now_ns() + delay_ns;
+  chunk->due_ns = direction->idle_at_ns + delay_ns;
   chunk->length = length;
   memcpy(chunk->bytes, buffer, length);
 
@@ -104,7 +116,7 @@ static void *forward(void *argument) {
       continue;
     }
 
-    bool may_read = is_open && direction->queued_bytes < QUEUED_BYTES_MAX;
+    bool may_read = is_open && direction->queued_bytes < queued_bytes_max;
     struct pollfd input = {.fd = may_read ? direction->from : -1, .events = POLLIN};
     struct timespec timeout = {wait_ns / NS_PER_S, wait_ns % NS_PER_S};
     if (ppoll(&input, 1, &timeout, NULL) > 0) is_open = receive(direction);
@@ -156,14 +168,34 @@ static int listen_on(int port) {
   return listener;
 }
 
+static void parse_options(int count, char **arguments) {
+  const char *usage = "usage: relay [-flow-mb-per-s RATE] ROUND_TRIP_MS PORT:TARGET_PORT...";
+  const struct option options[] = {{"flow-mb-per-s", required_argument, NULL, 'f'}, {0}};
+
+  int option;
+  while ((option = getopt_long_only(count, arguments, "", options, NULL)) != -1) {
+    if (option != 'f') errx(2, "%s", usage);
+
+    char *end;
+    double mb_per_s = strtod(optarg, &end);
+    if (*end || !(mb_per_s > 0)) errx(2, "invalid rate %s", optarg);
+    ns_per_byte = 1e3 / mb_per_s;
+  }
+
+  if (count - optind < 2) errx(2, "%s", usage);
+  delay_ns = atof(arguments[optind++]) * 1e6 / 2;
+
+  // A limited flow holds only what is on the wire and its next chunk, so that the sender feels the limit.
+  if (ns_per_byte > 0) queued_bytes_max = MIN(QUEUED_BYTES_MAX, delay_ns / ns_per_byte + 2 * READ_BYTES);
+}
+
 int main(int count, char **arguments) {
-  if (count < 3) errx(2, "usage: relay ROUND_TRIP_MS PORT:TARGET_PORT...");
-  delay_ns = atof(arguments[1]) * 1e6 / 2;
+  parse_options(count, arguments);
 
   // By default, the kernel may extend each wait by 50 µs.
   prctl(PR_SET_TIMERSLACK, 1);
 
-  for (int index = 2; index < count; index++) {
+  for (int index = optind; index < count; index++) {
     struct route *route = allocate(sizeof *route);
     int port;
     if (sscanf(arguments[index], "%d:%d", &port, &route->target_port) != 2) errx(2, "invalid route %s", arguments[index]);
