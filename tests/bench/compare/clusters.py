@@ -5,6 +5,7 @@ All systems have the same methods. `delete` stops what `start` has started, even
 
 import contextlib
 import http.client
+import re
 import shutil
 import subprocess
 import time
@@ -93,9 +94,12 @@ class Children:
     def _home(self, node: int) -> Path:
         return self.directory / f"node-{node}"
 
+    def data(self, node: int) -> Path:
+        return self._home(node) / "data"
+
     def _stored_bytes(self, node: int, pattern: str) -> int:
         total = 0
-        for file in (self._home(node) / "data").glob(pattern):
+        for file in self.data(node).glob(pattern):
             with contextlib.suppress(FileNotFoundError):
                 total += file.stat().st_size
         return total
@@ -103,7 +107,7 @@ class Children:
     def place_data(self, node: int, directory: Path) -> None:
         """Makes the node keep its data in another directory. It must precede `prepare`."""
         self._home(node).mkdir(parents=True)
-        (self._home(node) / "data").symlink_to(directory)
+        self.data(node).symlink_to(directory)
 
     def stop(self, node: int) -> None:
         self.nodes[node].terminate()
@@ -130,10 +134,15 @@ class Children:
     def processes(self) -> dict[int, int]:
         return {node: process.pid for node, process in self.nodes.items() if process.poll() is None}
 
-    def delete(self) -> None:
+    def kill(self) -> None:
+        """Kills all nodes at once."""
         for process in self.nodes.values():
             process.kill()
+        for process in self.nodes.values():
             process.wait()
+
+    def delete(self) -> None:
+        self.kill()
         self.nodes = {}
         shutil.rmtree(self.directory, ignore_errors=True)
 
@@ -156,7 +165,10 @@ class DefaultFloe(Children):
         for node in set(NODES) - set(self.processes()):
             self._launch(node, serve_command(self.binary, self._settings(node)))
         if is_new:
-            wait_until(lambda: bool(running_nodes(self)) and all(map(self._is_ready, NODES)), "the nodes are ready")
+            self.await_ready()
+
+    def await_ready(self, limit_s: float = SCRIPT_LIMIT_S) -> None:
+        wait_until(lambda: bool(running_nodes(self)) and all(map(self._is_ready, NODES)), "the nodes are ready", limit_s)
 
     def _peer_address(self, node: int) -> str:
         return address(self.base_port, node, "peer")
@@ -171,13 +183,31 @@ class DefaultFloe(Children):
             *(f"listeners.{name}={address(self.base_port, node, name)}" for name in LISTENERS),
         ]
 
-    def _is_ready(self, node: int) -> bool:
+    def _get(self, node: int, path: str) -> str:
         with contextlib.closing(http.client.HTTPConnection(address(self.base_port, node, "http"), timeout=5)) as link:
             try:
-                link.request("GET", "/readyz")
-                return link.getresponse().status == http.HTTPStatus.OK
-            except (OSError, http.client.HTTPException):
-                return False
+                link.request("GET", path)
+                response = link.getresponse()
+                if response.status != http.HTTPStatus.OK:
+                    raise OSError(f"node {node} answered {path} with status {response.status}")
+                return response.read().decode()
+            except http.client.HTTPException as error:
+                raise OSError(f"node {node} did not answer {path}: {error}") from error
+
+    def _is_ready(self, node: int) -> bool:
+        try:
+            self._get(node, "/readyz")
+        except OSError:
+            return False
+        return True
+
+    def written_mb(self) -> float:
+        """What all nodes have written to their journals and segments, according to their metrics."""
+        pages = "".join(self._get(node, "/metrics") for node in NODES)
+        counters = re.findall(r"^floe_storage_(?:journal|segment)_bytes_total (\S+)$", pages, re.MULTILINE)
+        if len(counters) != 2 * len(NODES):
+            raise LookupError("a node does not report its written bytes")
+        return sum(map(float, counters)) / 1e6
 
     def has_caught_up(self, node: int, mb: float) -> bool:
         """Whether the node stores all `mb` of records. A ready node may have yet to copy them from its journal."""

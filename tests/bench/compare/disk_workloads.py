@@ -7,20 +7,23 @@ host steals is reported, and does not cause a repetition.
 
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 
 from . import machine
 from .clusters import DefaultFloe, Kafka, running_nodes, wait_until
+from .generator import Result
 from .load_report import Figure
 from .load_turn import Attempt
-from .load_workloads import LARGE_BATCHES, REPLICAS, SMALL_BATCHES, LoadWorkload, Measure
+from .load_workloads import LARGE_BATCHES, REPLICAS, SMALL_BATCHES, LoadWorkload, Measure, restart
 from .systems import BROKERS, FLOES
-from .volumes import MB_PER_S
+from .volumes import MB_PER_S, Storage
 
 RECOVERING_NODE, RECOVERY_LIMIT_S = 3, 600
 # The clock starts when the volume has received this share of the backlog, which excludes the start of the process.
 UNTIMED_SHARE = 0.25
 # About as many batches are in flight as in the even load on 1,000 partitions.
 SKEWED = "-conns 36 -records 15 -spread 5 -partitions 1000 -hot 20"
+WIDE = f"{SMALL_BATCHES} -spread 16 -partitions 5000"
 # Together, these connections keep more than two seconds of a volume's writes in flight.
 DEEP_FLOOD = "-conns 9 -records 500 -window 16"
 SMALL_BATCHES_PER_S = 17
@@ -40,13 +43,22 @@ def _stolen(share: float) -> Figure:
     return Figure("stolen CPU time", "%", round(100 * share))
 
 
-def flood(options: str) -> Measure:
+def _device_writes(result: Result) -> list[Figure]:
+    writes_per_s = result["writes_per_s"] / REPLICAS
+    return [
+        Figure("writes to a volume", "per s", writes_per_s),
+        Figure("writes for the records", "per MB", writes_per_s / result["mb_per_s"] if result["mb_per_s"] else None),
+    ]
+
+
+def flood(options: str, counts_writes: bool = False) -> Measure:
     def measure(attempt: Attempt) -> list[Figure]:
         devices = ",".join(volume.device for volume in attempt.volumes.values())
         result = attempt.load(f"{options} -devices {devices}", is_timed=False)
         slowest = result["slowest_share"]
         return [
             *_figures(result["mb_per_s"], result["written_mb_per_s"] / REPLICAS),
+            *(_device_writes(result) if counts_writes else []),
             Figure("longest wait", "s", result["longest_wait_s"]),
             Figure("slowest producer", "% of the mean", None if slowest is None else 100 * slowest),
             Figure("elections", "count", result["elections"]),
@@ -101,14 +113,22 @@ def recovery(attempt: Attempt) -> list[Figure]:
 
 
 def _workload(key: str, title: str, measure: Measure, systems: Sequence[str] = BROKERS) -> LoadWorkload:
-    return LoadWorkload(f"disk-{key}", title, measure, systems, needs_new_cluster=True, needs_volumes=True)
+    return LoadWorkload(f"disk-{key}", title, measure, systems, needs_new_cluster=True, storage=Storage.VOLUMES)
+
+
+def _serial_workload(key: str, title: str, measure: Measure) -> LoadWorkload:
+    """Kafka is omitted, because it gave no result within several minutes."""
+    workload = _workload(key, f"{title}, one request at a time", measure, FLOES)
+    return replace(workload, storage=Storage.SERIAL_VOLUMES)
 
 
 DISK_WORKLOADS = (
     _workload("500k-12", "500 KiB batches, 12 partitions", flood(LARGE_BATCHES)),
     _workload("15k-12", "15 KiB batches, 12 partitions", flood(f"{SMALL_BATCHES} -spread 4")),
     _workload("15k-1000", "15 KiB batches, 1,000 partitions", flood(f"{SMALL_BATCHES} -spread 16 -partitions 1000")),
+    _serial_workload("15k-5000", "15 KiB batches, 5,000 partitions", flood(WIDE, counts_writes=True)),
     _workload("skewed-1000", "15 KiB batches, four fifths in 20 of 1,000 partitions", flood(SKEWED)),
     _workload("small-producer", "a producer of 0.25 MB/s beside a flood", small_producer, FLOES),
     _workload("recovery", "recovery of a replica", recovery),
+    _serial_workload("restart-5000", "all nodes are killed under load, 5,000 partitions", restart(5000)),
 )

@@ -1,4 +1,4 @@
-"""Clusters whose nodes reach each other through a relay that delays them, optionally with TLS and SCRAM.
+"""Clusters whose nodes reach each other through a relay that delays or limits them, optionally with TLS and SCRAM.
 
 Clients connect directly. Secure clusters of Floe and Kafka have the same kind of certificates, mutual TLS between
 nodes, and one SCRAM user with full access.
@@ -33,6 +33,8 @@ sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule require
 class Network:
     round_trip_ms: int
     is_secure: bool = False
+    # The limit of each direction of each connection.
+    flow_mb_per_s: int | None = None
 
 
 @contextlib.contextmanager

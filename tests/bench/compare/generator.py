@@ -31,6 +31,7 @@ class Result(TypedDict):
     mb_per_s: float
     requests_per_s: float
     written_mb_per_s: float
+    writes_per_s: float
     acknowledged_mb: float
     longest_wait_s: float
     slowest_share: float | None

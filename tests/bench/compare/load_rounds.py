@@ -83,8 +83,8 @@ class LoadRounds:
         if workload.network:
             with self.testbed.started_apart(system, workload.network) as cluster:
                 return self._measure(workload, cluster)
-        if workload.needs_volumes:
-            with self.testbed.started_on_volumes(system) as (cluster, volumes):
+        if workload.storage:
+            with self.testbed.started_on(system, workload.storage) as (cluster, volumes):
                 return self._measure(workload, cluster, volumes)
         with self.testbed.started(system) as cluster:
             return self._measure(workload, cluster)

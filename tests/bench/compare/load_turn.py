@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from . import generator, machine
-from .clusters import Cluster, running_nodes
+from .clusters import Cluster, DefaultFloe, running_nodes
 from .generator import Result
 from .load_report import Requests
 from .systems import NATS
@@ -77,6 +77,25 @@ class Attempt:
         self._count(results, is_timed=True)
         if not results[0]["was_ended"]:
             raise ToolFailed("the background load reached its limit before the measurement had ended")
+
+    @contextlib.contextmanager
+    def killed_under_load(self, options: str, seconds: float) -> Iterator[None]:
+        """Kills all nodes after `seconds` of load. The caller restarts them, and their logs are then verified."""
+        assert isinstance(self.cluster, DefaultFloe)
+        # The generator cannot read the usage of killed processes.
+        arguments = [*self._prepare(warm=0, seconds=seconds + generator.LIMIT_S), *options.split(), "-pids", ""]
+        with generator.started(self.testbed.load, [arguments]) as generators:
+            time.sleep(seconds)
+            self.cluster.kill()
+            generators[0].end_load()
+            yield
+            (result,) = generator.results(generators)
+
+        # The requests that the kill has left unanswered are no failure.
+        self.findings.records_missing_or_double[self.cluster.name] += generator.missing_or_double([result])
+        self.requests.add({**result, "unanswered": 0, "lost_connections": 0})
+        if not result["records_acknowledged"]:
+            raise ToolFailed("no record was acknowledged before the nodes were killed")
 
     def _prepare(self, warm: float | None = None, seconds: float | None = None, stopped: int = 0) -> list[str]:
         """Waits until the cluster is quiet, and returns the arguments that all runs have."""

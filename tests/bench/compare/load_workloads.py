@@ -1,24 +1,33 @@
 """The workloads of the load generator, in the order of the table."""
 
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from . import machine, threads
+from .clusters import NODES, DefaultFloe, running_nodes
 from .distant import Network
 from .load_report import Figure
 from .load_turn import Attempt
 from .systems import BROKERS, FLOES, NATS
+from .tools import ToolFailed
+from .volumes import Storage
 
 Measure = Callable[[Attempt], list[Figure]]
 
 SINGLE_RECORDS = "-size 150 -conns 300 -window 1"
 SMALL_BATCHES = "-conns 12 -records 15"
+TYPICAL_BATCHES = "-conns 12 -records 125 -spread 4"
 LARGE_BATCHES = "-conns 6 -records 500 -window 2"
 PACED = "-conns 12 -rate 1000"
 COURIERS, COURIERS_WARM_S = 10_000, 3
 COURIER_LOAD = f"-size 150 -conns {COURIERS} -rate {COURIERS}"
 IDLE_PARTITIONS, IDLE_CONNECTIONS, REPLICAS = 1000, 6000, 3
 BACKLOG_GB, BACKLOG_LIMIT_S = 5, 600
+# Memory limits the run, so its length is in bytes. The default of --seconds gives 1 GB.
+MEMORY_GB_PER_SECOND = 0.25
+# The load before a restart lasts this many times --seconds, so that it spans several checkpoints.
+RESTART_LOAD_FACTOR, RESTART_LIMIT_S = 5, 600
 KAFKA_PROTOCOL = (*BROKERS, "floor")
 
 
@@ -33,8 +42,8 @@ class LoadWorkload:
     needs_new_cluster: bool = False
     # Many disks accept only a burst of some gigabytes at full speed, which an earlier workload would have used up.
     writes_gigabytes: bool = False
-    # Each node of its new cluster has a slow volume.
-    needs_volumes: bool = False
+    # Its new cluster has default settings and this storage.
+    storage: Storage | None = None
     # The nodes of its new cluster are apart.
     network: Network | None = None
     # What it needs from the testbed, besides the servers.
@@ -66,6 +75,64 @@ def flood(key: str, title: str, partitions: int, options: str, systems: Sequence
 
 def bulk_flood(key: str, title: str, partitions: int, options: str) -> LoadWorkload:
     return replace(flood(key, title, partitions, options), writes_gigabytes=True)
+
+
+def flood_in_memory(attempt: Attempt) -> list[Figure]:
+    """No device counts the writes, so the nodes' metrics do. A first run of half the size is the warm-up."""
+    cluster = attempt.cluster
+    assert isinstance(cluster, DefaultFloe)
+    gb = MEMORY_GB_PER_SECOND * attempt.seconds
+    # A journal can grow by as much as the segments.
+    needed_gb = 2 * REPLICAS * 1.5 * gb
+    if machine.free_gb(cluster.data(1)) < needed_gb:
+        raise ToolFailed(f"the memory file system needs {needed_gb:g} GB of free space")
+
+    options = f"{_topic(288)} {TYPICAL_BATCHES}"
+    attempt.load(f"{options} -fill {gb / 2}", warm=0, seconds=BACKLOG_LIMIT_S, is_timed=False)
+    machine.await_quiet(running_nodes(cluster))
+
+    before_mb = cluster.written_mb()
+    result = attempt.load(f"{options} -fill {gb}", warm=0, seconds=BACKLOG_LIMIT_S)
+    machine.await_quiet(running_nodes(cluster))
+    written_mb = cluster.written_mb() - before_mb
+
+    attempt.threads = threads.costs(result)
+    return [
+        Figure("throughput", "records/s", result["records_per_s"]),
+        Figure("CPU", "µs/batch", result["cpu_us_per_batch"]),
+        Figure("written per byte of a replica", "bytes", written_mb / REPLICAS / result["acknowledged_mb"]),
+    ]
+
+
+def restart(partitions: int) -> Measure:
+    """Like after a power cut, the nodes start without the page cache. Unlike after one, unsynced writes survive."""
+
+    def measure(attempt: Attempt) -> list[Figure]:
+        cluster = attempt.cluster
+        assert isinstance(cluster, DefaultFloe)
+        attempt.create_topic(_topic(partitions))
+
+        options = f"{_topic(partitions)} {SMALL_BATCHES} -spread 16"
+        with attempt.killed_under_load(options, attempt.warm or RESTART_LOAD_FACTOR * attempt.seconds):
+            for node in NODES:
+                machine.evict(cluster.data(node).resolve())
+
+            began, stolen_s = time.monotonic(), machine.stolen_s()
+            cluster.start()
+            cluster.await_ready(RESTART_LIMIT_S)
+            seconds = time.monotonic() - began
+            if not attempt.volumes:
+                attempt.stolen_share = machine.stolen_share(stolen_s, seconds)
+
+        # A ready node may still copy entries from its journal.
+        nodes = running_nodes(cluster)
+        machine.await_quiet(nodes)
+        return [
+            Figure("until all nodes are ready", "s", seconds),
+            Figure("peak memory of a node", "MB", max(map(machine.peak_memory_mb, nodes))),
+        ]
+
+    return measure
 
 
 def couriers(attempt: Attempt) -> list[Figure]:
@@ -146,6 +213,15 @@ def warm_up_kafka(attempt: Attempt) -> None:
 
 LOAD_WORKLOADS = (
     bulk_flood("500k-12", "500 KiB batches", 12, LARGE_BATCHES),
+    bulk_flood("125k-288", "125 KiB batches", 288, TYPICAL_BATCHES),
+    LoadWorkload(
+        "125k-288-memory",
+        "125 KiB batches, 288 partitions, memory file system",
+        flood_in_memory,
+        FLOES,
+        needs_new_cluster=True,
+        storage=Storage.MEMORY,
+    ),
     bulk_flood("15k-12", "15 KiB batches", 12, f"{SMALL_BATCHES} -spread 4"),
     bulk_flood("15k-12-idempotent", "idempotent 15 KiB batches", 12, f"{SMALL_BATCHES} -spread 4 -idempotent"),
     bulk_flood("15k-100", "15 KiB batches", 100, f"{SMALL_BATCHES} -spread 16"),
@@ -157,6 +233,14 @@ LOAD_WORKLOADS = (
     # Kafka is overloaded at this rate of unbatched records on a small machine, so a ratio would mislead.
     LoadWorkload("live-groups", "three groups reading live at 1,000 records/s", live_groups, FLOES),
     LoadWorkload("backlog", f"a consumer that starts {BACKLOG_GB} GB behind", backlog, FLOES, needs_new_cluster=True),
+    LoadWorkload(
+        "restart-1000",
+        "all nodes are killed under load, 1,000 partitions",
+        restart(1000),
+        FLOES,
+        needs_new_cluster=True,
+        storage=Storage.DISK,
+    ),
     # The resident memory of the other systems reflects their garbage collectors more than their data.
     LoadWorkload("replica-memory", "an idle replica", replica_memory, FLOES, needs_new_cluster=True),
     LoadWorkload("connection-memory", "a connection", connection_memory, FLOES, needs_new_cluster=True),

@@ -23,13 +23,19 @@ def cpu_s(processes: Iterable[int]) -> float:
     return ticks / TICKS_PER_S
 
 
+def _status_mb(process: int, field: str) -> float:
+    found = re.search(rf"{field}:\s+(\d+) kB", Path(f"/proc/{process}/status").read_text())
+    return int(found[1]) * 1024 / 1e6 if found else 0
+
+
 def memory_mb(processes: Iterable[int]) -> float:
     """Resident memory, in 10^6 bytes."""
-    total = 0
-    for process in processes:
-        found = re.search(r"VmRSS:\s+(\d+) kB", Path(f"/proc/{process}/status").read_text())
-        total += int(found[1]) if found else 0
-    return total * 1024 / 1e6
+    return sum(_status_mb(process, "VmRSS") for process in processes)
+
+
+def peak_memory_mb(process: int) -> float:
+    """The most resident memory since the start of the process."""
+    return _status_mb(process, "VmHWM")
 
 
 def all_cpu_s() -> float:

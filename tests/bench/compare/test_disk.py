@@ -20,7 +20,7 @@ class Table(unittest.TestCase):
     def test_it_runs_only_on_request(self) -> None:
         for words in ("", "--quick", "--table load", "--table java", "--only 15k-12"):
             self.assertEqual(chosen_load(parse(words.split()), "disk"), [], words)
-        for words, count in (("--table disk", 6), ("--table disk --skip disk-15k-12", 5), ("--only disk-recovery", 1)):
+        for words, count in (("--table disk", 8), ("--table disk --skip disk-15k-12", 7), ("--only disk-recovery", 1)):
             options = parse(words.split())
             self.assertEqual((len(chosen_load(options, "disk")), chosen_load(options), chosen(options)), (count, [], []))
 
@@ -35,6 +35,12 @@ class Table(unittest.TestCase):
                 mb_per_s=mb_per_s, written_mb_per_s=90, longest_wait_s=25, slowest_share=slowest, elections=1
             )
             self.assertEqual([one.value for one in disk_workloads.flood("")(attempt)], expected)
+
+    def test_device_writes_are_those_of_one_volume(self) -> None:
+        attempt = mock.Mock(volumes={})
+        attempt.load.return_value = result(mb_per_s=10, writes_per_s=1500)
+        figures = {one.unit: one.value for one in disk_workloads.flood("", counts_writes=True)(attempt)}
+        self.assertEqual((figures["per s"], figures["per MB"]), (500, 50))
 
     def recover_in(self, seconds: float) -> list[float | None]:
         volume = mock.Mock(written_mb=mock.Mock(side_effect=[1000, 1300, 1300, 2800]))
@@ -89,6 +95,18 @@ class Cleanup(unittest.TestCase):
         self.addCleanup(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler))
         self.volumes[1].remove.side_effect = lambda: os.kill(os.getpid(), signal.SIGINT)
         self.assert_all_removed_after(KeyboardInterrupt)
+
+
+class Memory(unittest.TestCase):
+    def test_a_run_removes_only_the_data_of_its_own_directory(self) -> None:
+        own, other, memory = (Path(self.enterContext(tempfile.TemporaryDirectory())) for _ in range(3))
+        self.enterContext(mock.patch.object(volumes, "MEMORY_FILE_SYSTEM", memory))
+
+        with volumes.in_memory(other) as kept:
+            with self.assertRaises(ToolFailed), volumes.in_memory(own) as removed:
+                raise ToolFailed
+            self.assertEqual((kept[1].exists(), removed[1].exists()), (True, False))
+        self.assertEqual(list(memory.iterdir()), [])
 
 
 class Threads(unittest.TestCase):

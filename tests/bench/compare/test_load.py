@@ -76,13 +76,14 @@ class Choice(unittest.TestCase):
 
     def test_large_topics_come_last(self) -> None:
         shared, separate = schedule(LOAD_WORKLOADS, "kafka")
-        self.assertEqual([one.partitions for one in shared][-4:], [12, 100, 1000, 1000])
+        self.assertEqual([one.partitions for one in shared][-4:], [100, 288, 1000, 1000])
         self.assertEqual(separate, [])
 
     def test_bulk_writes_and_memory_have_new_clusters(self) -> None:
         _, separate = schedule(LOAD_WORKLOADS, "floe")
-        bulk = ["500k-12", "15k-12", "15k-12-idempotent", "15k-100", "15k-1000"]
-        self.assertEqual([one.key for one in separate], [*bulk, "backlog", "replica-memory", "connection-memory"])
+        bulk = ["500k-12", "125k-288", "125k-288-memory", "15k-12", "15k-12-idempotent", "15k-100", "15k-1000"]
+        others = ["backlog", "restart-1000", "replica-memory", "connection-memory"]
+        self.assertEqual([one.key for one in separate], [*bulk, *others])
 
 
 class Rounds(unittest.TestCase):

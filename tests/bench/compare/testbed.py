@@ -17,6 +17,7 @@ from .clusters import Children, Cluster, DefaultFloe, Floe, Floor, Kafka, Nats
 from .distant import DistantFloe, Network, SecureFloe, SecureKafka, relayed
 from .systems import FLOES, NATS
 from .tools import ToolFailed
+from .volumes import Storage, Volume
 
 BASE_PORTS = range(24000, 27000, 100)
 # These end one workload. A node that has died or a full disk causes an OSError, and truncated output one of the last two.
@@ -73,7 +74,7 @@ class Testbed:
     def versions(self, systems: Sequence[str]) -> dict[str, str]:
         return {system: self._versions[system] for system in systems if system in self._versions}
 
-    def _new(self, system: str, port: int, on_volumes: bool = False, network: Network | None = None) -> Cluster:
+    def _new(self, system: str, port: int, has_defaults: bool = False, network: Network | None = None) -> Cluster:
         directory = self.home / system
         if network and system in FLOES:
             return (SecureFloe if network.is_secure else DistantFloe)(system, self.floes[system], directory, port)
@@ -81,7 +82,7 @@ class Testbed:
             assert system == "kafka" and network.is_secure
             return SecureKafka(self.classpath, directory, port, install.floe_binary(self.root, self.floe_bin))
         if system in FLOES:
-            return (DefaultFloe if on_volumes else Floe)(system, self.floes[system], directory, port)
+            return (DefaultFloe if has_defaults else Floe)(system, self.floes[system], directory, port)
         if system in NATS:
             return Nats(system, self.nats, directory, port)
         if system == "floor":
@@ -89,12 +90,12 @@ class Testbed:
         return Kafka(self.classpath, directory, port)
 
     @contextlib.contextmanager
-    def cluster(self, system: str, on_volumes: bool = False, network: Network | None = None) -> Iterator[Cluster]:
+    def cluster(self, system: str, has_defaults: bool = False, network: Network | None = None) -> Iterator[Cluster]:
         """A cluster that is not started yet. Only the logs of its nodes remain afterwards."""
         # A run that was killed may have left nodes and data.
         self._new(system, self.base_ports[0]).delete()
         try:
-            cluster = self._new(system, free_base_port(self.base_ports), on_volumes, network)
+            cluster = self._new(system, free_base_port(self.base_ports), has_defaults, network)
         except LaunchError as error:
             raise Unavailable(f"{error}; choose others with --base-port") from error
         try:
@@ -118,17 +119,28 @@ class Testbed:
     def started_apart(self, system: str, network: Network) -> Iterator[Cluster]:
         with self.cluster(system, network=network) as cluster:
             assert isinstance(cluster, DistantFloe | SecureKafka)
-            with relayed(self.relay, network.round_trip_ms, cluster.peer_ports()):
+            with relayed(self.relay, network.round_trip_ms, cluster.peer_ports(), network.flow_mb_per_s):
                 cluster.prepare()
                 cluster.start()
                 yield cluster
 
     @contextlib.contextmanager
-    def started_on_volumes(self, system: str) -> Iterator[tuple[Cluster, dict[int, volumes.Volume]]]:
-        with volumes.mounted(self.home) as mounted, self.cluster(system, on_volumes=True) as cluster:
+    def started_on(self, system: str, storage: Storage) -> Iterator[tuple[Cluster, dict[int, Volume]]]:
+        """A cluster with default settings, and its volumes if it has any."""
+        with contextlib.ExitStack() as cleanup:
+            mounted: dict[int, Volume] = {}
+            places: dict[int, Path] = {}
+            if storage is Storage.MEMORY:
+                places = cleanup.enter_context(volumes.in_memory(self.home))
+            elif storage is not Storage.DISK:
+                mounted = cleanup.enter_context(volumes.mounted(self.home, storage is Storage.SERIAL_VOLUMES))
+                places = {node: volume.data for node, volume in mounted.items()}
+
+            cluster = cleanup.enter_context(self.cluster(system, has_defaults=True))
             assert isinstance(cluster, Children)
-            for node, volume in mounted.items():
-                cluster.place_data(node, volume.data)
+            for node, place in places.items():
+                cluster.place_data(node, place)
+
             cluster.prepare()
             cluster.start()
             yield cluster, mounted

@@ -1,7 +1,8 @@
-"""Block devices with a limited throughput, like cloud volumes.
+"""Block devices with a limited throughput, like cloud volumes, and a directory in memory, like a very fast disk.
 
 nbdkit serves a sparse file at that rate, nbdfuse presents it as a file, and a loop device on that file carries ext4.
 `remove` asks the kernel which of these layers exist, so it also cleans up after a run that failed or was killed.
+It finds them through this volume's own paths, so it never touches the devices of other programs.
 """
 
 import contextlib
@@ -9,6 +10,7 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
+from enum import Enum, auto
 from pathlib import Path
 
 from launcher import Unavailable
@@ -24,6 +26,17 @@ DIRTY_BYTES_MAX = 256 << 20
 PACKAGES = {"nbdkit": "nbdkit", "nbdfuse": "libnbd-bin", "mkfs.ext4": "e2fsprogs", "losetup": "mount"}
 BLOCK_DEVICES = Path("/sys/class/block")
 LIMIT_S = 120
+MEMORY_FILE_SYSTEM = Path("/dev/shm")
+
+
+class Storage(Enum):
+    """Where the nodes of a cluster with default settings keep their data."""
+
+    DISK = auto()
+    MEMORY = auto()
+    VOLUMES = auto()
+    # They serve one request at a time, and reads are delayed too. That allows fewer than 1,000 requests a second.
+    SERIAL_VOLUMES = auto()
 
 
 def check_requirements() -> None:
@@ -56,8 +69,8 @@ def _unmount(path: Path) -> None:
 
 
 class Volume:
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory.resolve()
+    def __init__(self, directory: Path, is_serial: bool = False) -> None:
+        self.directory, self.is_serial = directory.resolve(), is_serial
         self.mount_point, self.export = self.directory / "mount", self.directory / "fuse" / "disk"
         # Kafka refuses a directory that contains lost+found.
         self.data = self.mount_point / "data"
@@ -82,8 +95,13 @@ class Volume:
     def _serve(self, image: Path) -> None:
         """Both programs exit when the export is unmounted. They ignore flushes, which would measure the real disk."""
         ready, log = self.directory / "pid", self.directory / "log"
-        nbdkit = ["nbdkit", "--exit-with-parent", "--filter=rate", "--filter=delay", "--filter=fua", "file"]
+        filters = ["--filter=rate", "--filter=delay", "--filter=fua"]
         settings = [f"file={image}", f"rate={MB_PER_S * 8_000_000}", f"wdelay={WRITE_DELAY_MS}ms", "fuamode=discard"]
+        if self.is_serial:
+            filters.insert(0, "--filter=noparallel")
+            settings += ["serialize=all-requests", f"rdelay={WRITE_DELAY_MS}ms"]
+
+        nbdkit = ["nbdkit", "--exit-with-parent", *filters, "file"]
         command = ["nbdfuse", "--pidfile", str(ready), str(self.export), "--socket-activation", *nbdkit, *settings]
         with log.open("wb") as output:
             self._server = server = subprocess.Popen(
@@ -115,9 +133,9 @@ class Volume:
 
 
 @contextlib.contextmanager
-def mounted(directory: Path) -> Iterator[dict[int, Volume]]:
+def mounted(directory: Path, is_serial: bool = False) -> Iterator[dict[int, Volume]]:
     """An empty volume for each node. A volume that cannot be removed does not prevent the removal of the others."""
-    volumes = {node: Volume(directory / f"volume-{node}") for node in NODES}
+    volumes = {node: Volume(directory / f"volume-{node}", is_serial) for node in NODES}
     try:
         for volume in volumes.values():
             with held_back():
@@ -128,3 +146,20 @@ def mounted(directory: Path) -> Iterator[dict[int, Volume]]:
         with held_back(), contextlib.ExitStack() as removals:
             for volume in volumes.values():
                 removals.callback(volume.remove)
+
+
+@contextlib.contextmanager
+def in_memory(home: Path) -> Iterator[dict[int, Path]]:
+    """An empty directory for each node. Its name is derived from `home`, so a run removes only its predecessor's data."""
+    identity = home.stat()
+    directory = MEMORY_FILE_SYSTEM / f"floe-compare-{identity.st_dev}-{identity.st_ino}"
+    places = {node: directory / f"node-{node}" for node in NODES}
+    try:
+        shutil.rmtree(directory, ignore_errors=True)
+        directory.mkdir(mode=0o700)
+        for place in places.values():
+            place.mkdir()
+        yield places
+    finally:
+        with held_back():
+            shutil.rmtree(directory, ignore_errors=True)

@@ -7,10 +7,11 @@ import sys
 from pathlib import Path
 
 from .. import tools
+from ..clusters import NODES
 from ..distant import Network
 from ..load_report import Figure
 from ..load_turn import Attempt
-from ..load_workloads import LoadWorkload
+from ..load_workloads import TYPICAL_BATCHES, LoadWorkload
 from ..systems import FLOES
 
 LIVE_READERS = "-size 150 -conns 1000 -rate 300 -readers 3"
@@ -23,6 +24,9 @@ DISTANT_LOADS = {
     "1 partition": "-topic one -partitions 1 -size 150 -conns 100 -rate 300",
     "five requests in flight": "-topic one -partitions 1 -conns 1 -records 15",
 }
+FLOW_MB_PER_S = 10
+# A leader has enough partitions to spread them over several connections.
+FLOW_LOAD = f"-partitions 48 {TYPICAL_BATCHES}"
 START_PARTITIONS = 300
 # Three producers have a connection to each node. The limit of 7 GB protects the disk if the consumer is slow.
 BUSY = f"-topic busy -partitions {START_PARTITIONS} -conns 9 -idempotent -records 50 -size 10000 -fill 7"
@@ -78,6 +82,15 @@ def distant_nodes(attempt: Attempt) -> list[Figure]:
     ]
 
 
+def limited_flows(attempt: Attempt) -> list[Figure]:
+    """Every node is a leader, and sends all its records to each follower."""
+    mb_per_s = attempt.load(FLOW_LOAD)["mb_per_s"]
+    return [
+        Figure("throughput", "MB/s", mb_per_s),
+        Figure("from a leader to a follower", "flows", mb_per_s / len(NODES) / FLOW_MB_PER_S),
+    ]
+
+
 def consumer_start(attempt: Attempt) -> list[Figure]:
     attempt.create_topic(f"-topic quiet -partitions {START_PARTITIONS}")
     python = ["env", f"PYTHONPATH={attempt.testbed.librdkafka}", sys.executable]
@@ -104,6 +117,15 @@ TRAFFIC_WORKLOADS = (
         FLOES,
         needs_new_cluster=True,
         network=Network(ROUND_TRIP_MS),
+        programs=("load", "relay"),
+    ),
+    LoadWorkload(
+        "limited-flows",
+        f"producing with {FLOW_MB_PER_S} MB/s per connection between nodes",
+        limited_flows,
+        FLOES,
+        needs_new_cluster=True,
+        network=Network(round_trip_ms=0, flow_mb_per_s=FLOW_MB_PER_S),
         programs=("load", "relay"),
     ),
     LoadWorkload(
