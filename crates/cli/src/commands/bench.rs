@@ -1,11 +1,14 @@
 //! `floe bench`: measures either the journal alone, or a running cluster through the
 //! client library.
 
+mod client_cost;
+mod clients;
 mod consume;
 mod failover;
 mod get;
 mod journal;
 mod latency;
+mod node_costs;
 mod produce;
 mod report;
 mod shell;
@@ -93,12 +96,18 @@ pub(crate) struct ProduceArgs {
     /// Number of records to write, spread over all partitions
     #[arg(long, default_value_t = 100_000, value_name = "N")]
     pub(crate) records: u64,
+    /// Write for this long, instead of a number of records
+    #[arg(long, value_parser = parse_duration, value_name = "TIME", conflicts_with = "records")]
+    pub(crate) duration: Option<Duration>,
     /// Size of each record value
     #[arg(long, default_value = "1 KiB", value_parser = parse_bytes, value_name = "SIZE")]
     pub(crate) record_size: u64,
-    /// Number of concurrent producers
+    /// Number of concurrent producers. Each has its own connections, and uses at most one core
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub(crate) producers: u32,
+    /// Number of consecutive records that a producer sends to one partition. A larger number fills the batches
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) sticky: u64,
     /// Maximum unacknowledged bytes per producer
     #[arg(long, default_value = "4 MiB", value_parser = parse_bytes, value_name = "SIZE")]
     pub(crate) in_flight: u64,
@@ -133,6 +142,9 @@ pub(crate) struct ConsumeArgs {
     /// Size of each record value that is written before the measurement
     #[arg(long, default_value = "1 KiB", value_parser = parse_bytes, value_name = "SIZE")]
     pub(crate) record_size: u64,
+    /// Number of concurrent consumers, which share the partitions
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) consumers: u32,
     #[command(flatten)]
     pub(crate) connect: ConnectArgs,
     #[command(flatten)]
@@ -147,6 +159,9 @@ pub(crate) struct LatencyArgs {
     /// Records per second, summed over all partitions
     #[arg(long, default_value_t = 1000, value_name = "N")]
     pub(crate) rate: u64,
+    /// Number of concurrent producers, which share the rate
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) producers: u32,
     /// How long to measure
     #[arg(long, default_value = "10s", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) duration: Duration,
@@ -216,10 +231,17 @@ async fn measure(command: BenchCommand, stop: &CancellationToken) -> Result<(), 
 }
 
 async fn connect(args: &ConnectArgs, stop: &CancellationToken) -> Result<Connection, CommandError> {
+    unless_stopped(stop, Connection::open(args)).await
+}
+
+async fn unless_stopped<T>(
+    stop: &CancellationToken,
+    work: impl Future<Output = Result<T, CommandError>>,
+) -> Result<T, CommandError> {
     tokio::select! {
         biased;
         () = stop.cancelled() => Err(interrupted()),
-        opened = Connection::open(args) => opened,
+        outcome = work => outcome,
     }
 }
 

@@ -5,18 +5,19 @@
 use std::time::Duration;
 
 use clap::Args;
-use floe_client::{Error, Record, Table};
+use floe_client::{Client, Error, Record, Table};
 use floe_env::Env;
 use floe_model::units::{parse_bytes, parse_duration};
 use floe_process::failure::CommandError;
-use floe_process::real_env;
+use futures::FutureExt as _;
 use tokio_util::sync::CancellationToken;
 
+use super::TopicArgs;
+use super::clients::Clients;
 use super::produce::as_usize;
 use super::report::Measurement;
 use super::tally::Tally;
 use super::topic::{BenchTopic, Values};
-use super::{TopicArgs, connect};
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
 use crate::ui::progress;
@@ -60,28 +61,34 @@ fn key_of(number: u64) -> String {
 
 /// Runs `floe bench get`.
 pub(super) async fn run(args: GetArgs, stop: &CancellationToken) -> Result<(), CommandError> {
-    let env = real_env()?;
-    let connection = connect(&args.connect, stop).await?;
+    let clients = Box::pin(Clients::connect(&args.connect, args.readers, stop)).await?;
+    let connection = &clients.connection;
     let topic = match args.no_fill {
-        true => BenchTopic::to_read(&connection, &args.topic, &env).await?,
-        false => BenchTopic::prepare(&connection, &args.topic, &env).await?,
+        true => BenchTopic::to_read(connection, &args.topic, &clients.env).await?,
+        false => BenchTopic::prepare(connection, &args.topic, &clients.env).await?,
     };
-    let measuring = async {
-        let table = Box::pin(prepare(&connection, &topic.name, &args, &env)).await;
-        let table = table.map_err(|error| connection.explain(&error))?;
-        Measurement::of(&env, &connection, read_all(&env, &table, &args)).await
-    };
-    let measured = topic.during(&connection, stop, measuring).await?;
-    measured.finish(args.output.output, &connection)
+
+    let measuring = Box::pin(async {
+        let prepared = Box::pin(prepare(connection, &topic.name, &args, &clients.env)).await;
+        prepared.map_err(|error| connection.explain(&error))?;
+
+        let opening = clients.try_run(clients.threads(), |_, client| {
+            open(client, topic.name.clone(), args.committed).boxed()
+        });
+        let tables = opening.await?;
+        Measurement::of(&clients, read_all(&clients, &tables, &args)).await
+    });
+    let measured = topic.during(connection, stop, measuring).await?;
+    measured.finish(args.output.output, connection, "--readers")
 }
 
-/// Writes the keys, and returns the table once the indexes of all partitions have caught up.
+/// Enables the key index and writes the keys, unless an earlier run has done so.
 async fn prepare(
     connection: &Connection,
     topic: &str,
     args: &GetArgs,
     env: &Env,
-) -> Result<Table, Error> {
+) -> Result<(), Error> {
     if !args.no_fill {
         let request = connection.working_admin().alter_topic(topic);
         request.config("key.index.enable", "true").send().await?;
@@ -100,28 +107,38 @@ async fn prepare(
         producer.flush().await?;
         bar.finish_and_clear();
     }
-    let table = connection.client.table(topic).await?;
+    Ok(())
+}
+
+/// Returns the table once the indexes of all partitions have caught up.
+async fn open(client: Client, topic: String, is_committed: bool) -> Result<Table, Error> {
+    let table = client.table(topic).await?;
     // A key that does not exist is looked for in every partition.
     table.clone().timeout(INDEXING_TIMEOUT).get("").await?;
-    Ok(if args.committed {
+    Ok(if is_committed {
         table.committed()
     } else {
         table
     })
 }
 
-/// Runs all readers for the duration of the benchmark.
-async fn read_all(env: &Env, table: &Table, args: &GetArgs) -> Result<Tally, CommandError> {
-    let until = env.clock.now() + args.duration;
-    let readers = (0..args.readers).map(|_| read(env, table, args.keys, until));
-    let mut tally = Tally::new();
-    for other in futures::future::try_join_all(readers).await? {
-        tally.merge(other);
-    }
-    Ok(tally)
+/// Runs all readers for the duration of the benchmark. `tables` has the table of each thread.
+async fn read_all(
+    clients: &Clients,
+    tables: &[Table],
+    args: &GetArgs,
+) -> Result<Tally, CommandError> {
+    let until = clients.env.clock.now() + args.duration;
+    let reading = clients.run(args.readers as usize, |number, _| {
+        let table = tables[number % tables.len()].clone();
+        read(clients.env.clone(), table, args.keys, until).boxed()
+    });
+
+    let tallies: Result<Vec<Tally>, CommandError> = reading.await?.into_iter().collect();
+    tallies.map(Tally::total)
 }
 
-async fn read(env: &Env, table: &Table, keys: u64, until: Duration) -> Result<Tally, CommandError> {
+async fn read(env: Env, table: Table, keys: u64, until: Duration) -> Result<Tally, CommandError> {
     let mut tally = Tally::new();
     while env.clock.now() < until {
         let (key, began) = (key_of(env.rng.below(keys)), env.clock.now());

@@ -3,62 +3,57 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_client::{Ack, Error, Producer, Record};
-use floe_env::{Clock, Env};
+use floe_client::{Ack, Error, Producer, ProducerBuilder, Record};
+use floe_env::Clock;
 use floe_process::failure::CommandError;
-use floe_process::real_env;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use indicatif::ProgressBar;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 
+use super::ProduceArgs;
+use super::clients::Clients;
 use super::report::Measurement;
 use super::tally::Tally;
 use super::topic::{BenchTopic, Values};
-use super::{ProduceArgs, connect};
-use crate::connect::connection::Connection;
 use crate::ui::progress;
 
 /// Runs `floe bench produce`.
 pub(super) async fn run(args: ProduceArgs, stop: &CancellationToken) -> Result<(), CommandError> {
-    let env = real_env()?;
-    let connection = connect(&args.connect, stop).await?;
-    let topic = BenchTopic::prepare(&connection, &args.topic, &env).await?;
-    let measured = topic
-        .during(&connection, stop, measure(&env, &connection, &topic, &args))
-        .await?;
-    measured.finish(args.output.output, &connection)
+    let clients = Box::pin(Clients::connect(&args.connect, args.producers, stop)).await?;
+    let connection = &clients.connection;
+    let topic = BenchTopic::prepare(connection, &args.topic, &clients.env).await?;
+
+    let measuring = Box::pin(measure(&clients, &topic, &args));
+    let measured = topic.during(connection, stop, measuring).await?;
+    measured.finish(args.output.output, connection, "--producers")
 }
 
 async fn measure(
-    env: &Env,
-    connection: &Connection,
+    clients: &Clients,
     topic: &BenchTopic,
     args: &ProduceArgs,
 ) -> Result<Measurement, CommandError> {
-    let mut producers = Vec::new();
-    for _ in 0..args.producers.max(1) {
-        let builder = connection
-            .client
-            .producer(topic.name.as_str())
+    let configure = |builder: ProducerBuilder| {
+        builder
             .acks(args.acks.into())
             .compression(args.compression)
             .linger(args.linger)
             .batch_bytes(as_usize(args.batch_size))
-            .buffer_bytes(as_usize(args.in_flight));
-        let built = builder.build().await;
-        producers.push(built.map_err(|error| connection.explain(&error))?);
-    }
-    let writing = Box::pin(async {
-        let bar = progress::bar("acknowledged", Some(args.records));
-        let size_bytes = as_usize(args.record_size);
-        let outcome = fill(env, producers, topic, args.records, size_bytes, &bar).await;
-        bar.finish_and_clear();
-        outcome
-    });
-    Measurement::of(env, connection, writing).await
+            .buffer_bytes(as_usize(args.in_flight))
+    };
+    let count = args.producers.max(1);
+    let sources = build_sources(clients, topic, count, args.record_size, configure).await?;
+
+    let load = Load {
+        amount: args
+            .duration
+            .map_or(Amount::Records(args.records), Amount::Time),
+        sticky: args.sticky,
+    };
+    let writing = fill(clients, &sources, topic, load, "acknowledged");
+    Measurement::of(clients, writing).await
 }
 
 /// A size that fits memory.
@@ -66,62 +61,112 @@ pub(super) fn as_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// Sends `records` records, distributed evenly over the producers and the partitions.
-pub(super) async fn fill(
-    env: &Env,
-    producers: Vec<Producer>,
+/// A producer and its values. Threads that shared their values would contend for the reference count.
+#[derive(Clone)]
+pub(super) struct Source {
+    pub(super) producer: Producer,
+    pub(super) values: Values,
+}
+
+/// Builds each source on the thread that will use it. This takes a while, so it must precede the measurement.
+pub(super) async fn build_sources(
+    clients: &Clients,
     topic: &BenchTopic,
-    records: u64,
-    size_bytes: usize,
-    bar: &ProgressBar,
+    count: u32,
+    record_bytes: u64,
+    configure: impl Fn(ProducerBuilder) -> ProducerBuilder,
+) -> Result<Vec<Source>, CommandError> {
+    let building = clients.try_run(count as usize, |_, client| {
+        let builder = configure(client.producer(topic.name.as_str()));
+        let rng = clients.env.rng.fork();
+        Box::pin(async move {
+            let producer = builder.build().await?;
+            let values = Values::new(&rng, as_usize(record_bytes));
+            Ok(Source { producer, values })
+        })
+    });
+    building.await
+}
+
+/// What all producers send together.
+#[derive(Clone, Copy)]
+pub(super) struct Load {
+    pub(super) amount: Amount,
+    /// The number of consecutive records of a producer that go to one partition.
+    pub(super) sticky: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Amount {
+    Records(u64),
+    Time(Duration),
+}
+
+/// Sends the load, distributed evenly over the producers and the partitions. `label` names the progress bar.
+pub(super) async fn fill(
+    clients: &Clients,
+    sources: &[Source],
+    topic: &BenchTopic,
+    load: Load,
+    label: &str,
 ) -> Result<Tally, CommandError> {
-    let share = producers.len() as u64;
-    let mut tasks = Vec::new();
-    for (place, producer) in (0..share).zip(producers) {
+    let env = &clients.env;
+    let (total, until) = match load.amount {
+        Amount::Records(records) => (Some(records), Duration::MAX),
+        Amount::Time(time) => (None, env.clock.now().saturating_add(time)),
+    };
+    let bar = progress::bar(label, total);
+
+    let records = total.unwrap_or(u64::MAX);
+    let shares = sources.len() as u64;
+    let sending = clients.run(sources.len(), |number, _| {
+        let place = number as u64;
         let task = ProducerTask {
-            producer,
-            values: Values::new(&env.rng.fork(), size_bytes),
+            source: sources[number].clone(),
             clock: env.clock.clone(),
             bar: bar.clone(),
-            partitions: topic.partitions,
-            next_partition: u32::try_from(place).unwrap_or(0) % topic.partitions,
+            partitions: u64::from(topic.partitions),
+            first_partition: place,
+            sticky: load.sticky,
         };
-        let count = records / share + u64::from(place < records % share);
-        // Abort the task on drop, so that an interrupted run stops writing before its topic is deleted.
-        tasks.push(AbortOnDropHandle::new(env.spawn.task(task.send(count))));
-    }
-    let mut all = Tally::new();
-    for task in tasks {
-        let tally = task
-            .await
-            .map_err(|error| CommandError::failed(error.to_string()))?;
-        all.merge(tally);
-    }
-    Ok(all)
+        let count = records / shares + u64::from(place < records % shares);
+        task.send(count, until).boxed()
+    });
+    let tallies = sending.await;
+
+    bar.finish_and_clear();
+    tallies.map(Tally::total)
 }
 
 /// One producer at full speed.
 struct ProducerTask {
-    producer: Producer,
-    values: Values,
+    source: Source,
     clock: Arc<dyn Clock>,
     bar: ProgressBar,
-    partitions: u32,
-    next_partition: u32,
+    partitions: u64,
+    first_partition: u64,
+    sticky: u64,
 }
 
 type InFlight = FuturesUnordered<BoxFuture<'static, (u64, Duration, Result<Ack, Error>)>>;
 
 impl ProducerTask {
-    async fn send(mut self, count: u64) -> Tally {
+    /// Sends `count` records, but none after the time `until`.
+    async fn send(mut self, count: u64, until: Duration) -> Tally {
         let mut tally = Tally::new();
         let mut in_flight = InFlight::new();
-        for _ in 0..count {
-            let value = self.values.take();
-            let size_bytes = value.len() as u64;
-            let record = Record::new(value).partition(self.next_partition);
-            self.next_partition = (self.next_partition + 1) % self.partitions;
+        for number in 0..count {
+            // Enqueuing yields only when the buffer is full, but the producer's sender needs this thread earlier.
+            tokio::task::coop::consume_budget().await;
             let began = self.clock.now();
+            if began >= until {
+                break;
+            }
+
+            let value = self.source.values.take();
+            let size_bytes = value.len() as u64;
+            let partition = (self.first_partition + number / self.sticky) % self.partitions;
+            let record = Record::new(value).partition(u32::try_from(partition).unwrap_or(0));
             match self.accept(record, &mut in_flight, &mut tally).await {
                 Ok(delivery) => {
                     let clock = self.clock.clone();
@@ -149,7 +194,7 @@ impl ProducerTask {
         in_flight: &mut InFlight,
         tally: &mut Tally,
     ) -> Result<floe_client::Delivery, Error> {
-        let accepting = self.producer.enqueue(record);
+        let accepting = self.source.producer.enqueue(record);
         tokio::pin!(accepting);
         loop {
             tokio::select! {
@@ -165,7 +210,7 @@ impl ProducerTask {
         match outcome {
             Ok(_) => {
                 tally.add(size_bytes, took);
-                self.bar.inc(1);
+                tally.show_progress(&self.bar);
             }
             Err(error) => {
                 tracing::debug!(%error, "a record failed");

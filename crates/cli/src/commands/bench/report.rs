@@ -1,20 +1,16 @@
-//! How the cluster benchmarks measure a run and report its result, including the resource usage of the nodes.
+//! How the cluster benchmarks measure a run and report its result, including the resource usage of the client and the nodes.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use floe_client::{ErrorKind, NodeStats};
-use floe_env::Env;
+use floe_client::ErrorKind;
 use floe_process::failure::{CommandError, ExitStatus};
 use serde::Serialize;
 
+use super::client_cost::{ClientCost, ClientCounters};
+use super::clients::Clients;
+use super::node_costs::{Baseline, NodeCosts};
 use super::tally::Tally;
 use crate::arguments::OutputForm;
 use crate::connect::connection::Connection;
 use crate::ui::output::Stdout;
-
-/// The timeout for reading one node's counters. The node may have failed during the benchmark.
-const STATS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A finished run of a benchmark.
 pub(super) struct Measurement {
@@ -23,28 +19,37 @@ pub(super) struct Measurement {
 }
 
 impl Measurement {
-    /// Runs `work`, and measures its duration and the resources that the nodes use meanwhile.
+    /// Runs `work`, and measures its duration and the resources that the client and the nodes use meanwhile.
     pub(super) async fn of(
-        env: &Env,
-        connection: &Connection,
+        clients: &Clients,
         work: impl Future<Output = Result<Tally, CommandError>>,
     ) -> Result<Self, CommandError> {
-        let before = read_counters(connection).await;
+        let env = &clients.env;
+        let baseline = Box::pin(Baseline::read(clients)).await;
+        let baseline = baseline.map_err(|error| clients.connection.explain(&error))?;
+
+        let before = ClientCounters::read(clients);
         let began = env.clock.now();
         let tally = work.await?;
         let took = env.clock.now().saturating_sub(began);
-        let after = read_counters(connection).await;
-        let report = Report::new(&tally, took, costs(&before, &after));
+        let after = ClientCounters::read(clients);
+
+        let seconds = took.as_secs_f64().max(1e-6);
+        let client = ClientCost::new(&before, &after, seconds, env.spawn.cores());
+        let nodes = Box::pin(baseline.costs(clients)).await;
+        let report = Report::new(&tally, seconds, client, nodes);
         Ok(Self { report, tally })
     }
 
-    /// Ends the benchmark: prints the report, and then fails if any record failed.
+    /// Ends the benchmark: prints the report, and then fails if any record failed. `more_flag` adds producers, consumers
+    /// or readers.
     pub(super) fn finish(
         &self,
         form: OutputForm,
         connection: &Connection,
+        more_flag: &str,
     ) -> Result<(), CommandError> {
-        Stdout::new().document(form, &self.report, Report::lines)?;
+        Stdout::new().document(form, &self.report, |report| report.lines(more_flag))?;
         all_done(&self.tally, connection)
     }
 }
@@ -62,65 +67,13 @@ struct Report {
     p999_ms: f64,
     max_ms: f64,
     errors: u64,
-    nodes: Vec<NodeCost>,
-}
-
-/// The resources that one node used during the benchmark.
-#[derive(Debug, PartialEq, Serialize)]
-struct NodeCost {
-    id: u32,
-    cpu_s: f64,
-    rss_bytes: u64,
-    journal_syncs: u64,
-    bytes_written: u64,
-}
-
-/// Counters of every node that answers.
-type Counters = BTreeMap<u32, NodeStats>;
-
-/// Asks every node.
-async fn read_counters(connection: &Connection) -> Counters {
-    let admin = connection.client.admin().timeout(STATS_TIMEOUT);
-    let nodes = admin
-        .cluster()
-        .await
-        .map(|cluster| cluster.nodes)
-        .unwrap_or_default();
-    let asked = nodes.into_iter().map(|node| {
-        let admin = admin.clone();
-        async move { Some((node.node.0, admin.node_stats(node.node).await.ok()?)) }
-    });
-    futures::future::join_all(asked)
-        .await
-        .into_iter()
-        .flatten()
-        .collect()
-}
-
-/// The increase of each node's counters. A node that restarted during the benchmark counts from zero.
-fn costs(before: &Counters, after: &Counters) -> Vec<NodeCost> {
-    let cost = |(&id, now): (&u32, &NodeStats)| {
-        let then = before.get(&id).cloned().unwrap_or_default();
-        let restarted = now.cpu_us < then.cpu_us;
-        let then = if restarted {
-            NodeStats::default()
-        } else {
-            then
-        };
-        NodeCost {
-            id,
-            cpu_s: (now.cpu_us - then.cpu_us) as f64 / 1e6,
-            rss_bytes: now.rss_bytes,
-            journal_syncs: now.journal_syncs.saturating_sub(then.journal_syncs),
-            bytes_written: now.bytes_written.saturating_sub(then.bytes_written),
-        }
-    };
-    after.iter().map(cost).collect()
+    #[serde(flatten)]
+    nodes: NodeCosts,
+    client: ClientCost,
 }
 
 impl Report {
-    fn new(tally: &Tally, took: Duration, nodes: Vec<NodeCost>) -> Self {
-        let seconds = took.as_secs_f64().max(1e-6);
+    fn new(tally: &Tally, seconds: f64, client: ClientCost, nodes: NodeCosts) -> Self {
         Self {
             records: tally.records,
             bytes: tally.bytes,
@@ -133,10 +86,11 @@ impl Report {
             max_ms: tally.quantile_ms(1.0),
             errors: tally.errors,
             nodes,
+            client,
         }
     }
 
-    fn lines(&self) -> Vec<(&'static str, String)> {
+    fn lines(&self, more_flag: &str) -> Vec<(&'static str, String)> {
         let mut lines = vec![
             ("records", self.records.to_string()),
             ("seconds", format!("{:.2}", self.seconds)),
@@ -148,20 +102,8 @@ impl Report {
             ("max", format!("{:.2} ms", self.max_ms)),
             ("errors", self.errors.to_string()),
         ];
-        lines.extend(self.nodes.iter().map(|node| {
-            let NodeCost {
-                id,
-                cpu_s,
-                journal_syncs,
-                ..
-            } = node;
-            let (written, memory) = (node.bytes_written >> 20, node.rss_bytes >> 20);
-            let text = format!(
-                "{id}: {cpu_s:.2} CPU s, {memory} MiB memory, {journal_syncs} journal syncs, \
-                 {written} MiB written"
-            );
-            ("node", text)
-        }));
+        lines.extend(self.nodes.lines(self.seconds, self.bytes));
+        lines.extend(self.client.lines(self.seconds, more_flag));
         lines
     }
 }
@@ -193,25 +135,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restarted_node_counts_from_its_start() {
-        let stats = |cpu_us, journal_syncs| NodeStats {
-            cpu_us,
-            journal_syncs,
-            ..NodeStats::default()
-        };
-        let before = Counters::from([(1, stats(1_000_000, 10)), (2, stats(9_000_000, 90))]);
-        let after = Counters::from([(1, stats(3_000_000, 15)), (2, stats(1_000_000, 4))]);
-        let costs = costs(&before, &after);
-        let seen: Vec<_> = costs
-            .iter()
-            .map(|c| (c.id, c.cpu_s, c.journal_syncs))
-            .collect();
-        assert_eq!(seen, [(1, 2.0, 5), (2, 1.0, 4)]);
-    }
-
-    #[test]
     fn the_fields_are_those_that_scripts_read() {
-        let report = Report::new(&Tally::new(), Duration::from_secs(1), Vec::new());
+        let report = Report::new(
+            &Tally::new(),
+            1.0,
+            ClientCost::default(),
+            NodeCosts::default(),
+        );
         let json = serde_json::to_value(report).unwrap();
         let fields: Vec<_> = json.as_object().unwrap().keys().cloned().collect();
         let mut expected = vec![
@@ -226,6 +156,9 @@ mod tests {
             "max_ms",
             "errors",
             "nodes",
+            "missing_nodes",
+            "nodes_cpu_s",
+            "client",
         ];
         expected.sort_unstable();
         assert_eq!(fields, expected);

@@ -4,9 +4,13 @@ use std::time::Duration;
 
 use floe_client::Error;
 use hdrhistogram::Histogram;
+use indicatif::ProgressBar;
 
 /// Longer latencies are recorded as this value.
 const TIME_MAX_US: u64 = 3_600_000_000;
+
+/// The threads share the progress bar, so they would slow each other down if they advanced it for every record.
+const PROGRESS_STEP: u64 = 64;
 
 /// The counts and latencies of one or more producers.
 pub(super) struct Tally {
@@ -41,14 +45,30 @@ impl Tally {
         self.times_us.saturating_record(time_us);
     }
 
+    /// Advances `bar`. Call it after each [`Self::add`].
+    pub(super) fn show_progress(&self, bar: &ProgressBar) {
+        if self.records.is_multiple_of(PROGRESS_STEP) {
+            bar.inc(PROGRESS_STEP);
+        }
+    }
+
     /// A record that failed.
     pub(super) fn fail(&mut self, cause: Error) {
         self.errors += 1;
         self.cause.get_or_insert(cause);
     }
 
+    /// The sum of several.
+    pub(super) fn total(parts: Vec<Self>) -> Self {
+        let mut all = Self::new();
+        for part in parts {
+            all.merge(part);
+        }
+        all
+    }
+
     /// Adds another one.
-    pub(super) fn merge(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) {
         self.records += other.records;
         self.bytes += other.bytes;
         self.errors += other.errors;

@@ -6,7 +6,7 @@ use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use tokio_util::sync::CancellationToken;
 
-use super::{TopicArgs, interrupted};
+use super::{TopicArgs, unless_stopped};
 use crate::connect::connection::{Connection, topic_name};
 
 /// A topic that is ready to be written.
@@ -85,11 +85,7 @@ impl BenchTopic {
         stop: &CancellationToken,
         work: impl Future<Output = Result<T, CommandError>>,
     ) -> Result<T, CommandError> {
-        let outcome = tokio::select! {
-            biased;
-            () = stop.cancelled() => Err(interrupted()),
-            outcome = work => outcome,
-        };
+        let outcome = unless_stopped(stop, work).await;
         self.clean_up(connection).await;
         outcome
     }
