@@ -19,6 +19,7 @@ mod administration;
 mod apply;
 mod bad_input;
 mod bad_start;
+mod bench;
 mod chaos;
 mod chaos_ends;
 mod closed_node;
