@@ -1,6 +1,7 @@
 //! [`Table`]: a topic read as a map from each key to its newest record.
 
 mod calls;
+mod confirmations;
 mod cursor;
 mod duplicates;
 mod get;

@@ -21,9 +21,10 @@ use futures::stream::{FuturesUnordered, Stream, StreamExt as _};
 use tokio::time::Sleep;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::confirmations::Confirmations;
 use super::locate::PlacedKey;
 use super::resolver::{NO_PARTITION, Resolver, Winners, find_reachable_winners};
-use super::tracker::{Step, Tracker};
+use super::tracker::{Question, Step, Tracker};
 use super::unchecked::Unchecked;
 use super::{Table, WatchCursor, check_key_count, copied};
 use crate::error::Cause;
@@ -57,6 +58,7 @@ pub struct WatchBuilder {
     resumed: Option<WatchCursor>,
     interval: Duration,
     pages_bytes_max: u32,
+    confirmation_interval: Option<Duration>,
 }
 
 impl WatchBuilder {
@@ -67,6 +69,7 @@ impl WatchBuilder {
             resumed: None,
             interval: Duration::ZERO,
             pages_bytes_max: PAGES_BYTES_MAX,
+            confirmation_interval: None,
         }
     }
 
@@ -102,6 +105,14 @@ impl WatchBuilder {
         self
     }
 
+    /// Also reads the changes linearizably at this interval, which finds those behind an open transaction. A partition
+    /// counts as unavailable while that read is more than an interval late.
+    #[doc(hidden)]
+    pub fn confirm_every(mut self, interval: Duration) -> Self {
+        self.confirmation_interval = Some(interval);
+        self
+    }
+
     /// Returns the stream of changes. The watch begins when the stream is first polled.
     pub fn start(self) -> Watch {
         let table = self.table;
@@ -121,7 +132,14 @@ impl WatchBuilder {
             }
             tracker.resume(&cursor.offsets);
         }
+
+        let now = table.client.core.env.clock.now();
+        let confirmations = self
+            .confirmation_interval
+            .map(|interval| Confirmations::new(interval, count, now));
+
         Watch {
+            confirmations,
             due: (0..count).map(|one| (one, Duration::ZERO)).collect(),
             resolver: Resolver::default(),
             lookup: None,
@@ -176,6 +194,7 @@ pub struct Watch {
     start_timer: Option<Pin<Box<Sleep>>>,
     /// The partitions that have not responded yet. A deposed leader could lack records reported after a resumed cursor.
     unconfirmed: BTreeSet<u32>,
+    confirmations: Option<Confirmations>,
     /// The steps that can be reported.
     resolved: VecDeque<Step>,
     cursor: WatchCursor,
@@ -207,8 +226,19 @@ impl Watch {
     /// is named until it has responded and the watch has corrected the keys that it reported meanwhile.
     #[must_use]
     pub fn unavailable_partitions(&self) -> Vec<PartitionIndex> {
-        let partitions = self.failing.union(&self.unchecked.uncompared);
-        partitions.copied().map(PartitionIndex).collect()
+        let mut partitions = &self.failing | &self.unchecked.uncompared;
+        if let Some(confirmations) = &self.confirmations {
+            partitions.extend(confirmations.overdue(self.table.client.core.env.clock.now()));
+        }
+        partitions.into_iter().map(PartitionIndex).collect()
+    }
+
+    /// Whether a watch with [`WatchBuilder::confirm_every`] has yet to report the current state of a partition.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        let confirmations = self.confirmations.as_ref();
+        confirmations.is_some_and(|confirmations| !confirmations.has_all())
     }
 
     fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Change, Error>>> {
@@ -365,12 +395,18 @@ impl Watch {
                         .resolve(key.clone(), Change::Deleted(key), false);
                 }
                 Step::Restart => {
+                    if let Some(confirmations) = &mut self.confirmations {
+                        confirmations.restart(self.table.client.core.env.clock.now());
+                    }
                     self.checked_cursor = None;
                     self.cursor.offsets.clear();
                     self.cursor.histories.clear();
                     change = Some(Change::Restart);
                 }
                 Step::Advance(partition, offset) => {
+                    if let Some(confirmations) = &mut self.confirmations {
+                        confirmations.finish_pass(partition);
+                    }
                     self.cursor.offsets.insert(partition, offset);
                     match self.history(partition) {
                         0 => self.cursor.histories.remove(&partition),
@@ -385,20 +421,41 @@ impl Watch {
         self.histories.get(&partition).copied().unwrap_or(0)
     }
 
+    fn request_for(&mut self, partition: u32, question: Question) -> Latest {
+        // The current state is read linearizably. Changes are committed records in any case.
+        let mut is_linearizable = question.from.is_none();
+        let mut wait_ms = WAIT_MS;
+
+        if let Some(confirmations) = &mut self.confirmations {
+            let now = self.table.client.core.env.clock.now();
+            if let Some(wait) = confirmations.plan(partition, &question, now) {
+                wait_ms = wait.as_millis().clamp(1, WAIT_MS.into()) as u32;
+            } else {
+                is_linearizable = true;
+                // A wait tells the leader that this is no list, for which an incomplete page of a prefix would do.
+                wait_ms = matches!(question.selection, KeySelection::Prefix(_)).into();
+            }
+        }
+
+        Latest {
+            from: question.from,
+            after: question.after,
+            is_linearizable,
+            wait_ms_max: question.from.map_or(0, |_| wait_ms),
+            bytes_max: (self.pages_bytes_max / self.table.partition_count).max(PAGE_BYTES_MIN),
+            ..self.table.request(partition, question.selection)
+        }
+    }
+
     fn ask(&mut self, partition: u32, delay: Duration) {
         let Some(question) = self.tracker.question(partition) else {
+            if let Some(confirmations) = &mut self.confirmations {
+                confirmations.exclude(partition);
+            }
             return;
         };
         let (table, history) = (self.table.clone(), self.history(partition));
-        let request = Latest {
-            from: question.from,
-            after: question.after,
-            // The current state is read linearizably. Changes are committed records in any case.
-            is_linearizable: question.from.is_none(),
-            wait_ms_max: question.from.map_or(0, |_| WAIT_MS),
-            bytes_max: (self.pages_bytes_max / table.partition_count).max(PAGE_BYTES_MIN),
-            ..table.request(partition, question.selection)
-        };
+        let request = self.request_for(partition, question);
         let is_resumed = request.from.is_some() && self.unconfirmed.contains(&partition);
         let task = self.table.client.core.env.spawn.task(async move {
             if !delay.is_zero() {

@@ -4,7 +4,8 @@
 //! - The log is searched before the index, so a record that becomes stable meanwhile is found in one of them.
 //! - The end of a result is that of the index. A watch therefore never passes a transaction that may still commit.
 //! - A read waits for the marker of a committed transaction, but not for a transaction that is still running.
-//! - A linearizable read of named keys is complete or fails. Other reads use the index alone if the scan would be long.
+//! - A linearizable read of named keys is complete or fails. So is that of a watched prefix. Other reads use the index
+//!   alone if the scan would be long.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,6 +42,21 @@ fn searches_tail(replica: &IndexedReplica, request: &Latest) -> bool {
     }
 }
 
+/// Fails if a watch wants to confirm that its prefix is current, and the tail is too long to search.
+fn check_confirmable(replica: &IndexedReplica, request: &Latest) -> Result<(), Error> {
+    // Only a watch waits for changes.
+    let is_confirmation = request.is_linearizable && request.wait_ms_max > 0;
+    if !is_confirmation || !matches!(request.selection, KeySelection::Prefix(_)) {
+        return Ok(());
+    }
+
+    let view = replica.partition.stable_view();
+    if view.high_watermark - view.last_stable_offset > SCANNED_OFFSETS_MAX {
+        return Err(Error::BehindTransaction(view.last_stable_offset));
+    }
+    Ok(())
+}
+
 fn is_too_long(request: &Latest, search: &TailSearch<'_>) -> bool {
     !request.is_linearizable && search.unsummarized_offsets() > SCANNED_OFFSETS_MAX
 }
@@ -52,6 +68,7 @@ pub(super) async fn find(
     request: &Latest,
 ) -> Result<Found, Error> {
     if !searches_tail(replica, request) {
+        check_confirmable(replica, request)?;
         changes::find(&tables.core, replica, request).await
     } else if request.from.is_some() && !request.is_linearizable {
         Box::pin(find_stable_changes(tables, replica, request)).await
