@@ -18,7 +18,7 @@ use crate::jwt::{Jwt, excerpt};
 /// The length of a 2048-bit RSA modulus, which is the minimum of RFC 7518.
 const MODULUS_BYTES_MIN: usize = 256;
 /// How many keys are tried for one token. Several keys are candidates only if the token or the keys have no id.
-const CANDIDATES_MAX: usize = 8;
+pub const CANDIDATES_MAX: usize = 8;
 
 /// The signing keys of an identity provider.
 #[derive(Default)]
@@ -26,6 +26,8 @@ pub(crate) struct KeySet {
     keys: Vec<Key>,
     /// The same keys in the form in which the metadata stores them.
     pub(crate) canonical: Arc<PublicKeys>,
+    /// Describes each omitted key, unless it is meant for something else than signatures.
+    pub(crate) skipped: Vec<String>,
 }
 
 /// Identifies the public key that has signed a token, by its canonical form.
@@ -82,13 +84,35 @@ impl KeySet {
     }
 
     fn of(published: impl Iterator<Item = Result<Jwk, serde_json::Error>>) -> Self {
-        let usable = published.flatten().filter_map(|jwk| {
-            let canonical = serde_json::to_string(&jwk).ok()?;
-            Some((jwk.into_key(Signer(canonical.as_str().into()))?, canonical))
-        });
-        let (keys, canonical): (Vec<Key>, PublicKeys) = usable.unzip();
-        let canonical = Arc::new(canonical);
-        Self { keys, canonical }
+        let mut keys = Vec::new();
+        let mut canonical = PublicKeys::default();
+        let mut skipped = Vec::new();
+
+        for jwk in published {
+            let Ok(jwk) = jwk else {
+                skipped.push("a malformed key".to_owned());
+                continue;
+            };
+            if !jwk.is_for_signatures() {
+                continue;
+            }
+
+            let description = jwk.describe();
+            if let Ok(text) = serde_json::to_string(&jwk)
+                && let Some(key) = jwk.into_key(Signer(text.as_str().into()))
+            {
+                keys.push(key);
+                canonical.extend([text]);
+            } else {
+                skipped.push(description);
+            }
+        }
+
+        Self {
+            keys,
+            canonical: Arc::new(canonical),
+            skipped,
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -132,11 +156,14 @@ impl KeySet {
 }
 
 impl Jwk {
+    fn describe(&self) -> String {
+        let id = self.kid.as_deref().unwrap_or_default();
+        let kind = self.alg.as_ref().or(self.crv.as_ref()).unwrap_or(&self.kty);
+        format!("'{}' ({})", excerpt(id), excerpt(kind))
+    }
+
     fn into_key(self, signer: Signer) -> Option<Key> {
         use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
-        if !self.is_for_signatures() {
-            return None;
-        }
         let (x, y) = (self.x.as_deref(), self.y.as_deref());
         // The first algorithm is that of a key that names none.
         let (possible, public): (&[Algorithm], _) = match (self.kty.as_str(), self.crv.as_deref()) {
@@ -200,6 +227,10 @@ mod tests {
         ]});
         let set = KeySet::parse(set.to_string().as_bytes()).unwrap();
         assert_eq!(set.ids(), ["default", "pss"]);
+        assert_eq!(
+            set.skipped.join(", "),
+            "'short' (RSA), 'confused' (HS256), 'symmetric' (HS256), 'unknown' (secp256k1), a malformed key"
+        );
         let algorithms: Vec<_> = set.keys.iter().map(|key| key.algorithm).collect();
         assert_eq!(algorithms, [Algorithm::RS256, Algorithm::PS384]);
     }

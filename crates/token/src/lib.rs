@@ -20,7 +20,7 @@ mod verifier;
 
 pub use claims::{ClaimRules, GRANTS_CLAIM};
 pub use download::{InvalidUrl, JwksUrl};
-pub use key_set::Signer;
+pub use key_set::{CANDIDATES_MAX, Signer};
 pub use signing::{SigningError, SigningKey};
 pub use source::{KeySource, LoadError};
 pub use verifier::{AppToken, RELOAD_WAIT, Verifier, VerifierSettings};

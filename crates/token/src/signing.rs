@@ -77,10 +77,16 @@ impl SigningKey {
     /// A JSON Web Key Set with the public key.
     #[must_use]
     pub fn key_set(&self) -> String {
+        format!("{:#}\n", json!({ "keys": [self.public_key()] }))
+    }
+
+    /// The public key as a JSON Web Key.
+    #[must_use]
+    pub fn public_key(&self) -> Value {
         // The first byte only marks the point as uncompressed.
         let (x, y) = self.0.public_key().as_ref()[1..].split_at(COORDINATE_BYTES);
 
-        let key = json!({
+        json!({
             "kty": "EC",
             "crv": "P-256",
             "alg": "ES256",
@@ -88,8 +94,7 @@ impl SigningKey {
             "kid": self.id(),
             "x": BASE64_URL_SAFE_NO_PAD.encode(x),
             "y": BASE64_URL_SAFE_NO_PAD.encode(y),
-        });
-        format!("{:#}\n", json!({ "keys": [key] }))
+        })
     }
 
     /// Returns a token with these claims.

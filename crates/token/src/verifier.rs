@@ -128,12 +128,13 @@ impl Verifier {
         &self.settings.source
     }
 
-    /// Loads the keys once, to check the settings.
+    /// Loads the keys once, to check the settings. Describes each signing key that cannot be used.
     ///
     /// # Errors
     /// The keys cannot be loaded, or none of them is usable.
-    pub async fn check(&self) -> Result<(), LoadError> {
-        with_keys(self.source().load(&self.env).await?).map(drop)
+    pub async fn check(&self) -> Result<Vec<String>, LoadError> {
+        let set = with_keys(self.source().load(&self.env).await?)?;
+        Ok(set.skipped)
     }
 
     /// Reloads the keys periodically and when a token needs it, until the future is dropped.
@@ -177,6 +178,14 @@ impl Verifier {
                 {
                     tracing::info!(key_ids = ?set.ids(), "loaded the identity provider's keys");
                 }
+
+                // The keys of a file are in use before the first reload.
+                let is_known = keys.last_succeeded > 0
+                    && keys.own.as_ref().is_some_and(|(own, _)| own.skipped == set.skipped);
+                if !is_known && !set.skipped.is_empty() {
+                    tracing::warn!(keys = ?set.skipped, "skipped signing keys that are invalid or have an unsupported algorithm");
+                }
+
                 (keys.own, keys.fallback) = (Some((Arc::clone(set), began_at)), None);
                 keys.last_succeeded = keys.last_begun;
             }

@@ -16,6 +16,8 @@ use crate::answer::Body;
 
 /// An event stream is idle for at most this long, because the server sends comment lines to keep the connection alive.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// The `Cache-Control` of a stream. Without `no-transform`, a compressing proxy holds the events back.
+pub(crate) const CACHE_POLICY: &str = "no-store, no-transform";
 /// How soon a browser connects again, milliseconds.
 const RETRY: &[u8] = b"retry: 1000\n\n";
 const COMMENT: &[u8] = b":\n\n";

@@ -387,7 +387,10 @@ fn event_stream(events: EventStream) -> Response<Body> {
     let mut response = Response::new(events::body(events));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(
+        CACHE_CONTROL,
+        HeaderValue::from_static(events::CACHE_POLICY),
+    );
     // Without this header, an nginx proxy holds events back until its buffer is full.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     response

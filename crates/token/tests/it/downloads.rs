@@ -16,7 +16,7 @@ use crate::provider::{KeyServer, NEVER, Running, SigningKey, settings};
 
 async fn check(source: KeySource) -> Result<(), LoadError> {
     let verifier = Verifier::new(settings(source, NEVER), &Env::real().unwrap())?;
-    verifier.check().await
+    verifier.check().await.map(drop)
 }
 
 #[tokio::test]

@@ -16,6 +16,7 @@ use super::Headers;
 use super::ledger::Evicted;
 use super::parser::HEAD_BYTES_MAX;
 use crate::Document;
+use crate::events::CACHE_POLICY;
 
 /// The initial capacity of a response.
 const RESPONSE_BYTES: usize = 512;
@@ -126,7 +127,7 @@ impl Envelope {
     pub(super) fn stream_head(&self, now_ms: i64) -> Vec<u8> {
         let mut bytes = self.begin(StatusCode::OK, now_ms);
         put_header(&mut bytes, "content-type", b"text/event-stream");
-        put_header(&mut bytes, "cache-control", b"no-store");
+        put_header(&mut bytes, "cache-control", CACHE_POLICY.as_bytes());
         // Without this header, nginx holds events back until its buffer is full.
         put_header(&mut bytes, "x-accel-buffering", b"no");
         if self.has_chunks {
@@ -160,6 +161,8 @@ impl Envelope {
         {
             put_header(&mut bytes, "date", date.as_bytes());
         }
+        // `Date` has only whole seconds, and proxies replace it with their own.
+        put_header(&mut bytes, "server-time-ms", now_ms.to_string().as_bytes());
         if !self.keeps_alive {
             put_header(&mut bytes, "connection", b"close");
         }
