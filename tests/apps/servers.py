@@ -136,6 +136,17 @@ class AppServer:
         return int(status.partition("VmHWM:")[2].split()[0]) / 1024
 
 
+def javascript_project(server: AppServer) -> Path:
+    """Returns a copy of the folder `javascript`, with its packages and the floe.js that the server delivers."""
+    project = CACHE / "javascript"
+    shutil.copytree(Path(__file__).with_name("javascript"), project, dirs_exist_ok=True)
+
+    for name in ("floe.js", "floe.d.ts"):
+        with urllib.request.urlopen(f"{server.url}/v1/{name}", timeout=LIMIT_S) as response:
+            (project / name).write_bytes(response.read())
+    return project
+
+
 class AppsTest(unittest.TestCase):
     """The tests of a class share a cluster with `TOPIC`. Its servers expose all topics to `ORIGIN`."""
 

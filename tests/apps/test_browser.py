@@ -1,6 +1,7 @@
 """Pages on another origin in Chromium, directly and behind nginx."""
 
 import threading
+import uuid
 from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, ClassVar
@@ -147,9 +148,22 @@ class Pages(AppsTest):
         self.assertIn("token_missing", page.evaluate(burst, [url, {}]))
         self.assertIn("rate_limited", page.evaluate(burst, [url, {"Authorization": f"Bearer {valid}"}]))
 
-        second = self.open(server.url, status="too_many_streams")
-        page.close()
-        self.await_last(second, "statuses", "live")
+        second = self.open(server.url)
+        self.await_last(page, "statuses", "too_many_streams")
+        second.close()
+        self.await_last(page, "statuses", "live")
+
+    def test_a_token_with_a_hundred_keys_passes_nginx(self) -> None:
+        url = self.behind_nginx()
+        keys = [str(uuid.uuid4()) for _ in range(100)]
+        token = self.backend.token({"topic": TOPIC, "keys": keys, "allow": ["read"]})
+
+        watch_all = """([token, keys]) => new Promise((done, onError) => {
+            const floe = connect({ token, onStatus: (status) => status === "live" && done(reported) });
+            const reported = [];
+            for (const key of keys) floe.watch("positions", key, () => {}, { onDelete: () => reported.push(key), onError });
+        })"""
+        self.assertCountEqual(self.open(url).evaluate(watch_all, [token, keys]), keys)
 
     def test_an_unlisted_origin_reaches_nothing(self) -> None:
         server = self.serve()

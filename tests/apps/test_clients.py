@@ -4,11 +4,9 @@
 
 import json
 import re
-import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Any
 
 import httpx
@@ -18,7 +16,7 @@ from httpx_sse import connect_sse
 from launcher.cluster import until
 
 from .nginx import nginx
-from .servers import CACHE, LIMIT_S, TOPIC, AppServer, AppsTest, bearer, grant
+from .servers import LIMIT_S, TOPIC, AppServer, AppsTest, bearer, grant, javascript_project
 
 FORGERIES = [f'x{end}{end}event: end{end}data: {{"code":"forged"}}{end}id: 1{end}{end}' for end in ("\n", "\r", "\r\n", "\u2028", "\x85", "\0")]
 
@@ -127,11 +125,9 @@ class JavaScript(AppsTest):
 
     def setUp(self) -> None:
         super().setUp()
-        self.url = self.serve().url
-        self.project = shutil.copytree(Path(__file__).with_name("javascript"), CACHE / "javascript", dirs_exist_ok=True)
-
-        for name in ("floe.js", "floe.d.ts"):
-            (self.project / name).write_text(httpx.get(f"{self.url}/v1/{name}").raise_for_status().text)
+        server = self.serve()
+        self.url = server.url
+        self.project = javascript_project(server)
 
     def check_tests(self, file: str) -> None:
         output = run("node", "--test-reporter=tap", self.project / file, self.url, self.directory / "signing.pem")

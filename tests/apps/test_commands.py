@@ -33,6 +33,11 @@ class Commands(WireTest):
         unindexed = subprocess.run([*check, "--set=topics.plain={}"], capture_output=True, text=True, check=True, timeout=LIMIT_S)
         self.assertRegex(unindexed.stderr, "warning: 'plain' .*key.index.enable=true")
 
+        [usable] = json.loads((self.directory / "keys.json").read_text())["keys"]
+        (self.directory / "mixed.json").write_text(json.dumps({"keys": [usable, usable | {"kid": "long", "alg": "ES512"}]}))
+        mixed = subprocess.run([*check, "--set=oauth.jwks_file=mixed.json"], capture_output=True, text=True, check=True, timeout=LIMIT_S)
+        self.assertIn("warning: skipped 'long' (ES512)", mixed.stderr)
+
         for setting, problem in {
             "listen=0.0.0.0:1": "behind_proxy",
             "oauth.jwks_file=signing.pem": "not a JSON Web Key Set",
@@ -70,6 +75,27 @@ class Commands(WireTest):
         self.assertEqual(streams[1].event()["value"], "moved")
         self.assertFalse(any(secret in self.server.log.read_text() for secret in (*tokens, self.key)))
 
+    def test_rotation_accepts_both_keys_until_the_old_one_is_retired(self) -> None:
+        directory = self.directory / "rotated"
+        old = Backend(directory).token(grant(self.key, "write"))
+        self.server = self.serve(f"oauth.jwks_file={directory}/keys.json")
+        config = ("--config", directory / "apps.toml")
+        rotate = (floe_binary(), "apps", "rotate", *config)
+
+        self.assertEqual(len(json.loads(run(*rotate, "-o", "json"))["key_ids"]), 2)
+        self.assertEqual((directory / "signing.pem").stat().st_mode & 0o777, 0o600)
+        new = run(floe_binary(), "apps", "token", *config, "--user", "ann", "--write", f"{TOPIC}/{self.key}").strip()
+        self.assertEqual([self.post(self.key, 1, token=token).verdict for token in (new, old)], ["200", "200"])
+
+        self.assertIn("is not the P-256 private key", failure_of(*rotate, "--retire", "--key", self.directory / "signing.pem"))
+        run(*rotate, "--retire")
+        until(lambda: self.post(self.key, 1, token=old).verdict == "401 token_invalid", "the old key is refused", LIMIT_S)
+        self.assertEqual(self.post(self.key, 1, token=new).verdict, "200")
+
+        for _ in range(7):
+            run(*rotate)
+        self.assertIn("already has 8 keys", failure_of(*rotate))
+
     def test_values_are_validated_encoded_and_decoded(self) -> None:
         (self.directory / "position.avsc").write_text(json.dumps(SCHEMA))
         self.cluster.run("schema", "add", "typed-value", self.directory / "position.avsc")
@@ -98,10 +124,15 @@ class Commands(WireTest):
             self.cluster.run("topic", "create", "again", "-p", partitions, "--set", "key.index.enable=true")
             until(lambda: self.post("k", 1, "again").verdict == "200", "the topic is written", LIMIT_S)
             stream = self.watch("k", topic="again")
-            self.assertEqual(stream.event()["offset"], 0)
+            while (event := stream.event())["event"] == "unavailable":
+                pass
+            self.assertEqual(event["offset"], 0)
 
             self.cluster.run("topic", "delete", "again")
-            self.assertEqual(stream.event()["code"], "unknown_topic")
+            while "code" not in (event := stream.event()):
+                pass
+            self.assertEqual((event["event"], event["code"]), ("unavailable", "unknown_topic"))
+            stream.close()
             self.assertEqual(self.post("k", 1, "again").verdict, "404 unknown_topic")
 
     def test_dev_runs_a_server_that_creates_no_topics(self) -> None:
@@ -146,3 +177,8 @@ class Acls(WireTest):
         self.assertEqual(stream.event()["value"], "1")
         run(floe_binary(), "acl", "remove", *acl, "read")
         self.assertEqual(stream.event()["code"], "server_denied")
+
+        self.assertEqual(self.post(self.key, 2).verdict, "200")
+        run(floe_binary(), "acl", "add", *acl, "read")
+        self.assertEqual(stream.event()["value"], "2")
+        self.assertEqual(stream.event()["partitions"], [])

@@ -1,5 +1,7 @@
 """Follows docs/live-tracking.md with its files and commands as they are printed. Only ports, node settings and the downloads differ."""
 
+# mypy: disable-error-code="import-not-found"
+
 import atexit
 import contextlib
 import os
@@ -10,12 +12,13 @@ import unittest
 from pathlib import Path
 
 from browser.browser import Visitor, chromium
+from confluent_kafka import Producer
 from deploy.tools import run
 from launcher import address, default_settings, floe_binary
 from launcher.cluster import until
 
 from .guide import blocks
-from .servers import BASE_PORT, CACHE, ORIGIN, PAGE_PORT, is_served, keep_logs
+from .servers import BASE_PORT, CACHE, LIMIT_S, ORIGIN, PAGE_PORT, is_served, keep_logs
 
 APPS_PORT = BASE_PORT + 50
 DEV_SETTINGS = " ".join(f"--set {setting}" for setting in default_settings(floe_binary()))
@@ -82,7 +85,7 @@ class Guide(unittest.TestCase):
         until(lambda: "60.1699" in stream.read_text(), "curl prints the position")
 
         notifications = self.start("floe queue work")
-        until(lambda: "delivery-17: your courier has arrived" in notifications.read_text(), "the notification is sent")
+        until(lambda: "delivery-17: your courier has arrived (courier-42/arrival-17)" in notifications.read_text(), "the notification is sent")
 
         self.check_history(post)
         self.assertEqual(self.commands, [])
@@ -109,8 +112,22 @@ class Guide(unittest.TestCase):
             courier.context.set_geolocation({"latitude": 60.172, "longitude": 24.95})
             customer.get_by_text("60.172, 24.95").wait_for()
 
-            courier.get_by_role("button", name="I have arrived").click()
-            courier.get_by_text("Sent to arrivals").wait_for()
+            # The default partitioner of librdkafka puts the key into another partition than the app server does.
+            producer = Producer({"bootstrap.servers": address(BASE_PORT, 1, "kafka")})
+            producer.produce("positions", b'{"lat": 60.173, "lon": 24.96}', b"delivery-17")
+            self.assertEqual(producer.flush(LIMIT_S), 0)
+            customer.get_by_text("60.173, 24.96").wait_for()
+
+            courier.context.set_offline(True)
+            with courier.expect_console_message(lambda message: "will repeat" in message.text):
+                courier.context.set_geolocation({"latitude": 60.174, "longitude": 24.97})
+            with courier.expect_console_message(lambda message: "will repeat" in message.text):
+                courier.get_by_role("button", name="I have arrived").click()
+
+            courier.context.set_offline(False)
+            courier.get_by_text("Your arrival is reported").wait_for()
+            customer.get_by_text("60.174, 24.97").wait_for()
+            customer.get_by_text("live").wait_for()
 
     def check_history(self, post: list[str]) -> None:
         self.use_downloaded_packages()

@@ -123,7 +123,10 @@ class Limits(WireTest):
             self.assertTrue(any(reason in answer.body.get("error", "") for answer in answers))
 
         token = self.token()
-        self.assertEqual([self.watch("k", token=token).event().get("code") for _ in range(9)], [None] * 8 + ["too_many_streams"])
+        oldest = self.watch("k", token=token)
+        oldest.event()
+        self.assertEqual([self.watch("k", token=token).event().get("code") for _ in range(8)], [None] * 8)
+        self.assertEqual(oldest.event()["code"], "too_many_streams")
 
     def test_forgotten_tokens_still_work(self) -> None:
         first = self.token()

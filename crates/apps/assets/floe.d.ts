@@ -8,14 +8,36 @@ export interface Options {
   token: string | (() => string | Promise<string>);
   /** The server's URL, without `/v1`. It defaults to the server from which floe.js was imported. */
   url?: string | URL;
-  /** Receives each change of the watches' status. `error` is why the last connection failed. */
+  /** Receives each change of the watches' status. `error` is why they are not live, if that is known. */
   onStatus?: (status: Status, error?: FloeError) => void;
   /** Whether watches disconnect while the page is hidden. The default is true. */
   pauseWhenHidden?: boolean;
+  /** Replaces the global `fetch`. For watches, its responses must have a streaming `body`. */
+  fetch?: (url: string, request: FetchOptions) => Promise<FetchResponse>;
 }
 
-/** `stale` means that a partition is unavailable, and `paused` that the page is hidden. */
-export type Status = "connecting" | "live" | "stale" | "paused";
+export interface FetchOptions {
+  method?: string;
+  headers?: Record<string, string>;
+  body?: string;
+  signal: AbortSignal;
+  credentials: "omit";
+}
+
+/** The parts of a `Response` that floe.js uses. */
+export interface FetchResponse {
+  ok: boolean;
+  status: number;
+  headers: { get(name: string): string | null };
+  body?: { getReader(): unknown } | null;
+  json(): Promise<unknown>;
+}
+
+/**
+ * `live` means that every watch is current, `stale` that a topic or partition is unavailable, and `paused` that the page is hidden.
+ * `closed` means that no watch is left, or that one without an `onError` was refused.
+ */
+export type Status = "connecting" | "live" | "stale" | "paused" | "closed";
 
 /** A string is stored as UTF-8, bytes as they are, and anything else as JSON. Null deletes the key. */
 export type Value = string | Uint8Array | ArrayBuffer | number | boolean | object | null;
@@ -23,20 +45,24 @@ export type Value = string | Uint8Array | ArrayBuffer | number | boolean | objec
 export interface Floe {
   /** Resolves when the record is on the disks of a majority, or rejects with a {@link FloeError}. */
   send(topic: string, key: string | null, value: Value): Promise<Written>;
+  /** Retries until this value or a newer one of the key is written. Only the newest value waits. */
+  sendLatest(topic: string, key: string, value: Value): Promise<Written>;
+  /** Retries until the record is written. All its copies have the `id`, which is random by default, in the header `floe.app.id`. */
+  sendEvent(topic: string, key: string | null, value: Value, options?: { id?: string }): Promise<Written>;
   /** Returns the newest record of a key, or null if it has no value. */
   get(topic: string, key: string): Promise<FloeRecord | null>;
   /** Reports a key's current record, and then its changes. Returns a function that ends the watch. */
   watch(topic: string, key: string, onRecord: (record: FloeRecord) => void, options?: WatchOptions): () => void;
   /** Watches all keys with a prefix, on a connection of its own. */
   watchPrefix(topic: string, prefix: string, onRecord: (record: FloeRecord) => void, options?: PrefixOptions): () => void;
-  /** Ends all watches. Pending sends continue. */
+  /** Ends all watches, and discards the token. Pending sends continue with the old token, but are not repeated after a failure. */
   close(): void;
 }
 
 export interface WatchOptions {
   /** The key was deleted, or has no value yet. */
   onDelete?: (key: TopicKey) => void;
-  /** The watch has ended for good, for example because the token does not name its key. By default, the error is logged. */
+  /** The watch has ended for good, because the server refuses its token or its request. By default, the error is logged. */
   onError?: (error: FloeError) => void;
 }
 
@@ -69,7 +95,7 @@ export interface FloeRecord extends TopicKey, Written {
 
 export class FloeError extends Error {
   private constructor();
-  /** A code of the server, or `network`, `bad_response`, `token_unavailable`, `queue_full` or `timed_out`. */
+  /** A code of the server, or `network`, `bad_response`, `token_unavailable`, `queue_full`, `timed_out` or `closed`. */
   readonly code: string;
   /** The HTTP status, if there was one. */
   readonly status?: number;

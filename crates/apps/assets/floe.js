@@ -2,18 +2,30 @@
 //
 // Invariants:
 // - A topic has one post in flight, so records are written in the order of the calls.
-// - A post is repeated only if the server has confirmed that it wrote nothing.
+// - `send` repeats a post only if the server has confirmed that it wrote nothing.
+// - A key gets no other value while a lost post for that key can still be written.
+// - The status is `live` only while each watch has its current records, and the server's pings arrive on time.
+// - A call never uses a token that was requested after `close`, unless the call was made after it too.
 // - A refused record or key fails only its own call, although requests are shared.
-// - Only the server decides when a token has expired, because a phone's clock can be wrong.
+// - Only the server decides when a token or a post has expired, because a phone's clock can be wrong.
 
 /** The server itself retries for 10 seconds. */
 const REQUEST_TIMEOUT_MS = 20_000;
 /** How long after a call a request for it may still begin. */
 const START_TIMEOUT_MS = 15_000;
 /** The server sends a ping every 15 seconds. */
-const SILENCE_MAX_MS = 35_000;
+const SILENCE_MAX_MS = 20_000;
+/** A post's deadline leaves it two round trips to reach the server, within these limits. */
+const TRANSIT_MIN_MS = 3000;
+const TRANSIT_MAX_MS = 10_000;
+/** How long the server tries to write a post that has met its deadline. */
+const DELIVERY_MS = 10_000;
+/** This covers the difference between the servers' clocks, and the way from a server to the partition's leader. */
+const DELIVERY_MARGIN_MS = 2000;
+/** A bad clock drifts by less than 100 ms in this time. */
+const CLOCK_AGE_MAX_MS = 300_000;
 const RETRY_MS = 1000;
-const RECONNECT_MAX_MS = 8000;
+const RETRY_MAX_MS = 8000;
 const QUEUED_RECORDS_MAX = 1000;
 const KEY_BYTES_MAX = 1024;
 const BATCH_RECORDS_MAX = 100;
@@ -23,6 +35,8 @@ const BATCH_CHARACTERS_MAX = 20_000;
 const TOKEN_CODES = ["token_expired", "token_invalid", "denied"];
 /** The refusals that a single record can cause. */
 const RECORD_CODES = ["denied", "bad_request", "bad_json", "too_large", "schema_mismatch"];
+/** Every response has this header, unless it comes from a proxy or from an earlier release. */
+const TIME_HEADER = "Server-Time-Ms";
 
 export class FloeError extends Error {
   constructor(code, message, { status, retriable = false, mayBeWritten = false, cause } = {}) {
@@ -31,25 +45,36 @@ export class FloeError extends Error {
   }
 }
 
-export function connect({ token, url, onStatus, pauseWhenHidden = true } = {}) {
+export function connect({ token, url, onStatus, pauseWhenHidden = true, fetch = (...request) => globalThis.fetch(...request) } = {}) {
   if (!["string", "function"].includes(typeof token)) {
     throw new TypeError("token must be a string, or a function that returns one");
   }
 
-  const server = new Server(rootOf(url), token);
-  const watches = new Watches(server, onStatus, pauseWhenHidden);
+  const server = new Server(rootOf(url), fetch);
+  const watches = new Watches(onStatus, pauseWhenHidden);
   const outboxes = new Map();
+  let session = new Session(server, token);
+
+  async function send(kind, topic, key, value, id) {
+    if (kind === "latest" && key === null) throw new TypeError("sendLatest needs a key");
+    const json = encodeRecord(key, value, id);
+
+    if (!outboxes.has(topic)) outboxes.set(topic, new Outbox(topic));
+    return outboxes.get(topic).add({ kind, session, key, json });
+  }
 
   return {
-    async send(topic, key, value) {
-      const json = encodeRecord(key, value);
-      if (!outboxes.has(topic)) outboxes.set(topic, new Outbox(server, topic));
-      return outboxes.get(topic).add(json);
+    send: (topic, key, value) => send("once", topic, key, value),
+    sendLatest: (topic, key, value) => send("latest", topic, key, value),
+    sendEvent: (topic, key, value, options) => send("event", topic, key, value, options?.id ?? randomId()),
+    get: (topic, key) => session.get(topic, key),
+    watch: (topic, key, onRecord, options) => watches.add(session, "key", { ...options, topic, key, onRecord }),
+    watchPrefix: (topic, key, onRecord, options) => watches.add(session, "prefix", { ...options, topic, key, onRecord }),
+    close() {
+      session.end();
+      session = new Session(server, token);
+      watches.close();
     },
-    get: (topic, key) => server.get(topic, key),
-    watch: (topic, key, onRecord, options) => watches.add("key", { ...options, topic, key, onRecord }),
-    watchPrefix: (topic, key, onRecord, options) => watches.add("prefix", { ...options, topic, key, onRecord }),
-    close: () => watches.close(),
   };
 }
 
@@ -61,19 +86,26 @@ function rootOf(url) {
   return root;
 }
 
-function encodeRecord(key, value) {
+function encodeRecord(key, value, id) {
   if (typeof key !== "string" && key !== null) throw new TypeError("a key must be a string or null");
 
-  if (value instanceof ArrayBuffer) return encodeRecord(key, new Uint8Array(value));
-  if (value instanceof Uint8Array) {
-    const digits = Array.from(value, (byte) => byte.toString(16).padStart(2, "0"));
-    return JSON.stringify({ key, value_hex: digits.join("") });
-  }
+  if (value instanceof ArrayBuffer) return encodeRecord(key, new Uint8Array(value), id);
+  if (value instanceof Uint8Array) return JSON.stringify({ key, id, value_hex: toHex(value) });
 
   // NaN and invalid dates become null, which would delete the key.
   const json = JSON.stringify(value, refuseOpaque);
   if (json === undefined || (json === "null" && value !== null)) throw new TypeError("the value has no JSON form");
-  return `{"key":${JSON.stringify(key)},"value":${json}}`;
+  return `${JSON.stringify({ key, id }).slice(0, -1)},"value":${json}}`;
+}
+
+function toHex(bytes) {
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+/** React Native has no `crypto`. */
+function randomId() {
+  const bytes = new Uint8Array(16);
+  return toHex(globalThis.crypto?.getRandomValues(bytes) ?? bytes.map(() => Math.random() * 256));
 }
 
 /** JSON would store a Promise, a Map or a Blob as an empty object. */
@@ -83,23 +115,107 @@ function refuseOpaque(_, part) {
   return part;
 }
 
-/** Requests, and the token that they share. */
+/** The way to the app servers, and what their responses have revealed about their time. */
 class Server {
   #root;
+  #fetch;
+  /** Added to `performance.now()`, this gives a lower bound of the server's time. */
+  #clockOffsetMs;
+  #clockCheckedAtMs = -Infinity;
+  #roundTripMs = 0;
+
+  constructor(root, fetch) {
+    this.#root = root;
+    this.#fetch = fetch;
+  }
+
+  async fetch(path, options) {
+    const startedAtMs = performance.now();
+    let response;
+
+    try {
+      // A browser's own `fetch` refuses to be called as a method of another object.
+      response = await this.#fetch.call(undefined, `${this.#root}/v1/${path}`, { ...options, credentials: "omit" });
+      return response;
+    } finally {
+      const timeMs = Number(response?.headers.get(TIME_HEADER));
+      if (timeMs) {
+        this.#clockCheckedAtMs = performance.now();
+        this.#clockOffsetMs = timeMs - this.#clockCheckedAtMs;
+        this.#roundTripMs = this.#clockCheckedAtMs - startedAtMs;
+      } else if (!response || response.status >= 500) {
+        this.#clockCheckedAtMs = -Infinity;
+      }
+    }
+  }
+
+  /** Returns the response and its document, which is null unless it is JSON. */
+  async exchange(path, options = {}) {
+    const request = new AbortController();
+    const timer = setTimeout(() => request.abort(new Error("no response")), REQUEST_TIMEOUT_MS);
+
+    try {
+      const response = await this.fetch(path, { ...options, signal: request.signal });
+      return { response, answer: await response.json().catch(() => null) };
+    } catch (cause) {
+      throw networkError(cause, Boolean(options.body));
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
+  /** Sends `post.body`, and sets `post.harmlessAtMs` to the time after which it can no longer be written. */
+  async post(path, headers, post) {
+    // After a failure, a request without effect goes first, so that an outage leaves only one post in doubt.
+    const isUnsure = performance.now() - this.#clockCheckedAtMs > CLOCK_AGE_MAX_MS || globalThis.navigator?.onLine === false;
+    if (isUnsure) await this.#checkClock();
+
+    const options = { method: "POST", body: post.body, headers: { ...headers, "Content-Type": "application/json" } };
+    if (this.#clockOffsetMs !== undefined) {
+      const arrivesByMs = performance.now() + Math.min(Math.max(2 * this.#roundTripMs, TRANSIT_MIN_MS), TRANSIT_MAX_MS);
+      options.headers["Deadline-Ms"] = String(Math.floor(arrivesByMs + this.#clockOffsetMs));
+      post.harmlessAtMs = arrivesByMs + DELIVERY_MS + DELIVERY_MARGIN_MS;
+    }
+    return this.exchange(path, options);
+  }
+
+  async #checkClock() {
+    const { response, answer } = await this.exchange("time");
+    if (response.headers.get(TIME_HEADER)) return;
+    if (response.status >= 500) throw errorOf(response, answer);
+
+    // This server knows no deadlines.
+    this.#clockOffsetMs = undefined;
+    this.#clockCheckedAtMs = performance.now();
+  }
+}
+
+/** The requests until the next `close`, and the token that they share. */
+class Session {
+  #server;
   #source;
   /** The promise of the current token. */
   #token = null;
+  #ending = new AbortController();
+  ended = this.#ending.signal;
 
-  constructor(root, source) {
-    this.#root = root;
+  constructor(server, source) {
+    this.#server = server;
     this.#source = source;
   }
 
   get canRenew() {
-    return typeof this.#source === "function";
+    return typeof this.#source === "function" && !this.ended.aborted;
+  }
+
+  /** Pending calls keep the current token, but get no other, which could be that of the next user. */
+  end() {
+    this.#ending.abort();
   }
 
   token() {
+    if (!this.#token && this.ended.aborted) return Promise.reject(closedError());
+
     this.#token ??= this.#loadToken().catch((cause) => {
       this.#token = null;
       throw new FloeError("token_unavailable", `cannot get a token: ${cause?.message ?? cause}`, { retriable: this.canRenew, cause });
@@ -119,8 +235,7 @@ class Server {
   }
 
   async fetch(path, token, options) {
-    const headers = { ...options.headers, Authorization: `Bearer ${await token}` };
-    return fetch(`${this.#root}/v1/${path}`, { ...options, headers, credentials: "omit" });
+    return this.#server.fetch(path, { ...options, headers: { ...options.headers, Authorization: `Bearer ${await token}` } });
   }
 
   async get(topic, key) {
@@ -132,19 +247,20 @@ class Server {
     }
   }
 
-  /** Gets a document, or posts `body`. Renews a refused token once, and waits while the server is busy. */
-  async call(path, body, deadlineMs = performance.now() + START_TIMEOUT_MS, renewedCodes = TOKEN_CODES) {
+  /** Gets a document, or sends `post`. Renews a refused token once, and waits while the server is busy. */
+  async call(path, post, deadlineMs = performance.now() + START_TIMEOUT_MS, renewedCodes = TOKEN_CODES) {
     let mayRenew = this.canRenew;
 
     for (;;) {
       const token = this.token();
-      const { response, answer } = await this.#exchange(path, token, body);
+      const headers = { Authorization: `Bearer ${await token}` };
+      const { response, answer } = await (post ? this.#server.post(path, headers, post) : this.#server.exchange(path, { headers }));
       const hadEffect = answer?.records?.some(({ status }) => status !== "refused");
       if (hadEffect || (response.ok && answer)) return answer;
 
       const error = errorOf(response, answer);
       // Only a proxy answers without a code, and it may have forwarded the post.
-      error.mayBeWritten = Boolean(body) && !answer?.code && (response.ok || response.status >= 500);
+      error.mayBeWritten = Boolean(post) && !answer?.code && (response.ok || response.status >= 500);
 
       if (mayRenew && renewedCodes.includes(error.code)) {
         mayRenew = false;
@@ -157,18 +273,6 @@ class Server {
       await sleep(waitMs);
     }
   }
-
-  async #exchange(path, token, body) {
-    await token;
-    const post = body ? { method: "POST", body, headers: { "Content-Type": "application/json" } } : {};
-
-    try {
-      const response = await this.fetch(path, token, { ...post, signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
-      return { response, answer: await response.json().catch(() => null) };
-    } catch (cause) {
-      throw networkError(cause, Boolean(body));
-    }
-  }
 }
 
 function errorOf({ status, ok }, answer) {
@@ -177,90 +281,196 @@ function errorOf({ status, ok }, answer) {
 }
 
 function networkError(cause, mayBeWritten) {
-  // A browser does not tell a page which of the two happened.
-  const message = `the app server is unreachable, or does not allow this page's origin (${cause.message})`;
+  // A browser does not tell a page which of these has happened.
+  const message = `the app server is unreachable or does not allow this page's origin, or the token is too large for a proxy (${cause?.message})`;
   return new FloeError("network", message, { retriable: true, mayBeWritten, cause });
+}
+
+function closedError() {
+  return new FloeError("closed", "the client was closed before the call had succeeded");
 }
 
 /** The unsent records of one topic. Those that accumulate during a post form the next one. */
 class Outbox {
-  #server;
   #path;
   #queue = [];
   #isSending = false;
+  /** For each key of a post with an unknown outcome: its record's `json`, and the post's `harmlessAtMs`. */
+  #doubts = new Map();
+  /** The records of the current batch that will be sent again. */
+  #repeats = [];
 
-  constructor(server, topic) {
-    this.#server = server;
+  constructor(topic) {
     this.#path = `topics/${encodeURIComponent(topic)}/records`;
   }
 
-  add(json) {
+  /** A record's `kind` is "once", "latest" or "event". */
+  add(record) {
+    const replaced = this.#replaceWaiting(record);
+    if (replaced) return replaced.outcome;
+
     if (this.#queue.length >= QUEUED_RECORDS_MAX) {
       throw new FloeError("queue_full", `${QUEUED_RECORDS_MAX} records are already waiting`, { retriable: true });
     }
 
-    return new Promise((resolve, reject) => {
-      this.#queue.push({ json, resolve, reject, deadlineMs: performance.now() + START_TIMEOUT_MS });
-      if (!this.#isSending) this.#drain();
-    });
+    record.deadlineMs = performance.now() + START_TIMEOUT_MS;
+    record.outcome = new Promise((resolve, reject) => Object.assign(record, { resolve, reject }));
+    this.#queue.push(record);
+    if (!this.#isSending) this.#drain();
+
+    // After `close`, it would be too late to ask. A failure is reported by the post.
+    record.session.token().catch(() => {});
+    return record.outcome;
+  }
+
+  /** Gives a newer value to the record that waits with an older one, and returns that record. */
+  #replaceWaiting({ kind, session, key, json }) {
+    const last = kind === "latest" && this.#queue.filter((record) => record.key === key).pop();
+    if (last?.kind !== "latest" || last.session !== session) return null;
+
+    last.json = json;
+    return last;
   }
 
   async #drain() {
     this.#isSending = true;
-    while (this.#queue.length > 0) await this.#post(this.#takeBatch());
+    let failures = 0;
+
+    while (this.#queue.length > 0) {
+      const count = this.#batchLength();
+      const heldMs = this.#timeInDoubtMs(this.#queue.slice(0, count));
+      if (heldMs > 0) {
+        await sleep(heldMs);
+        for (const record of this.#queue) record.deadlineMs += heldMs;
+        continue;
+      }
+
+      const { session } = this.#queue[0];
+      await this.#post(this.#queue.splice(0, count));
+      failures = this.#repeats.length > 0 ? failures + 1 : 0;
+      if (failures === 0) continue;
+
+      this.#requeue();
+      await sleep(backoffMs(RETRY_MS, failures - 1), session.ended, "online");
+    }
+
     this.#isSending = false;
   }
 
-  #takeBatch() {
+  #batchLength() {
+    const repeatableKeys = new Set();
     let count = 0;
     let characters = 0;
 
-    for (const { json } of this.#queue) {
+    for (const { kind, session, key, json } of this.#queue) {
       characters += json.length;
       if (count === BATCH_RECORDS_MAX || (count > 0 && characters > BATCH_CHARACTERS_MAX)) break;
+      // A post is not atomic, so a repeated record could otherwise follow its successor.
+      if (session !== this.#queue[0].session || repeatableKeys.has(key)) break;
+
+      if (kind !== "once" && key !== null) repeatableKeys.add(key);
       count += 1;
     }
 
-    return this.#queue.splice(0, count);
+    return count;
   }
 
-  async #post(batch, renewedCodes) {
-    while (batch[0]?.deadlineMs < performance.now()) {
-      batch.shift().reject(new FloeError("timed_out", "the record waited too long for earlier ones", { retriable: true }));
+  /** How long a lost post could still overwrite one of these records with another value. */
+  #timeInDoubtMs(batch) {
+    const nowMs = performance.now();
+    for (const [key, { harmlessAtMs }] of this.#doubts) if (harmlessAtMs <= nowMs) this.#doubts.delete(key);
+
+    const endangered = batch.filter(({ key, json }) => this.#doubts.has(key) && this.#doubts.get(key).json !== json);
+    return Math.max(0, ...endangered.map(({ key }) => this.#doubts.get(key).harmlessAtMs - nowMs));
+  }
+
+  /** Puts the repeated records before those that have arrived meanwhile. */
+  #requeue() {
+    const later = this.#queue;
+    this.#queue = this.#repeats.splice(0);
+
+    for (const record of later) {
+      const replaced = this.#replaceWaiting(record);
+      if (replaced) record.resolve(replaced.outcome);
+      else if (!rejectIfOverdue(record)) this.#queue.push(record);
     }
+  }
+
+  async #post(records, renewedCodes) {
+    const batch = records.filter((record) => !rejectIfOverdue(record));
     if (batch.length === 0) return;
 
+    const post = { body: `[${batch.map((record) => record.json)}]` };
+    // The other kinds are repeated by `#drain`, which takes their newest values.
+    const deadlineMs = batch.find((record) => record.kind === "once")?.deadlineMs ?? 0;
+
     try {
-      const answer = await this.#server.call(this.#path, `[${batch.map((record) => record.json)}]`, batch[0].deadlineMs, renewedCodes);
-      batch.forEach((record, index) => settle(record, answer.records?.[index] ?? {}, answer));
+      const { records: results, code = "bad_response", error } = await batch[0].session.call(this.#path, post, deadlineMs, renewedCodes);
+      batch.forEach((record, index) => {
+        const { status, partition, offset } = results?.[index] ?? {};
+        if (status === "written") record.resolve({ partition, offset });
+        else this.#fail(record, post, new FloeError(code, error, { status: 503, retriable: true, mayBeWritten: status !== "refused" }));
+      });
     } catch (error) {
       const mayHaveCulprit = batch.length > 1 && RECORD_CODES.includes(error.code);
-      if (!mayHaveCulprit) return batch.forEach((record) => record.reject(error));
+      if (!mayHaveCulprit) return batch.forEach((record) => this.#fail(record, post, error));
 
       const middle = Math.ceil(batch.length / 2);
       // A new token has just been denied, so the halves need not ask for another.
       const stillRenewed = error.code === "denied" ? ["token_expired"] : renewedCodes;
       await this.#post(batch.slice(0, middle), stillRenewed);
+
+      // The second half may have newer values for keys that are now in doubt.
+      await sleep(this.#timeInDoubtMs(batch.slice(middle)));
       await this.#post(batch.slice(middle), stillRenewed);
     }
   }
+
+  #fail(record, { harmlessAtMs }, error) {
+    const { kind, session, key, json } = record;
+    record.mayBeWritten ||= error.mayBeWritten;
+
+    if (error.mayBeWritten && harmlessAtMs && key !== null) {
+      const earlier = this.#doubts.get(key);
+      // If the post had several values of the key, even the last of them must wait.
+      const isOnlyValue = !earlier || earlier.json === json || earlier.harmlessAtMs <= performance.now();
+      this.#doubts.set(key, { json: isOnlyValue ? json : null, harmlessAtMs: Math.max(harmlessAtMs, earlier?.harmlessAtMs ?? 0) });
+    }
+    if (kind === "once") return record.reject(error);
+
+    // A proxy refuses a large post without a code.
+    const isRefused = RECORD_CODES.includes(error.code) || error.status === 413 || (error.code.startsWith("token_") && !session.canRenew);
+    if (isRefused || session.ended.aborted) {
+      const { code, message, status } = session.ended.aborted ? closedError() : error;
+      return record.reject(new FloeError(code, message, { status, mayBeWritten: record.mayBeWritten, cause: error }));
+    }
+
+    if (error.code !== record.lastCode) console.warn(`floe.js will repeat a record: ${error.message}`);
+    record.lastCode = error.code;
+    this.#repeats.push(record);
+  }
 }
 
-function settle(record, { status, partition, offset }, { code = "bad_response", error }) {
-  if (status === "written") record.resolve({ partition, offset });
-  else record.reject(new FloeError(code, error, { status: 503, retriable: true, mayBeWritten: status !== "refused" }));
+function rejectIfOverdue({ kind, deadlineMs, reject }) {
+  const isOverdue = kind === "once" && deadlineMs < performance.now();
+  if (isOverdue) reject(new FloeError("timed_out", "the record waited too long for earlier ones", { retriable: true }));
+  return isOverdue;
+}
+
+function backoffMs(firstMs, failures) {
+  return Math.min(firstMs * 2 ** failures, RETRY_MAX_MS) * (1 - Math.random() / 2);
 }
 
 /** One stream for all keys and one for each prefix, because all tabs of a browser share six HTTP/1.1 connections. */
 class Watches {
-  #server;
   #onStatus;
   #pauseWhenHidden;
   #streams = new Set();
-  #reported = "";
+  /** The errors of the watches that have ended without an `onError`, so that only the status can reveal it. */
+  #unhandled = new Map();
+  #reported = "closed undefined";
 
-  constructor(server, onStatus, pauseWhenHidden) {
-    this.#server = server;
+  constructor(onStatus, pauseWhenHidden) {
     this.#onStatus = onStatus;
     this.#pauseWhenHidden = pauseWhenHidden;
   }
@@ -269,20 +479,24 @@ class Watches {
     return this.#pauseWhenHidden && Boolean(globalThis.document?.hidden);
   }
 
-  add(kind, watcher) {
+  add(session, kind, watcher) {
     if (typeof watcher.key !== "string" || typeof watcher.onRecord !== "function") {
       throw new TypeError(`a watch needs a topic, a ${kind} and a function`);
     }
     watcher.parameter = `${kind}=${encodeURIComponent(`${watcher.topic}/${watcher.key}`)}`;
 
     const shared = [...this.#streams].find((stream) => kind === "key" && !stream.isPrefix);
-    const stream = shared ?? new Stream(this.#server, this, kind === "prefix");
+    const stream = shared ?? new Stream(session, this, kind === "prefix");
     this.#streams.add(stream);
     stream.add(watcher);
 
     globalThis.addEventListener?.("online", this);
     if (this.#pauseWhenHidden) globalThis.document?.addEventListener("visibilitychange", this);
-    return () => stream.remove(watcher);
+
+    return () => {
+      stream.remove(watcher);
+      if (this.#unhandled.delete(watcher)) this.report();
+    };
   }
 
   /** The page was hidden or shown, or the network has returned. */
@@ -290,28 +504,45 @@ class Watches {
     for (const stream of this.#streams) stream.reopen();
   }
 
-  forget(stream) {
-    this.#streams.delete(stream);
-    if (this.#streams.size > 0) return this.report();
-
-    this.#reported = "";
-    globalThis.removeEventListener?.("online", this);
-    globalThis.document?.removeEventListener("visibilitychange", this);
+  /** Ends a watch that the server has refused. */
+  refuse(stream, watcher, error) {
+    if (!watcher.onError) this.#unhandled.set(watcher, error);
+    stream.remove(watcher, error);
+    notify(watcher.onError ?? console.error, error);
   }
 
-  /** Reports the status of a stream that is not live, if there is one. */
-  report() {
-    const { status, error } = [...this.#streams].find((stream) => stream.status !== "live") ?? { status: "live" };
+  forget(stream, error) {
+    this.#streams.delete(stream);
+    if (this.#streams.size === 0) {
+      globalThis.removeEventListener?.("online", this);
+      globalThis.document?.removeEventListener("visibilitychange", this);
+    }
+
+    this.report(error);
+  }
+
+  /** Reports the worst status. `refusal` is why the last watch has ended. */
+  report(refusal) {
+    const [unhandled] = this.#unhandled.values();
+    const isClosed = unhandled || this.#streams.size === 0;
+    const worst = isClosed ? { status: "closed", error: unhandled ?? refusal } : [...this.#streams].find((stream) => stream.status !== "live");
+
+    const { status, error } = worst ?? { status: "live" };
     const summary = `${status} ${error?.code}`;
     if (summary === this.#reported) return;
 
     this.#reported = summary;
     if (this.#onStatus) notify(this.#onStatus, status, error);
-    else if (error) console.warn(`floe.js is reconnecting: ${error.message}`);
+    else if (error && !isClosed) console.warn(`floe.js is ${status}: ${error.message}`);
   }
 
   close() {
-    for (const stream of this.#streams) stream.close();
+    const streams = [...this.#streams];
+    this.#streams.clear();
+    this.#unhandled.clear();
+
+    for (const stream of streams) stream.close();
+    this.report();
   }
 }
 
@@ -319,18 +550,20 @@ class Watches {
 class Stream {
   status = "connecting";
   error;
-  #server;
+  #session;
   #owner;
   #watchers = new Set();
   #running = new AbortController();
   #retryMs = RETRY_MS;
   #lastEventId = "";
+  /** Ends the status `live` unless a ping comes first. It keeps running while a token is renewed. */
+  #lapse;
   /** These two start again whenever a connection delivers an event. */
   #failures = 0;
   #hasRenewed = false;
 
-  constructor(server, owner, isPrefix) {
-    this.#server = server;
+  constructor(session, owner, isPrefix) {
+    this.#session = session;
     this.#owner = owner;
     this.isPrefix = isPrefix;
   }
@@ -340,8 +573,8 @@ class Stream {
     this.reopen();
   }
 
-  remove(watcher) {
-    if (this.#watchers.delete(watcher)) this.reopen();
+  remove(watcher, error) {
+    if (this.#watchers.delete(watcher)) this.reopen(error);
   }
 
   close() {
@@ -349,49 +582,63 @@ class Stream {
     this.reopen();
   }
 
-  reopen() {
+  reopen(error) {
     this.#running.abort();
-    if (this.#watchers.size === 0) return this.#owner.forget(this);
+    clearTimeout(this.#lapse);
+    if (this.#watchers.size === 0) return this.#owner.forget(this, error);
 
     this.#running = new AbortController();
     this.#hasRenewed = false;
 
     // Consecutive calls of `watch` open one stream.
     const { signal } = this.#running;
-    queueMicrotask(() => this.#run(signal));
+    queueMicrotask(() => this.#run(signal, error));
   }
 
   #setStatus(status, error) {
+    if (status !== "live") clearTimeout(this.#lapse);
     Object.assign(this, { status, error });
     this.#owner.report();
   }
 
-  async #run(signal) {
+  /** `heardAtMs` is when the last ping would have arrived without a delay. */
+  #setLive(heardAtMs) {
+    const lapse = () => this.reopen(new FloeError("network", "the server's events are late", { retriable: true }));
+    const leftMs = heardAtMs + SILENCE_MAX_MS - performance.now();
+    if (leftMs <= 0) return lapse();
+
+    clearTimeout(this.#lapse);
+    this.#lapse = setTimeout(lapse, leftMs);
+    this.#setStatus("live");
+  }
+
+  async #run(signal, cause) {
     if (signal.aborted) return;
     if (this.#owner.isPaused) return this.#setStatus("paused");
-    this.#setStatus("connecting");
+    this.#setStatus("connecting", cause?.retriable ? cause : undefined);
 
     while (!signal.aborted) {
-      const token = this.#server.token();
+      const token = this.#session.token();
       const error = await this.#read(token, signal);
       if (signal.aborted) return;
 
-      const isRenewable = this.#server.canRenew && TOKEN_CODES.includes(error.code);
-      if (isRenewable) this.#server.discard(token);
+      const isRenewable = this.#session.canRenew && TOKEN_CODES.includes(error.code);
+      if (isRenewable) this.#session.discard(token);
       if (isRenewable && !this.#hasRenewed) {
         this.#hasRenewed = true;
         continue;
       }
 
-      // A backend can return refused tokens for a while, as during a key rotation.
-      const isFinal = error.code.startsWith("token_") ? !this.#server.canRenew : !error.retriable && error.code !== "bad_response";
-      if (isFinal) await this.#endRefusedWatchers(error, signal);
-      if (signal.aborted) return;
-
       this.#setStatus("connecting", error);
-      const waitMs = Math.min(this.#retryMs * 2 ** this.#failures, RECONNECT_MAX_MS);
-      this.#failures += 1;
-      await sleep(waitMs * (1 - Math.random() / 2), signal);
+
+      // A backend can return refused tokens for a while, as during a key rotation.
+      const isFinal = error.code.startsWith("token_") ? !this.#session.canRenew : !error.retriable && error.code !== "bad_response";
+      if (isFinal && !signal.aborted) await this.#endRefusedWatchers(error, signal);
+
+      // Each return of this stream ends another one of its user.
+      const waitMs = backoffMs(error.code === "too_many_streams" ? RETRY_MAX_MS : this.#retryMs, this.#failures);
+      if (!signal.aborted) this.#failures += 1;
+      await sleep(waitMs, signal);
     }
   }
 
@@ -405,7 +652,7 @@ class Stream {
     } else {
       const suspects = watchers.filter((watcher) => error.code !== "too_large" || watcher.parameter.length > KEY_BYTES_MAX);
       for (const watcher of suspects) {
-        const failure = await this.#server.get(watcher.topic, watcher.key).then(() => null, (failure) => failure);
+        const failure = await this.#session.get(watcher.topic, watcher.key).then(() => null, (failure) => failure);
         if (signal.aborted) return;
         if (failure?.code === error.code) refused.set(watcher, failure);
       }
@@ -415,8 +662,7 @@ class Stream {
     if (refused.size === 0 && error.code === "too_large") refused.set(watchers.at(-1), error);
 
     for (const [watcher, failure] of refused) {
-      this.remove(watcher);
-      notify(watcher.onError ?? console.error, failure);
+      if (this.#watchers.has(watcher)) this.#owner.refuse(this, watcher, failure);
     }
   }
 
@@ -436,10 +682,13 @@ class Stream {
       const parameters = new Set([...this.#watchers].map((watcher) => watcher.parameter));
       const headers = this.#lastEventId ? { "Last-Event-ID": this.#lastEventId } : {};
       // A browser caches one preflight per URL, so the order is fixed.
-      const response = await this.#server.fetch(`watch?${[...parameters].sort().join("&")}`, token, { headers, signal: connection.signal });
+      const response = await this.#session.fetch(`watch?${[...parameters].sort().join("&")}`, token, { headers, signal: connection.signal });
       if (!response.ok) return errorOf(response, await response.json().catch(() => null));
+      if (!response.body?.getReader) {
+        return new FloeError("bad_response", "this fetch cannot stream a response; pass another one as the option `fetch`");
+      }
 
-      return await this.#follow(eventsOf(response.body, onBytes), signal);
+      return await this.#follow(eventsOf(response.body, onBytes), Boolean(response.headers.get(TIME_HEADER)), signal);
     } catch (error) {
       return error instanceof FloeError ? error : networkError(error);
     } finally {
@@ -449,29 +698,44 @@ class Stream {
     }
   }
 
-  async #follow(events, signal) {
-    const staleTopics = new Set();
+  /** A server of an earlier release neither dates its pings nor says when a prefix is current. */
+  async #follow(events, isModern, signal) {
+    const openedAtMs = performance.now();
+    const outages = new Map();
+    const awaited = new Set([...this.#watchers].map(({ topic, key }) => (this.isPrefix ? "current" : `${topic}/${key}`)));
+    let heardAtMs = openedAtMs;
 
     for await (const { event, data, id, retry } of events) {
       if (signal.aborted) break;
       if (retry) this.#retryMs = Number(retry) || RETRY_MS;
       if (id !== undefined) this.#lastEventId = id;
 
-      // A resumed prefix has no events until a key changes. After a refusal, it waits for a ping.
+      // There, a resumed prefix has no events until a key changes. After a refusal, it waits for a ping.
       const wasRefused = this.error && this.error.code !== "network";
-      if (retry && this.#lastEventId && !wasRefused) this.#setStatus("live");
+      if (!isModern && retry && this.#lastEventId && !wasRefused) this.#setLive(openedAtMs);
       if (!data) continue;
 
       const body = JSON.parse(data);
       if (event === "end") return new FloeError(body.code, body.reason, { retriable: body.retriable });
-
-      if (event === "unavailable" && body.partitions.length > 0) staleTopics.add(body.topic);
-      else if (event === "unavailable") staleTopics.delete(body.topic);
-
       this.#failures = 0;
       this.#hasRenewed = false;
-      if (event !== "ping" || this.#lastEventId) this.#setStatus(staleTopics.size > 0 ? "stale" : "live");
+
+      if (event === "unavailable") outages.set(body.topic, body.code && new FloeError(body.code, body.reason, { retriable: true }));
+      if (event === "unavailable" && body.partitions.length === 0) outages.delete(body.topic);
+
+      if (event === "record" || event === "deleted") awaited.delete(`${body.topic}/${body.key}`);
+      if (event === "current" || (!isModern && (event !== "ping" || this.#lastEventId))) awaited.delete("current");
+      if (event === "restart" && isModern) awaited.add("current");
+
+      if (!isModern) heardAtMs = performance.now();
+      else if (event === "ping") heardAtMs = openedAtMs + body.age_ms;
+
       for (const watcher of this.#watchers) this.#deliver(watcher, event, body);
+      if (signal.aborted) break;
+
+      if (outages.size > 0) this.#setStatus("stale", [...outages.values()].find(Boolean));
+      else if (awaited.size === 0) this.#setLive(heardAtMs);
+      else if (event === "restart") this.#setStatus("connecting");
     }
 
     return new FloeError("network", "the connection was closed", { retriable: true });
@@ -522,17 +786,20 @@ function notify(callback, ...values) {
   }
 }
 
-function sleep(durationMs, signal) {
-  if (signal?.aborted) return;
+/** Ends early on the signal, or on a global event. */
+function sleep(durationMs, signal, event) {
+  if (durationMs <= 0 || signal?.aborted) return;
 
   return new Promise((resolve) => {
     const wake = () => {
       clearTimeout(timer);
       signal?.removeEventListener("abort", wake);
+      if (event) globalThis.removeEventListener?.(event, wake);
       resolve();
     };
     const timer = setTimeout(wake, durationMs);
     signal?.addEventListener("abort", wake);
+    if (event) globalThis.addEventListener?.(event, wake);
   });
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn response_headers(origins: &[String], request: &Request) -> Headers
         headers.push((header::ACCESS_CONTROL_ALLOW_ORIGIN, origin));
         headers.push((
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
-            HeaderValue::from_static("Retry-After"),
+            HeaderValue::from_static("Retry-After, Server-Time-Ms"),
         ));
     }
     headers
@@ -62,7 +62,7 @@ pub(crate) fn public_headers() -> Headers {
 
 pub(crate) fn preflight() -> Document {
     // The wildcard admits the headers that tracing libraries add, but not `Authorization`.
-    let allowed = "Authorization, Content-Type, Last-Event-ID, Cache-Control, *";
+    let allowed = "Authorization, Content-Type, Last-Event-ID, Deadline-Ms, Cache-Control, *";
 
     Document::new(StatusCode::NO_CONTENT, "text/plain", "")
         .with(

@@ -132,6 +132,10 @@ async fn follow_cluster(service: Arc<Service>, has_cluster: Arc<AtomicBool>) {
     loop {
         let outcome = Box::pin(admin.cluster()).await;
         match &outcome {
+            Err(error) if error.is_other_cluster() && !service.replaced.is_cancelled() => {
+                tracing::warn!(%error, "another cluster has replaced the known one");
+                service.replaced.cancel();
+            }
             Err(error) if !has_failed => tracing::warn!(%error, "cannot reach the cluster"),
             Ok(_) if has_failed => tracing::info!("the cluster is reachable"),
             Ok(_) | Err(_) => {}

@@ -42,7 +42,10 @@ pub(crate) struct Admitted {
 }
 
 enum Operation {
-    Write(TopicName),
+    Write {
+        topic: TopicName,
+        deadline_ms: Option<i64>,
+    },
     Get(TopicKey<TopicName>),
     Watch(Selection),
 }
@@ -100,9 +103,13 @@ impl Routes {
             ["v1", "topics", topic, "records"] => ("POST", Route::Records { topic }),
             ["v1", "topics", topic, "latest"] => ("GET", Route::Latest { topic }),
             ["v1", "watch"] => ("GET", Route::Watch),
+            // Like every response, this one has the time in a header.
+            ["v1", "time"] if head.is_read_only() => {
+                return Err(Document::new(StatusCode::NO_CONTENT, "text/plain", ""));
+            }
             _ => {
                 self.note_refusal("not_found");
-                let reason = "the routes are /v1/topics/TOPIC/records, /v1/topics/TOPIC/latest, /v1/watch and /v1/floe.js";
+                let reason = "the routes are /v1/topics/TOPIC/records, /v1/topics/TOPIC/latest, /v1/watch, /v1/time and /v1/floe.js";
                 return Err(Document::error(StatusCode::NOT_FOUND, "not_found", reason));
             }
         };
@@ -122,7 +129,10 @@ impl Routes {
         let operation = match route {
             Route::Records { topic } => {
                 token.grants.check_any_write(topic)?;
-                Operation::Write(self.exposed(topic)?)
+                Operation::Write {
+                    topic: self.exposed(topic)?,
+                    deadline_ms: deadline_of_post(head)?,
+                }
             }
             Route::Latest { topic } => {
                 let key = key_of_get(head)?;
@@ -227,13 +237,13 @@ impl Routes {
         service.tokens.time_left(&token.bearer)?;
 
         match operation {
-            Operation::Write(topic) => {
+            Operation::Write { topic, deadline_ms } => {
                 service.metrics.count_request("write");
                 let now = service.env.clock.now();
                 user.posted_bytes.check(now)?;
                 user.posted_bytes.charge(body.len(), now);
 
-                writing::post(service, &token, &topic, body)
+                writing::post(service, &token, &topic, body, deadline_ms)
                     .await
                     .map(Reply::Document)
             }
@@ -279,6 +289,13 @@ fn library_file(path: &str) -> Option<Document> {
 
     let lifetime = HeaderValue::from_static("public, max-age=3600");
     Some(Document::new(StatusCode::OK, content_type, text).with(CACHE_CONTROL, lifetime))
+}
+
+fn deadline_of_post(head: &Request) -> Result<Option<i64>, Refusal> {
+    let deadline_ms = head.header("deadline-ms").map(str::parse).transpose();
+    deadline_ms.map_err(|_| {
+        Refusal::bad_request("the header Deadline-Ms must be whole milliseconds since the epoch")
+    })
 }
 
 fn key_of_get(head: &Request) -> Result<Vec<u8>, Refusal> {

@@ -129,6 +129,12 @@ impl AppServer {
         self.public.local_addr()
     }
 
+    /// Resolves when no node of the client's cluster responds, but one of another cluster does. The client refuses
+    /// that cluster, so only a new server can continue. A server without a private port does not check this.
+    pub async fn cluster_replaced(&self) {
+        self.service.replaced.cancelled().await;
+    }
+
     /// Ends the streams, completes the requests in progress, and closes the ports.
     pub async fn shutdown(self) {
         self.service.stopping.cancel();

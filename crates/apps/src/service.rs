@@ -18,7 +18,7 @@ use crate::watches::SharedWatches;
 use crate::writing::Writers;
 use crate::{Config, Schemas};
 
-/// How long a read or a write is retried. This outlasts an election.
+/// How long a read or a write is retried. This outlasts an election. floe.js knows this time as `DELIVERY_MS`.
 pub(crate) const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Service {
@@ -33,6 +33,8 @@ pub(crate) struct Service {
     pub(crate) budgets: Budgets,
     pub(crate) gets: Semaphore,
     pub(crate) metrics: Metrics,
+    /// Cancelled when another cluster responds in the place of the client's.
+    pub(crate) replaced: CancellationToken,
     /// Ends the streams, at the beginning of a shutdown.
     pub(crate) stopping: CancellationToken,
     /// Ends the tasks, after the last request.
@@ -79,6 +81,7 @@ impl Service {
             budgets,
             gets: Semaphore::new(limits.concurrent_gets()),
             metrics: Metrics::default(),
+            replaced: CancellationToken::new(),
             stopping: CancellationToken::new(),
             stopped: CancellationToken::new(),
             tasks: TaskTracker::new(),

@@ -1,6 +1,8 @@
 //! One client's stream of events. Its connection polls it, so it needs no task.
 //!
-//! Invariant: the token is checked before every event, and a timer ends a quiet stream when the token expires.
+//! Invariants:
+//! - The token is checked before every event, and a timer ends a quiet stream when the token expires.
+//! - No error of the cluster ends a stream. The stream reports the topic as unavailable until it is current again.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use floe_web::{Event, EventStream, StatusCode};
 use futures::future::BoxFuture;
 use futures::stream::{self, Stream, StreamExt as _};
 use serde_json::json;
-use tokio::time::Sleep;
+use tokio::time::{Instant, Sleep};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::budget::Reservation;
@@ -23,10 +25,13 @@ use crate::refusal::Refusal;
 use crate::service::Service;
 use crate::tokens::Bearer;
 use crate::users::UserStream;
-use crate::watches::{Source, TopicKey, Update, Updates, records_of, watch_prefix};
+use crate::watches::{Source, TopicKey, Update, Updates, WHOLE_TOPIC, records_of, watch_prefix};
 
 /// Scripts cannot see comments, so this event tells them that the connection is alive.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
+/// How often a watch proves that it is current. A partition is reported as unavailable after twice this time, which
+/// outlasts an election.
+const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(4);
 /// The clients of a failed server reconnect spread over this time.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_SPREAD: Duration = Duration::from_secs(3);
@@ -51,18 +56,24 @@ pub(crate) fn open(
     selection: Selection,
 ) -> Result<EventStream, Refusal> {
     let time_left = service.tokens.time_left(bearer)?;
-    let user_stream = service.users.open_stream(&bearer.identity.user)?;
     let Some(stream_reservation) = service.budgets.streams.take(1) else {
         return Err(Refusal::busy("streams"));
     };
     let (updates, watch_reservation) = subscribe(service, selection)?;
+
+    // This comes last, so that a refused stream ends no other.
+    let end = service.stopping.child_token();
+    let user_stream = service
+        .users
+        .open_stream(&bearer.identity.user, end.clone());
 
     let events = ClientEvents {
         service: Arc::clone(service),
         bearer: bearer.clone(),
         updates,
         timer: Box::pin(tokio::time::sleep(time_left.min(PING_INTERVAL))),
-        stopping: Box::pin(service.stopping.clone().cancelled_owned()),
+        opened_at: Instant::now(),
+        ended: Box::pin(end.cancelled_owned()),
         is_ended: false,
         _user_stream: user_stream,
         _reservations: [stream_reservation, watch_reservation],
@@ -129,7 +140,9 @@ struct ClientEvents {
     updates: Updates,
     /// Expires for the next ping, or with the token.
     timer: Pin<Box<Sleep>>,
-    stopping: Pin<Box<WaitForCancellationFutureOwned>>,
+    opened_at: Instant,
+    /// Resolves when the server stops, or a newer stream of the user takes this one's place.
+    ended: Pin<Box<WaitForCancellationFutureOwned>>,
     is_ended: bool,
     _user_stream: UserStream,
     _reservations: [Reservation; 2],
@@ -137,19 +150,17 @@ struct ClientEvents {
 
 impl ClientEvents {
     fn poll_update(&mut self, context: &mut Context<'_>) -> Poll<Result<Update, Refusal>> {
-        if self.stopping.as_mut().poll(context).is_ready() {
-            let reason = "the server is stopping; connect again";
-            return Poll::Ready(Err(Refusal::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "stopping",
-                reason,
-            )));
+        if self.ended.as_mut().poll(context).is_ready() {
+            return Poll::Ready(Err(self.reason_to_end()));
         }
 
         if self.timer.as_mut().poll(context).is_ready() {
             let delay = self.time_left()?.min(PING_INTERVAL);
             self.timer.as_mut().reset(timer_deadline(delay));
-            return Poll::Ready(Ok(Update::Event(Event::new("ping", "{}"))));
+
+            // With the age, a client notices that it receives events late.
+            let ping = json!({ "age_ms": self.opened_at.elapsed().as_millis() as u64 });
+            return Poll::Ready(Ok(Update::Event(Event::json("ping", &ping))));
         }
 
         let update = ready!(self.updates.poll_next_unpin(context));
@@ -158,6 +169,20 @@ impl ClientEvents {
             self.service.metrics.events.inc();
         }
         Poll::Ready(update.ok_or_else(|| Refusal::unavailable("the topic")))
+    }
+
+    fn reason_to_end(&self) -> Refusal {
+        if self.service.stopping.is_cancelled() {
+            let reason = "the server is stopping; connect again";
+            return Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", reason);
+        }
+
+        let count_max = self.service.config.limits.user_streams;
+        let reason =
+            format!("this user has {count_max} newer streams; watch several keys in one stream");
+        let refusal = Refusal::new(StatusCode::TOO_MANY_REQUESTS, "too_many_streams", reason);
+        self.service.metrics.count_refusal(refusal.code);
+        refusal
     }
 
     fn time_left(&self) -> Result<Duration, Refusal> {
@@ -188,13 +213,28 @@ struct TopicSource {
     topic: TopicName,
 }
 
+impl TopicSource {
+    fn outage(&self, cause: &Refusal) -> Event {
+        let data = json!({
+            "topic": self.topic.as_str(),
+            "partitions": [WHOLE_TOPIC],
+            "code": cause.code,
+            "reason": format!("cannot watch '{}': {}", self.topic, cause.reason),
+        });
+        Event::json("unavailable", &data)
+    }
+}
+
 impl Source for TopicSource {
     fn open(&self) -> BoxFuture<'_, Result<Table, Error>> {
         Box::pin(self.service.open_table(&self.topic))
     }
 
     fn watch(&self, table: &Table) -> WatchBuilder {
-        table.watch().pages_bytes_max(PAGES_BYTES_MAX)
+        table
+            .watch()
+            .pages_bytes_max(PAGES_BYTES_MAX)
+            .confirm_every(CONFIRMATION_INTERVAL)
     }
 
     fn slows_large_groups(&self) -> bool {
@@ -227,11 +267,21 @@ impl Source for TopicSource {
         )
     }
 
-    fn end(&self, error: Error) -> Event {
-        let mut refusal = Refusal::of_read(&error);
-        self.service.metrics.count_refusal(refusal.code);
+    fn slow_to_open(&self) -> Option<Event> {
+        Some(self.outage(&Refusal::unavailable("the topic")))
+    }
 
-        refusal.reason = format!("cannot watch '{}': {}", self.topic, refusal.reason);
-        refusal.end_event()
+    fn caught_up(&self) -> Option<Event> {
+        Some(Event::json(
+            "current",
+            &json!({ "topic": self.topic.as_str() }),
+        ))
+    }
+
+    fn failure(&self, error: Error) -> Update {
+        let cause = Refusal::of_read(&error);
+        self.service.metrics.count_refusal(cause.code);
+
+        Update::Event(self.outage(&cause))
     }
 }

@@ -1,8 +1,8 @@
 //! Limits each user's requests, bytes, streams and concurrent gets.
 //!
-//! Invariant: forgetting a user resets the rates, but never the count of open streams.
+//! Invariant: forgetting a user resets the rates, but never the list of open streams.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use floe_access::UserName;
 use floe_web::StatusCode;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use crate::Limits;
 use crate::recent::Recent;
@@ -19,12 +20,13 @@ use crate::refusal::Refusal;
 const BURST: Duration = Duration::from_secs(1);
 const CONCURRENT_GETS: usize = 4;
 
-type StreamCounts = Arc<Mutex<HashMap<UserName, u32>>>;
+/// The tokens that end each user's streams, oldest first.
+type OpenStreams = Arc<Mutex<HashMap<UserName, VecDeque<CancellationToken>>>>;
 
 pub(crate) struct Users {
     limits: Limits,
     recent: Mutex<Recent<UserName, Arc<User>>>,
-    streams: StreamCounts,
+    streams: OpenStreams,
 }
 
 pub(crate) struct User {
@@ -103,38 +105,45 @@ impl Users {
         user
     }
 
-    pub(crate) fn open_stream(&self, name: &UserName) -> Result<UserStream, Refusal> {
-        let mut counts = self.streams.lock();
-        let count = counts.get(name).copied().unwrap_or(0);
-        if count >= self.limits.user_streams {
-            let reason =
-                format!("this user already has {count} streams; watch several keys in one stream");
-            return Err(Refusal::new(
-                StatusCode::TOO_MANY_REQUESTS,
-                "too_many_streams",
-                reason,
-            ));
+    /// Counts a stream that `end` can end. At the limit, the user's oldest stream is ended, because a proxy may keep
+    /// streams open whose phone has long gone.
+    pub(crate) fn open_stream(&self, name: &UserName, end: CancellationToken) -> UserStream {
+        let mut streams = self.streams.lock();
+        let of_user = streams.entry(name.clone()).or_default();
+        if of_user.len() >= self.limits.user_streams as usize
+            && let Some(oldest) = of_user.pop_front()
+        {
+            oldest.cancel();
         }
 
-        counts.insert(name.clone(), count + 1);
-        Ok(UserStream {
+        // Most users have one stream, and the queue would otherwise begin with room for four.
+        of_user.reserve_exact(1);
+        of_user.push_back(end.clone());
+        UserStream {
             name: name.clone(),
-            counts: Arc::clone(&self.streams),
-        })
+            end,
+            streams: Arc::clone(&self.streams),
+        }
     }
 }
 
-/// Counts as one of a user's streams until it is dropped.
+/// Counts as one of a user's streams until it is ended or dropped.
 pub(crate) struct UserStream {
     name: UserName,
-    counts: StreamCounts,
+    end: CancellationToken,
+    streams: OpenStreams,
 }
 
 impl Drop for UserStream {
     fn drop(&mut self) {
-        let mut counts = self.counts.lock();
-        if let Some(count @ 2..) = counts.remove(&self.name) {
-            counts.insert(self.name.clone(), count - 1);
+        let mut streams = self.streams.lock();
+        self.end.cancel();
+
+        if let Some(of_user) = streams.get_mut(&self.name) {
+            of_user.retain(|end| !end.is_cancelled());
+            if of_user.is_empty() {
+                streams.remove(&self.name);
+            }
         }
     }
 }
@@ -160,14 +169,17 @@ mod tests {
     }
 
     #[test]
-    fn closed_streams_leave_nothing_behind() {
+    fn the_oldest_streams_are_ended_and_closed_ones_leave_nothing_behind() {
         let users = Users::new(Limits::default());
         let ann = UserName::new("ann").unwrap();
 
         let streams: Vec<_> = (0..20)
-            .filter_map(|_| users.open_stream(&ann).ok())
+            .map(|_| users.open_stream(&ann, CancellationToken::new()))
             .collect();
-        assert_eq!(streams.len(), 8);
+        for (index, stream) in streams.iter().enumerate() {
+            assert_eq!(stream.end.is_cancelled(), index < 12);
+        }
+        assert_eq!(users.streams.lock()[&ann].len(), 8);
 
         drop(streams);
         assert!(users.streams.lock().is_empty());

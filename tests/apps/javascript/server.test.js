@@ -21,15 +21,15 @@ function sign(prefix, allow = ["read", "write", "delete"]) {
   return new SignJWT(claims).setProtectedHeader({ alg: "ES256" }).setExpirationTime("10m").sign(signingKey);
 }
 
-function client(context, token) {
-  const floe = connect({ url, token });
+function client(context, token, options) {
+  const floe = connect({ url, token, ...options });
   context.after(floe.close);
   return floe;
 }
 
 async function until(holds) {
   for (let tries = 0; !holds(); tries += 1) {
-    assert(tries < 3000, `never true: ${holds}`);
+    assert(tries < 6000, `never true: ${holds}`);
     await sleep(10);
   }
 }
@@ -82,14 +82,58 @@ test("a refused key ends no other watch", async (context) => {
   const seen = [];
   await floe.send(TOPIC, "d/1", "one");
 
-  for (const [topic, key] of [[TOPIC, "d/".padEnd(2000)], [TOPIC, "other"], ["missing", "d/1"], [TOPIC, "d/1"]]) {
+  for (const [topic, key] of [[TOPIC, "d/".padEnd(2000)], [TOPIC, "other"], [TOPIC, "d/1"]]) {
     floe.watch(topic, key, (record) => seen.push(record.value), { onError: (error) => seen.push(error.code) });
   }
-  await until(() => seen.length === 4);
-  assert.deepEqual(seen.sort(), ["denied", "one", "too_large", "unknown_topic"]);
+  await until(() => seen.length === 3);
+  assert.deepEqual(seen.sort(), ["denied", "one", "too_large"]);
 
   await floe.send(TOPIC, "d/1", "two");
-  await until(() => seen[4] === "two");
+  await until(() => seen[3] === "two");
+});
+
+test("a missing topic makes the page stale, and ends no watch", async (context) => {
+  let state;
+  let seen;
+  const floe = client(context, () => sign("g/"), { onStatus: (status, error) => (state = `${status} ${error?.code}`) });
+  const stop = floe.watch("missing", "g/1", assert.fail, { onError: assert.fail });
+  floe.watch(TOPIC, "g/1", (record) => (seen = record.value));
+
+  await floe.send(TOPIC, "g/1", "one");
+  await until(() => seen === "one" && state === "stale unknown_topic");
+
+  stop();
+  await until(() => state === "live undefined");
+});
+
+test("a post that arrives after its successor is refused", async (context) => {
+  let deliver;
+  const losesOlder = async (url, request) => {
+    if (!request.body?.includes("older")) return fetch(url, request);
+    deliver = () => fetch(url, { ...request, signal: undefined });
+    throw new TypeError("reset");
+  };
+  const floe = client(context, () => sign("h/"), { fetch: losesOlder });
+
+  await assert.rejects(floe.send(TOPIC, "h/1", "older"), { mayBeWritten: true });
+  await floe.send(TOPIC, "h/1", "newer");
+
+  assert.equal((await (await deliver()).json()).code, "late");
+  assert.equal((await floe.get(TOPIC, "h/1")).value, "newer");
+});
+
+test("after a logout, each call has the token of its own user", async (context) => {
+  let user = "i/alice";
+  const floe = client(context, () => sign(user));
+  const pending = [1, 2].map((value) => floe.send(TOPIC, "i/alice", value));
+  const foreign = assert.rejects(floe.sendEvent(TOPIC, "i/bob", "from Alice"), { code: "closed" });
+
+  floe.close();
+  user = "i/bob";
+  await floe.send(TOPIC, "i/bob", "from Bob");
+
+  await Promise.all([...pending, foreign]);
+  await assert.rejects(floe.get(TOPIC, "i/alice"), { code: "denied" });
 });
 
 test("a new delivery gets a new token", async (context) => {

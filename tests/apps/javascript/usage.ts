@@ -20,12 +20,18 @@ try {
 
 const stop = floe.watch("positions", "delivery-17", (record) => record satisfies FloeRecord, { onError: (error) => error.code.length });
 floe.watchPrefix("positions", "delivery-", (record) => record.key, { onRestart: stop });
+floe.watch("positions", "delivery-17", (record) => JSON.parse(record.value ?? "null"));
+(await floe.sendLatest("positions", "delivery-17", position)).offset satisfies number;
+await floe.sendEvent("arrivals", null, "arrived", { id: "arrival-17" });
 floe.close();
+connect({ token: "", fetch });
 
 // @ts-expect-error A token is required.
 connect({});
 // @ts-expect-error A value is required.
 floe.send("positions", "delivery-17", undefined);
+// @ts-expect-error Only a key has a latest value.
+floe.sendLatest("positions", null, position);
 // @ts-expect-error The key may have no value.
 (await floe.get("positions", "delivery-17")).offset;
 // @ts-expect-error Only a prefix restarts.

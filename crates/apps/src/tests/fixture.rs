@@ -200,17 +200,38 @@ impl Wire {
         }
     }
 
-    /// The data of the next event that is neither `ping` nor `unavailable`, which must have this name.
-    pub(super) async fn event(&mut self, expected: &str) -> Value {
+    /// The next event but a `ping`.
+    pub(super) async fn any_event(&mut self) -> Received {
         loop {
             let line = self.line().await.unwrap();
             if let Some(name) = line.trim().strip_prefix("event: ")
-                && !["ping", "unavailable"].contains(&name)
+                && name != "ping"
             {
                 let data = self.line().await.unwrap();
-                assert_eq!(name, expected, "{data}");
-                return serde_json::from_str(data.strip_prefix("data: ").unwrap()).unwrap();
+                return Received {
+                    name: name.to_owned(),
+                    data: serde_json::from_str(data.strip_prefix("data: ").unwrap()).unwrap(),
+                };
             }
         }
     }
+
+    /// The data of the next event, which must have this name. Other events about the stream's state are skipped.
+    pub(super) async fn event(&mut self, expected: &str) -> Value {
+        loop {
+            let Received { name, data } = self.any_event().await;
+            if name == expected {
+                return data;
+            }
+            assert!(
+                ["unavailable", "current"].contains(&name.as_str()),
+                "{name}: {data}"
+            );
+        }
+    }
+}
+
+pub(super) struct Received {
+    pub(super) name: String,
+    pub(super) data: Value,
 }

@@ -229,6 +229,82 @@ async fn a_token_must_outlast_its_body() {
 }
 
 #[tokio::test]
+async fn a_new_stream_ends_the_oldest_of_its_user() {
+    let (app, _port) = Fixture::without_cluster(json!({"user_streams": 1})).await;
+    let token = app.token_for_all("ann");
+
+    let mut oldest = app.watch(&token, "key=t/a").await;
+    let mut newest = app.watch(&token, "key=t/a").await;
+    let end = oldest.event("end").await;
+    assert_eq!(end["code"], "too_many_streams");
+    assert_eq!(end["retriable"], true);
+
+    app.server.shutdown().await;
+    assert_eq!(newest.event("end").await["code"], "stopping");
+}
+
+#[tokio::test]
+async fn a_stream_that_opens_during_an_outage_reports_it() {
+    let (app, _port) = Fixture::without_cluster(json!({})).await;
+    let token = app.token_for_all("ann");
+
+    let keys = app.watch(&token, "key=t/a").await;
+    let prefix = app.watch(&token, "prefix=t/").await;
+    for mut stream in [keys, prefix] {
+        let outage = stream.event("unavailable").await;
+        assert_eq!(outage["code"], "unavailable");
+        assert_eq!(outage["partitions"], json!([0]));
+    }
+}
+
+#[tokio::test]
+async fn a_list_of_keys_grants_exactly_those() {
+    let (app, _port) = Fixture::without_cluster(json!({})).await;
+    let sign = |mut grant: serde_json::Value| {
+        grant["topic"] = json!("t");
+        grant["allow"] = json!(["read"]);
+        let expires_at_s = (app.clock.wall_ms() + LIFETIME_MS) / 1000;
+        let claims = json!({"iss": "floe-apps", "aud": "floe-apps", "sub": "ann", "exp": expires_at_s, "floe_grants": [grant]});
+        app.key.sign(&claims).unwrap()
+    };
+
+    let token = sign(json!({"keys": ["a", "b"]}));
+    let stream = app.get(&token, "watch?key=t/a&key=t/b").await.is(200, "");
+    assert!(
+        stream
+            .head
+            .contains("cache-control: no-store, no-transform")
+    );
+    for query in [
+        "key=t/a&key=t/c",
+        "key=t/ab",
+        "key=t/",
+        "key=u/a",
+        "prefix=t/a",
+    ] {
+        app.get(&token, &format!("watch?{query}"))
+            .await
+            .is(403, "denied");
+    }
+    app.post(&token, "t", r#"{"key":"a","value":1}"#)
+        .await
+        .is(403, "denied");
+    app.get(&sign(json!({"keys": []})), "watch?key=t/a")
+        .await
+        .is(403, "denied");
+
+    for grant in [
+        json!({"keys": "a"}),
+        json!({"keys": ["a", 1]}),
+        json!({"keys": ["a"], "key": "a"}),
+    ] {
+        app.get(&sign(grant), "watch?key=t/a")
+            .await
+            .is(401, "token_invalid");
+    }
+}
+
+#[tokio::test]
 async fn a_stream_beyond_a_limit_is_told_to_retry_and_closed_streams_return_their_shares() {
     let (app, _port) = Fixture::without_cluster(
         json!({"user_streams": 2, "watched_keys": 2, "watched_prefixes": 1}),
@@ -241,7 +317,7 @@ async fn a_stream_beyond_a_limit_is_told_to_retry_and_closed_streams_return_thei
     ];
 
     for (token, query, code) in [
-        (&ann, "key=t/a", "too_many_streams"),
+        (&ann, "key=t/a", "busy"),
         (&bob, "key=t/c", "busy"),
         (&bob, "prefix=u/", "busy"),
     ] {

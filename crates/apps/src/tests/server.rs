@@ -87,6 +87,81 @@ async fn a_watcher_follows_another_server_until_its_token_expires() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn streams_outlast_a_missing_topic_and_their_other_topics_continue() {
+    let (cluster, client) = cluster(1).await;
+    let app = Fixture::start(&client, json!({})).await;
+    let token = app.token_for_all("ann");
+    let idle_tasks = app.server.service.tasks.len();
+
+    let mut keys = app.watch(&token, "key=missing/k&key=t/k").await;
+    let mut prefix = app.watch(&token, "prefix=missing/").await;
+    let mut events = [keys.any_event().await, keys.any_event().await];
+    events.sort_by(|one, other| one.name.cmp(&other.name));
+    assert_eq!(events[0].data, json!({"topic": "t", "key": "k"}));
+    assert_eq!(events[1].data["code"], "unknown_topic");
+    assert_eq!(prefix.event("unavailable").await["code"], "unknown_topic");
+
+    let creation = client.admin().create_topic("missing");
+    Box::pin(creation.config("key.index.enable", "true").send())
+        .await
+        .unwrap();
+    assert_eq!(keys.event("deleted").await["topic"], "missing");
+    assert_eq!(keys.event("unavailable").await["partitions"], json!([]));
+    prefix.event("restart").await;
+    prefix.event("current").await;
+
+    // The retries end with the last stream.
+    Box::pin(client.admin().delete_topic("missing"))
+        .await
+        .unwrap();
+    assert_eq!(keys.event("unavailable").await["partitions"], json!([0]));
+    drop(keys);
+    eventually("the watches end", async || {
+        app.server.service.tasks.len() == idle_tasks
+    })
+    .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_post_is_written_with_its_id_only_until_its_deadline() {
+    let (cluster, client) = cluster(1).await;
+    let app = Fixture::start(&client, json!({})).await;
+    let token = app.token_for_all("ann");
+
+    let head = app.get("", "time").await.is(204, "").head;
+    let mut lines = head.lines();
+    let now_ms = lines.find_map(|line| line.strip_prefix("server-time-ms: "));
+    let deadline_ms = now_ms.unwrap().parse::<i64>().unwrap() + LIFETIME_MS / 2;
+
+    let post = async |deadline: &str, id: &str| {
+        let body = json!({"key": "k", "value": 1, "id": id}).to_string();
+        let text = request("POST /v1/topics/t/records", &token, &body);
+        let text = text.replacen("Origin", &format!("Deadline-Ms: {deadline}\r\nOrigin"), 1);
+        app.open(&text).await.response().await
+    };
+    let deadline = deadline_ms.to_string();
+    post(&deadline, "first").await.is(200, "");
+    post("soon", "second").await.is(400, "bad_request");
+    post(&deadline, "").await.is(400, "bad_request");
+    post(&deadline, &"x".repeat(129))
+        .await
+        .is(400, "bad_request");
+
+    app.clock.set_skew_ms(LIFETIME_MS / 2 + 1);
+    let late = post(&deadline, "second").await.is(503, "late");
+    assert_eq!(late.json["records"], json!([{"status": "refused"}]));
+
+    let table = Box::pin(client.table("t")).await.unwrap();
+    let stored = Box::pin(table.get("k")).await.unwrap().unwrap();
+    let expected = floe_client::Record::default()
+        .header("floe.app.user", "ann")
+        .header("floe.app.id", "first");
+    assert_eq!(stored.headers, expected.headers);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_made_up_cursor_reveals_no_key_outside_the_prefix() {
     let (cluster, client) = cluster(1).await;
     let app = Fixture::start(&client, json!({})).await;
@@ -172,7 +247,10 @@ async fn an_invalid_record_fails_its_whole_request_and_no_other() {
     let post = async || app.post(&token, "missing", r#"{"value":1}"#).await;
     post().await.is(404, "unknown_topic");
     assert_eq!(
-        app.watch(&token, "key=missing/k").await.event("end").await["code"],
+        app.watch(&token, "key=missing/k")
+            .await
+            .event("unavailable")
+            .await["code"],
         "unknown_topic"
     );
 

@@ -5,6 +5,7 @@
 //! - Anything unknown or ambiguous invalidates the token, so that a mistake never widens a grant.
 
 use floe_web::StatusCode;
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use crate::documents::from_hex;
@@ -33,7 +34,7 @@ impl Permission {
     }
 }
 
-/// Permissions on one key or one prefix of a topic.
+/// Permissions on one key, a list of keys or one prefix of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     topic: String,
@@ -44,6 +45,7 @@ pub struct Grant {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Scope {
     Key(Vec<u8>),
+    Keys(Vec<String>),
     Prefix(Vec<u8>),
 }
 
@@ -78,7 +80,10 @@ impl Grant {
     fn covers(&self, target: Target<'_>) -> bool {
         match (&self.scope, target) {
             (Scope::Key(granted), Target::Key(key)) => key == granted.as_slice(),
-            (Scope::Key(_), Target::Prefix(_) | Target::Keyless) => false,
+            (Scope::Keys(granted), Target::Key(key)) => {
+                granted.iter().any(|one| one.as_bytes() == key)
+            }
+            (Scope::Key(_) | Scope::Keys(_), Target::Prefix(_) | Target::Keyless) => false,
             (Scope::Prefix(granted), Target::Key(bytes) | Target::Prefix(bytes)) => {
                 bytes.starts_with(granted)
             }
@@ -97,6 +102,10 @@ impl Grant {
         let (field, bytes) = match &self.scope {
             Scope::Key(key) => ("key", key),
             Scope::Prefix(prefix) => ("prefix", prefix),
+            Scope::Keys(keys) => {
+                grant["keys"] = json!(keys);
+                return grant;
+            }
         };
         match str::from_utf8(bytes) {
             Ok(text) => grant[field] = json!(text),
@@ -126,6 +135,12 @@ impl Grant {
             let scope = match name.as_str() {
                 "topic" | "allow" => continue,
                 "key" => text.map(Vec::from).map(Scope::Key),
+                "keys" => {
+                    let keys = Vec::<String>::deserialize(value);
+                    Some(Scope::Keys(
+                        keys.map_err(|_| "needs an array of strings as 'keys'")?,
+                    ))
+                }
                 "prefix" => text.map(Vec::from).map(Scope::Prefix),
                 "key_hex" => text.and_then(from_hex).map(Scope::Key),
                 "prefix_hex" => text.and_then(from_hex).map(Scope::Prefix),
@@ -134,7 +149,7 @@ impl Grant {
             scopes.push(scope.ok_or_else(|| format!("needs a valid string as '{name}'"))?);
         }
         let [scope] = <[Scope; 1]>::try_from(scopes)
-            .map_err(|_| "needs exactly one of 'key' and 'prefix'")?;
+            .map_err(|_| "needs exactly one of 'key', 'keys' and 'prefix'")?;
 
         Ok(Self {
             topic: topic.to_owned(),

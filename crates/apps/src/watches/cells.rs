@@ -17,6 +17,7 @@ use bytes::Bytes;
 use floe_client::{PartitionIndex, Table, Watch};
 use tokio::sync::Notify;
 
+use super::WHOLE_TOPIC;
 use super::mailbox::{QueuedEvent, Slot};
 
 #[derive(Default)]
@@ -133,7 +134,9 @@ impl Cells {
             .flat_map(|group| group.watch.unavailable_partitions())
             .collect();
         if lacked != self.unavailable
-            && !(may_withdraw && groups.iter().all(|group| self.has_reported(group)))
+            && !(may_withdraw
+                && !groups.is_empty()
+                && groups.iter().all(|group| self.has_reported(group)))
         {
             lacked.extend(self.unavailable.iter().copied());
         }
@@ -148,6 +151,29 @@ impl Cells {
 
         self.unavailable_event = (!lacked.is_empty()).then_some(event);
         self.unavailable = lacked;
+    }
+
+    /// Tells the streams that the whole topic is unavailable. Returns false if they already know.
+    pub(super) fn publish_outage(&mut self, queued: Arc<QueuedEvent>) -> bool {
+        let known = self.unavailable_event.as_ref();
+        if known.is_some_and(|known| known.event == queued.event) {
+            return false;
+        }
+
+        for stream in &self.streams {
+            stream.put(&queued);
+        }
+        self.unavailable = BTreeSet::from([WHOLE_TOPIC]);
+        self.unavailable_event = Some(queued);
+        true
+    }
+
+    /// Makes all keys wait for a new group, after their watches have been dropped.
+    pub(super) fn ungroup(&mut self) {
+        for (key, cell) in &mut self.by_key {
+            cell.group = cell.reported_by;
+            self.ungrouped.insert(key.clone());
+        }
     }
 
     /// Forgets closed streams and their keys, and dissolves the groups that have lost half of their keys.

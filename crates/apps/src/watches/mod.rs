@@ -1,7 +1,7 @@
 //! Turns watches of tables into server-sent events, for app servers and the console.
 //!
 //! Invariants:
-//! - A stream stays open through failovers. It ends only if retrying cannot help, or if it holds too much memory.
+//! - A stream stays open through failovers. It ends only if its source says so, or if it holds too much memory.
 //! - An `unavailable` event names the partitions that the stream lacks, whenever that set changes.
 
 mod cells;
@@ -23,6 +23,13 @@ pub use self::shared::{SharedWatches, Subscription, TopicKey};
 /// The shortest time between two events of one key.
 const INTERVAL: Duration = Duration::from_millis(100);
 const REOPEN_PAUSE: Duration = Duration::from_millis(500);
+/// How often idle watches are checked for unavailable partitions. The console has a timer per user, so short ticks
+/// would add up.
+const REST: Duration = Duration::from_secs(1);
+/// A topic that takes longer than an election to open is reported as unavailable.
+const OPENING_MAX: Duration = Duration::from_secs(4);
+/// The partition that stands for a topic whose partitions are unknown. Clients take an empty list for a recovery.
+pub(crate) const WHOLE_TOPIC: PartitionIndex = PartitionIndex(0);
 /// Changes that are ready together are decoded together, up to this size.
 const BATCH_BYTES: usize = 128 << 10;
 /// The memory of a change and its event, apart from the key and the value.
@@ -61,8 +68,18 @@ pub trait Source: Send + Sync {
     /// The event that names the unavailable partitions.
     fn unavailable(&self, partitions: &[PartitionIndex]) -> Event;
 
-    /// The event for a permanent failure.
-    fn end(&self, error: Error) -> Event;
+    /// The event for a topic that takes long to open.
+    fn slow_to_open(&self) -> Option<Event> {
+        None
+    }
+
+    /// The event that follows the current records of a prefix.
+    fn caught_up(&self) -> Option<Event> {
+        None
+    }
+
+    /// The update for an error that has ended a watch. Unless it ends the streams, the topic is opened again.
+    fn failure(&self, error: Error) -> Update;
 }
 
 /// The records among `changes`, in order.

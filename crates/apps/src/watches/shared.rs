@@ -18,11 +18,13 @@ use floe_client::{Change, Error, Table, Watch, WatchCursor};
 use floe_web::Event;
 use futures::stream::{self, StreamExt as _};
 use parking_lot::Mutex;
-use tokio::time::{MissedTickBehavior, timeout};
+use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
 
 use super::cells::{Cells, Group};
 use super::mailbox::{Mailbox, QueuedEvent};
-use super::{INTERVAL, Source, Updates, open_with_retries, ready_changes};
+use super::{
+    INTERVAL, OPENING_MAX, REST, Source, Update, Updates, open_with_retries, ready_changes,
+};
 use crate::budget::Budget;
 use crate::refusal::Refusal;
 
@@ -30,8 +32,6 @@ use crate::refusal::Refusal;
 const INTERVAL_PER_KEY: Duration = Duration::from_micros(250);
 /// Keys without a stream are looked for at every n-th tick.
 const PRUNE_TICKS: u64 = 10;
-/// The time between ticks while no key waits for a group. The console has a timer per user, so short ticks would add up.
-const REST: Duration = Duration::from_secs(1);
 
 /// A key of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,29 +109,49 @@ impl<T: Clone + Ord> SharedWatches<T> {
         })
     }
 
-    /// Serves the streams of a topic until there are none, or until watching fails permanently.
+    /// Serves the streams of a topic until there are none, or until the source ends them.
     pub async fn run(&self, topic: &T, source: &dyn Source) {
-        let Err(error) = self.open_and_follow(topic, source).await else {
-            return;
-        };
+        while let Err(error) = self.open_and_follow(topic, source).await {
+            let outage = match source.failure(error.clone()) {
+                Update::Event(outage) => outage,
+                Update::End(end) => return self.end_streams(topic, &end),
+            };
+            if self.publish_outage(topic, outage) {
+                tracing::warn!(%error, "cannot watch a topic; retrying");
+            }
 
-        let end = source.end(error);
+            self.with_cells(topic, Cells::ungroup);
+            sleep(REST).await;
+            if !self.prune(topic, &mut Vec::new()) {
+                return;
+            }
+        }
+    }
+
+    fn end_streams(&self, topic: &T, end: &Event) {
         let cells = self.topics.lock().remove(topic).unwrap_or_default();
         for mailbox in cells
             .streams
             .iter()
             .filter_map(|slot| slot.mailbox.upgrade())
         {
-            mailbox.end(&end);
+            mailbox.end(end);
         }
     }
 
     async fn open_and_follow(&self, topic: &T, source: &dyn Source) -> Result<(), Error> {
+        let began_at = Instant::now();
         let mut opening = pin!(open_with_retries(source));
         loop {
             if let Ok(opened) = timeout(REST, &mut opening).await {
                 let table = opened?;
                 return self.follow(topic, source, &table).await;
+            }
+
+            if began_at.elapsed() >= OPENING_MAX
+                && let Some(outage) = source.slow_to_open()
+            {
+                self.publish_outage(topic, outage);
             }
 
             // Streams also come and go while the cluster is down.
@@ -165,7 +185,8 @@ impl<T: Clone + Ord> SharedWatches<T> {
 
             self.with_cells(topic, |cells| {
                 cells.publish_unavailable(&groups, batch.is_none(), |partitions| {
-                    self.queue(source.unavailable(partitions), true)
+                    // A recovery must not overtake the records that make it true.
+                    self.queue(source.unavailable(partitions), !partitions.is_empty())
                 });
             });
 
@@ -216,6 +237,13 @@ impl<T: Clone + Ord> SharedWatches<T> {
 
         topics.remove(topic);
         false
+    }
+
+    /// Returns false if the streams already know.
+    fn publish_outage(&self, topic: &T, outage: Event) -> bool {
+        self.with_cells(topic, |cells| {
+            cells.publish_outage(self.queue(outage, true))
+        })
     }
 
     fn publish(&self, topic: &T, batch: &Batch, events: Vec<Event>) {
@@ -300,7 +328,6 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::watches::Update;
 
     #[test]
     fn the_stream_that_is_furthest_behind_is_ended_and_closed_streams_are_forgotten() {

@@ -5,7 +5,7 @@
 //! - Unknown and repeated fields are refused, so a record means the same to every parser.
 
 use bytes::Bytes;
-use floe_client::Record;
+use floe_client::{Header, Record};
 use floe_web::StatusCode;
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;
@@ -13,6 +13,11 @@ use serde_json::Deserializer;
 use crate::config::KEY_BYTES_MAX;
 use crate::documents::from_hex;
 use crate::refusal::Refusal;
+
+/// The header with the id by which consumers recognize a repeated record.
+const ID_HEADER: &[u8] = b"floe.app.id";
+/// This is room for a UUID and a name.
+const ID_BYTES_MAX: usize = 128;
 
 pub(crate) fn parse(body: &[u8], count_max: usize) -> Result<Vec<Record>, Refusal> {
     let text = str::from_utf8(body).map_err(bad_json)?;
@@ -67,22 +72,24 @@ fn record_of(object: &str) -> Result<Record, Refusal> {
 
     let mut key = None;
     let mut value = None;
+    let mut id = None;
     let mut fields = children(object);
     while let (Some(name), Some(json)) = (fields.next(), fields.next()) {
         let name: String = serde_json::from_str(name).map_err(bad_json)?;
         let part = match name.as_str() {
             "key" | "key_hex" => &mut key,
             "value" | "value_hex" => &mut value,
+            "id" => &mut id,
             _ => {
                 return Err(Refusal::bad_request(format!(
-                    "a record has only a key and a value, not '{name}'"
+                    "a record has only a key, a value and an id, not '{name}'"
                 )));
             }
         };
 
         if part.replace(bytes_of(&name, json)?).is_some() {
             return Err(Refusal::bad_request(
-                "a record has only one key and one value",
+                "a record has only one key, one value and one id",
             ));
         }
     }
@@ -100,7 +107,21 @@ fn record_of(object: &str) -> Result<Record, Refusal> {
     Ok(Record {
         key,
         value,
+        headers: Vec::from_iter(id.flatten().map(id_header).transpose()?),
         ..Record::default()
+    })
+}
+
+fn id_header(id: Bytes) -> Result<Header, Refusal> {
+    if !(1..=ID_BYTES_MAX).contains(&id.len()) {
+        return Err(Refusal::bad_request(format!(
+            "an id must have from 1 to {ID_BYTES_MAX} bytes"
+        )));
+    }
+
+    Ok(Header {
+        key: Bytes::from_static(ID_HEADER),
+        value: Some(id),
     })
 }
 

@@ -32,6 +32,8 @@ use crate::tokens::grants::{Permission, Target};
 const USER_HEADER: &[u8] = b"floe.app.user";
 /// An upper bound on what a record and its batch add to the key, the value and the user.
 const RECORD_OVERHEAD_BYTES: usize = 128;
+/// An upper bound on the name and the lengths of the header with a record's id.
+const ID_OVERHEAD_BYTES: usize = 16;
 
 /// The queues of the topics that have been written to.
 #[derive(Default)]
@@ -81,6 +83,7 @@ pub(crate) async fn post(
     token: &Token,
     topic: &TopicName,
     body: Vec<u8>,
+    deadline_ms: Option<i64>,
 ) -> Result<Document, Refusal> {
     let began_at = service.env.clock.now();
     let mut records = body::parse(&body, service.config.limits.request_records)?;
@@ -88,7 +91,7 @@ pub(crate) async fn post(
     authorize(token, topic, &mut records)?;
 
     let count = records.len();
-    let receipt = match write(service, topic, records).await {
+    let receipt = match write(service, topic, records, deadline_ms).await {
         Ok(receipt) => receipt,
         Err(refusal) => Receipt {
             records: vec![Outcome::Refused; count],
@@ -141,7 +144,7 @@ fn authorize(token: &Token, topic: &TopicName, records: &mut [Record]) -> Result
         let target = record.key.as_deref().map_or(Target::Keyless, Target::Key);
         token.grants.check(permission, topic.as_str(), target)?;
 
-        record.headers = vec![header.clone()];
+        record.headers.insert(0, header.clone());
     }
     Ok(())
 }
@@ -151,6 +154,7 @@ async fn write(
     service: &Arc<Service>,
     topic: &TopicName,
     records: Vec<Record>,
+    deadline_ms: Option<i64>,
 ) -> Result<Receipt, Refusal> {
     let total_bytes = records.iter().map(size_bytes).sum();
     let Some(_reservation) = service.budgets.unacknowledged_bytes.take(total_bytes) else {
@@ -161,6 +165,7 @@ async fn write(
     let submission = Submission {
         records,
         arrived_at: service.env.clock.now(),
+        deadline_ms,
         reply,
     };
     submit(service, topic, submission)?;
@@ -225,6 +230,9 @@ fn submit(
 fn size_bytes(record: &Record) -> usize {
     let headers = record.headers.iter().map(|header| &header.value);
     let parts = headers.chain([&record.key, &record.value]).flatten();
+    let has_id = record.headers.len() > 1;
 
-    RECORD_OVERHEAD_BYTES + parts.map(Bytes::len).sum::<usize>()
+    RECORD_OVERHEAD_BYTES
+        + usize::from(has_id) * ID_OVERHEAD_BYTES
+        + parts.map(Bytes::len).sum::<usize>()
 }

@@ -5,6 +5,8 @@
 //!
 //! Invariants:
 //! - Requests are enqueued in the order of their arrival, each one entirely or not at all while the topic exists.
+//! - No request is enqueued after its deadline, and the producer gives a record up after `CLUSTER_TIMEOUT`. floe.js
+//!   relies on the sum to know when a lost post can no longer be written.
 //! - The task waits for no delivery, so an unavailable partition delays no other.
 //! - The task ends if it cannot open its topic, or the topic is gone. The next request starts another.
 
@@ -15,6 +17,7 @@ use floe_client::{
     Delivery, Error, PartitionIndex, Producer, Record, TopicName, partition_for_key,
 };
 use floe_model::schema::JobError;
+use floe_web::StatusCode;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
@@ -38,6 +41,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Submission {
     pub(super) records: Vec<Record>,
     pub(super) arrived_at: Duration,
+    /// By this server's wall clock.
+    pub(super) deadline_ms: Option<i64>,
     pub(super) reply: oneshot::Sender<Result<Enqueued, Refusal>>,
 }
 
@@ -230,6 +235,18 @@ impl Writer {
         let env = &self.service.env;
         if env.clock.now() > submission.arrived_at + CLUSTER_TIMEOUT {
             return Err(Refusal::unavailable("the topic"));
+        }
+
+        if submission
+            .deadline_ms
+            .is_some_and(|deadline_ms| env.clock.wall_ms() > deadline_ms)
+        {
+            let reason = "the post has missed its deadline, and was not written";
+            return Err(Refusal::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "late",
+                reason,
+            ));
         }
 
         let count = open.rules.partition_count;

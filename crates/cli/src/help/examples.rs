@@ -16,6 +16,8 @@ pub(super) const EXAMPLES: &[&str] = &[
     "floe apps serve",
     "floe apps serve --config /etc/floe/apps.toml --check",
     "floe apps token --user courier-42 --write positions/delivery-17 --for 15m",
+    "floe apps rotate",
+    "floe apps rotate --retire",
     "floe apps ready",
     "floe demo",
     "floe demo --seconds 30 --kill-leader-at 10",

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use floe_apps::watches::{Source, records_of};
+use floe_apps::watches::{Source, Update, records_of};
 use floe_client::{Change, Error, PartitionIndex, Table};
 use floe_web::Event;
 use futures::future::BoxFuture;
@@ -63,8 +63,8 @@ impl Source for TopicSource {
         Event::json("unavailable", &json!({ "partitions": partitions }))
     }
 
-    fn end(&self, error: Error) -> Event {
-        end_event(&error.into())
+    fn failure(&self, error: Error) -> Update {
+        Update::End(end_event(&error.into()))
     }
 }
 

@@ -87,9 +87,8 @@ fn write_files(config: &Path, exposure: &Exposure) -> Result<(), CommandError> {
         .find(|path| path.exists())
     {
         return Err(
-            CommandError::failed(format!("{} already exists", path.display())).next(
-                "for a new key, choose another directory:  floe apps init --config DIR/apps.toml",
-            ),
+            CommandError::failed(format!("{} already exists", path.display()))
+                .next("for a new key:  floe apps rotate"),
         );
     }
 
@@ -100,7 +99,7 @@ fn write_files(config: &Path, exposure: &Exposure) -> Result<(), CommandError> {
     write(config, &text, 0o644)
 }
 
-fn write(path: &Path, text: &str, mode: u32) -> Result<(), CommandError> {
+pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), CommandError> {
     let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
     let written = created.and_then(|()| whole_file::replace(path, text.as_bytes(), mode));
 

@@ -1,6 +1,7 @@
 //! `floe apps`: sets up and runs a server for phones and browsers, and signs its tokens.
 
 pub(super) mod init;
+mod rotate;
 mod schemas;
 pub(super) mod serve;
 pub(super) mod settings;
@@ -24,6 +25,11 @@ pub(crate) enum AppsCommand {
     Serve(Box<serve::ServeArgs>),
     /// Sign a token, as your backend would
     Token(token::TokenArgs),
+    /// Replace the signing key, or stop accepting the earlier ones
+    ///
+    /// The new public key is added to the key set, so the tokens of earlier keys stay valid. Give the key set to all app
+    /// servers, and then the private key to your backend. When the old tokens have expired, use --retire.
+    Rotate(rotate::RotateArgs),
     /// Check that the app server on this machine is ready
     Ready(ReadyArgs),
 }
@@ -43,6 +49,7 @@ pub(crate) async fn run(command: AppsCommand) -> Result<(), CommandError> {
         AppsCommand::Init(args) => init::run(&args),
         AppsCommand::Serve(args) => Box::pin(serve::run(&args)).await,
         AppsCommand::Token(args) => token::run(&args),
+        AppsCommand::Rotate(args) => rotate::run(&args),
         AppsCommand::Ready(args) => {
             check_ready(&args.settings).await?;
             args.output.json_only(&json!({ "ready": true }))

@@ -63,39 +63,71 @@ pub(super) async fn run(args: &ServeArgs) -> Result<(), CommandError> {
     if args.check {
         return Box::pin(check(args, &config, &env)).await;
     }
-    serve(args, config, tls, &env).await
+    Box::pin(serve(args, config, tls, &env)).await
 }
 
 async fn serve(
     args: &ServeArgs,
-    config: Config,
+    mut config: Config,
     tls: NodeTls,
     env: &Env,
 ) -> Result<(), CommandError> {
     logging::start(&args.log)?;
     let mut signals = Signals::install()?;
+    let listener_env = tls.around(env);
+    let _reloading = AbortOnDropHandle::new(env.spawn.task(tls.follow(env.clone())));
+
+    let mut server = start(args, &mut config, &listener_env, env).await?;
+    announce(args, &config)?;
+
+    loop {
+        let is_replaced = tokio::select! {
+            () = signals.next() => false,
+            () = server.cluster_replaced() => true,
+        };
+        tokio::select! {
+            () = server.shutdown() => {}
+            () = signals.next() => return Err(CommandError::failed("a signal forced an immediate shutdown")),
+        }
+        if !is_replaced {
+            return Ok(());
+        }
+
+        // Nothing that the server has learned, such as topic ids and schemas, is valid in the new cluster.
+        server = start(args, &mut config, &listener_env, env).await?;
+    }
+}
+
+/// Starts a server with a new client. Stores the bound addresses in `config`, so that a successor gets the same ports.
+async fn start(
+    args: &ServeArgs,
+    config: &mut Config,
+    listener_env: &Env,
+    env: &Env,
+) -> Result<AppServer, CommandError> {
     let connection = Connection::lazy(&args.connect, Connection::prepare(&args.connect)?)?;
     tracing::info!(server = %connection.server, "connecting to the cluster");
 
     let listener = listen(&config.listen, "listen", env).await?;
     let private = listen(&config.private_listen, "private_listen", env).await?;
-    let url = url_of(
-        if config.tls.is_some() {
-            "https"
-        } else {
-            "http"
-        },
-        &*listener,
-    );
-    let private_url = url_of("http", &*private);
+    config.listen = listener.local_addr().to_string();
+    config.private_listen = private.local_addr().to_string();
 
-    let mut parts = parts(&config, listener, connection.client, env)?;
-    parts.listener_env = tls.around(env);
+    let mut parts = parts(config, listener, connection.client, env)?;
+    parts.listener_env = listener_env.clone();
     parts.private_listener = Some(private);
-    let _reloading = AbortOnDropHandle::new(env.spawn.task(tls.follow(env.clone())));
+    AppServer::start(config.clone(), parts, env).map_err(invalid)
+}
 
+fn announce(args: &ServeArgs, config: &Config) -> Result<(), CommandError> {
+    let scheme = if config.tls.is_some() {
+        "https"
+    } else {
+        "http"
+    };
+    let url = format!("{scheme}://{}", local_address(&config.listen));
+    let private_url = format!("http://{}", local_address(&config.private_listen));
     let connections = config.limits.connections();
-    let server = AppServer::start(config, parts, env).map_err(invalid)?;
 
     let mut out = Stdout::new();
     if args.output.output == OutputForm::Json {
@@ -103,13 +135,7 @@ async fn serve(
     } else {
         out.line(&format!("serving up to {connections} connections at {url}, and probes and metrics at {private_url}"))?;
     }
-    out.flush()?;
-
-    signals.next().await;
-    tokio::select! {
-        () = server.shutdown() => Ok(()),
-        () = signals.next() => Err(CommandError::failed("a second signal forced an immediate shutdown")),
-    }
+    out.flush()
 }
 
 /// The parts of a server without TLS and without a private port.
@@ -203,11 +229,18 @@ fn verifier(config: &Config, env: &Env) -> Result<Verifier, CommandError> {
 async fn check(args: &ServeArgs, config: &Config, env: &Env) -> Result<(), CommandError> {
     let mut problems = Vec::new();
     let verifier = verifier(config, env)?;
-    if let Err(error) = verifier.check().await {
-        problems.push(format!(
+    match verifier.check().await {
+        Ok(skipped) => {
+            for key in skipped {
+                say(format_args!(
+                    "warning: skipped {key} in the key set; the algorithms are ES256, ES384, EdDSA, and RS or PS with at least 2048 bits"
+                ));
+            }
+        }
+        Err(error) => problems.push(format!(
             "cannot load the key set {}: {error}",
             verifier.source()
-        ));
+        )),
     }
 
     let client = Box::pin(Connection::open(&args.connect)).await?.client;
