@@ -28,6 +28,7 @@ class CustomerTest(unittest.TestCase):
             self.assertFalse(library.value.url.startswith(demo.url), "the app server is another origin")
 
             page.get_by_text("On its way to you").wait_for()
+            page.get_by_role("img", name="the route to you").wait_for()
             key = visitor.text("code")
             operator.get_by_role("button", name="Kill node 1").click()
             page.get_by_text("Delivered. Enjoy!").wait_for()

@@ -1,6 +1,6 @@
 // The customer's page. It gets a token from the demo's backend, and watches one delivery through the app server.
 
-import { City } from "./city.js";
+import { City, color } from "./city.js";
 import { ask, count, html, render, url } from "./ui.js";
 
 /** In the order of the map's phases. */
@@ -10,31 +10,110 @@ const STEPS = [
   { phase: "to_customer", name: "On the way", title: "On its way to you" },
   { phase: "delivered", name: "Delivered", title: "Delivered. Enjoy!" },
 ];
-const STATUSES = { connecting: "◌ Connecting…", live: "● Live", stale: "◐ Delayed", paused: "‖ Paused" };
+const STATUSES = { connecting: "◌ Connecting…", live: "● Live", stale: "◐ Delayed", paused: "‖ Paused", closed: "○ Ended" };
 const METRES_PER_MINUTE = 300;
 const RETRY_MS = 1000;
-/** The map moves when the courier is this part of its size away from the center. */
-const OFF_CENTER_MAX = 0.3;
+/** The map moves when the courier or the route comes this near to its edge, in pixels. A label fits in between. */
+const EDGE_MIN = 44;
+/** A new view leaves this part of the map's size for the route. */
+const ROUTE_SHARE = 0.6;
+const ZOOM_MAX = 5;
 
-/** The map around one courier. */
+/** The map with one courier, and the route to the next stop. */
 class Neighborhood extends City {
   zoom = 4;
   followed = 0;
+  route = [];
+  /** The places that must be in view. */
+  shown = null;
+  stopName = "";
 
   radius() {
     return 7;
   }
 
-  move({ lat, lon }, step) {
+  /** Converts degrees to the map's decimetres. */
+  place([lat, lon]) {
     const [west, south, east, north] = this.streets.bbox;
-    const x = (this.streets.size[0] * (lon - west)) / (east - west);
-    const y = (this.streets.size[1] * (north - lat)) / (north - south);
-    const isFirst = this.couriers.size === 0;
-    this.tick(performance.now(), [[this.followed, x, y, step]]);
+    return [(this.streets.size[0] * (lon - west)) / (east - west), (this.streets.size[1] * (north - lat)) / (north - south)];
+  }
 
-    const [left, top] = this.point(x, y);
-    const offCenter = Math.max(Math.abs(left / this.size.width - 0.5), Math.abs(top / this.size.height - 0.5));
-    if (isFirst || offCenter > OFF_CENTER_MAX) this.zoomTo(this.zoom);
+  move({ lat, lon, phase, route }, step) {
+    const here = this.place([lat, lon]);
+    this.tick(performance.now(), [[this.followed, ...here, step]]);
+
+    this.route = route?.length > 0 ? route.map((point) => this.place(point)) : [here];
+    this.stopName = phase === "to_restaurant" ? "Restaurant" : "You";
+    this.canvas.setAttribute("aria-label", `A map with your courier and the route to ${phase === "to_restaurant" ? "the restaurant" : "you"}`);
+    this.shown = [here, ...this.route];
+
+    const isInside = ([left, top]) => Math.min(left, top, this.size.width - left, this.size.height - top) >= EDGE_MIN;
+    const canZoomIn = this.fittingView().zoom > 1.5 * this.zoom;
+    if (canZoomIn || !this.shown.every((place) => isInside(this.point(...place)))) this.frame();
+  }
+
+  fittingView() {
+    const { width, height } = this.canvas.getBoundingClientRect();
+    const [across, down] = [0, 1].map((axis) => {
+      const values = this.shown.map((place) => place[axis]);
+      return { length: Math.max(...values) - Math.min(...values), middle: (Math.max(...values) + Math.min(...values)) / 2 };
+    });
+
+    const scale = ROUTE_SHARE * Math.min(width / across.length, height / down.length);
+    return { zoom: Math.min(ZOOM_MAX, (this.zoom * scale) / this.scale), center: [across.middle, down.middle] };
+  }
+
+  /** Shows the courier and the whole route. */
+  frame() {
+    this.layout();
+    if (this.shown) Object.assign(this, this.fittingView());
+    this.pan(0, 0);
+  }
+
+  layout() {
+    super.layout();
+    this.surface = color("--surface");
+    this.font = `600 12px ${getComputedStyle(document.body).fontFamily}`;
+  }
+
+  draw() {
+    super.draw();
+    if (this.route.length === 0) return;
+
+    const context = this.canvas.getContext("2d");
+    const [courierLeft, courierTop] = this.placeAt(this.couriers.get(this.followed), performance.now() - this.offset - this.delay);
+    const way = new Path2D(`M${courierLeft} ${courierTop}`);
+    for (const place of this.route) way.lineTo(...this.point(...place));
+
+    context.save();
+    context.globalCompositeOperation = "destination-over";
+    context.lineCap = context.lineJoin = "round";
+    context.strokeStyle = this.colors[2];
+    context.lineWidth = 4;
+    context.setLineDash([0.1, 8]);
+    context.stroke(way);
+    context.restore();
+
+    this.drawStop(context, ...this.point(...this.route.at(-1)));
+  }
+
+  /** A label with a tip at the stop. At the map's edges, the label moves inwards. */
+  drawStop(context, left, top) {
+    context.font = this.font;
+    const width = context.measureText(this.stopName).width + 16;
+    const middle = Math.min(Math.max(left, width / 2), this.size.width - width / 2);
+    const rise = top > 32 ? -19 : 19;
+
+    context.fillStyle = this.ink;
+    context.fill(new Path2D(`M${left} ${top}l-8 ${rise}h16z`));
+    context.beginPath();
+    context.roundRect(middle - width / 2, top + rise - 11, width, 22, 6);
+    context.fill();
+
+    context.fillStyle = this.surface;
+    context.textAlign = "center";
+    context.textBaseline = "middle";
+    context.fillText(this.stopName, middle, top + rise);
   }
 }
 
@@ -114,7 +193,7 @@ map.streets = await (await fetch(new URL("./streets.json", import.meta.url))).js
 map.center = map.streets.size.map((length) => length / 2);
 map.layout();
 
-new ResizeObserver(() => map.zoomTo(map.zoom)).observe(element("courier"));
+new ResizeObserver(() => map.frame()).observe(element("courier"));
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => map.layout());
 play();
 start();

@@ -99,6 +99,15 @@ impl Courier {
         position
     }
 
+    /// The rest of the way to the next stop, which is the last point. It is empty during the hand-over.
+    pub(crate) fn way_ahead(&self, city: &City) -> Vec<Point> {
+        match &self.stage {
+            Stage::Riding { route, leg, .. } => route[(leg + 1).min(route.len() - 1)..].to_vec(),
+            Stage::Waiting { customer, .. } => city.route(self.at, *customer),
+            Stage::HandingOver => Vec::new(),
+        }
+    }
+
     fn finish(&mut self, city: &City, phase: Phase) {
         if phase == Phase::Delivered {
             self.take_order(city);

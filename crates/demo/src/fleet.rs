@@ -121,7 +121,8 @@ async fn send_positions(
 
             if position.courier < TRACKED_COURIERS {
                 // These copies are not verified, because the next position replaces a failed one.
-                let copy = Record::new(position.to_json()).key(position.delivery_key());
+                let copy =
+                    Record::new(positions.for_customer(&position)).key(position.delivery_key());
                 drop(deliveries.enqueue(copy).await);
             }
 

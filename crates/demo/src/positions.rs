@@ -2,7 +2,9 @@
 //!
 //! Invariant: the same options always yield the same positions.
 
-use crate::{City, Courier, DemoOptions, Position};
+use serde_json::json;
+
+use crate::{City, Courier, DemoOptions, Phase, Position};
 
 /// An endless iterator that yields one position per courier for each simulated second.
 pub struct Positions {
@@ -25,6 +27,21 @@ impl Positions {
             city,
             next: 0,
         }
+    }
+
+    /// The value that a customer sees: a courier's newest position, and the `route` ahead as pairs of latitude and longitude.
+    pub(crate) fn for_customer(&self, position: &Position) -> String {
+        let mut value = json!(position);
+
+        // After the delivery, the courier's route belongs to the next customer.
+        if position.phase != Phase::Delivered {
+            let way = self.fleet[position.courier as usize].way_ahead(&self.city);
+            value["route"] = way
+                .iter()
+                .map(|point| json!([point.lat, point.lon]))
+                .collect();
+        }
+        value.to_string()
     }
 }
 
