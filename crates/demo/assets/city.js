@@ -51,6 +51,7 @@ export class City {
     this.canvas = couriers;
     this.names = names;
     this.streets = null;
+    this.margin = MARGIN;
     /** The magnification, and the position at the middle of the view, in decimetres. */
     this.zoom = 1;
     this.center = [0, 0];
@@ -101,10 +102,10 @@ export class City {
     fit(this.names);
     this.size = fit(this.canvas);
     const [east, south] = this.streets.size;
-    this.scale = this.zoom * Math.min((width - 2 * MARGIN) / east, (height - 2 * MARGIN) / south);
+    this.scale = this.zoom * Math.min((width - 2 * this.margin) / east, (height - 2 * this.margin) / south);
     // A position is limited so that the view stays on the map, and is centered if the whole map fits.
     const limited = (position, length, view) => {
-      const half = Math.min(length, (view - 2 * MARGIN) / this.scale) / 2;
+      const half = Math.min(length, (view - 2 * this.margin) / this.scale) / 2;
       return Math.min(length - half, Math.max(half, position));
     };
     this.center = [limited(this.center[0], east, width), limited(this.center[1], south, height)];

@@ -13,8 +13,8 @@ const STEPS = [
 const STATUSES = { connecting: "◌ Connecting…", live: "● Live", stale: "◐ Delayed", paused: "‖ Paused", closed: "○ Ended" };
 const METRES_PER_MINUTE = 300;
 const RETRY_MS = 1000;
-/** The map moves when the courier or the route comes this near to its edge, in pixels. A label fits in between. */
-const EDGE_MIN = 44;
+/** The map moves when the courier or the route is this part of its size away from the center. */
+const OFF_CENTER_MAX = 0.4;
 /** A new view leaves this part of the map's size for the route. */
 const ROUTE_SHARE = 0.6;
 const ZOOM_MAX = 5;
@@ -23,9 +23,12 @@ const ZOOM_MAX = 5;
 class Neighborhood extends City {
   zoom = 4;
   followed = 0;
+  /** Room for the label of a stop at the edge of the city, in pixels. */
+  margin = 56;
   route = [];
   /** The places that must be in view. */
   shown = null;
+  isRiding = false;
   stopName = "";
 
   radius() {
@@ -43,11 +46,12 @@ class Neighborhood extends City {
     this.tick(performance.now(), [[this.followed, ...here, step]]);
 
     this.route = route?.length > 0 ? route.map((point) => this.place(point)) : [here];
+    this.isRiding = phase.startsWith("to_");
     this.stopName = phase === "to_restaurant" ? "Restaurant" : "You";
     this.canvas.setAttribute("aria-label", `A map with your courier and the route to ${phase === "to_restaurant" ? "the restaurant" : "you"}`);
     this.shown = [here, ...this.route];
 
-    const isInside = ([left, top]) => Math.min(left, top, this.size.width - left, this.size.height - top) >= EDGE_MIN;
+    const isInside = ([left, top]) => Math.max(Math.abs(left / this.size.width - 0.5), Math.abs(top / this.size.height - 0.5)) <= OFF_CENTER_MAX;
     const canZoomIn = this.fittingView().zoom > 1.5 * this.zoom;
     if (canZoomIn || !this.shown.every((place) => isInside(this.point(...place)))) this.frame();
   }
@@ -91,29 +95,28 @@ class Neighborhood extends City {
     context.strokeStyle = this.colors[2];
     context.lineWidth = 4;
     context.setLineDash([0.1, 8]);
-    context.stroke(way);
+    if (this.isRiding) context.stroke(way);
     context.restore();
 
     this.drawStop(context, ...this.point(...this.route.at(-1)));
   }
 
-  /** A label with a tip at the stop. At the map's edges, the label moves inwards. */
+  /** A label with a tip at the stop. */
   drawStop(context, left, top) {
     context.font = this.font;
     const width = context.measureText(this.stopName).width + 16;
-    const middle = Math.min(Math.max(left, width / 2), this.size.width - width / 2);
     const rise = top > 32 ? -19 : 19;
 
     context.fillStyle = this.ink;
     context.fill(new Path2D(`M${left} ${top}l-8 ${rise}h16z`));
     context.beginPath();
-    context.roundRect(middle - width / 2, top + rise - 11, width, 22, 6);
+    context.roundRect(left - width / 2, top + rise - 11, width, 22, 6);
     context.fill();
 
     context.fillStyle = this.surface;
     context.textAlign = "center";
     context.textBaseline = "middle";
-    context.fillText(this.stopName, middle, top + rise);
+    context.fillText(this.stopName, left, top + rise);
   }
 }
 

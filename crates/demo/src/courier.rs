@@ -99,11 +99,11 @@ impl Courier {
         position
     }
 
-    /// The rest of the way to the next stop, which is the last point. It is empty during the hand-over.
+    /// The rest of the way to the next stop, which is the last point. A waiting courier has no route yet, only that stop.
     pub(crate) fn way_ahead(&self, city: &City) -> Vec<Point> {
         match &self.stage {
             Stage::Riding { route, leg, .. } => route[(leg + 1).min(route.len() - 1)..].to_vec(),
-            Stage::Waiting { customer, .. } => city.route(self.at, *customer),
+            Stage::Waiting { customer, .. } => vec![city.point(*customer)],
             Stage::HandingOver => Vec::new(),
         }
     }
