@@ -124,8 +124,7 @@ class Commands(WireTest):
             self.cluster.run("topic", "create", "again", "-p", partitions, "--set", "key.index.enable=true")
             until(lambda: self.post("k", 1, "again").verdict == "200", "the topic is written", LIMIT_S)
             stream = self.watch("k", topic="again")
-            while (event := stream.event())["event"] == "unavailable":
-                pass
+            event = stream.change()
             self.assertEqual(event["offset"], 0)
 
             self.cluster.run("topic", "delete", "again")

@@ -24,7 +24,7 @@ class Limits(WireTest):
         super().setUp()
         self.server = self.serve(f"limits.memory={CAP_MIB}MiB", tls=True, prefix=CAPPED)
         self.customer = self.watch(self.key)
-        self.assertEqual(self.customer.event()["event"], "deleted")
+        self.assertEqual(self.customer.change()["event"], "deleted")
         self.slowest_s = 0.0
 
     def tearDown(self) -> None:
@@ -38,9 +38,7 @@ class Limits(WireTest):
         """A new user posts on a new connection, and the customer receives it."""
         began_s = time.monotonic()
         self.assertEqual(self.post(self.key, str(began_s)).verdict, "200")
-        while (event := self.customer.event())["event"] == "unavailable":
-            pass
-
+        event = self.customer.change()
         self.assertEqual(event.get("value"), str(began_s), event)
         self.slowest_s = max(self.slowest_s, time.monotonic() - began_s)
 
@@ -101,8 +99,8 @@ class Limits(WireTest):
 
     def test_streams_and_connections(self) -> None:
         streams = [self.watch(f"stream-{number}") for number in range(self.limit("streams") - 1)]
-        self.assertEqual({wire.event()["event"] for wire in streams}, {"deleted"})
-        self.assertIn("limit of streams", self.watch("another").event()["reason"])
+        self.assertEqual({wire.change()["event"] for wire in streams}, {"deleted"})
+        self.assertIn("limit of streams", self.watch("another").change()["reason"])
 
         idle = []
         for _ in range(self.limit("connections") // 4):
@@ -124,9 +122,9 @@ class Limits(WireTest):
 
         token = self.token()
         oldest = self.watch("k", token=token)
-        oldest.event()
-        self.assertEqual([self.watch("k", token=token).event().get("code") for _ in range(8)], [None] * 8)
-        self.assertEqual(oldest.event()["code"], "too_many_streams")
+        oldest.change()
+        self.assertEqual([self.watch("k", token=token).change().get("code") for _ in range(8)], [None] * 8)
+        self.assertEqual(oldest.change()["code"], "too_many_streams")
 
     def test_forgotten_tokens_still_work(self) -> None:
         first = self.token()
@@ -142,11 +140,11 @@ class Limits(WireTest):
     def test_watched_keys_and_prefixes(self) -> None:
         fitting = self.limit("watched_keys") // 100
         streams = [self.watch(*(f"{number}-{key:0120}" for key in range(100))) for number in range(fitting + 20)]
-        self.assertEqual(Counter(wire.event().get("code") for wire in streams), {None: fitting, "busy": 20})
+        self.assertEqual(Counter(wire.change().get("code") for wire in streams), {None: fitting, "busy": 20})
 
         fitting = self.limit("watched_prefixes")
         streams = [self.watch("", kind="prefix") for _ in range(fitting + 20)]
-        self.assertEqual(Counter(wire.event().get("code") for wire in streams), {None: fitting, "busy": 20})
+        self.assertEqual(Counter(wire.change().get("code") for wire in streams), {None: fitting, "busy": 20})
 
     def test_watchers_and_gets_that_do_not_read(self) -> None:
         # JSON makes each of these bytes six, so the events have 150 MB, and the gets as much.

@@ -4,25 +4,18 @@
 
 import signal
 import time
-from typing import Any
 
 from confluent_kafka import Producer
 from launcher.cluster import until
 
 from apps.servers import LIMIT_S
-from apps.wire import POST, Wire, WireTest, request
+from apps.wire import POST, WireTest, request
 
 KEYS = [f"key-{number}" for number in range(12)]
 # How long a server tries to write a post, and the margin that floe.js adds.
 DELIVERY_S = 12
 # How far a leader searches for a prefix behind an open transaction.
 SCANNED_OFFSETS_MAX = 50_000
-
-
-def next_record(stream: Wire) -> dict[str, Any]:
-    while (event := stream.event())["event"] == "unavailable":
-        pass
-    return event
 
 
 class Outages(WireTest):
@@ -32,7 +25,7 @@ class Outages(WireTest):
     def test_a_frozen_leader_fails_no_post(self) -> None:
         self.server = self.serve()
         streams = [self.watch(key) for key in KEYS]
-        self.assertEqual({stream.event()["event"] for stream in streams}, {"deleted"})
+        self.assertEqual({stream.change()["event"] for stream in streams}, {"deleted"})
 
         # The server has not written yet, and asks this node first.
         self.addCleanup(self.cluster.nodes[1].send_signal, signal.SIGCONT)
@@ -41,14 +34,14 @@ class Outages(WireTest):
         self.assertEqual({wire.answer().verdict for wire in posts}, {"200"})
 
         for key, stream in zip(KEYS, streams, strict=True):
-            self.assertEqual(next_record(stream)["value"], key)
+            self.assertEqual(stream.change()["value"], key)
 
     def test_far_behind_an_open_transaction_a_key_is_current_and_a_prefix_says_that_it_is_not(self) -> None:
         self.cluster.run("topic", "create", "busy", "-p", 1, "--set", "key.index.enable=true")
         self.server = self.serve()
         key = self.watch("k", topic="busy")
         prefix = self.watch("k", topic="busy", kind="prefix")
-        self.assertEqual([key.event()["event"], prefix.event()["event"], prefix.event()["event"]], ["deleted", "restart", "current"])
+        self.assertEqual([key.change()["event"], prefix.change()["event"], prefix.change()["event"]], ["deleted", "restart", "current"])
 
         producer = Producer({"bootstrap.servers": self.cluster.address(1, "kafka"), "transactional.id": "import", "transaction.timeout.ms": 600_000})
         producer.init_transactions(LIMIT_S)
@@ -58,11 +51,11 @@ class Outages(WireTest):
         self.assertEqual(producer.flush(LIMIT_S), 0)
 
         self.assertEqual(self.post("k", "new", "busy").verdict, "200")
-        self.assertEqual(next_record(key)["value"], "new")
-        self.assertEqual(prefix.event()["partitions"], [0])
+        self.assertEqual(key.change()["value"], "new")
+        until(lambda: prefix.event()["partitions"] == [0], "the prefix is reported as unavailable", LIMIT_S)
 
         producer.abort_transaction(LIMIT_S)
-        self.assertEqual(next_record(prefix)["value"], "new")
+        self.assertEqual(prefix.change()["value"], "new")
 
     def test_a_stalled_server_never_writes_the_post_that_its_producer_held(self) -> None:
         self.cluster.run("topic", "create", "held", "-p", 1, "--replication-factor", 1, "--set", "max.message.bytes=2000")

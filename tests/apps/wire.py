@@ -50,6 +50,12 @@ class Wire:
                 return {"event": line.split()[1], **json.loads(response.readline().removeprefix(b"data: "))}
         raise EOFError(f"the stream with status {response.status} has ended")
 
+    def change(self) -> dict[str, Any]:
+        """The next event that is not about availability, which a busy machine can affect too."""
+        while (event := self.event())["event"] == "unavailable":
+            pass
+        return event
+
     def close(self) -> None:
         if self.response:
             self.response.close()
