@@ -11,6 +11,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -63,6 +64,8 @@ enum Mode {
         io_latency: Duration,
         disk: Option<SimVfs>,
         gate: Gate,
+        /// The threads for blocking work, if their number is limited.
+        threads: Option<Arc<Semaphore>>,
     },
 }
 
@@ -103,6 +106,7 @@ impl Spawn {
                 io_latency,
                 disk: None,
                 gate: Gate::default(),
+                threads: None,
             },
             pool: None,
             compute_pool: Arc::default(),
@@ -129,10 +133,12 @@ impl Spawn {
     }
 
     /// Runs blocking work on at most `threads` threads of its own, which start on demand and end when they are idle.
-    /// Has no effect in the simulator.
+    /// In the simulator, work occupies a thread only for the [latency of its reads](SimVfs::set_read_latency).
     #[must_use]
     pub fn with_blocking_threads(mut self, name: &str, threads: usize) -> Self {
-        if matches!(self.mode, Mode::Real) {
+        if let Mode::Sim { threads: limit, .. } = &mut self.mode {
+            *limit = Some(Arc::new(Semaphore::new(threads)));
+        } else {
             let mut builder = Builder::new_current_thread();
             builder.thread_name(name).max_blocking_threads(threads);
             // Only the I/O driver can fail to start, and this runtime has none.
@@ -280,13 +286,28 @@ impl Spawn {
                 io_latency,
                 disk,
                 gate,
+                threads,
             } => {
                 let stall = disk.as_ref().map_or(Duration::ZERO, SimVfs::stall);
                 let io_latency = *io_latency + stall;
                 tokio::time::sleep(rng.jitter(Duration::ZERO, io_latency * 2)).await;
+                let _thread = match threads {
+                    Some(threads) => Some(Box::pin(threads.acquire()).await),
+                    None => None,
+                };
                 gate.pass().await;
+
+                let take_read_time =
+                    || disk.as_ref().map_or(Duration::ZERO, SimVfs::take_read_time);
+                // Discard the time of the reads that other kinds of work have made.
+                take_read_time();
                 let outcome = work();
                 disk.iter().for_each(SimVfs::settle);
+
+                let read_time = take_read_time();
+                if !read_time.is_zero() {
+                    tokio::time::sleep(read_time).await;
+                }
                 Ok(outcome)
             }
         }
@@ -353,6 +374,7 @@ impl Spawn {
                 io_latency,
                 disk,
                 gate,
+                ..
             } => {
                 let (rng, io_latency, disk) = (rng.fork(), *io_latency, disk.clone());
                 let gate = gate.clone();

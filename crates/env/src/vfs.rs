@@ -165,7 +165,14 @@ pub trait VfsFile: Send + Sync {
     /// # Errors
     /// Returns the operating system's error.
     fn read_vec(&self, len_bytes: usize, offset: u64) -> io::Result<Vec<u8>> {
-        let mut buffer = vec![0; len_bytes];
+        self.read_into(Vec::with_capacity(len_bytes), len_bytes, offset)
+    }
+    /// Like [`read_vec`](Self::read_vec), into an empty buffer that the caller has allocated for `len_bytes`.
+    ///
+    /// # Errors
+    /// Returns the operating system's error.
+    fn read_into(&self, mut buffer: Vec<u8>, len_bytes: usize, offset: u64) -> io::Result<Vec<u8>> {
+        buffer.resize(len_bytes, 0);
         let read = self.read_at(&mut buffer, offset)?;
         buffer.truncate(read);
         Ok(buffer)
@@ -200,6 +207,11 @@ pub trait VfsFile: Send + Sync {
     fn evict_from_cache(&self, _range: Range<u64>) {}
     /// Advises the operating system to start reading this range of bytes into the page cache.
     fn read_ahead(&self, _range: Range<u64>) {}
+    /// Whether some of this range of bytes is known to be missing from the page cache, so that a read would wait for the
+    /// disk. This call does not wait for it.
+    fn is_uncached(&self, _range: Range<u64>) -> bool {
+        false
+    }
     /// Whether the file is known to have no name left, so that it exists only while it is open.
     fn is_unlinked(&self) -> bool {
         false
@@ -328,9 +340,10 @@ impl VfsFile for RealFile {
         Ok(done)
     }
 
-    fn read_vec(&self, len_bytes: usize, offset: u64) -> io::Result<Vec<u8>> {
+    fn read_into(&self, mut buffer: Vec<u8>, len_bytes: usize, offset: u64) -> io::Result<Vec<u8>> {
         check_may_block();
-        let mut buffer = Vec::with_capacity(len_bytes);
+        debug_assert!(buffer.is_empty() && buffer.capacity() >= len_bytes);
+
         while buffer.len() < len_bytes {
             let at = offset + buffer.len() as u64;
             match os::read_into_spare(&self.0, &mut buffer, at) {
@@ -390,6 +403,11 @@ impl VfsFile for RealFile {
 
     fn read_ahead(&self, range: Range<u64>) {
         platform::current().read_ahead(&self.0, range);
+    }
+
+    fn is_uncached(&self, range: Range<u64>) -> bool {
+        check_may_block();
+        platform::current().is_uncached(&self.0, range)
     }
 }
 

@@ -132,6 +132,10 @@ impl VfsFile for BreakableFile {
         self.inner.read_at(buffer, offset)
     }
 
+    fn read_into(&self, buffer: Vec<u8>, len_bytes: usize, offset: u64) -> io::Result<Vec<u8>> {
+        self.inner.read_into(buffer, len_bytes, offset)
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.before_write(offset.saturating_add(bytes.len() as u64))?;
         self.inner.write_at(bytes, offset)
@@ -162,6 +166,10 @@ impl VfsFile for BreakableFile {
 
     fn read_ahead(&self, range: std::ops::Range<u64>) {
         self.inner.read_ahead(range);
+    }
+
+    fn is_uncached(&self, range: std::ops::Range<u64>) -> bool {
+        self.inner.is_uncached(range)
     }
 
     fn evict_from_cache(&self, range: std::ops::Range<u64>) {

@@ -70,6 +70,11 @@ pub(crate) trait Platform: Sync {
 
     fn read_ahead(&self, _file: &File, _range: Range<u64>) {}
 
+    /// See [`crate::VfsFile::is_uncached`].
+    fn is_uncached(&self, _file: &File, _range: Range<u64>) -> bool {
+        false
+    }
+
     /// Whether the file system of `path` is known to keep its files in memory only.
     fn is_in_memory(&self, _path: &Path) -> bool {
         false

@@ -71,6 +71,19 @@ impl SimVfs {
         self.disk.lock().stall = stall;
     }
 
+    /// Makes each read that misses the page cache occupy its [blocking thread](crate::Spawn::blocking) for `latency`. Any
+    /// number of reads can overlap, and nothing is read ahead.
+    pub fn set_read_latency(&self, latency: Duration) {
+        self.disk.lock().read_latency = latency;
+    }
+
+    /// Empties the page cache, without changing what reads return.
+    pub fn drop_page_cache(&self) {
+        for file in &mut self.disk.lock().files {
+            file.drop_cached_pages();
+        }
+    }
+
     /// The average extra delay of an I/O step.
     #[must_use]
     pub fn stall(&self) -> Duration {

@@ -11,6 +11,8 @@ use crate::Rng;
 
 /// What a disk writes as a whole.
 pub(super) const SECTOR_BYTES: usize = 512;
+/// The unit of the page cache.
+const PAGE_BYTES: usize = 4096;
 
 #[derive(Clone, Default)]
 pub(super) struct FileState {
@@ -25,6 +27,8 @@ pub(super) struct FileState {
     pub(super) flipped: BTreeSet<usize>,
     /// The numbers of the sectors that cannot be read until they are written again.
     pub(super) bad_sectors: BTreeSet<usize>,
+    /// The numbers of the pages that have been neither read nor written since the page cache was emptied.
+    uncached_pages: BTreeSet<usize>,
 }
 
 /// The numbers of the sectors that hold `bytes`.
@@ -35,7 +39,34 @@ pub(super) fn sectors(bytes: Range<usize>) -> Range<usize> {
     }
 }
 
+/// The numbers of the pages that hold `bytes`.
+fn pages(bytes: Range<usize>) -> Range<usize> {
+    match bytes.is_empty() {
+        true => 0..0,
+        false => bytes.start / PAGE_BYTES..bytes.end.div_ceil(PAGE_BYTES),
+    }
+}
+
 impl FileState {
+    pub(super) fn drop_cached_pages(&mut self) {
+        self.uncached_pages = pages(0..self.live.len()).collect();
+    }
+
+    pub(super) fn is_uncached(&self, bytes: Range<usize>) -> bool {
+        self.uncached_pages.range(pages(bytes)).next().is_some()
+    }
+
+    /// Puts `bytes` into the page cache, and returns whether any were missing.
+    pub(super) fn cache(&mut self, bytes: Range<usize>) -> bool {
+        let was_uncached = self.is_uncached(bytes.clone());
+        if was_uncached {
+            for page in pages(bytes) {
+                self.uncached_pages.remove(&page);
+            }
+        }
+        was_uncached
+    }
+
     /// Marks a byte range as dirty.
     pub(super) fn touch(&mut self, bytes: Range<usize>) {
         if self.dirty.is_empty() {
@@ -109,5 +140,6 @@ impl FileState {
         self.live.clone_from(&kept);
         self.durable = kept;
         self.dirty = 0..0;
+        self.drop_cached_pages();
     }
 }

@@ -3,7 +3,7 @@
 //! After a power failure, each file keeps its synced data and, depending on the [`CrashPlan`], a
 //! random subset of its unsynced 512-byte sectors. Each directory keeps only its synced entries.
 //! Writes to a `direct_sync` file are durable immediately, except that the latest one can be torn
-//! until [`SimVfs::settle`] is called.
+//! until [`SimVfs::settle`] is called. A power failure also empties the page cache.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -56,6 +56,10 @@ pub(super) struct Disk {
     pub(super) failed_reads: u64,
     /// The average extra delay of an I/O step.
     pub(super) stall: Duration,
+    /// How long a read takes that misses the page cache.
+    pub(super) read_latency: Duration,
+    /// The latency of the reads since [`SimVfs::take_read_time`] was last called.
+    read_time: Duration,
     pub(super) lies: bool,
     /// Whether reads still return the unsynced data after a sync has failed.
     pub(super) shows_lost: bool,
@@ -100,6 +104,8 @@ impl SimVfs {
                 failing_reads: 0,
                 failed_reads: 0,
                 stall: Duration::ZERO,
+                read_latency: Duration::ZERO,
+                read_time: Duration::ZERO,
                 lies: false,
                 shows_lost: false,
                 evicts: false,
@@ -129,6 +135,11 @@ impl SimVfs {
     #[must_use]
     pub fn bytes_read(&self) -> u64 {
         self.disk.lock().bytes_read
+    }
+
+    /// How long the reads since the last call have taken. They return at once, and their caller then waits this long.
+    pub(crate) fn take_read_time(&self) -> Duration {
+        std::mem::take(&mut self.disk.lock().read_time)
     }
 
     /// Simulates a crash of the host. Open file handles become invalid, and locks are released.
@@ -411,8 +422,19 @@ impl VfsFile for SimFile {
         if evicts {
             file.evict(start..start + count);
         }
+        if file.cache(start..start + count) {
+            let latency = disk.read_latency;
+            disk.read_time += latency;
+        }
         disk.bytes_read += count as u64;
         Ok(count)
+    }
+
+    fn is_uncached(&self, range: Range<u64>) -> bool {
+        let position = |at| usize::try_from(at).unwrap_or(usize::MAX);
+        let disk = self.disk.lock();
+        let file = disk.files.get(self.id);
+        file.is_some_and(|file| file.is_uncached(position(range.start)..position(range.end)))
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
@@ -449,6 +471,7 @@ impl VfsFile for SimFile {
         }
         file.live[start..end].copy_from_slice(bytes);
         file.replace(start..end);
+        file.cache(start..end);
         if self.mode.direct_sync {
             disk.in_flight.push(self.id);
             let older = disk.newest.len().saturating_sub(1);

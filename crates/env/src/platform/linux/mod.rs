@@ -6,7 +6,7 @@ mod program_lock;
 mod socket_buffers;
 
 use std::fs::File;
-use std::io;
+use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::ops::Range;
@@ -15,6 +15,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::fs::{Advice, IFlags, OFlags};
+use rustix::io::{Errno, ReadWriteFlags};
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -25,6 +26,7 @@ use crate::{OpenMode, ReservedPort, SocketBudget, Stream};
 /// `O_DSYNC`, which makes a write return once its data is on disk. The rustix constant with that
 /// name is really `O_SYNC`, which also waits for a file system transaction to update timestamps.
 const DSYNC: OFlags = OFlags::from_bits_retain(0o10_000);
+const PAGE_BYTES: u64 = 4096;
 const LOW_PRIORITY_NICENESS: i32 = 9;
 const TMPFS_MAGIC: u32 = 0x0102_1994;
 const RAMFS_MAGIC: u32 = 0x8584_58f6;
@@ -58,6 +60,18 @@ impl Platform for Linux {
 
     fn read_ahead(&self, file: &File, range: Range<u64>) {
         advise(file, range, Advice::WillNeed);
+    }
+
+    /// Takes two samples, because reading the whole range without waiting would need a buffer that is zeroed first. One
+    /// is in the middle, since a direct write leaves only its two ends in the page cache.
+    fn is_uncached(&self, file: &File, range: Range<u64>) -> bool {
+        if range.is_empty() {
+            return false;
+        }
+
+        let has_middle = range.end - range.start > PAGE_BYTES;
+        (has_middle && is_byte_uncached(file, range.start.midpoint(range.end)))
+            || is_byte_uncached(file, range.end - 1)
     }
 
     fn is_in_memory(&self, path: &Path) -> bool {
@@ -110,6 +124,13 @@ fn write_in_place(file: &File) {
     let _refused = flags.and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
 }
 
+/// A file system that cannot tell, such as tmpfs or ZFS, returns another error.
+fn is_byte_uncached(file: &File, position: u64) -> bool {
+    let mut byte = [0];
+    let buffers = &mut [IoSliceMut::new(&mut byte)];
+    rustix::io::preadv2(file, buffers, position, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN)
+}
+
 fn advise(file: &File, range: Range<u64>, advice: Advice) {
     let Some(len_bytes) = NonZeroU64::new(range.end.saturating_sub(range.start)) else {
         return;
@@ -122,6 +143,7 @@ fn advise(file: &File, range: Range<u64>, advice: Advice) {
 #[cfg(test)]
 mod tests {
     use std::fs::{self, OpenOptions};
+    use std::os::unix::fs::FileExt as _;
 
     use super::*;
 
@@ -145,6 +167,27 @@ mod tests {
         let flags = u32::from_str_radix(flags.unwrap().trim(), 8).unwrap();
         let (data_only, everything) = (0o10_000, 0o4_010_000);
         assert_eq!(flags & everything, data_only);
+    }
+
+    #[test]
+    fn a_range_is_uncached_if_its_middle_has_left_the_page_cache() {
+        const LEN_BYTES: u64 = 16 << 20;
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(&vec![1; LEN_BYTES as usize], 0).unwrap();
+        assert!(!Linux.is_uncached(&file, 0..LEN_BYTES));
+
+        // The kernel may start to read a sample that is missing, so each attempt evicts again.
+        file.sync_data().unwrap();
+        let is_noticed = (0..100).any(|_| {
+            Linux.evict_from_cache(&file, LEN_BYTES / 4..LEN_BYTES / 4 * 3);
+            Linux.is_uncached(&file, 0..LEN_BYTES)
+        });
+
+        let mut byte = [0];
+        let buffers = &mut [IoSliceMut::new(&mut byte)];
+        let probe = rustix::io::preadv2(&file, buffers, 0, ReadWriteFlags::NOWAIT);
+        let can_tell = probe != Err(Errno::OPNOTSUPP) && !Linux.is_in_memory(&std::env::temp_dir());
+        assert_eq!(is_noticed, can_tell);
     }
 
     #[tokio::test]
