@@ -49,6 +49,9 @@ pub struct JournalConfig {
     /// The number of partition segment files kept open. If more partitions are active, each write
     /// has to reopen its file.
     pub segment_files_open: usize,
+    /// The memory limit for the indexes of closed segments. One takes 64 KiB per 128 MiB of its segment, and is read again
+    /// after it has been evicted.
+    pub index_cache_bytes: u64,
     /// Whether the owner runs [`Journal::heal`](crate::Journal::heal). If so, from feature level 10 on, damage to
     /// committed entries does not mark the log as damaged.
     pub heals: bool,
@@ -80,6 +83,8 @@ impl Default for JournalConfig {
             prewrite: true,
             checkpoint_interval_ms: 30_000,
             segment_files_open: 512,
+            // Enough for lagging consumers in a thousand partitions.
+            index_cache_bytes: 64 * MIB,
             heals: false,
         }
     }

@@ -161,6 +161,7 @@ impl Journal {
             used_journal_segments: usage.used as u64,
             tail_bytes: node.budget.tail_bytes(),
             unwritten_bytes: node.budget.unwritten_bytes(),
+            index_cache_bytes: node.cache.index_bytes(),
             queued_bytes: node.queue.bytes(),
             journal_writes: node.write_mode.seen(),
             healed_files: node.healing.healed_files.load(Ordering::Relaxed),

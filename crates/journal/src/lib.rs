@@ -50,6 +50,7 @@ pub use error::{AppendError, Damage, OpenError, PoisonCause, ReadError, StoreErr
 pub use journal::Journal;
 pub use log::handle::{LogProgress, RaftGroupLog, SegmentInfo};
 pub use log::healing::protocol::{Peers, Replay};
+pub use log::read::concurrency::FetchKind;
 pub use log::read::timestamps::search_batch;
 pub use metrics::JournalMetrics;
 pub use node_meta::{DIRECTORY_VERSION, stored_cluster_name, stored_identity};

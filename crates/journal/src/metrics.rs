@@ -43,6 +43,8 @@ pub struct JournalMetrics {
     pub tail_bytes: u64,
     /// The part of `tail_bytes` that has not been written to a partition segment yet.
     pub unwritten_bytes: u64,
+    /// Bytes of the cached indexes of closed segments.
+    pub index_cache_bytes: u64,
     /// Bytes waiting for the journal writer.
     pub queued_bytes: u64,
     /// A checkpoint is under way.

@@ -4,6 +4,7 @@ pub(crate) mod cache;
 pub(crate) mod cache_use;
 pub(crate) mod cold_reads;
 pub(crate) mod disk_reader;
+pub(crate) mod file_access;
 pub(crate) mod format;
 pub(crate) mod index_file;
 pub(crate) mod list;

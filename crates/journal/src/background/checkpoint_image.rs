@@ -15,11 +15,11 @@
 //! header and each group end with a journal position (seg_seq u64 | offset_bytes u64), and the deleted groups are ranges
 //! (first u64 | last u64).
 //!
-//! A group: id u64 | kind u8 | flags u8 (1 vote, 2 growing, 4 state, 8 damaged, 16 points, 32 control) | reserved u16 |
-//! meta_len u32 | meta | [vote_len u32 | vote] | start position | synced position | applied u64 (index + 1) | [growing:
-//! first_index u64 | len_bytes u64 | max_timestamp_ms i64 | term_count u32 | {index u64, term u64}... | [points, from
-//! format 7 on: count u32 | {base_offset i64, index u64, max_timestamp_ms i64, position u64}...] | [control, from
-//! format 17 on: control_bytes u64]] | [state: position | len u32 | bytes].
+//! A group: id u64 | kind u8 | flags u8 (1 vote, 2 growing, 4 state, 8 damaged, 16 points, 32 control, 64 older) |
+//! reserved u16 | meta_len u32 | meta | [vote_len u32 | vote] | start position | synced position | applied u64 (index + 1) |
+//! [growing: first_index u64 | len_bytes u64 | max_timestamp_ms i64 | term_count u32 | {index u64, term u64}... | [points,
+//! from format 7 on: count u32 | {base_offset i64, index u64, max_timestamp_ms i64, position u64}...] | [older, from format
+//! 18 on: like points] | [control, from format 17 on: control_bytes u64]] | [state: position | len u32 | bytes].
 //! A position: has_id u8 | term u64 | index u64 | next_offset i64 | appended_at_ms i64.
 
 use bytes::{Buf, BufMut as _, Bytes};
@@ -42,6 +42,7 @@ const FLAG_STATE: u8 = 4;
 const FLAG_DAMAGED: u8 = 8;
 const FLAG_POINTS: u8 = 16;
 const FLAG_CONTROL: u8 = 32;
+const FLAG_OLDER_POINTS: u8 = 64;
 
 /// The contents of one checkpoint image file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -92,6 +93,8 @@ pub(crate) struct GrowingImage {
     /// The last points of the segment's sparse index. They let a restart find the entries that it replays without
     /// scanning the segment from its start.
     pub(crate) last_points: Vec<IndexPoint>,
+    /// A few of the points before those, from which a late consumer finds its records. Empty before format 18.
+    pub(crate) older_points: Vec<IndexPoint>,
 }
 
 /// The reason why a file cannot be decoded as a checkpoint image (the file in which a checkpoint saves each Raft
@@ -223,6 +226,8 @@ impl RaftGroupImage {
         let flag = |set: bool, flag: u8| if set { flag } else { 0 };
         let points = self.growing.as_ref().map(|growing| &growing.last_points);
         let points = points.filter(|points| !points.is_empty());
+        let older = self.growing.as_ref().map(|growing| &growing.older_points);
+        let older = older.filter(|points| !points.is_empty());
         let control_bytes = match &self.growing {
             Some(growing) if !is_legacy => growing.control_bytes,
             Some(_) | None => 0,
@@ -233,6 +238,7 @@ impl RaftGroupImage {
                 | flag(self.state.is_some(), FLAG_STATE)
                 | flag(self.damaged, FLAG_DAMAGED)
                 | flag(points.is_some(), FLAG_POINTS)
+                | flag(older.is_some(), FLAG_OLDER_POINTS)
                 | flag(control_bytes > 0, FLAG_CONTROL),
         );
         out.put_u16_le(0);
@@ -253,7 +259,7 @@ impl RaftGroupImage {
                 out.put_u64_le(term.0);
             }
         }
-        if let Some(points) = points {
+        for points in [points, older].into_iter().flatten() {
             out.put_u32_le(u32::try_from(points.len()).unwrap_or(u32::MAX));
             for point in points {
                 point.put(out);
@@ -311,6 +317,7 @@ impl GrowingImage {
             control_bytes: 0,
             terms: Vec::new(),
             last_points: Vec::new(),
+            older_points: Vec::new(),
         };
         for _ in 0..fields.try_get_u32_le().ok()? {
             let index = LogIndex(fields.try_get_u64_le().ok()?);
@@ -319,15 +326,21 @@ impl GrowingImage {
                 .push((index, Term(fields.try_get_u64_le().ok()?)));
         }
         if flags & FLAG_POINTS != 0 {
-            for _ in 0..fields.try_get_u32_le().ok()? {
-                growing.last_points.push(IndexPoint::read(fields)?);
-            }
+            growing.last_points = read_points(fields)?;
+        }
+        if flags & FLAG_OLDER_POINTS != 0 {
+            growing.older_points = read_points(fields)?;
         }
         if flags & FLAG_CONTROL != 0 {
             growing.control_bytes = fields.try_get_u64_le().ok()?;
         }
         Some(growing)
     }
+}
+
+fn read_points(fields: &mut &[u8]) -> Option<Vec<IndexPoint>> {
+    let count = fields.try_get_u32_le().ok()?;
+    (0..count).map(|_| IndexPoint::read(fields)).collect()
 }
 
 fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
@@ -392,6 +405,7 @@ mod tests {
                 max_timestamp_ms: 6,
                 terms: vec![(LogIndex(0), Term(2))],
                 last_points: Vec::new(),
+                older_points: Vec::new(),
             }),
             state: Some((position, Bytes::from_static(b"s"))),
             damaged: false,
@@ -453,6 +467,27 @@ mod tests {
         );
         assert!(hex.contains(&format!("{terms}{points}0102")), "{hex}");
         assert_eq!(CheckpointImage::decode(&bytes), Ok(with_points));
+    }
+
+    #[test]
+    fn older_index_points_follow_the_last_ones() {
+        let point = |position| IndexPoint {
+            base_offset: Offset(0),
+            index: LogIndex(0),
+            max_timestamp_ms: 0,
+            position,
+        };
+        let mut image = image();
+        let growing = image.groups[0].growing.as_mut().unwrap();
+        growing.last_points = vec![point(9)];
+        growing.older_points = vec![point(4)];
+
+        let bytes = image.encode(Level::LARGE_CLUSTERS);
+        let hex = floe_model::to_hex(&bytes);
+        let list = |position: &str| format!("01000000{}{position}00000000000000", "00".repeat(24));
+        assert!(hex.contains("e80300000000000000570000"), "{hex}");
+        assert!(hex.contains(&(list("09") + &list("04"))), "{hex}");
+        assert_eq!(CheckpointImage::decode(&bytes), Ok(image));
     }
 
     #[test]

@@ -50,8 +50,9 @@ impl Fill {
     fn after_write(node: &Node, state: &LogState, written_bytes: u64) -> Option<Self> {
         let fill = Self::before_roll(state)?;
         let (limit_bytes, _) = state.segments.limits(&node.config);
-        let room_bytes = limit_bytes.saturating_sub(state.active_segment()?.len_bytes);
-        let gap_bytes = fill.gap.end - fill.gap.start;
+        let segment = state.active_segment()?;
+        let room_bytes = limit_bytes.saturating_sub(segment.len_bytes);
+        let gap_bytes = segment.index.as_ref()?.unindexed_bytes();
         let factor = gap_bytes.div_ceil(room_bytes.max(1)).min(READ_FACTOR_MAX);
         let size_bytes = (factor * written_bytes).min(gap_bytes.saturating_sub(room_bytes));
         (size_bytes > 0).then_some(Self { size_bytes, ..fill })
@@ -88,9 +89,9 @@ impl Fill {
             && let Some(last) = state.segments.list.last_mut()
             && let Some(index) = &mut last.index
         {
-            index.give_up_gap();
+            index.give_up_gaps();
         }
-        state.segments.fill_gap(self.first_index, self.walk);
+        state.segments.fill_gap(self.first_index, &self.walk);
         Ok(())
     }
 }

@@ -137,5 +137,6 @@ fn growing_image(state: &LogState) -> Option<GrowingImage> {
         max_timestamp_ms: last.max_timestamp_ms,
         terms: state.terms.between(first_index, last.end.next_index()),
         last_points: Vec::new(),
+        older_points: Vec::new(),
     })
 }

@@ -105,6 +105,14 @@ impl RaftGroupCore {
         Ok(Vec::new())
     }
 
+    /// The size of the block that holds `offset`, if that is known without I/O.
+    pub(crate) fn compacted_block_bytes(&self, offset: Offset) -> Option<u64> {
+        let set = self.readable_set()?;
+        let mut segments = set.segments.iter();
+        let segment = segments.find(|one| one.summary.next_offset > offset)?;
+        segment.block_bytes(offset)
+    }
+
     /// Whether the compacted segments now end later than those of `earlier` did.
     fn has_compacted_beyond(&self, earlier: Option<&SegmentSet>) -> bool {
         self.compacted_end() > earlier.map(|set| set.coverage.end)

@@ -16,10 +16,11 @@ use parking_lot::Mutex;
 
 use crate::background::queue::FileWork;
 use crate::compacted::manifest::SegmentSummary;
-use crate::compacted::segment_file::{FileError, SegmentFile, file_name};
+use crate::compacted::segment_file::{FileError, SegmentFile, file_name, footer_of};
 use crate::log::core::RaftGroupCore;
 use crate::log::healing::suspects::GroupFile;
 use crate::log::read::stopped;
+use crate::segment::file_access::FileAccess;
 use crate::shared::Node;
 use crate::{Damage, ReadError};
 
@@ -71,10 +72,20 @@ impl Segment {
         node: &Node,
         group: &RaftGroupCore,
     ) -> Result<Arc<SegmentFile>, FileError> {
+        self.open_with(node, group, &mut FileAccess::unrestricted())
+    }
+
+    fn open_with(
+        self: &Arc<Self>,
+        node: &Node,
+        group: &RaftGroupCore,
+        access: &mut FileAccess,
+    ) -> Result<Arc<SegmentFile>, FileError> {
         if let Some(file) = self.opened.lock().clone() {
             return Ok(file);
         }
         let file = node.vfs.open(&self.path(node, group), OpenMode::READ)?;
+        access.check_range(&*file, footer_of(self.summary.len_bytes))?;
         let file = Arc::new(SegmentFile::load(file, group.id)?);
         if file.offsets != (self.summary.base_offset..self.summary.next_offset) {
             return Err(FileError::Damage(Damage::Checksum { position: 0 }));
@@ -98,25 +109,31 @@ impl Segment {
         group: &Arc<RaftGroupCore>,
         read: impl FnOnce(&SegmentFile) -> Result<T, FileError> + Send + 'static,
     ) -> Result<T, ReadError> {
+        let node = group.node().map_err(|_| stopped())?;
+        let (segment, blocking, owner) = (self.clone(), node.clone(), group.clone());
+        let work = move || read(&*segment.open(&blocking, &owner)?);
+        let outcome = node.read_in_background(work).await.map_err(|_| stopped())?;
+        self.conclude(&node, group, outcome)
+    }
+
+    /// Converts the outcome of a read, and reports its damage to the group.
+    fn conclude<T>(
+        &self,
+        node: &Node,
+        group: &RaftGroupCore,
+        outcome: Result<T, FileError>,
+    ) -> Result<T, ReadError> {
         let failed = |path, source| ReadError::Io {
             path,
             source: Arc::new(source),
         };
-        let node = group.node().map_err(|_| stopped())?;
-        let turn = node.cold_reads.turn().await;
-        let (segment, blocking, owner) = (self.clone(), node.clone(), group.clone());
-        let work = move || {
-            let _turn = turn;
-            read(&*segment.open(&blocking, &owner)?)
-        };
-        let outcome = node.cold_reads.run(work).await.map_err(|_| stopped())?;
         let file = GroupFile::Compacted(self.summary.id);
         match outcome {
             // The files of a deleted group are removed regardless of leases, and a new group may reuse their names.
             _ if group.lock().deleted => Err(stopped()),
             Ok(value) => Ok(value),
             Err(FileError::Io(error)) => {
-                Err(group.failed_to_read(file, failed(self.path(&node, group), error)))
+                Err(group.failed_to_read(file, failed(self.path(node, group), error)))
             }
             Err(FileError::Damage(damage)) => Err(group.found_damage(file, damage)),
         }
@@ -130,16 +147,28 @@ impl Segment {
         max_bytes: usize,
     ) -> Result<Vec<StampedBatch>, ReadError> {
         let node = group.node().map_err(|_| stopped())?;
-        let blocking = node.clone();
-        let read = self.read(group, move |file| {
-            let began = blocking.clock.now();
-            let batches = file.fetch(offsets.start, max_bytes, offsets.end)?;
+        let (segment, blocking, owner) = (self.clone(), node.clone(), group.clone());
+
+        let mut began = None;
+        let step = move |access: &mut FileAccess| {
+            let began = *began.get_or_insert_with(|| blocking.clock.now());
+            let file = segment.open_with(&blocking, &owner, access)?;
+            let batches = file.fetch_with(access, offsets.start, max_bytes, offsets.end)?;
             let size_bytes: usize = batches.iter().map(StampedBatch::size_bytes).sum();
             Ok((batches, blocking.note_read(size_bytes as u64, began)))
-        });
-        let (batches, slow_read) = read.await?;
+        };
+
+        let outcome = node.read_in_steps(step).await.map_err(|_| stopped())?;
+        let (batches, slow_read) = self.conclude(&node, group, outcome)?;
         node.yield_to_producers(slow_read).await;
         Ok(batches)
+    }
+
+    /// The size of the block that a fetch at `from` begins with, if the file is open.
+    pub(super) fn block_bytes(&self, from: Offset) -> Option<u64> {
+        let file = self.opened.lock().clone()?;
+        let first = file.blocks_for(from, 0, from).first()?;
+        Some(first.len_bytes.into())
     }
 
     /// Makes the next read open the file again.

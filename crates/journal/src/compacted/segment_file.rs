@@ -19,6 +19,7 @@ use floe_model::{Offset, RaftGroupId};
 use floe_record::StampedBatch;
 
 use crate::Damage;
+use crate::segment::file_access::FileAccess;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"FCMP");
 const VERSION: u16 = 1;
@@ -147,21 +148,10 @@ impl SegmentFile {
     pub(crate) fn visit(
         &self,
         block: &Block,
-        mut visit: impl FnMut(StampedBatch, u64),
+        visit: impl FnMut(StampedBatch, u64),
     ) -> Result<(), FileError> {
-        let mut position = block.position;
-        let damage = |position| FileError::Damage(Damage::Checksum { position });
-        let bytes = read_exactly(&*self.file, position, block.len_bytes.into())?;
-        if crc32c::crc32c(&bytes) != block.crc {
-            return Err(damage(position));
-        }
-        for batch in split_batches(bytes) {
-            let batch = batch.ok_or_else(|| damage(position))?;
-            let size_bytes = batch.size_bytes();
-            visit(batch, position);
-            position += size_bytes as u64;
-        }
-        Ok(())
+        let bytes = read_exactly(&*self.file, block.position, block.len_bytes.into())?;
+        visit_block(block, bytes, visit)
     }
 
     /// The batches of one block.
@@ -179,28 +169,91 @@ impl SegmentFile {
         max_bytes: usize,
         upto: Offset,
     ) -> Result<Vec<StampedBatch>, FileError> {
+        self.fetch_with(&mut FileAccess::unrestricted(), from, max_bytes, upto)
+    }
+
+    /// Like [`fetch`](Self::fetch), in a step that `access` may interrupt. It makes one read, of whole blocks.
+    pub(super) fn fetch_with(
+        &self,
+        access: &mut FileAccess,
+        from: Offset,
+        max_bytes: usize,
+        upto: Offset,
+    ) -> Result<Vec<StampedBatch>, FileError> {
+        let blocks = self.blocks_for(from, max_bytes, upto);
+        let Some(position) = blocks.first().map(|first| first.position) else {
+            return Ok(Vec::new());
+        };
+
+        let len_bytes: usize = blocks.iter().map(|one| one.len_bytes as usize).sum();
+        let mut rest = Bytes::from(access.read(&*self.file, len_bytes, position)?);
+        if rest.len() < len_bytes {
+            return Err(FileError::Damage(Damage::Checksum { position }));
+        }
+
         let (mut out, mut bytes) = (Vec::new(), 0);
-        let skipped = self.blocks.partition_point(|one| one.next_offset <= from);
-        for block in &self.blocks[skipped..] {
-            let batches = self.batches(block)?.into_iter();
-            for batch in batches.filter(|batch| batch.next_offset() > from) {
-                bytes += batch.size_bytes();
-                if batch.next_offset() > upto || (bytes > max_bytes && !out.is_empty()) {
-                    return Ok(out);
-                }
-                out.push(batch);
-            }
-            if bytes >= max_bytes {
-                break;
-            }
+        for block in blocks {
+            visit_block(
+                block,
+                rest.split_to(block.len_bytes as usize),
+                |batch, _| {
+                    if batch.next_offset() > from && batch.next_offset() <= upto {
+                        bytes += batch.size_bytes();
+                        if bytes <= max_bytes || out.is_empty() {
+                            out.push(batch);
+                        }
+                    }
+                },
+            )?;
         }
         Ok(out)
+    }
+
+    /// The first block that ends after `from`, and those after it that begin before `upto` and fit into `max_bytes`.
+    pub(super) fn blocks_for(&self, from: Offset, max_bytes: usize, upto: Offset) -> &[Block] {
+        let skipped = self.blocks.partition_point(|one| one.next_offset <= from);
+        let rest = &self.blocks[skipped..];
+        let Some(first) = rest.first() else {
+            return rest;
+        };
+
+        let end = first.position.saturating_add(max_bytes as u64);
+        let fitting = rest.partition_point(|one| one.position + u64::from(one.len_bytes) <= end);
+        let wanted = rest.partition_point(|one| one.next_offset < upto) + 1;
+        &rest[..fitting.min(wanted).max(1)]
     }
 
     /// Reads bytes of the file without verifying them.
     pub(super) fn raw(&self, position: u64, len_bytes: u64) -> Result<Bytes, FileError> {
         read_exactly(&*self.file, position, len_bytes)
     }
+}
+
+/// Verifies the `bytes` of a block, and calls `visit` with each batch and with its position in the file.
+fn visit_block(
+    block: &Block,
+    bytes: Bytes,
+    mut visit: impl FnMut(StampedBatch, u64),
+) -> Result<(), FileError> {
+    let mut position = block.position;
+    let damage = |position| FileError::Damage(Damage::Checksum { position });
+    if crc32c::crc32c(&bytes) != block.crc {
+        return Err(damage(position));
+    }
+
+    for batch in split_batches(bytes) {
+        let batch = batch.ok_or_else(|| damage(position))?;
+        let size_bytes = batch.size_bytes();
+        visit(batch, position);
+        position += size_bytes as u64;
+    }
+    Ok(())
+}
+
+/// The bytes at the end of a file of `len_bytes` that hold its index and trailer, if all blocks have the usual size.
+pub(super) fn footer_of(len_bytes: u64) -> Range<u64> {
+    let index_bytes = len_bytes.div_ceil(BLOCK_BYTES as u64) * INDEX_ENTRY_BYTES;
+    len_bytes.saturating_sub(index_bytes + TRAILER_BYTES)..len_bytes
 }
 
 /// Splits `bytes` into batches. A malformed batch is `None`.

@@ -384,8 +384,9 @@ impl Recovery<'_> {
         meta.end = self.image.synced;
         meta.len_bytes = growing.len_bytes;
         meta.control_bytes = growing.control_bytes;
-        meta.index = Some(SparseIndex::from_last_points(
+        meta.index = Some(SparseIndex::from_saved_points(
             SEGMENT_HEADER_BYTES..growing.len_bytes,
+            &growing.older_points,
             &growing.last_points,
         ));
         meta.max_timestamp_ms = growing.max_timestamp_ms;

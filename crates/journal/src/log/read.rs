@@ -8,6 +8,7 @@
 //! - A fetch returns whole batches in order, without gaps.
 
 mod cold;
+pub(crate) mod concurrency;
 mod point;
 pub(crate) mod timestamps;
 
@@ -68,8 +69,7 @@ impl RaftGroupCore {
                 stop_when(is_full)
             };
 
-            let read = self.scan_cold(cold, Seek::Index(range.start), collect);
-            if let Some(entries) = read.await? {
+            if let Some(entries) = self.scan_cold(cold, collect).await? {
                 match entries.first() {
                     Some(first) if first.index == range.start => return Ok(entries),
                     _ => return Err(gap(&self.lock(), range.start)),
@@ -121,7 +121,7 @@ impl RaftGroupCore {
                 stop_when(flow.is_break() || is_full)
             };
 
-            if let Some(batches) = self.scan_cold(cold, Seek::Offset(from), collect).await? {
+            if let Some(batches) = self.scan_cold(cold, collect).await? {
                 return Ok(out_of_chunk(batches));
             }
         }
@@ -136,7 +136,6 @@ impl RaftGroupCore {
         let mut searched_until = Offset::ZERO;
 
         loop {
-            let mut seek = Seek::Timestamp(timestamp_ms);
             let candidate = {
                 let state = self.lock();
                 let later = state.segments.list.iter().find(|segment| {
@@ -147,9 +146,11 @@ impl RaftGroupCore {
                         // Continue after a batch that overstated its timestamps. By offset, a hole would go unnoticed.
                         let is_begun = (segment.first.next_offset + 1..segment.end.next_offset)
                             .contains(&searched_until);
-                        if is_begun && state.suspects.holes.is_empty() {
-                            seek = Seek::Offset(searched_until);
-                        }
+                        let seek = if is_begun && state.suspects.holes.is_empty() {
+                            Seek::Offset(searched_until)
+                        } else {
+                            Seek::Timestamp(timestamp_ms)
+                        };
                         Candidate::Segment(ColdRead::of(&state, segment, seek)?)
                     }
                     None => {
@@ -175,7 +176,7 @@ impl RaftGroupCore {
                 *out = first_late_batch(entry.batches().iter(), searched_until, timestamp_ms);
                 stop_when(out.is_some())
             };
-            match self.scan_cold(cold, seek, collect).await? {
+            match self.scan_cold(cold, collect).await? {
                 Some(Some(batch)) => {
                     searched_until = batch.next_offset();
                     if let Some(found) = find_first(self, &[batch], timestamp_ms).await? {

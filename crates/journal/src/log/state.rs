@@ -461,6 +461,11 @@ impl LogState {
             };
             let points = index.last_points(growing.len_bytes, span_bytes);
             growing.last_points = points.to_vec();
+
+            if level >= Level::LARGE_CLUSTERS {
+                let before = points.first().map_or(growing.len_bytes, |it| it.position);
+                growing.older_points = index.older_points(before, growing.len_bytes);
+            }
         }
         Some(growing)
     }

@@ -153,7 +153,7 @@ impl SegmentList {
     }
 
     /// Adds the index points that a read collected to the segment that starts at `first_index`.
-    pub(crate) fn fill_gap(&mut self, first_index: LogIndex, walk: IndexWalk) {
+    pub(crate) fn fill_gap(&mut self, first_index: LogIndex, walk: &IndexWalk) {
         let segment = self.starting_at(first_index);
         if let Some(index) = segment.and_then(|segment| segment.index.as_mut()) {
             index.fill(walk);

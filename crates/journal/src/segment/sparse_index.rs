@@ -1,15 +1,16 @@
 //! A sparse index that maps log indexes, offsets and timestamps to positions in a partition
 //! segment. It has one point per 64 KiB of entries.
 //!
-//! Crash recovery scans only the unsynced part of a growing segment, and a checkpoint usually saves only the last points, so
-//! after a restart the older part has no points. That range is the *gap*. Reads that pass through the gap fill it from the
-//! front, so each byte is scanned unnecessarily at most once.
+//! Crash recovery scans only the unsynced part of a growing segment. A checkpoint saves its last points, and older ones at
+//! doubling distances, so after a restart the ranges between those have no points. These are the *gaps*. A read that passes
+//! through a gap fills it from the front, so each byte is scanned unnecessarily at most once.
 //!
 //! Invariants:
 //! - All fields of the points are non-decreasing, so every lookup is a binary search.
 //! - A point's `max_timestamp_ms` covers all entries before the point, so a timestamp search can
 //!   start at the last point below the target.
 //! - A gap makes reads slower but never incorrect.
+//! - A gap between saved points is no longer than its distance from the segment's end, so a late reader scans less than it lags.
 
 use std::ops::Range;
 
@@ -53,10 +54,11 @@ impl IndexPoint {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SparseIndex {
     points: Vec<IndexPoint>,
-    gap: Option<IndexGap>,
+    /// In the order of their positions.
+    gaps: Vec<IndexGap>,
 }
 
-/// A stretch of entries without points.
+/// A stretch of entries without points, except perhaps at its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct IndexGap {
     bytes: Range<u64>,
@@ -67,32 +69,67 @@ struct IndexGap {
 impl SparseIndex {
     /// Creates an empty sparse index for a segment whose byte range `bytes` has not been indexed yet.
     pub(crate) fn with_gap(bytes: Range<u64>) -> Self {
+        Self::from_saved_points(bytes, &[], &[])
+    }
+
+    /// Creates the sparse index of the byte range `bytes` from its [older](Self::older_points) and its
+    /// [last points](Self::last_points).
+    pub(crate) fn from_saved_points(
+        bytes: Range<u64>,
+        older: &[IndexPoint],
+        last: &[IndexPoint],
+    ) -> Self {
+        let starts = older.iter().map(|it| (it.position, it.max_timestamp_ms));
+        let starts = std::iter::once((bytes.start, i64::MIN)).chain(starts);
+        let ends = older.iter().chain(last.first()).map(|it| it.position);
+
+        let gaps = starts
+            .zip(ends.chain([bytes.end]))
+            .map(|((start, max_timestamp_ms), end)| IndexGap {
+                bytes: start..end,
+                max_timestamp_ms,
+            });
         Self {
-            points: Vec::new(),
-            gap: (!bytes.is_empty()).then_some(IndexGap {
-                bytes,
-                max_timestamp_ms: i64::MIN,
-            }),
+            points: [older, last].concat(),
+            gaps: gaps.filter(|gap| !gap.bytes.is_empty()).collect(),
         }
     }
 
-    /// Creates the sparse index of the byte range `bytes` from its last points. The gap ends at the first of them.
-    pub(crate) fn from_last_points(bytes: Range<u64>, points: &[IndexPoint]) -> Self {
-        let gap_end = points.first().map_or(bytes.end, |point| point.position);
-        Self {
-            points: points.to_vec(),
-            ..Self::with_gap(bytes.start..gap_end)
-        }
-    }
-
-    /// Returns the last points that lie after the gap and before byte `end`, which cover at least `span_bytes` if
+    /// Returns the last points that lie after the gaps and before byte `end`, which cover at least `span_bytes` if
     /// there are enough.
     pub(crate) fn last_points(&self, end: u64, span_bytes: u64) -> &[IndexPoint] {
-        let before = |limit: u64| self.points.partition_point(|point| point.position < limit);
-        let covering = before(end.saturating_sub(span_bytes)).saturating_sub(1);
-        let after_gap = self.gap.as_ref().map_or(0, |gap| before(gap.bytes.end));
-        let points = self.points.get(covering.max(after_gap)..before(end));
+        let covering = self.count_before(end.saturating_sub(span_bytes));
+        let gaps_end = self.gaps.last().map_or(0, |gap| gap.bytes.end);
+        let first = covering.saturating_sub(1).max(self.count_before(gaps_end));
+
+        let points = self.points.get(first..self.count_before(end));
         points.unwrap_or_default()
+    }
+
+    /// Returns points before byte `before`, each up to twice as far from byte `end` as the next one.
+    pub(crate) fn older_points(&self, mut before: u64, end: u64) -> Vec<IndexPoint> {
+        let mut older = Vec::new();
+        while let Some(farthest @ 1..) = before.checked_sub(end - before)
+            && let Some(previous) = self.count_before(before).checked_sub(1)
+        {
+            let point = self.points[self.count_before(farthest).min(previous)];
+            older.push(point);
+            before = point.position;
+        }
+
+        older.reverse();
+        older
+    }
+
+    /// The number of points before byte `position`.
+    fn count_before(&self, position: u64) -> usize {
+        self.points
+            .partition_point(|point| point.position < position)
+    }
+
+    /// The memory that the points take.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        (self.points.capacity() * size_of::<IndexPoint>()) as u64
     }
 
     /// Whether a segment of `len_bytes` has such large entries that it needs at most half of the usual number of points.
@@ -100,24 +137,34 @@ impl SparseIndex {
         self.points.len() as u64 <= len_bytes / (2 * INDEX_STEP_BYTES)
     }
 
-    /// Where points are missing.
+    /// The first range in which points are missing.
     pub(crate) fn gap(&self) -> Option<Range<u64>> {
-        self.gap.as_ref().map(|gap| gap.bytes.clone())
+        self.gaps.first().map(|gap| gap.bytes.clone())
+    }
+
+    /// The size of all gaps.
+    pub(crate) fn unindexed_bytes(&self) -> u64 {
+        let gaps = self.gaps.iter();
+        gaps.map(|gap| gap.bytes.end - gap.bytes.start).sum()
     }
 
     /// Accepts that the missing points stay missing.
-    pub(crate) fn give_up_gap(&mut self) {
-        self.gap = None;
+    pub(crate) fn give_up_gaps(&mut self) {
+        self.gaps.clear();
     }
 
-    /// Returns a collector of index points for the part of the segment that is not indexed yet (the gap), or `None`
-    /// if the whole segment is indexed. The read that feeds the collector must start at or before the gap.
+    /// Returns a collector of index points for a read from the start of the first gap, or `None` if the whole segment
+    /// is indexed.
     pub(crate) fn walk(&self) -> Option<IndexWalk> {
-        let gap = self.gap.as_ref()?;
-        let before = |point: &IndexPoint| point.position < gap.bytes.start;
-        let before = self.points.partition_point(before).checked_sub(1);
+        self.walk_from(0)
+    }
+
+    /// Like [`walk`](Self::walk), for the gaps that a read from the point at byte `position` can reach.
+    pub(crate) fn walk_from(&self, position: u64) -> Option<IndexWalk> {
+        let gap = self.gaps.iter().find(|gap| gap.bytes.end > position)?;
+        let last_point = self.count_before(gap.bytes.start + 1).checked_sub(1);
         Some(IndexWalk {
-            last_point: before.map(|point_index| self.points[point_index].position),
+            last_point: last_point.map(|point_index| self.points[point_index].position),
             from: gap.bytes.start,
             end: gap.bytes.start,
             max_timestamp_ms: gap.max_timestamp_ms,
@@ -127,34 +174,40 @@ impl SparseIndex {
 
     /// Inserts the points that `walk` collected. Skips any that a concurrent read has already
     /// inserted.
-    pub(crate) fn fill(&mut self, walk: IndexWalk) {
-        let Some(gap) = &mut self.gap else { return };
-        if walk.from > gap.bytes.start || walk.end <= gap.bytes.start {
-            return;
+    pub(crate) fn fill(&mut self, walk: &IndexWalk) {
+        let passed = walk.from..walk.end;
+        for gap in &mut self.gaps {
+            if !passed.contains(&gap.bytes.start) {
+                continue;
+            }
+
+            let point_index = self
+                .points
+                .partition_point(|point| point.position <= gap.bytes.start);
+            let previous = self.points[..point_index].last().map(|it| it.position);
+            let missing = walk.points.iter().copied().filter(|point| {
+                gap.bytes.contains(&point.position) && Some(point.position) != previous
+            });
+            self.points.splice(point_index..point_index, missing);
+
+            gap.bytes.start = walk.end;
+            gap.max_timestamp_ms = walk.max_timestamp_ms;
         }
-        let point_index = self
-            .points
-            .partition_point(|point| point.position < gap.bytes.start);
-        let missing = walk.points.into_iter();
-        let missing = missing.filter(|point| gap.bytes.contains(&point.position));
-        let missing: Vec<_> = missing.collect();
-        self.points.splice(point_index..point_index, missing);
-        gap.bytes.start = walk.end;
-        gap.max_timestamp_ms = walk.max_timestamp_ms;
-        if gap.bytes.is_empty() {
-            self.gap = None;
-        }
+        self.gaps.retain(|gap| !gap.bytes.is_empty());
     }
 
     /// Builds an index from the points of an index file. Returns `None` if they are out of order.
-    pub(crate) fn from_points(points: Vec<IndexPoint>) -> Option<Self> {
+    pub(crate) fn from_points(mut points: Vec<IndexPoint>) -> Option<Self> {
         let ordered = points.windows(2).all(|pair| {
             pair[0].position < pair[1].position
                 && pair[0].index < pair[1].index
                 && pair[0].base_offset <= pair[1].base_offset
                 && pair[0].max_timestamp_ms <= pair[1].max_timestamp_ms
         });
-        ordered.then_some(Self { points, gap: None })
+
+        points.shrink_to_fit();
+        let gaps = Vec::new();
+        ordered.then_some(Self { points, gaps })
     }
 
     pub(crate) fn points(&self) -> &[IndexPoint] {
@@ -224,6 +277,15 @@ impl IndexWalk {
         let timestamps = batches.map(|batch| batch.header().max_timestamp_ms);
         self.max_timestamp_ms = timestamps.fold(self.max_timestamp_ms, i64::max);
         self.end += entry.encoded_len() as u64;
+    }
+
+    /// Returns what was collected so far, and continues from here.
+    pub(crate) fn take(&mut self) -> Self {
+        Self {
+            from: std::mem::replace(&mut self.from, self.end),
+            points: std::mem::take(&mut self.points),
+            ..*self
+        }
     }
 
     /// Bytes of the gap that were passed.
@@ -325,10 +387,54 @@ mod tests {
         let late = walked(&index, 5);
         while index.gap().is_some() {
             let walk = walked(&index, 7);
-            index.fill(walk);
+            index.fill(&walk);
         }
-        index.fill(late);
+        index.fill(&late);
         assert_eq!(index, whole);
+    }
+
+    fn restarted(index: &SparseIndex, end: u64) -> SparseIndex {
+        let last = index.last_points(end, INDEX_STEP_BYTES);
+        let older = index.older_points(last[0].position, end);
+        SparseIndex::from_saved_points(64..end, &older, last)
+    }
+
+    #[test]
+    fn reads_in_any_order_fill_the_gaps_between_saved_points() {
+        let (entries, whole, end) = segment();
+        for stride in [1, 3, 7, 39] {
+            let mut index = restarted(&whole, end);
+            assert!(index.gaps.len() > 2);
+
+            for target in (0..40).map(|nth| nth * stride % 40) {
+                let start = index.position_of_index(LogIndex(target)).unwrap_or(64);
+                let Some(mut walk) = index.walk_from(start) else {
+                    continue;
+                };
+                let read = entries.iter().filter(|(at, _)| *at >= start);
+                for (at, entry) in read.take_while(|(_, entry)| entry.index.0 <= target + 4) {
+                    walk.note(entry, *at);
+                    index.fill(&walk.take());
+                }
+            }
+            assert_eq!(index, whole, "{stride}");
+        }
+    }
+
+    #[test]
+    fn saved_points_stay_few_and_near_however_often_the_node_restarts() {
+        let mut index = SparseIndex::default();
+        for n in 1..2048 {
+            index.add_if_due(point(n));
+            let end = point(n + 1).position;
+            index = restarted(&index, end);
+
+            assert!(index.points().len() <= 24, "{n}");
+            for gap in &index.gaps {
+                let (len_bytes, lag_bytes) = (gap.bytes.end - gap.bytes.start, end - gap.bytes.end);
+                assert!(len_bytes <= lag_bytes, "{n}");
+            }
+        }
     }
 
     #[test]
@@ -338,9 +444,9 @@ mod tests {
         let (mut slow, mut fast) = (index.walk().unwrap(), index.walk().unwrap());
         entries[..3].iter().for_each(|(at, e)| slow.note(e, *at));
         entries[..9].iter().for_each(|(at, e)| fast.note(e, *at));
-        index.fill(fast);
+        index.fill(&fast);
         let before = index.clone();
-        index.fill(slow);
+        index.fill(&slow);
         assert_eq!(index, before);
         let mut astray = index.walk().unwrap();
         astray.note(&entries[20].1, entries[20].0);

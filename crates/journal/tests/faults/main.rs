@@ -14,6 +14,7 @@ mod lagging_consumer;
 mod lost_journal;
 mod point_reads;
 mod pressure;
+mod reads;
 mod real_threads;
 mod refusals;
 mod refusing_disk;

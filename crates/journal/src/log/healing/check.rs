@@ -276,14 +276,9 @@ impl RaftGroupCore {
         read: impl FnOnce(&Node, &Self) -> io::Result<T> + Send + 'static,
     ) -> Result<T, CompactionError> {
         let node = self.node().map_err(|_| StoreError::Closed)?;
-        let turn = node.cold_reads.turn().await;
-
         let blocking_node = node.clone();
         let group = self.clone();
-        let done = node.cold_reads.run(move || {
-            let _turn = turn;
-            read(&blocking_node, &group)
-        });
+        let done = node.read_in_background(move || read(&blocking_node, &group));
 
         let outcome = done.await.map_err(|_| StoreError::Closed)?;
         Ok(outcome.map_err(|source| StoreError::Io {

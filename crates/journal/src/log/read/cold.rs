@@ -7,6 +7,7 @@
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use std::time::Duration;
 
 use floe_model::{LogIndex, Offset};
 use floe_record::Entry;
@@ -17,9 +18,11 @@ use crate::log::core::RaftGroupCore;
 use crate::log::healing::suspects::GroupFile;
 use crate::log::state::LogState;
 use crate::segment::cache::CachedSegment;
+use crate::segment::cold_reads::SlowRead;
+use crate::segment::file_access::FileAccess;
 use crate::segment::format::SEGMENT_HEADER_BYTES;
 use crate::segment::list::SegmentMeta;
-use crate::segment::reader::{CHUNK_BYTES, ScanError, scan};
+use crate::segment::reader::{CHUNK_BYTES, Scan, ScanError};
 use crate::segment::sparse_index::{IndexWalk, SparseIndex};
 use crate::shared::Node;
 
@@ -35,11 +38,12 @@ pub(super) struct ColdRead {
     pub(super) len_bytes: u64,
     /// The byte position at which the read starts, taken from the active segment's in-memory index. For a closed
     /// segment this is `None`, and the position is looked up in the segment's index file.
-    pub(super) position: Option<u64>,
+    position: Option<u64>,
     /// Collects the missing sparse index entries during the read, if part of the segment is not indexed yet.
-    pub(super) walk: Option<IndexWalk>,
+    walk: Option<IndexWalk>,
     /// The bytes between the known holes before and after the wanted entry.
-    pub(super) readable: Range<u64>,
+    readable: Range<u64>,
+    seek: Seek,
     /// How many segments had been healed when the read was planned.
     rewrites: u64,
 }
@@ -50,6 +54,18 @@ pub(super) enum Seek {
     Index(LogIndex),
     Offset(Offset),
     Timestamp(i64),
+}
+
+impl Seek {
+    /// Where the read starts in a segment with this index.
+    fn position_in(self, index: &SparseIndex) -> u64 {
+        let position = match self {
+            Self::Index(at) => index.position_of_index(at),
+            Self::Offset(at) => index.position_of_offset(at),
+            Self::Timestamp(at) => index.position_of_timestamp(at),
+        };
+        position.unwrap_or(SEGMENT_HEADER_BYTES)
+    }
 }
 
 impl ColdRead {
@@ -78,85 +94,147 @@ impl ColdRead {
             }
         }
         let index = segment.index.as_ref();
-        let position = index.map(|index| match seek {
-            Seek::Index(at) => index.position_of_index(at),
-            Seek::Offset(at) => index.position_of_offset(at),
-            Seek::Timestamp(at) => index.position_of_timestamp(at),
-        });
+        let position = index.map(|index| seek.position_in(index));
+        let walk = index
+            .zip(position)
+            .and_then(|(index, position)| index.walk_from(position));
         Ok(Self {
             first_index,
             len_bytes: segment.len_bytes,
-            position: position.map(|position| position.unwrap_or(SEGMENT_HEADER_BYTES)),
-            walk: index.and_then(SparseIndex::walk),
+            position,
+            walk,
             readable,
+            seek,
             rewrites: state.suspects.rewrites,
         })
+    }
+
+    /// The indexed position at which the read starts.
+    ///
+    /// # Errors
+    /// `access` has interrupted the step.
+    pub(super) fn start(
+        &self,
+        node: &Node,
+        segment: &CachedSegment,
+        access: &mut FileAccess,
+    ) -> io::Result<u64> {
+        if let Some(position) = self.position {
+            return Ok(position);
+        }
+
+        let index = node
+            .cache
+            .index(&*node.vfs, segment, self.len_bytes, access)?;
+        Ok(index.map_or(SEGMENT_HEADER_BYTES, |index| self.seek.position_in(index)))
+    }
+}
+
+/// A cold read with its progress, which moves from thread to thread.
+struct ColdScan<T, C> {
+    node: Arc<Node>,
+    group: Arc<RaftGroupCore>,
+    cold: ColdRead,
+    collect: C,
+    out: T,
+    began: Option<Duration>,
+    /// Set once the first position is known.
+    started: Option<Started>,
+    /// The append time of the last entry that was read.
+    appended_at_ms: i64,
+}
+
+struct Started {
+    position: u64,
+    scan: Scan,
+}
+
+impl<T: Default, C: FnMut(&mut T, Entry) -> ControlFlow<()>> ColdScan<T, C> {
+    fn step(&mut self, access: &mut FileAccess) -> Result<(T, Option<SlowRead>), ScanError> {
+        let (node, group, cold) = (&*self.node, &*self.group, &mut self.cold);
+        let began = *self.began.get_or_insert_with(|| node.clock.now());
+        let _reading = group.segment_reads.read();
+        let opened = group.open_cold(node, cold).map_err(ScanError::Io)?;
+
+        let started = match &mut self.started {
+            Some(started) => started,
+            unset @ None => {
+                let position = cold.start(node, &opened, access).map_err(ScanError::Io)?;
+                let position = position.max(cold.readable.start);
+                let scan = Scan::of(position..cold.readable.end);
+                unset.insert(Started { position, scan })
+            }
+        };
+
+        let scanned = started.scan.run(&*opened.file, access, |entry, at| {
+            self.appended_at_ms = entry.appended_at_ms;
+            if let Some(walk) = &mut cold.walk {
+                walk.note(&entry, at);
+            }
+            (self.collect)(&mut self.out, entry)
+        });
+        if let Some(walk) = cold.walk.as_mut().filter(|walk| walk.passed_bytes() > 0) {
+            group
+                .lock()
+                .segments
+                .fill_gap(cold.first_index, &walk.take());
+        }
+
+        let read = started.position..scanned?;
+        let slow_read = node.note_read(read.end - read.start, began);
+        self.advise_page_cache(&opened, read);
+        Ok((std::mem::take(&mut self.out), slow_read))
+    }
+
+    /// Tells the page cache what follows from a read of these bytes.
+    fn advise_page_cache(&self, segment: &CachedSegment, read: Range<u64>) {
+        let clock = &self.node.clock;
+        match self.cold.seek {
+            // Only Raft replication reads by log index, and it sends old entries just once, to a replica that is
+            // catching up. Drop those entries from the page cache, because gigabytes of them would evict the
+            // records that consumers read.
+            Seek::Index(_) => {
+                if self.appended_at_ms.saturating_add(RECOVERED_AGE_MS) < clock.wall_ms() {
+                    let behind = read.start.saturating_sub(EVICTED_BEHIND_BYTES)..read.start;
+                    segment.file.evict_from_cache(behind);
+                }
+            }
+            Seek::Offset(_) => {
+                let now = clock.now();
+                self.group.lock().cache_use.fetched_at = Some(now);
+                // Reading ahead would escape the pause.
+                if self.node.saturation.lasting.bytes_per_s(now).is_none() {
+                    read_ahead(segment, read, self.cold.len_bytes);
+                }
+            }
+            Seek::Timestamp(_) => {}
+        }
     }
 }
 
 impl RaftGroupCore {
-    /// Passes a segment's entries to `collect`, starting at the indexed position for `seek`.
+    /// Passes a segment's entries to `collect`, starting at the indexed position for the read.
     /// Returns `None` if the segment was removed or healed concurrently.
     pub(super) async fn scan_cold<T: Default + Send + 'static>(
         self: &Arc<Self>,
-        mut cold: ColdRead,
-        seek: Seek,
-        mut collect: impl FnMut(&mut T, Entry) -> ControlFlow<()> + Send + 'static,
+        cold: ColdRead,
+        collect: impl FnMut(&mut T, Entry) -> ControlFlow<()> + Send + 'static,
     ) -> Result<Option<T>, ReadError> {
         let node = self.node().map_err(|_| stopped())?;
-        let group = self.clone();
-        let blocking = node.clone();
-        let first_index = cold.first_index;
-        let turn = node.cold_reads.turn().await;
-        let read = move || {
-            let (_turn, began) = (turn, blocking.clock.now());
-            let _reading = group.segment_reads.read();
-            let opened = group.open_cold(&blocking, &cold).map_err(ScanError::Io)?;
-            let position = cold
-                .position
-                .unwrap_or_else(|| position_in_sealed(&blocking, &group, &opened, &cold, seek));
-            let position = position.max(cold.readable.start);
-            let mut out = T::default();
-            let range = position..cold.readable.end;
-            let mut walk = cold.walk.take();
-            let mut appended_at_ms = i64::MAX;
-            let scanned = scan(&*opened.file, range, |entry, at| {
-                appended_at_ms = entry.appended_at_ms;
-                if let Some(walk) = &mut walk {
-                    walk.note(&entry, at);
-                }
-                collect(&mut out, entry)
-            });
-            let read_bytes = scanned
-                .as_ref()
-                .map_or(0, |end| end.saturating_sub(position));
-            let slow_read = blocking.note_read(read_bytes, began);
-            // Only Raft replication reads by log index, and it sends old entries just once, to a replica that is
-            // catching up. Drop those entries from the page cache, because gigabytes of them would evict the
-            // records that consumers read.
-            let is_old = appended_at_ms.saturating_add(RECOVERED_AGE_MS) < blocking.clock.wall_ms();
-            if is_old && matches!(seek, Seek::Index(_)) {
-                let behind = position.saturating_sub(EVICTED_BEHIND_BYTES)..position;
-                opened.file.evict_from_cache(behind);
-            }
-            if let (Seek::Offset(_), Ok(end)) = (seek, &scanned) {
-                group.lock().cache_use.fetched_at = Some(blocking.clock.now());
-                // Reading ahead would escape the pause.
-                if blocking
-                    .saturation
-                    .lasting
-                    .bytes_per_s(blocking.clock.now())
-                    .is_none()
-                {
-                    read_ahead(&opened, position..*end, cold.len_bytes);
-                }
-            }
-            if let Some(walk) = walk.filter(|walk| walk.passed_bytes() > 0) {
-                group.lock().segments.fill_gap(cold.first_index, walk);
-            }
-            scanned.map(|_| (out, slow_read))
-        };
-        match node.cold_reads.run(read).await.map_err(|_| stopped())? {
+        let (first_index, seek) = (cold.first_index, cold.seek);
+        let mut scan = Box::new(ColdScan {
+            node: node.clone(),
+            group: self.clone(),
+            cold,
+            collect,
+            out: T::default(),
+            began: None,
+            started: None,
+            appended_at_ms: i64::MAX,
+        });
+
+        let read = node.read_in_steps(move |access: &mut FileAccess| scan.step(access));
+        match read.await.map_err(|_| stopped())? {
             Ok((out, slow_read)) => {
                 if !matches!(seek, Seek::Index(_)) {
                     node.yield_to_producers(slow_read).await;
@@ -233,20 +311,4 @@ fn read_ahead(segment: &CachedSegment, fetched: Range<u64>, len_bytes: u64) {
         let end = len_bytes.min(fetched.end + fetched_bytes + CHUNK_BYTES);
         segment.file.read_ahead(fetched.end..end);
     }
-}
-
-pub(super) fn position_in_sealed(
-    node: &Node,
-    group: &RaftGroupCore,
-    segment: &CachedSegment,
-    cold: &ColdRead,
-    seek: Seek,
-) -> u64 {
-    let index = segment.index(&*node.vfs, group.id, cold.len_bytes);
-    let position = index.and_then(|index| match seek {
-        Seek::Index(at) => index.position_of_index(at),
-        Seek::Offset(at) => index.position_of_offset(at),
-        Seek::Timestamp(at) => index.position_of_timestamp(at),
-    });
-    position.unwrap_or(SEGMENT_HEADER_BYTES)
 }

@@ -18,8 +18,9 @@ use floe_record::{
 };
 
 use super::check_offset;
-use super::cold::{ColdRead, Seek, position_in_sealed};
+use super::cold::{ColdRead, Seek};
 use crate::log::core::RaftGroupCore;
+use crate::segment::file_access::FileAccess;
 use crate::segment::sparse_index::INDEX_STEP_BYTES;
 use crate::{RaftGroupLog, ReadError};
 
@@ -65,30 +66,31 @@ impl RaftGroupCore {
     async fn point_read(self: &Arc<Self>, cold: ColdRead, offset: Offset) -> Option<StampedBatch> {
         let node = self.node().ok()?;
         let (group, blocking) = (Arc::clone(self), Arc::clone(&node));
-        let turn = node.cold_reads.turn().await;
-        let read = move || {
-            let _turn = turn;
+
+        // An interrupted step begins again, because all that it has read are headers.
+        let step = move |access: &mut FileAccess| {
             let _reading = group.segment_reads.read();
             let opened = group.open_cold(&blocking, &cold).ok()?;
-            let seek = Seek::Offset(offset);
-            let in_sealed = || position_in_sealed(&blocking, &group, &opened, &cold, seek);
+            let start = cold.start(&blocking, &opened, access).ok()?;
+
             let mut window = Window {
                 file: &*opened.file,
+                access,
                 file_bytes: cold.len_bytes,
                 position: 0,
                 bytes: Bytes::new(),
             };
-            let (position, entry) =
-                window.find_entry(cold.position.unwrap_or_else(in_sealed), offset)?;
+            let (position, entry) = window.find_entry(start, offset)?;
             window.find_batch(position, &entry, offset)
         };
-        node.cold_reads.run(read).await.ok()?
+        node.read_in_steps(step).await.ok()?
     }
 }
 
 /// A segment file, and the part of it that was read last.
 struct Window<'a> {
     file: &'a dyn VfsFile,
+    access: &'a mut FileAccess,
     /// The length that was written when the read was planned.
     file_bytes: u64,
     position: u64,
@@ -101,7 +103,8 @@ impl Window<'_> {
         if position < self.position || position + len_bytes as u64 > window_end {
             let left_bytes = usize::try_from(self.file_bytes.checked_sub(position)?).ok()?;
             let read_bytes = len_bytes.max(WINDOW_BYTES).min(left_bytes);
-            self.bytes = self.file.read_vec(read_bytes, position).ok()?.into();
+            let read = self.access.read(self.file, read_bytes, position);
+            self.bytes = read.ok()?.into();
             self.position = position;
         }
         let start = usize::try_from(position - self.position).ok()?;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use floe_env::{Clock, Env, OpenMode, SimVfs, Vfs as _};
-use floe_journal::{Journal, JournalConfig, RaftGroupLog};
+use floe_journal::{FetchKind, Journal, JournalConfig, RaftGroupLog};
 use floe_model::{LogIndex, NodeId, Offset, RaftGroupId};
 use futures::future::join_all;
 
@@ -117,6 +117,44 @@ fn a_new_node_leaves_its_growing_journal_file_once_preallocated_ones_are_ready()
         assert!(replicate(&logs[0], 0, 100).await);
         until(|| journal.metrics().free_journal_segments == 2).await;
         assert_eq!(sizes(), [first_bytes, 4 << 20, 4 << 20, 4 << 20]);
+    });
+}
+
+#[test]
+fn a_saturated_disk_serves_four_reads_at_once_and_no_concurrent_fetches() {
+    const READ_LATENCY: Duration = Duration::from_millis(10);
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let (journal, logs) = open(env, &vfs, 1 << 30).await;
+        for index in 0..32 {
+            assert!(replicate(&logs[0], index, 2 * VALUE_BYTES).await);
+            applied(&logs[0], index);
+        }
+        journal.shutdown().await.unwrap();
+    });
+    life(&vfs, async |env| {
+        let (journal, logs) = open(env, &vfs, 1 << 30).await;
+        let log = &logs[0];
+        // This completes the index.
+        log.fetch(Offset(31), 1, Offset(32)).await.unwrap();
+        vfs.set_read_latency(READ_LATENCY);
+        let read_all = async || {
+            vfs.drop_page_cache();
+            let began = env.clock.now();
+            let reads = (0..32).map(|at| log.read_entries(LogIndex(at)..LogIndex(at + 1), 1));
+            assert!(join_all(reads).await.iter().all(Result::is_ok));
+            env.clock.now() - began
+        };
+        assert!(read_all().await < 4 * READ_LATENCY);
+        assert_eq!(log.fetch_kind(Offset(0), 1 << 20), FetchKind::Concurrent);
+
+        vfs.set_stall(SLOW_OPERATION);
+        flood(&logs[1..], 40).await;
+        vfs.set_stall(Duration::ZERO);
+        assert!(journal.is_saturated());
+
+        assert!(read_all().await >= 8 * READ_LATENCY);
+        assert_eq!(log.fetch_kind(Offset(0), 1 << 20), FetchKind::Sequential);
     });
 }
 
