@@ -1,7 +1,7 @@
 //! A produce request takes little more than one round trip between distant nodes. The nodes run in simulated time.
 
 mod demand;
-mod net;
+pub(crate) mod net;
 mod reassignments;
 
 use std::sync::Arc;

@@ -21,6 +21,7 @@ mod growth;
 mod health;
 mod heavy_batches;
 mod initial_level;
+mod lagging_fetches;
 mod latest;
 mod leaders;
 mod levels;

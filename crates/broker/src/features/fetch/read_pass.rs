@@ -5,8 +5,10 @@
 //! Invariants:
 //! - Records are read only after their memory has been reserved in the node's fetch budget.
 //! - Only the first batch of a response may exceed the size limit of the response or of its partition (KIP-74).
-//! - A partition whose first batch does not fit ends the response, so at most one batch is read in vain. It stays due,
+//! - A partition whose first batch does not fit ends the response, so no further read is started in vain. It stays due,
 //!   and keeps its turn ahead of the partitions that have returned records.
+
+mod concurrent;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,6 +37,8 @@ pub(super) struct Target {
 pub(super) struct ReadPass {
     pub(super) replies: Vec<PartitionRead>,
     pub(super) bytes: usize,
+    /// The size limit of the response.
+    bytes_max: usize,
     /// The part of `bytes` that was read from followers.
     pub(super) follower_bytes: usize,
     /// Once the response has this many bytes, it is sent without waiting for more records.
@@ -103,19 +107,94 @@ impl ReadBounds {
 }
 
 impl Target {
-    /// The replica and what it may return, if it can serve this fetch.
-    fn serving_replica(
-        &self,
-        fetching: &Fetching,
-        request: FetchOptions,
-    ) -> Result<(&Partition, ReadBounds), Error> {
+    /// Plans a read that only checks the offset, if the replica can serve this fetch.
+    fn plan(&self, fetching: &Fetching, request: FetchOptions) -> Result<PlannedRead<'_>, Error> {
         let partition = self.partition.as_deref().map_err(Error::clone)?;
         let bounds = ReadBounds::of(fetching, partition, request.isolation, request.source)?;
 
         if bounds.is_follower() {
             follower::check_compacted(partition, self.part.offset)?;
         }
-        Ok((partition, bounds))
+        Ok(PlannedRead {
+            part: &self.part,
+            partition,
+            bounds,
+            asked: 0,
+            permit: None,
+        })
+    }
+}
+
+/// The read of one partition.
+struct PlannedRead<'a> {
+    part: &'a FetchPart,
+    partition: &'a Partition,
+    bounds: ReadBounds,
+    /// The size limit. With 0, only the offset is checked.
+    asked: usize,
+    /// The memory for the records, unless `asked` is 0.
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+/// The result of a [`PlannedRead`].
+struct Found {
+    reply: PartitionRead,
+    is_remote: bool,
+    /// The load from the bucket that the partition is waiting for.
+    load: Option<Load>,
+}
+
+impl PlannedRead<'_> {
+    fn has_new_records(&self) -> bool {
+        self.part.offset < self.bounds.end
+    }
+
+    async fn run(&self, core: &Core, is_last: bool) -> Found {
+        let (part, partition, bounds) = (self.part, self.partition, &self.bounds);
+        let remote = bounds.remote_at(core, partition, part.offset).await;
+
+        let mut load = None;
+        let reply = match remote {
+            Some(manifest) if self.asked > 0 => {
+                let log = RemoteLog::new(core, partition.group(), manifest);
+                reply_with(part, bounds, self.read_remote(log, is_last, &mut load))
+            }
+            Some(_) | None => read_local(partition, part, bounds, self.asked, is_last).await,
+        };
+        Found {
+            reply,
+            is_remote: remote.is_some(),
+            load,
+        }
+    }
+
+    /// Reads records from the bucket's cache, or notes the load to wait for. An error is reported only at the end of the
+    /// fetch's wait, so that clients do not retry in a tight loop.
+    fn read_remote(
+        &self,
+        log: RemoteLog<'_>,
+        is_last: bool,
+        awaited: &mut Option<Load>,
+    ) -> Result<Option<StoredRecords>, Error> {
+        let read = log.read(self.part.offset, self.asked);
+
+        // Asking for a consumed block again would keep it in memory, in the place of the blocks ahead.
+        let last = read
+            .as_ref()
+            .ok()
+            .and_then(|records| records.batches.last());
+        log.read_ahead(last.map_or(self.part.offset, StampedBatch::next_offset));
+
+        match read {
+            Ok(records) => Ok(Some(records)),
+            Err(NotLoaded {
+                has_failed: true, ..
+            }) if is_last => Err(Error::StorageFailed),
+            Err(NotLoaded { load, .. }) => {
+                *awaited = load;
+                Ok(None)
+            }
+        }
     }
 }
 
@@ -137,56 +216,59 @@ impl ReadPass {
         let bytes_max = BYTES_MAX.min(request.bytes_max as usize).min(share_bytes);
         let mut pass = Self::new(targets.len(), request.min_bytes as usize, bytes_max);
 
-        for target in targets.values() {
-            let part = &target.part;
-            let (partition, bounds) = match target.serving_replica(fetching, request) {
-                Ok(serving) => serving,
+        let mut remaining = targets.values().peekable();
+        while let Some(target) = remaining.next() {
+            let mut read = match target.plan(fetching, request) {
+                Ok(read) => read,
                 Err(error) => {
-                    pass.push(failed(part, error));
+                    pass.push(failed(&target.part, error));
                     continue;
                 }
             };
+            if read.has_new_records() {
+                pass.reserve(core, &mut read, &mut waited_for);
+            }
 
-            // Without memory, or without new records, only the offset is checked.
-            let allowed = pass.allowed_bytes(part, bytes_max);
-            let permit = if part.offset < bounds.end {
-                pass.reserve(core, partition, allowed, &mut waited_for)
+            if remaining.peek().is_some() && read.is_worth_overlapping() {
+                let all = pass.read_concurrently(fetching, request, read, &mut remaining, is_last);
+                Box::pin(all).await;
             } else {
-                None
-            };
-            let asked = if permit.is_some() { allowed } else { 0 };
-
-            let remote = bounds.remote_at(core, partition, part.offset).await;
-            let mut reply = match remote {
-                Some(manifest) if asked > 0 => {
-                    let log = RemoteLog::new(core, partition.group(), manifest);
-                    reply_with(part, &bounds, pass.read_remote(log, part, asked, is_last))
-                }
-                Some(_) | None => read_local(partition, part, &bounds, asked, is_last).await,
-            };
-            if pass.bytes > 0 && reply.size_bytes() > asked {
-                reply.drop_records();
-                pass.is_closed = true;
+                let found = read.run(core, is_last).await;
+                pass.accept(fetching, read, found);
             }
-            if let Some(permit) = permit
-                && let Ok(batches) = &mut reply.outcome
-            {
-                hold(permit, batches);
-            }
-
-            if bounds.is_follower() {
-                pass.note_follower_read(fetching, partition, &mut reply, remote.is_some());
-            }
-            pass.note_rest(part, &bounds, asked, &reply);
-            pass.push(reply);
         }
         pass
+    }
+
+    /// Adds the result of a read to the response, without its records if they do not fit.
+    fn accept(&mut self, fetching: &Fetching, read: PlannedRead<'_>, found: Found) {
+        let mut reply = found.reply;
+        self.loads.extend(found.load);
+
+        // The first batch of a concurrent read may have taken more room than was planned.
+        let allowed = read.asked.min(self.allowed_bytes(read.part));
+        if self.bytes > 0 && reply.size_bytes() > allowed {
+            reply.drop_records();
+            self.is_closed = true;
+        }
+        if let Some(permit) = read.permit
+            && let Ok(batches) = &mut reply.outcome
+        {
+            hold(permit, batches);
+        }
+
+        if read.bounds.is_follower() {
+            self.note_follower_read(fetching, read.partition, &mut reply, found.is_remote);
+        }
+        self.note_rest(read.part, &read.bounds, allowed, &reply);
+        self.push(reply);
     }
 
     fn new(partition_count: usize, min_bytes: usize, bytes_max: usize) -> Self {
         Self {
             replies: Vec::with_capacity(partition_count),
             bytes: 0,
+            bytes_max,
             follower_bytes: 0,
             // Cap `min_bytes` at half of the size limit. Whole batches seldom fill a response exactly, so a minimum
             // near the limit would never be reached.
@@ -200,13 +282,13 @@ impl ReadPass {
         }
     }
 
-    /// How many bytes a partition may add to a response whose limit is `bytes_max`.
-    fn allowed_bytes(&self, part: &FetchPart, bytes_max: usize) -> usize {
+    /// How many bytes a partition may add to the response.
+    fn allowed_bytes(&self, part: &FetchPart) -> usize {
         if self.is_closed {
             return 0;
         }
 
-        let left_bytes = bytes_max.saturating_sub(self.bytes);
+        let left_bytes = self.bytes_max.saturating_sub(self.bytes);
         let allowed_bytes = left_bytes.min(part.bytes_max as usize);
         if self.bytes == 0 {
             // The first batch is always allowed. Otherwise a batch larger than the limit could never be read.
@@ -221,36 +303,6 @@ impl ReadPass {
             Err(_) => self.failed = true,
         }
         self.replies.push(reply);
-    }
-
-    /// Reads records from the bucket's cache, or notes the load to wait for. An error is reported only at the end of the
-    /// fetch's wait, so that clients do not retry in a tight loop.
-    fn read_remote(
-        &mut self,
-        log: RemoteLog<'_>,
-        part: &FetchPart,
-        asked: usize,
-        is_last: bool,
-    ) -> Result<Option<StoredRecords>, Error> {
-        let read = log.read(part.offset, asked);
-
-        // Asking for a consumed block again would keep it in memory, in the place of the blocks ahead.
-        let last = read
-            .as_ref()
-            .ok()
-            .and_then(|records| records.batches.last());
-        log.read_ahead(last.map_or(part.offset, StampedBatch::next_offset));
-
-        match read {
-            Ok(records) => Ok(Some(records)),
-            Err(NotLoaded {
-                has_failed: true, ..
-            }) if is_last => Err(Error::StorageFailed),
-            Err(NotLoaded { load, .. }) => {
-                self.loads.extend(load);
-                Ok(None)
-            }
-        }
     }
 
     /// Counts the bytes that a follower has read, or turns its failure into a referral to the leader.
@@ -298,28 +350,32 @@ impl ReadPass {
         self.failed || self.is_closed || is_full || self.bytes + self.unfillable_bytes >= min_bytes
     }
 
-    /// Reserves memory for reading `asked` bytes, and at least for the largest batch that the topic allows.
+    /// Gives `read` the room that is left in the response, if there is memory for it.
     fn reserve(
         &mut self,
         core: &Core,
-        partition: &Partition,
-        asked: usize,
+        read: &mut PlannedRead<'_>,
         waited_for: &mut Option<OwnedSemaphorePermit>,
-    ) -> Option<OwnedSemaphorePermit> {
-        if asked == 0 || self.lacking_bytes.is_some() {
-            return None;
+    ) {
+        let allowed = self.allowed_bytes(read.part);
+        if allowed == 0 || self.lacking_bytes.is_some() {
+            return;
         }
 
-        let policy = partition.produce_policy(&core.metadata.state());
-        let batch_bytes_max = policy.limits.batch_bytes_max;
-        let bytes = asked.max(batch_bytes_max);
-
-        let permit = core.fetch_budget.take(waited_for.take(), bytes);
-        if permit.is_none() {
-            self.lacking_bytes = Some(batch_bytes_max);
+        let bytes = reserved_bytes(core, read.partition, allowed);
+        read.permit = core.fetch_budget.take(waited_for.take(), bytes);
+        if read.permit.is_some() {
+            read.asked = allowed;
+        } else {
+            self.lacking_bytes = Some(reserved_bytes(core, read.partition, 1));
         }
-        permit
     }
+}
+
+/// The memory for reading `asked` bytes, and at least for the largest batch that the topic allows.
+fn reserved_bytes(core: &Core, partition: &Partition, asked: usize) -> usize {
+    let policy = partition.produce_policy(&core.metadata.state());
+    asked.max(policy.limits.batch_bytes_max)
 }
 
 fn size_bytes(batches: &[StampedBatch]) -> usize {

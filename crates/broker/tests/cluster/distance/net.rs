@@ -17,7 +17,7 @@ const BUFFER_BYTES: usize = 16 << 10;
 const QUEUED_MAX: usize = 1024;
 
 #[derive(Clone, Default)]
-pub(super) struct DelayedNet {
+pub(crate) struct DelayedNet {
     listeners: Arc<Mutex<BTreeMap<SocketAddr, mpsc::Sender<Connection>>>>,
     round_trip: Arc<Mutex<Duration>>,
     round_trips_by_listener: Arc<Mutex<BTreeMap<SocketAddr, Duration>>>,
