@@ -44,6 +44,8 @@ pub struct RaftConfig {
     pub recovery_window_bytes: usize,
     /// The maximum bytes of appends that are queued for one peer or in flight to it.
     pub link_append_bytes: usize,
+    /// A data connection that has this many bytes queued or in flight is filled, and further groups use another.
+    pub connection_fill_bytes: usize,
     /// How many connections to the peer port may be in their handshake, if the limit on open files restricts that.
     pub handshakes_max: Option<usize>,
     /// A `State` group (metadata or offsets) saves a snapshot after this many entries.
@@ -92,11 +94,26 @@ impl RaftConfig {
             node_proposal_bytes: 128 << 20,
             recovery_window_bytes: 16 << 20,
             link_append_bytes: LinkLimits::default().append_bytes,
+            connection_fill_bytes: LinkLimits::default().connection_fill_bytes,
             handshakes_max: None,
             state_entries: 1000,
             checks_start: false,
             state_bytes: 64 << 20,
         }
+    }
+
+    /// How many extra data connections the node opens to all its peers together, and how many it accepts.
+    pub(crate) fn extra_connections_max(&self) -> usize {
+        // A node with more peers has enough flows to fill its network and its cores anyway.
+        const CONNECTIONS_MAX: usize = 16;
+        // A connection's read buffer takes up to half of this, so all take at most half as much as one link's appends.
+        const BUDGET_BYTES_PER_CONNECTION: usize = 4 << 20;
+        // Both directions together then take half as many descriptors as handshakes may.
+        const HANDSHAKES_PER_CONNECTION: usize = 4;
+
+        let by_memory = self.link_append_bytes / BUDGET_BYTES_PER_CONNECTION;
+        let by_descriptors = self.handshakes_max.unwrap_or(usize::MAX) / HANDSHAKES_PER_CONNECTION;
+        CONNECTIONS_MAX.min(by_memory).min(by_descriptors)
     }
 
     /// The heartbeat interval of a Raft group that uses election timers. After a message from the leader, a follower

@@ -4,16 +4,19 @@
 //! peer can be added or change its address while groups are waiting for it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use floe_env::Env;
 use floe_model::{ClusterId, Level, NodeId};
 use floe_rpc::{LinkLimits, LinkState, PeerIdentity, PeerLink, PeerTarget, Refusal};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// All links of a node.
 pub(crate) struct Links {
     limits: LinkLimits,
+    /// One permit for each extra data connection that the links may open.
+    extra_slots: Arc<Semaphore>,
     env: Env,
     me: watch::Sender<PeerIdentity>,
     links: Mutex<BTreeMap<NodeId, (PeerTarget, PeerLink)>>,
@@ -35,9 +38,10 @@ pub(crate) struct LinkChanges {
 }
 
 impl Links {
-    pub(crate) fn new(env: Env, me: PeerIdentity, limits: LinkLimits) -> Self {
+    pub(crate) fn new(env: Env, me: PeerIdentity, limits: LinkLimits, extras_max: usize) -> Self {
         Self {
             limits,
+            extra_slots: Arc::new(Semaphore::new(extras_max)),
             env,
             me: watch::Sender::new(me),
             links: Mutex::default(),
@@ -106,7 +110,8 @@ impl Links {
         }
         for (node, target) in targets {
             links.entry(node).or_insert_with(|| {
-                let link = PeerLink::start(&self.env, &self.me.subscribe(), &target, self.limits);
+                let me = self.me.subscribe();
+                let link = PeerLink::start(&self.env, &me, &target, self.limits, &self.extra_slots);
                 changes.started.push((node, link.clone()));
                 (target, link)
             });

@@ -95,9 +95,15 @@ impl RaftNode {
     ) -> Result<Self, StartError> {
         let limits = floe_rpc::LinkLimits {
             append_bytes: config.link_append_bytes,
+            connection_fill_bytes: config.connection_fill_bytes,
             ..floe_rpc::LinkLimits::default()
         };
-        let links = Links::new(env.clone(), identity, limits);
+        let links = Links::new(
+            env.clone(),
+            identity,
+            limits,
+            config.extra_connections_max(),
+        );
         let core = Arc::new(NodeCore::new(config, env, journal, links, cluster)?);
         core.spawn(peer_listener::accept_peers(core.clone(), listener));
         core.spawn(beats::run_ticks(core.clone()));
@@ -426,7 +432,7 @@ impl RaftNode {
                 |api: floe_rpc::PeerCalls, ctx| async move { api.cluster(ctx, request).await };
             let reply = match channel {
                 Channel::Control => link.control(timeout, method).await,
-                Channel::Data => link.data(timeout, method).await,
+                Channel::Data | Channel::ExtraData(_) => link.data(timeout, method).await,
                 Channel::Bulk => link.bulk(timeout, method).await,
             };
             match reply {

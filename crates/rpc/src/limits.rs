@@ -62,7 +62,7 @@ pub struct LinkLimits {
     pub append_bytes: usize,
     /// Time for an append call to be answered.
     pub append_timeout: Duration,
-    /// Once this many append calls are in flight, another call is sent only if it is full, meaning that it has
+    /// Once this many append calls are in flight on a connection, another call is sent only if it is full, meaning that it has
     /// reached `call_bytes` or `call_appends`, or if the link's [`Pace`](crate::Pace) allows it.
     pub append_calls: usize,
     /// The most append calls in flight up to which a call that has reached its size limit is sent at once. This
@@ -72,6 +72,10 @@ pub struct LinkLimits {
     pub call_appends: usize,
     /// The size limit of one RPC call that carries appends. Only a call with a single append may exceed the limit.
     pub call_bytes: usize,
+    /// A data connection that has this many bytes queued or in flight is filled, and further Raft groups use another.
+    pub connection_fill_bytes: usize,
+    /// An extra data connection is closed after it has been idle for one to two times this long.
+    pub extra_idle_after: Duration,
 }
 
 impl LinkLimits {
@@ -90,6 +94,10 @@ impl Default for LinkLimits {
             full_calls: 24,
             call_appends: 512,
             call_bytes: 1 << 20,
+            // From about this size, the cost of a call is small beside that of its bytes.
+            connection_fill_bytes: 128 << 10,
+            // A handshake costs about a millisecond of CPU time, which is negligible at this interval.
+            extra_idle_after: Duration::from_secs(10),
         }
     }
 }
@@ -98,7 +106,7 @@ impl Channel {
     /// Largest frame on a connection of this kind.
     pub(crate) fn frame_bytes_max(self) -> usize {
         match self {
-            Self::Data => FRAME_BYTES_MAX,
+            Self::Data | Self::ExtraData(_) => FRAME_BYTES_MAX,
             Self::Control | Self::Bulk => CONTROL_FRAME_BYTES_MAX,
         }
     }

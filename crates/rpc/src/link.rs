@@ -1,18 +1,20 @@
-//! The link to one peer node, which has three connections: data (appends), control and bulk
-//! (snapshots).
+//! The link to one peer node, which has a control connection, a bulk connection (snapshots), and up to four data
+//! connections (appends).
 //!
 //! The control connection is opened immediately and kept open. Its state shows whether the peer is
 //! reachable.
 //!
 //! Invariants:
 //! - While a connection is down, its messages fail immediately instead of being queued.
-//! - Queued messages are bounded in bytes.
+//! - Queued messages are bounded in bytes, for all data connections together.
 //! - The link's tasks end when the link is dropped.
 
 pub(crate) mod connection;
+mod data_connection;
 pub(crate) mod health_report;
 pub(crate) mod node_facts;
 pub(crate) mod pump;
+mod router;
 mod timing;
 
 use std::future::Future;
@@ -22,7 +24,7 @@ use std::time::Duration;
 
 use floe_env::Env;
 use floe_model::limits::FRAME_BYTES_MAX;
-use floe_model::{NodeId, NodeUuid, RaftGroupId};
+use floe_model::{NodeId, NodeUuid};
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 use tokio::sync::mpsc::error::TrySendError;
@@ -32,7 +34,9 @@ use tokio::time::timeout as within;
 use tokio_util::sync::CancellationToken;
 
 use crate::link::connection::LinkConnection;
-use crate::link::pump::{AppendQueues, Pump, QueuedAppend, Waiter};
+use crate::link::data_connection::{QueuedAppend, Waiter};
+use crate::link::pump::{AppendQueues, Pump};
+use crate::link::router::FIRST;
 use crate::link::timing::LinkTiming;
 use crate::{
     AppendEntries, AppendReply, CallError, CallStub, Channel, Context, LinkLimits, PeerApiClient,
@@ -43,6 +47,8 @@ use crate::{
 const APPEND_BYTES_MAX: usize = FRAME_BYTES_MAX - (64 << 10);
 /// The maximum number of queued appends. Their total size has a separate limit.
 const APPENDS_QUEUED_MAX: usize = 16 << 10;
+/// With the first one, these carry 2.5 GB/s where a flow is limited to 5 Gbit/s, which is more than a disk writes.
+const EXTRA_DATA_CONNECTIONS: u8 = 3;
 
 /// The peer that a link connects to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,7 +121,7 @@ pub struct PeerLink {
 
 struct LinkCore {
     control: Arc<LinkConnection>,
-    data: Arc<LinkConnection>,
+    data: Vec<Arc<LinkConnection>>,
     bulk: Arc<LinkConnection>,
     urgent_appends: mpsc::Sender<QueuedAppend>,
     appends: mpsc::Sender<QueuedAppend>,
@@ -132,29 +138,35 @@ struct LinkCore {
 
 impl PeerLink {
     /// Starts the link's tasks on the current runtime. `me` holds this node's identity, and each handshake sends
-    /// the latest value of `me`.
+    /// the latest value of `me`. Each extra data connection takes a permit of `extra_slots`, which a node's links share.
     #[must_use]
     pub fn start(
         env: &Env,
         me: &watch::Receiver<PeerIdentity>,
         target: &PeerTarget,
         limits: LinkLimits,
+        extra_slots: &Arc<Semaphore>,
     ) -> Self {
-        let connection = |channel| Arc::new(LinkConnection::new(channel));
-        let [control, data, bulk] =
-            [Channel::Control, Channel::Data, Channel::Bulk].map(connection);
+        let connection = |channel| Arc::new(LinkConnection::new(channel, Arc::clone(extra_slots)));
+        let [control, bulk] = [Channel::Control, Channel::Bulk].map(connection);
+        let extras = (1..=EXTRA_DATA_CONNECTIONS).map(Channel::ExtraData);
+        let data_channels = [Channel::Data].into_iter().chain(extras);
+        let data: Vec<_> = data_channels.map(connection).collect();
+
         let (urgent_appends, urgent) = mpsc::channel(APPENDS_QUEUED_MAX);
         let (appends, records) = mpsc::channel(APPENDS_QUEUED_MAX);
         let queues = AppendQueues { urgent, records };
         let (saturation, saturated_at) = watch::channel(None);
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
-        for connection in [&control, &data, &bulk] {
+
+        // Each connection has its own task, so that several cores can encrypt.
+        for connection in [&control, &bulk].into_iter().chain(&data) {
             let (connection, env, me) = (Arc::clone(connection), env.clone(), me.clone());
             let (target, stop) = (target.clone(), stop.clone());
             tasks.spawn(async move { connection.keep(&env, &me, &target, &stop).await });
         }
-        for watched in [&data, &bulk] {
+        for watched in data.iter().chain([&bulk]) {
             let (watched, control) = (Arc::clone(watched), Arc::clone(&control));
             let until = stop.clone();
             tasks.spawn(async move {
@@ -162,10 +174,11 @@ impl PeerLink {
                 until.run_until_cancelled(watching).await;
             });
         }
+
         let has_slow_disk = Arc::<AtomicBool>::default();
         let timing = Arc::<Mutex<LinkTiming>>::default();
         let pump = Pump::new(
-            Arc::clone(&data),
+            &data,
             limits,
             env.clock.clone(),
             queues,
@@ -175,6 +188,7 @@ impl PeerLink {
         );
         let pump_stop = stop.clone();
         tasks.spawn(async move { pump.run(&pump_stop).await });
+
         let budget_bytes = limits.append_bytes.min(Semaphore::MAX_PERMITS);
         let shared = LinkCore {
             control,
@@ -222,10 +236,6 @@ impl PeerLink {
         let share = Arc::clone(&self.shared.budget)
             .try_acquire_many_owned(share)
             .map_err(|_| LinkError::Full)?;
-        let queue = match request.route.group < RaftGroupId::PARTITIONS_FIRST {
-            true => &self.shared.urgent_appends,
-            false => &self.shared.appends,
-        };
         let (reply, outcome) = oneshot::channel();
         let queued = QueuedAppend {
             request,
@@ -234,6 +244,10 @@ impl PeerLink {
                 reply,
                 _share: share,
             },
+        };
+        let queue = match queued.is_urgent() {
+            true => &self.shared.urgent_appends,
+            false => &self.shared.appends,
         };
         match queue.try_send(queued) {
             Ok(()) => Ok(outcome),
@@ -298,7 +312,7 @@ impl PeerLink {
         call(&self.shared.control, timeout, method).await
     }
 
-    /// Makes a call on the data connection, the only one whose frames hold a whole Raft entry.
+    /// Makes a call on the first data connection. Only the frames of data connections hold a whole Raft entry.
     ///
     /// # Errors
     /// There is no connection, or no answer within `timeout`.
@@ -310,7 +324,7 @@ impl PeerLink {
     where
         F: Future<Output = Result<T, RpcError>>,
     {
-        call(&self.shared.data, timeout, method).await
+        call(&self.shared.data[FIRST], timeout, method).await
     }
 
     /// Makes a call on the bulk connection.
@@ -349,13 +363,14 @@ impl PeerLink {
     /// Why the last handshakes of the data and bulk connections were refused, if they were. These connections are
     /// opened on demand, so they can be refused while an older control connection stays up.
     pub fn lazy_refusals(&self) -> impl Iterator<Item = Refusal> {
-        let connections = [&self.shared.data, &self.shared.bulk];
-        connections.into_iter().filter_map(|one| one.refusal())
+        let connections = self.shared.data.iter().chain([&self.shared.bulk]);
+        connections.filter_map(|one| one.refusal())
     }
 
     /// Reconnects without waiting for the backoff. Call this when the peer is known to be up again.
     pub fn redial_now(&self) {
-        for connection in [&self.shared.control, &self.shared.data, &self.shared.bulk] {
+        let others = [&self.shared.control, &self.shared.bulk];
+        for connection in others.into_iter().chain(&self.shared.data) {
             connection.redial_now();
         }
     }

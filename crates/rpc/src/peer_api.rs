@@ -1,7 +1,7 @@
 //! The protocol between nodes: the `PeerApi` service and its messages.
 //!
 //! The encoding is positional, so methods and fields may only be appended, together with a new
-//! protocol version. `append` uses the data connection, `snapshot_chunk`, `compacted_transfer` and `read_stored` the
+//! protocol version. `append` uses the data connections, `snapshot_chunk`, `compacted_transfer` and `read_stored` the
 //! bulk connection, and everything else the control connection. Raft votes are opaque bytes here. A Raft message names
 //! the replica and the disk that it is addressed to, and any other replica rejects it.
 

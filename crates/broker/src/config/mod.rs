@@ -220,6 +220,8 @@ pub struct RaftTimings {
     pub disk_hangs_after: Duration,
     /// The maximum number of unacknowledged bytes that this node sends to one peer whose replicas are catching up.
     pub recovery_window_bytes: usize,
+    /// The bytes in flight from which a link uses another data connection. Only simulations change it.
+    pub connection_fill_bytes: usize,
 }
 
 impl Default for RaftTimings {
@@ -230,6 +232,7 @@ impl Default for RaftTimings {
             fence_after: RaftConfig::FENCE_AFTER,
             disk_hangs_after: disk::HANGING_WRITE,
             recovery_window_bytes: 16 << 20,
+            connection_fill_bytes: floe_rpc::LinkLimits::default().connection_fill_bytes,
         }
     }
 }

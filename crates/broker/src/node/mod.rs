@@ -357,6 +357,7 @@ fn raft_config(config: &NodeConfig, journal: &Journal) -> RaftConfig {
         disk_hangs_after: config.raft.disk_hangs_after,
         recovery_window_bytes: config.raft.recovery_window_bytes,
         link_append_bytes: config.memory.link_append_bytes(),
+        connection_fill_bytes: config.raft.connection_fill_bytes,
         handshakes_max: config.client_descriptors.peer_handshakes_max(),
         ..RaftConfig::new(config.node_id)
     }

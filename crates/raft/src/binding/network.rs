@@ -277,7 +277,7 @@ impl ReplicaClient {
 
     /// Sends an append that has no entries and follows no other append of its stream.
     ///
-    /// On slow disks, every call on the data connection waits for seconds. The controller's lease would expire meanwhile,
+    /// On slow disks, every call on a data connection waits for seconds. The controller's lease would expire meanwhile,
     /// so the few groups that hold metadata or offsets then use the control connection.
     fn send_heartbeat(
         &self,

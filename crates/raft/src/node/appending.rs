@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Appends reach the journal or openraft in the order in which they arrive on the connection, because
-//!   [`begin_appends`] queues them before it returns its future.
+//!   [`begin_appends`] queues them before it returns its future. A sender uses one connection per group at a time.
 //! - No batch is stored unless it matches its CRC, whatever the leader's release.
 
 use std::sync::Arc;

@@ -111,7 +111,10 @@ impl NodeCore {
             liveness: Mutex::new(Liveness::new(&config, incarnation, env.rng.fork())),
             budget: Arc::new(Semaphore::new(config.node_proposal_bytes)),
             links: Arc::new(links),
-            connections: PeerConnections::new(config.handshakes_max),
+            connections: PeerConnections::new(
+                config.handshakes_max,
+                config.extra_connections_max(),
+            ),
             config,
             env,
             store_status: journal.status(),

@@ -7,9 +7,12 @@
 //!   handshake.
 //! - Each peer has at most one connection per channel. A peer reconnects only after it has lost a
 //!   connection, so the newest connection replaces the older one.
+//! - Extra data connections have a limit of their own, and end when they are unused.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use floe_env::{Connection, Listener, Port, UnauthenticatedConnections, UnauthenticatedSlot};
@@ -32,14 +35,18 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const UNIDENTIFIED_MAX: usize = 256;
 /// A low limit on open files reduces that number, but not below this.
 const UNIDENTIFIED_MIN: usize = 8;
-/// The maximum number of connections from other nodes. Each peer needs three connections, so the limit allows a few
-/// hundred nodes.
+/// The maximum number of connections from other nodes. Each peer needs three connections, and extra ones are few, so
+/// the limit allows a few hundred nodes.
 const CONNECTIONS_MAX: usize = 1024;
+/// An extra data connection without requests is closed after one to two times this long. A peer closes it much earlier,
+/// and none of its calls lasts this long, so this only frees the slot of a peer that has vanished.
+const EXTRA_ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
 /// The accepted connections.
 pub(crate) struct PeerConnections {
     unidentified: UnauthenticatedConnections,
     all: Arc<Semaphore>,
+    extras: Arc<Semaphore>,
     /// The newest connection of each peer on each channel.
     newest: Mutex<BTreeMap<(NodeId, Channel), PeerConnection>>,
 }
@@ -53,13 +60,14 @@ struct PeerConnection {
 }
 
 impl PeerConnections {
-    pub(crate) fn new(handshakes_max: Option<usize>) -> Self {
+    pub(crate) fn new(handshakes_max: Option<usize>, extras_max: usize) -> Self {
         let unidentified_max = handshakes_max
             .unwrap_or(usize::MAX)
             .clamp(UNIDENTIFIED_MIN, UNIDENTIFIED_MAX);
         Self {
             unidentified: UnauthenticatedConnections::new(unidentified_max),
             all: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            extras: Arc::new(Semaphore::new(extras_max)),
             newest: Mutex::default(),
         }
     }
@@ -72,6 +80,16 @@ impl PeerConnections {
     ) -> Option<(OwnedSemaphorePermit, UnauthenticatedSlot)> {
         let permit = self.all.clone().try_acquire_owned().ok()?;
         Some((permit, self.unidentified.enter(stop)))
+    }
+
+    /// Takes the slot that a connection on this channel needs, if any. After a refusal, the peer uses its other connections.
+    fn slot_for(&self, channel: Channel) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
+        let Channel::ExtraData(_) = channel else {
+            return Ok(None);
+        };
+
+        let slot = self.extras.clone().try_acquire_owned();
+        slot.map(Some).map_err(|_| Refusal::NotReady)
     }
 
     /// Registers a connection after its handshake, and closes the peer's previous one on the same
@@ -137,6 +155,34 @@ pub(crate) async fn accept_peers(core: Arc<NodeCore>, mut listener: Box<dyn List
     }
 }
 
+/// What a connection holds and reports if it is an extra data connection.
+#[derive(Default)]
+struct ExtraUsage {
+    slot: Mutex<Option<OwnedSemaphorePermit>>,
+    /// Whether a request has arrived since the last check.
+    has_requests: AtomicBool,
+}
+
+impl ExtraUsage {
+    /// Never returns, so that the connection ends by itself and joins its handlers.
+    async fn stop_when_abandoned(&self, stop: &CancellationToken) -> Infallible {
+        loop {
+            tokio::time::sleep(EXTRA_ABANDONED_AFTER).await;
+
+            // Every handshake has ended by now.
+            if self.slot.lock().is_none() {
+                break;
+            }
+            if !self.has_requests.swap(false, Ordering::Relaxed) {
+                stop.cancel();
+                break;
+            }
+        }
+
+        std::future::pending().await
+    }
+}
+
 async fn serve(
     core: Arc<NodeCore>,
     connection: Connection,
@@ -146,7 +192,13 @@ async fn serve(
     let (me, peer_addr) = (core.links.me(), connection.peer_addr);
     // Cancel the token on every exit path, so that the connection's entry in `newest` is dropped.
     let _ended = stop.clone().drop_guard();
-    let verify = |peer: &PeerIdentity, _: Channel| core.admit(peer);
+
+    let extra = ExtraUsage::default();
+    let verify = |peer: &PeerIdentity, channel: Channel| {
+        core.admit(peer)?;
+        *extra.slot.lock() = core.connections.slot_for(channel)?;
+        Ok(())
+    };
     let make_handler = |peer: PeerIdentity, channel: Channel| {
         drop(unidentified);
         core.connections.identified(&peer, channel, &stop);
@@ -160,7 +212,11 @@ async fn serve(
             link.redial_now();
         }
         let service = PeerService::new(core.clone(), peer);
-        move |context, request| service.handle(context, request)
+        let has_requests = &extra.has_requests;
+        move |context, request| {
+            has_requests.store(true, Ordering::Relaxed);
+            service.handle(context, request)
+        }
     };
     let (limits, tls) = (ServerLimits::for_peers(), core.env.net.tls(Port::Peer));
     let serving = serve_peer(
@@ -172,7 +228,12 @@ async fn serve(
         make_handler,
         stop.clone(),
     );
-    let served = serving.await;
+    let served = tokio::select! {
+        biased;
+        served = serving => served,
+        never = extra.stop_when_abandoned(&stop) => match never {},
+    };
+
     if let Err(error) = served {
         if let ConnectionError::Handshake(HandshakeError::Refused(refusal)) = &error {
             core.links.note_refusal(refusal);
@@ -245,7 +306,7 @@ mod tests {
     #[test]
     fn idle_unauthenticated_connections_do_not_block_peers() {
         for (configured, max) in [(None, UNIDENTIFIED_MAX), (Some(32), 32)] {
-            let connections = PeerConnections::new(configured);
+            let connections = PeerConnections::new(configured, 0);
             let stops: Vec<_> = (0..=max).map(|_| CancellationToken::new()).collect();
             let held: Vec<_> = stops
                 .iter()
@@ -258,7 +319,7 @@ mod tests {
 
     #[test]
     fn all_connections_together_are_bounded() {
-        let connections = PeerConnections::new(None);
+        let connections = PeerConnections::new(None, 0);
         let places = (0..CONNECTIONS_MAX).map(|_| {
             connections
                 .admit(CancellationToken::new())
@@ -270,8 +331,42 @@ mod tests {
     }
 
     #[test]
+    fn only_extra_connections_need_a_slot() {
+        let connections = PeerConnections::new(None, 1);
+        let held = connections.slot_for(Channel::ExtraData(1));
+        assert!(matches!(held, Ok(Some(_))));
+        assert!(connections.slot_for(Channel::ExtraData(2)).is_err());
+        assert!(matches!(connections.slot_for(Channel::Data), Ok(None)));
+
+        drop(held);
+        assert!(connections.slot_for(Channel::ExtraData(2)).is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_extra_connection_without_requests_is_abandoned() {
+        let connections = PeerConnections::new(None, 1);
+        for (channel, has_requests, is_stopped) in [
+            (Channel::Data, false, false),
+            (Channel::ExtraData(1), true, false),
+            (Channel::ExtraData(1), false, true),
+        ] {
+            let usage = ExtraUsage {
+                slot: Mutex::new(connections.slot_for(channel).unwrap()),
+                has_requests: AtomicBool::new(has_requests),
+            };
+            let stop = CancellationToken::new();
+
+            let watching = usage.stop_when_abandoned(&stop);
+            let watched = tokio::time::timeout(EXTRA_ABANDONED_AFTER * 3 / 2, watching).await;
+
+            assert!(watched.is_err());
+            assert_eq!(stop.is_cancelled(), is_stopped);
+        }
+    }
+
+    #[test]
     fn a_peers_newest_connection_on_a_channel_ends_the_one_before() {
-        let connections = PeerConnections::new(None);
+        let connections = PeerConnections::new(None, 0);
         let tokens: Vec<_> = (0..3).map(|_| CancellationToken::new()).collect();
         connections.identified(&peer(), Channel::Data, &tokens[0]);
         connections.identified(&peer(), Channel::Control, &tokens[1]);
@@ -286,7 +381,7 @@ mod tests {
 
     #[test]
     fn a_peer_that_cannot_read_a_level_is_cut_off_when_it_begins() {
-        let connections = PeerConnections::new(None);
+        let connections = PeerConnections::new(None, 0);
         let (old, new) = (CancellationToken::new(), CancellationToken::new());
         connections.identified(&peer(), Channel::Data, &old);
         let mut newer = peer();

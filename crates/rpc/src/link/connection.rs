@@ -1,19 +1,21 @@
-//! Maintains one of the three connections of a link, and reconnects it when it fails.
+//! Maintains one of the connections of a link, and reconnects it when it fails.
 //!
 //! The control connection is eager: it is always kept open. The data and bulk connections are lazy:
 //! they are opened on demand.
 //!
 //! Invariants:
+//! - An extra data connection holds one of the node's slots from its attempt until the end of its backoff.
 //! - Failed attempts are separated by exponential backoff with jitter. During the backoff, calls
 //!   fail immediately.
 //! - A lost connection is reopened without backoff, because a refused reconnect is how the failure
 //!   of the peer's process is detected.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_env::{Env, Port, TlsError};
-use floe_model::{Backoff, NodeId, NodeUuid};
-use tokio::sync::{Notify, watch};
+use floe_model::{Backoff, Level, NodeId, NodeUuid};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::call::CallStub;
@@ -40,6 +42,8 @@ const SILENCE_AFTER_OUTAGE: Duration = Duration::from_secs(3);
 /// One connection of a link.
 pub(crate) struct LinkConnection {
     channel: Channel,
+    /// Limits the extra data connections of all links together.
+    extra_slots: Arc<Semaphore>,
     status: watch::Sender<Status>,
     state: watch::Sender<LinkState>,
     /// Notified when a caller needs this connection, which opens the connection if it is only opened on demand.
@@ -62,13 +66,14 @@ enum Status {
 }
 
 impl LinkConnection {
-    pub(crate) fn new(channel: Channel) -> Self {
+    pub(crate) fn new(channel: Channel, extra_slots: Arc<Semaphore>) -> Self {
         let status = match channel {
             Channel::Control => Status::Dialling,
-            Channel::Data | Channel::Bulk => Status::Idle,
+            Channel::Data | Channel::ExtraData(_) | Channel::Bulk => Status::Idle,
         };
         Self {
             channel,
+            extra_slots,
             status: watch::Sender::new(status),
             state: watch::Sender::new(LinkState::Down {
                 refused: false,
@@ -108,6 +113,46 @@ impl LinkConnection {
 
     pub(crate) fn redial_now(&self) {
         self.redial.notify_one();
+    }
+
+    /// The newest feature level that the peer supports, if it is connected.
+    pub(crate) fn peer_level(&self) -> Option<Level> {
+        match &*self.state.borrow() {
+            LinkState::Up { identity } => Some(identity.levels.newest),
+            LinkState::Down { .. } => None,
+        }
+    }
+
+    /// Whether it can take a call now.
+    pub(crate) fn is_open(&self) -> bool {
+        matches!(&*self.status.borrow(), Status::Up(stub) if !stub.is_closed())
+    }
+
+    /// Whether it is closed, and stays so until it is requested.
+    pub(crate) fn is_idle(&self) -> bool {
+        matches!(*self.status.borrow(), Status::Idle)
+    }
+
+    /// Starts an attempt if the connection is idle.
+    pub(crate) fn request(&self) {
+        if self.is_idle() {
+            self.wanted.notify_one();
+        }
+    }
+
+    pub(crate) fn close(&self) {
+        if let Status::Up(stub) = &*self.status.borrow() {
+            stub.end_connection();
+        }
+    }
+
+    /// What [`ready`](Self::ready) would return, or `None` if it would wait.
+    pub(crate) fn outcome(&self) -> Option<Result<PeerStub, LinkError>> {
+        match &*self.status.borrow() {
+            Status::Up(stub) => Some(Ok(stub.clone())),
+            Status::Down(error) => Some(Err(error.clone())),
+            Status::Idle | Status::Dialling => None,
+        }
     }
 
     /// Returns the connection. Starts an attempt if necessary, and waits for the current attempt.
@@ -174,6 +219,7 @@ impl LinkConnection {
                 self.wanted.notified().await;
             }
             self.status.send_replace(Status::Dialling);
+            let _slot = self.slot().await;
             let started = env.clock.now();
             let other = target.other_addr.as_ref().filter(|_| is_elsewhere);
             let mut outcome = self.attempt(env, me, target, other).await;
@@ -212,6 +258,14 @@ impl LinkConnection {
                 () = tokio::time::sleep(pause) => backoff.grow(),
                 () = self.redial.notified() => backoff.reset(),
             }
+        }
+    }
+
+    /// Waits until the node may have this connection.
+    async fn slot(&self) -> Option<SemaphorePermit<'_>> {
+        match self.channel {
+            Channel::ExtraData(_) => self.extra_slots.acquire().await.ok(),
+            Channel::Data | Channel::Control | Channel::Bulk => None,
         }
     }
 

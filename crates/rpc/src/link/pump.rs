@@ -1,17 +1,22 @@
 //! Batches the appends of all Raft groups for one peer into few RPC calls.
 //!
 //! A call starts after the tasks that are ready have run and queued their appends. While the allowed number of calls is
-//! in flight, appends accumulate, and the next call carries them all. Two kinds of call need not wait for a reply:
+//! in flight on a connection, its appends accumulate, and the next call carries them all. Two kinds of call need not
+//! wait for a reply:
 //! - A call that has reached its size limit (a full call) gains nothing by waiting, so it has a higher in-flight limit.
 //!   That limit increases while full calls complete quickly, and decreases otherwise.
-//! - Calls to a distant peer follow the link's [`Pace`](crate::Pace), within the bytes that full calls may have in flight.
+//! - Calls to a distant peer follow the link's [`Pace`](crate::Pace).
+//!
+//! The [`Router`] spreads the groups over the data connections. These share one congestion window, the bytes that full
+//! calls may have in flight, because they may also share one slow network or disk.
 //!
 //! Appends of the metadata and of committed offsets overtake queued records, so that the cluster
 //! stays manageable while producers saturate the link.
 //!
 //! Invariants:
-//! - On one connection, the receiver starts the appends of a group in the order in which they were
-//!   queued.
+//! - The receiver starts the appends of a group in the order in which they were queued. Only an append that has already
+//!   failed can arrive late, which Raft tolerates.
+//! - No connection waits for the handshake of another.
 //! - Each append gets exactly one reply or error.
 //! - The queue and the calls in flight together stay within the link's memory budget.
 
@@ -23,40 +28,23 @@ use floe_env::{Clock, yield_to_ready_tasks};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::link::connection::{LinkConnection, PeerStub};
+use crate::link::data_connection::{AppendLoad, DataConnection, QueuedAppend, Waiter};
+use crate::link::router::{FIRST, Router};
 use crate::link::timing::LinkTiming;
-use crate::{
-    AppendEntries, AppendOutcome, AppendReply, CallError, LinkError, LinkLimits, PeerCalls,
-};
+use crate::{AppendEntries, AppendOutcome, CallError, LinkError, LinkLimits, PeerCalls};
 
 /// If a call that was filled to its size limit takes longer than this, the link is considered saturated. Sending
 /// more calls on a saturated link would only make them time out.
 const CONGESTED_AFTER: Duration = Duration::from_millis(400);
 const _: () = assert!(CONGESTED_AFTER.as_millis() < LinkLimits::APPEND_TIMEOUT.as_millis());
 
-/// An append that waits to be sent.
-pub(crate) struct QueuedAppend {
-    pub(crate) request: AppendEntries,
-    pub(crate) size_bytes: usize,
-    pub(crate) waiter: Waiter,
-}
-
-/// The caller that waits for an append's reply.
-pub(crate) struct Waiter {
-    pub(crate) reply: oneshot::Sender<Result<AppendReply, LinkError>>,
-    /// The append's share of the link's memory budget.
-    pub(crate) _share: OwnedSemaphorePermit,
-}
-
-impl Waiter {
-    fn complete(self, outcome: Result<AppendReply, LinkError>) {
-        // The send fails only if the caller has stopped waiting.
-        drop(self.reply.send(outcome));
-    }
-}
+/// While this many appends wait in the router, which is two full calls for each connection, further records stay in the
+/// link's queue. Urgent appends come from few groups, each of which limits its own.
+const ROUTED_APPENDS_MAX: usize = 4096;
 
 /// The Raft appends that wait to be batched into RPC calls.
 pub(crate) struct AppendQueues {
@@ -68,17 +56,20 @@ pub(crate) struct AppendQueues {
 
 impl AppendQueues {
     /// Returns `None` when the link is dropped, which closes both queues together.
-    async fn recv(&mut self) -> Option<QueuedAppend> {
+    async fn recv(&mut self, takes_records: bool) -> Option<QueuedAppend> {
         tokio::select! {
             biased;
             queued = self.urgent.recv() => queued,
-            queued = self.records.recv() => queued,
+            queued = self.records.recv(), if takes_records => queued,
         }
     }
 
-    fn try_recv(&mut self) -> Option<QueuedAppend> {
-        let queued = self.urgent.try_recv();
-        queued.or_else(|_| self.records.try_recv()).ok()
+    fn try_recv(&mut self, takes_records: bool) -> Option<QueuedAppend> {
+        match self.urgent.try_recv() {
+            Ok(queued) => Some(queued),
+            Err(_) if takes_records => self.records.try_recv().ok(),
+            Err(_) => None,
+        }
     }
 
     fn close(&mut self) {
@@ -87,17 +78,30 @@ impl AppendQueues {
     }
 }
 
+/// A call that may start. The derived order puts the one first that should start first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct NextCall {
+    delay: Duration,
+    is_ordinary: bool,
+    oldest_sequence: u64,
+    connection: usize,
+}
+
 /// A call in flight.
 struct SentCall {
+    connection: usize,
     sent_at: Duration,
+    loads: Vec<AppendLoad>,
     size_bytes: usize,
-    is_full: bool,
+    /// Whether its latency shows if the link can carry more: it is full, or leaves no room for a full call in a window
+    /// that several connections use.
+    tests_window: bool,
     has_entries: bool,
 }
 
-/// The sending end of the data connection.
+/// The sending end of the data connections.
 pub(crate) struct Pump {
-    connection: Arc<LinkConnection>,
+    router: Router,
     limits: LinkLimits,
     clock: Arc<dyn Clock>,
     /// The current limit on calls in flight that applies when the next call is full (has reached its size limit).
@@ -110,15 +114,15 @@ pub(crate) struct Pump {
     timing: Arc<Mutex<LinkTiming>>,
     in_flight_bytes: usize,
     queue: AppendQueues,
-    /// The appends collected for the next call. Their total size can exceed the call's size limit, but only because
-    /// of the last append in the list.
-    gathered: Vec<QueuedAppend>,
-    gathered_bytes: usize,
+    /// Whether appends wait for the handshake of the first connection.
+    is_connecting: bool,
+    /// The connection of the latest call.
+    last_connection: usize,
 }
 
 impl Pump {
     pub(crate) fn new(
-        connection: Arc<LinkConnection>,
+        connections: &[Arc<LinkConnection>],
         limits: LinkLimits,
         clock: Arc<dyn Clock>,
         queue: AppendQueues,
@@ -127,7 +131,7 @@ impl Pump {
         timing: Arc<Mutex<LinkTiming>>,
     ) -> Self {
         Self {
-            connection,
+            router: Router::new(connections, limits.connection_fill_bytes),
             limits,
             clock,
             full_calls: limits.append_calls,
@@ -136,8 +140,8 @@ impl Pump {
             timing,
             in_flight_bytes: 0,
             queue,
-            gathered: Vec::new(),
-            gathered_bytes: 0,
+            is_connecting: false,
+            last_connection: FIRST,
         }
     }
 
@@ -148,21 +152,28 @@ impl Pump {
             () = stop.cancelled() => {}
             () = self.pump() => {}
         }
+
         self.queue.close();
-        self.fail_queued(&LinkError::Down);
+        let queued = std::iter::from_fn(|| self.queue.try_recv(true));
+        for append in self.router.into_unsent().chain(queued) {
+            append.waiter.complete(Err(LinkError::Down));
+        }
     }
 
     async fn pump(&mut self) {
+        let first = Arc::clone(&self.router.connections[FIRST].connection);
         let mut calls = FuturesUnordered::new();
+        let mut idle_check = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
+
         loop {
-            let delay = self.next_call_delay(calls.len());
-            let may_gather = !self.is_call_full();
-            let ready = async {
+            let delay = self.next_call(calls.len()).map(|next| next.delay);
+            let is_due = delay == Some(Duration::ZERO);
+            let takes_records = self.takes_records();
+            let turn = async {
                 match delay {
-                    Some(delay) if !delay.is_zero() => tokio::time::sleep(delay).await,
+                    Some(delay) if !is_due => tokio::time::sleep(delay).await,
                     _ => yield_to_ready_tasks().await,
                 }
-                self.connection.ready().await
             };
 
             tokio::select! {
@@ -172,70 +183,138 @@ impl Pump {
                 Some((call, has_appended)) = calls.next(), if !calls.is_empty() => {
                     self.finish_call(&call, has_appended);
                 }
-                ready = ready, if delay.is_some() => match ready {
-                    Ok(stub) => calls.push(self.start_call(&stub)),
-                    Err(error) => self.fail_queued(&error),
-                },
-                queued = self.queue.recv(), if may_gather => match queued {
-                    Some(queued) => {
-                        self.gather(queued);
-                        self.gather_queued();
+                () = turn, if delay.is_some() => {
+                    self.route_queued();
+                    if let Some(next) = self.next_call(calls.len())
+                        && let Some(stub) = self.stub_of(next.connection)
+                    {
+                        calls.push(self.start_call(next.connection, &stub));
                     }
-                    None => return,
-                },
+                }
+                ready = first.ready(), if self.is_connecting => {
+                    self.is_connecting = false;
+                    if let Err(error) = ready {
+                        self.router.fail_queued(FIRST, &error);
+                    }
+                }
+                queued = self.queue.recv(takes_records), if !is_due => {
+                    let Some(queued) = queued else { return };
+                    self.router.route(queued);
+                    self.route_queued();
+                }
+                () = &mut idle_check, if self.router.may_have_extras() => {
+                    self.router.close_idle_extras();
+                    idle_check.set(tokio::time::sleep(self.limits.extra_idle_after));
+                }
             }
         }
     }
 
-    /// The time until the next call may start, or `None` if it has to wait for a reply or for appends.
-    fn next_call_delay(&self, in_flight: usize) -> Option<Duration> {
-        if self.gathered.is_empty() {
-            return None;
-        }
+    fn takes_records(&self) -> bool {
+        self.router.unsent_count() < ROUTED_APPENDS_MAX
+    }
 
+    fn route_queued(&mut self) {
+        while let Some(queued) = self.queue.try_recv(self.takes_records()) {
+            self.router.route(queued);
+        }
+    }
+
+    /// The call that starts next, or `None` if the link has to wait for a reply or for appends.
+    fn next_call(&self, in_flight: usize) -> Option<NextCall> {
+        let connections = self.router.connections.iter().enumerate();
+        let connected = connections.skip(usize::from(self.is_connecting));
+        let candidates = connected.filter_map(|(connection, data)| {
+            let oldest_sequence = data.oldest()?;
+            Some(NextCall {
+                delay: self.call_delay(data, in_flight)?,
+                // Urgent appends get only every other turn, or the records in their calls could starve the rest.
+                is_ordinary: !data.has_urgent() || self.last_connection == connection,
+                oldest_sequence,
+                connection,
+            })
+        });
+        let next = candidates.min()?;
+
+        // A short latency says nothing about the bandwidth, so a burst must not exceed what the link has proved to carry.
+        let queued_bytes = self.router.connections[next.connection].queued_bytes();
+        let has_room = self.window_has_room(queued_bytes.min(self.limits.call_bytes));
+        (has_room || in_flight < self.limits.append_calls.max(1)).then_some(next)
+    }
+
+    /// The time until a connection may start a call if the window allows it, or `None` if it has to wait for a reply.
+    fn call_delay(&self, data: &DataConnection, link_in_flight: usize) -> Option<Duration> {
         let lanes = self.limits.append_calls;
-        let calls_max = match self.is_call_full() {
+        let calls_max = match data.has_full_call(&self.limits) {
             true => self.full_calls,
             false => lanes,
         };
-        if in_flight < calls_max.max(1) {
+        if data.calls_in_flight < calls_max.max(1) {
             return Some(Duration::ZERO);
         }
 
-        // A short latency says nothing about the bandwidth, so a burst must not exceed what the link has proved to carry.
-        let window_bytes = self.full_calls.saturating_mul(self.limits.call_bytes);
-        if self.in_flight_bytes + self.gathered_bytes > window_bytes {
-            return None;
-        }
-
-        let next_at = self.timing.lock().pace.next_at(lanes, in_flight)?;
+        let next_at = self.timing.lock().pace.next_at(lanes, link_in_flight)?;
         Some(next_at.saturating_sub(self.clock.now()))
     }
 
-    /// Turns the gathered appends into a call, which also returns whether the peer stored any of them.
-    fn start_call(&mut self, stub: &PeerStub) -> impl Future<Output = (SentCall, bool)> + use<> {
-        self.gather_queued();
-        let is_full = self.is_call_full();
-        let available_bytes = self.gathered_bytes;
-        let (requests, waiters) = self.batch();
+    fn window_has_room(&self, size_bytes: usize) -> bool {
+        let window_bytes = self.full_calls.saturating_mul(self.limits.call_bytes);
+        self.in_flight_bytes + size_bytes <= window_bytes
+    }
 
+    /// Returns the connection if it is open. Otherwise its appends fail, unless the first connection is being opened.
+    fn stub_of(&mut self, connection: usize) -> Option<PeerStub> {
+        match self.router.connections[connection].connection.outcome() {
+            Some(Ok(stub)) => return Some(stub),
+            Some(Err(error)) => self.router.fail_queued(connection, &error),
+            None if connection == FIRST => self.is_connecting = true,
+            None => self.router.fail_queued(connection, &LinkError::Down),
+        }
+        None
+    }
+
+    /// Turns the queued appends of a connection into a call, which also returns whether the peer stored any of them.
+    fn start_call(
+        &mut self,
+        connection: usize,
+        stub: &PeerStub,
+    ) -> impl Future<Output = (SentCall, bool)> + use<> {
+        let data = &mut self.router.connections[connection];
+        let is_full = data.has_full_call(&self.limits);
+        let shares_window = self.in_flight_bytes > data.load_bytes - data.queued_bytes();
+        let appends = data.take_call(&self.limits);
+        data.calls_in_flight += 1;
+
+        let size_bytes: usize = appends.iter().map(|it| it.size_bytes).sum();
+        self.in_flight_bytes += size_bytes;
+        self.last_connection = connection;
+
+        let fills_window = !self.window_has_room(self.limits.call_bytes);
         let call = SentCall {
+            connection,
             sent_at: self.clock.now(),
-            size_bytes: available_bytes - self.gathered_bytes,
-            is_full,
-            has_entries: requests.iter().any(|request| !request.entries.is_empty()),
+            loads: appends.iter().map(QueuedAppend::load).collect(),
+            size_bytes,
+            tests_window: is_full || (shares_window && fills_window),
+            has_entries: appends.iter().any(|it| !it.request.entries.is_empty()),
         };
         let lanes = self.limits.append_calls;
         self.timing.lock().pace.note_sent(lanes, call.sent_at);
-        self.in_flight_bytes += call.size_bytes;
 
         let stub = stub.with_timeout(self.call_timeout());
+        let parts = appends.into_iter().map(|it| (it.request, it.waiter));
+        let (requests, waiters) = parts.unzip();
         async move { (call, send(stub, requests, waiters).await) }
     }
 
     fn finish_call(&mut self, call: &SentCall, has_appended: bool) {
         self.in_flight_bytes -= call.size_bytes;
-        if call.is_full {
+        self.router.connections[call.connection].calls_in_flight -= 1;
+        for &load in &call.loads {
+            self.router.release(load);
+        }
+
+        if call.tests_window {
             self.adjust_window(call.sent_at, has_appended);
         }
 
@@ -258,16 +337,6 @@ impl Pump {
         }
     }
 
-    fn is_call_full(&self) -> bool {
-        self.gathered_bytes >= self.limits.call_bytes
-            || self.gathered.len() >= self.limits.call_appends
-    }
-
-    fn gather(&mut self, queued: QueuedAppend) {
-        self.gathered_bytes += queued.size_bytes;
-        self.gathered.push(queued);
-    }
-
     fn adjust_window(&mut self, sent_at: Duration, has_appended: bool) {
         let now = self.clock.now();
         let is_quick = now.saturating_sub(sent_at) < CONGESTED_AFTER;
@@ -281,35 +350,6 @@ impl Pump {
         self.full_calls = calls
             .min(self.limits.full_calls)
             .max(self.limits.append_calls);
-    }
-
-    fn gather_queued(&mut self) {
-        while !self.is_call_full()
-            && let Some(queued) = self.queue.try_recv()
-        {
-            self.gather(queued);
-        }
-    }
-
-    /// Takes what fits one call.
-    fn batch(&mut self) -> (Vec<AppendEntries>, Vec<Waiter>) {
-        let is_over = self.gathered_bytes > self.limits.call_bytes && self.gathered.len() > 1;
-        let left_over = self.gathered.pop_if(|_| is_over);
-        let taken = self.gathered.drain(..);
-        let call = taken.map(|queued| (queued.request, queued.waiter)).unzip();
-        self.gathered_bytes = 0;
-        if let Some(queued) = left_over {
-            self.gather(queued);
-        }
-        call
-    }
-
-    fn fail_queued(&mut self, error: &LinkError) {
-        self.gathered_bytes = 0;
-        let queued = std::iter::from_fn(|| self.queue.try_recv());
-        for queued in self.gathered.drain(..).chain(queued) {
-            queued.waiter.complete(Err(error.clone()));
-        }
     }
 }
 

@@ -24,6 +24,8 @@ use crate::transport::frame::{FrameError, Framing};
 /// Frames up to this size need no reservation, so heartbeats and fetches never wait behind produce requests.
 pub(super) const SMALL_BYTES_MAX: usize = 16 << 10;
 const LENGTH_BYTES: usize = 4;
+/// Without a budget, a connection keeps the buffer of a frame up to this size, which covers ordinary append calls.
+const KEPT_BYTES_MAX: usize = 2 << 20;
 /// The time limit for a frame is this plus the time that the frame takes at [`BYTES_PER_S_MIN`].
 const ARRIVAL_LIMIT: Duration = Duration::from_secs(30);
 const BYTES_PER_S_MIN: usize = 64 << 10;
@@ -119,7 +121,11 @@ impl<Req: Message> Decoder for BudgetedReader<Req> {
 
     fn decode(&mut self, arrived: &mut BytesMut) -> Result<Option<Arrival<Req>>, FrameError> {
         let Some(size_bytes) = self.large_frame_bytes(arrived) else {
+            let arrived_bytes = arrived.len();
             let message = self.inner.decode(arrived)?;
+            if arrived_bytes - arrived.len() > KEPT_BYTES_MAX {
+                move_to_new_buffer(arrived, SMALL_BYTES_MAX);
+            }
             return Ok(message.map(|message| Arrival::Message(message, None)));
         };
         if self.reserved.is_none() {
@@ -273,6 +279,21 @@ mod tests {
     async fn without_a_budget_nothing_is_reserved() {
         let (size_bytes, permit) = next(&mut connection(None, &[200_000])).await;
         assert_eq!((size_bytes, permit.is_some()), (200_000, false));
+    }
+
+    #[test]
+    fn without_a_budget_the_buffer_of_a_very_large_frame_is_not_kept() {
+        let mut arrived = BytesMut::with_capacity(4 * KEPT_BYTES_MAX);
+        let request = (1_u64, 1000_u32, Payload::from(vec![7; KEPT_BYTES_MAX]));
+        let put = Framing::Plain.put(&mut arrived, |out| {
+            out.put_u8(0);
+            wire::append(&request, out, 2 * KEPT_BYTES_MAX)
+        });
+        put.unwrap();
+
+        let mut reader = BudgetedReader::<Payload>::new(Framing::Plain, 2 * KEPT_BYTES_MAX);
+        assert!(reader.decode(&mut arrived).unwrap().is_some());
+        assert_eq!(arrived.capacity(), SMALL_BYTES_MAX);
     }
 
     #[test]

@@ -83,6 +83,9 @@ pub enum Channel {
     Control,
     /// Snapshots.
     Bulk,
+    /// Appends for which `Data` has no room, on connections that are numbered from 1. The receiver must support feature
+    /// level 18, and may refuse them.
+    ExtraData(u8),
 }
 
 /// Why a handshake failed.

@@ -5,7 +5,7 @@ use floe_rpc::{Levels, LinkLimits, LinkState, PeerIdentity, PeerLink, PeerTarget
 use tokio::sync::watch;
 
 use crate::links::{answer, is_up, state};
-use crate::support::{env, identity, peer_node};
+use crate::support::{env, extra_slots, identity, peer_node};
 
 const OLD: Levels = Levels {
     sealed: Level::FIRST,
@@ -51,7 +51,7 @@ fn link_to(ours: Levels, addr: &str) -> (watch::Sender<PeerIdentity>, PeerLink) 
     };
     (
         sender,
-        PeerLink::start(&env(), &me, &target, LinkLimits::default()),
+        PeerLink::start(&env(), &me, &target, LinkLimits::default(), &extra_slots(3)),
     )
 }
 

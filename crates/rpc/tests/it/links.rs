@@ -15,7 +15,7 @@ use floe_rpc::{
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::support::{PATIENCE, env, eventually, identity, peer_node};
+use crate::support::{PATIENCE, env, eventually, extra_slots, identity, peer_node};
 
 pub(crate) fn append(group: u64, index: u64) -> AppendEntries {
     AppendEntries {
@@ -35,7 +35,7 @@ pub(crate) fn append(group: u64, index: u64) -> AppendEntries {
     }
 }
 
-fn appended(requests: &[AppendEntries]) -> PeerApiResponse {
+pub(crate) fn appended(requests: &[AppendEntries]) -> PeerApiResponse {
     let replies = requests.iter().map(|request| AppendReply {
         group: request.route.group,
         outcome: AppendOutcome::Appended,
@@ -65,7 +65,7 @@ pub(crate) fn link_in(env: &Env, addr: &str, node: u32, limits: LinkLimits) -> P
         node_uuid: None,
     };
     let (_, me) = watch::channel(identity(1));
-    PeerLink::start(env, &me, &target, limits)
+    PeerLink::start(env, &me, &target, limits, &extra_slots(3))
 }
 
 pub(crate) async fn state(link: &PeerLink, wanted: impl FnMut(&LinkState) -> bool) -> LinkState {
@@ -387,7 +387,7 @@ async fn a_foreign_disk_and_a_foreign_cluster_are_refused() {
         addr: node.addr.to_string(),
         node_uuid: Some(NodeUuid([99; 16])),
     };
-    let link = PeerLink::start(&env(), &me, &target, LinkLimits::default());
+    let link = PeerLink::start(&env(), &me, &target, LinkLimits::default(), &extra_slots(3));
     let refused = |state: &LinkState| {
         matches!(
             state,
@@ -407,7 +407,7 @@ async fn a_foreign_disk_and_a_foreign_cluster_are_refused() {
         node_uuid: None,
         ..target
     };
-    let link = PeerLink::start(&env(), &me, &target, LinkLimits::default());
+    let link = PeerLink::start(&env(), &me, &target, LinkLimits::default(), &extra_slots(3));
     let refused = |state: &LinkState| {
         matches!(
             state,
@@ -433,7 +433,7 @@ async fn a_peer_that_moved_is_found_if_it_has_its_disk() {
             node_uuid: None,
         };
         let (_, me) = watch::channel(identity(1));
-        PeerLink::start(&env(), &me, &target, LinkLimits::default())
+        PeerLink::start(&env(), &me, &target, LinkLimits::default(), &extra_slots(3))
     };
     state(&link(identity(2).node_uuid), is_up).await;
     // A machine of before that still runs under the former address is no way to the peer.
@@ -461,7 +461,7 @@ async fn a_peer_that_moved_is_found_also_where_its_former_address_is_silent() {
         node_uuid: None,
     };
     let (_, me) = watch::channel(identity(1));
-    let link = PeerLink::start(&env(), &me, &target, LinkLimits::default());
+    let link = PeerLink::start(&env(), &me, &target, LinkLimits::default(), &extra_slots(3));
     // The peer dials in now and then.
     let found = async {
         while !is_up(&link.state().borrow()) {
@@ -485,7 +485,7 @@ async fn calls_report_another_cluster_also_after_an_attempt_at_the_former_addres
         node_uuid: None,
     };
     let (_, me) = watch::channel(identity(1));
-    let link = PeerLink::start(&env(), &me, &target, LinkLimits::default());
+    let link = PeerLink::start(&env(), &me, &target, LinkLimits::default(), &extra_slots(3));
 
     let has_tried_both = |state: &LinkState| {
         matches!(

@@ -3,6 +3,7 @@
 
 mod certificates;
 mod clients;
+mod data_connections;
 mod hostile;
 mod levels;
 mod links;

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_env::{Env, Listener, Port};
@@ -12,7 +13,7 @@ use floe_rpc::{
     serve_client, serve_peer,
 };
 pub(crate) use floe_testkit::eventually;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +22,11 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(crate) fn env() -> Env {
     Env::real().unwrap()
+}
+
+/// The limit on the extra data connections of a node.
+pub(crate) fn extra_slots(count: usize) -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(count))
 }
 
 pub(crate) fn identity(node: u32) -> PeerIdentity {

@@ -121,7 +121,7 @@ async fn client(env: &Env, addr: String, log: RaftGroupLog) -> ReplicaClient {
     let mut store = LogStore::new(log);
     store.save_vote(&leader()).await.unwrap();
     let limits = floe_rpc::LinkLimits::default();
-    let links = Arc::new(Links::new(env.clone(), identity(1), limits));
+    let links = Arc::new(Links::new(env.clone(), identity(1), limits, 0));
     let target = PeerTarget {
         other_addr: None,
         node_id: NodeId(2),
