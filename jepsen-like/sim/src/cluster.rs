@@ -420,6 +420,17 @@ impl Server {
         self.links.dials().between(&self.name(), &other.name())
     }
 
+    /// Adds the extra data connections to `peers` to the effects of the run. Call this once, at its end.
+    pub fn count_extra_connections(&self, peers: &[Self]) {
+        for peer in peers {
+            let count = self
+                .links
+                .dials()
+                .extras_between(&self.name(), &peer.name());
+            self.signals.count_effect("extra-connections", count);
+        }
+    }
+
     /// The number of the node.
     pub fn node(&self) -> u32 {
         self.node_id

@@ -124,7 +124,10 @@ impl Run {
         if has_history && let Some(doubt) = stage.oracle.doubt() {
             book.doubt(doubt);
         }
-        stage.servers.iter().for_each(Server::count_writes);
+        for server in &stage.servers {
+            server.count_writes();
+            server.count_extra_connections(&stage.servers);
+        }
         let mut verdict =
             Verdict::of(self.seed, self.plan.scenario, &book, stage.nemesis.landed())?;
         verdict.effects = stage.signals.effects();

@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+/// A link's control, bulk and first data connection.
+const BASIC_CONNECTIONS: u32 = 3;
+
 /// The connections that hosts open, by direction. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Dials {
@@ -18,6 +21,8 @@ struct Direction {
     attempts: u64,
     /// Attempts under way and connections that are open.
     open: u32,
+    /// Attempts that began while `BASIC_CONNECTIONS` were open.
+    extras: u64,
 }
 
 impl Dials {
@@ -27,6 +32,7 @@ impl Dials {
         let mut directions = self.directions.lock();
         let dials = directions.entry(direction.clone()).or_default();
         dials.attempts += 1;
+        dials.extras += u64::from(dials.open >= BASIC_CONNECTIONS);
         dials.open += 1;
         drop(directions);
         let dials = self.clone();
@@ -39,6 +45,13 @@ impl Dials {
         let directions = self.directions.lock();
         let dials = directions.get(&direction).copied().unwrap_or_default();
         (dials.attempts, dials.open > 0)
+    }
+
+    /// A lower bound on the extra data connections that one node has dialled to another.
+    pub fn extras_between(&self, from: &str, to: &str) -> u64 {
+        let direction = (from.to_owned(), to.to_owned());
+        let directions = self.directions.lock();
+        directions.get(&direction).map_or(0, |dials| dials.extras)
     }
 }
 

@@ -146,6 +146,8 @@ impl Limits {
         let size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
         config.produce_bytes_max = size(self.produce_bytes);
         config.raft.recovery_window_bytes = size(self.recovery_window_bytes);
+        // This gives the product's value, and two at which a few ordinary entries need several connections.
+        config.raft.connection_fill_bytes = size(self.recovery_window_bytes / 128);
         if let Some(budgets) = self.budgets {
             let limits = &mut config.state_limits;
             limits.topics_bytes = budgets.topics_bytes;
