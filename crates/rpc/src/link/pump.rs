@@ -314,13 +314,14 @@ impl Pump {
             self.router.release(load);
         }
 
+        let latency = self.clock.now().saturating_sub(call.sent_at);
+        self.router.note_latency(latency);
         if call.tests_window {
             self.adjust_window(call.sent_at, has_appended);
         }
 
         // Heartbeats and refusals do not wait for the peer's disk, so they would understate its work.
         if call.has_entries && has_appended {
-            let latency = self.clock.now().saturating_sub(call.sent_at);
             self.timing.lock().note_call(latency);
         }
     }

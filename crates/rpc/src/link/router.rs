@@ -2,8 +2,8 @@
 //!
 //! One TCP flow has a limited rate, and one core decrypts it. Small appends, however, are cheap only if they share calls.
 //! A group therefore takes the first connection that is not filled yet, and otherwise the least loaded one. If all are
-//! filled, an extra connection is opened. The choice depends on the load and not on ids, whose patterns would leave
-//! connections unused.
+//! filled, and the first has not kept up, an extra connection is opened. The choice depends on the load and not on ids,
+//! whose patterns would leave connections unused.
 //!
 //! Invariants:
 //! - All appends of a group that are queued or in flight use one connection. A group that changes its connection sends
@@ -15,6 +15,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
+use std::time::Duration;
 
 use floe_model::{Level, RaftGroupId};
 
@@ -27,6 +28,13 @@ pub(crate) const FIRST: usize = 0;
 /// A busy group leaves its connection only if the other groups there have this many times the load of the least loaded
 /// connection. A move pauses the group, so it must not follow every fluctuation.
 const IMBALANCE_FACTOR: usize = 2;
+/// With this many times the load that fills it, which is two full calls, a connection has work for others that costs no
+/// batching. Below that, a link that answers quickly would only pay for more and smaller calls.
+const BACKLOG_FACTOR: usize = 16;
+/// Busy nodes on a fast network answer a call in a fraction of this time.
+const SLOW_CALL: Duration = Duration::from_millis(40);
+/// A single stall of the peer's disk delays fewer consecutive calls.
+const SLOW_CALLS_MIN: usize = 8;
 
 #[derive(Clone, Copy)]
 struct Assignment {
@@ -50,6 +58,8 @@ pub(crate) struct Router {
     moving: Option<Move>,
     next_sequence: u64,
     may_have_extras: bool,
+    /// How many of the latest calls were slow in a row.
+    slow_calls: usize,
 }
 
 impl Router {
@@ -62,6 +72,7 @@ impl Router {
             moving: None,
             next_sequence: 0,
             may_have_extras: false,
+            slow_calls: 0,
         }
     }
 
@@ -117,6 +128,14 @@ impl Router {
                 self.route(append);
             }
         }
+    }
+
+    pub(crate) fn note_latency(&mut self, latency: Duration) {
+        self.slow_calls = if latency < SLOW_CALL {
+            0
+        } else {
+            self.slow_calls.saturating_add(1)
+        };
     }
 
     /// Fails the appends that wait for one connection.
@@ -194,7 +213,17 @@ impl Router {
         (0..self.connections.len()).filter(is_usable)
     }
 
+    /// Whether one connection has proved to be too little.
+    fn needs_extras(&self) -> bool {
+        let has_backlog = self.connections[FIRST].load_bytes >= BACKLOG_FACTOR * self.fill_bytes;
+        has_backlog || self.slow_calls >= SLOW_CALLS_MIN || self.usable().count() > 1
+    }
+
     fn open_extra(&mut self) {
+        if !self.needs_extras() {
+            return;
+        }
+
         // An older release cannot decode the handshake of an extra connection.
         if self.connections[FIRST].connection.peer_level() < Some(Level::LARGE_CLUSTERS) {
             return;

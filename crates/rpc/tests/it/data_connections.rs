@@ -37,6 +37,7 @@ struct PeerState {
     /// The next call on this channel gets a reply that makes the link end the connection.
     breaks: Option<Channel>,
     is_stuck: bool,
+    added_delay: Duration,
     unanswered_bytes: usize,
     /// Each connection carries one call at a time, like a limited flow.
     flows: BTreeMap<Channel, Arc<Semaphore>>,
@@ -81,7 +82,8 @@ async fn receive(
     };
 
     let _turn = flow.acquire().await.unwrap();
-    tokio::time::sleep(Duration::from_millis(requests.len() as u64)).await;
+    let delay = state.lock().added_delay + Duration::from_millis(requests.len() as u64);
+    tokio::time::sleep(delay).await;
     appended(&requests)
 }
 
@@ -95,7 +97,7 @@ struct Pair {
 fn limits() -> LinkLimits {
     LinkLimits {
         call_bytes: CALL_BYTES,
-        connection_fill_bytes: LARGE_BYTES,
+        connection_fill_bytes: LARGE_BYTES / 2,
         append_timeout: PATIENCE * 2,
         ..LinkLimits::default()
     }
@@ -222,6 +224,19 @@ async fn small_appends_a_single_group_and_an_older_peer_need_no_extra_connection
         assert_eq!(pair.channels(), BTreeSet::from([Channel::Data]));
         assert_eq!(pair.slots.available_permits(), 3);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_calls_open_the_extra_connections_without_a_backlog() {
+    let limits = LinkLimits {
+        connection_fill_bytes: LARGE_BYTES,
+        ..limits()
+    };
+    let pair = Pair::start(Level::NEWEST, 3, limits).await;
+    pair.state.lock().added_delay = Duration::from_millis(40);
+
+    let all_used = eventually("all are used", async || pair.channels().len() == 4);
+    pair.load(&GROUPS, LARGE_BYTES, all_used).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
