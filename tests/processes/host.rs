@@ -1,4 +1,4 @@
-//! What a host does to a node: a stalled log collector, commands run with `sudo`, and little memory.
+//! What a host does to a node: a stalled log collector, commands run with `sudo`, and little or much memory.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -176,4 +176,35 @@ fn only_a_node_with_little_memory_tunes_its_allocator_and_it_keeps_its_name() {
     });
 
     assert_eq!(names[0], names[1]);
+}
+
+#[test]
+fn the_check_prints_the_sizes_that_follow_the_memory_bound() {
+    let rows = |bound: &str| {
+        let memory = format!("limits.memory={bound}");
+        let produce = "limits.produce_memory=64 MiB";
+        let output = floe(
+            "",
+            &["serve", "--check", "--set", &memory, "--set", produce],
+            b"",
+        );
+        refused(&output, 0, &["the configuration is valid"]);
+
+        let said = String::from_utf8_lossy(&output.stderr);
+        said.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+
+    for (bound, row) in [
+        (
+            "16 GiB",
+            "limits.tail_memory 2016 MiB derived from limits.memory",
+        ),
+        ("16 GiB", "limits.produce_memory 64 MiB command line"),
+        ("16 GiB", "fetch sessions 8000"),
+        ("512 MiB", "storage.journal_size 1 GiB default"),
+        ("512 MiB", "log cleaners 1"),
+    ] {
+        let rows = rows(bound);
+        assert!(rows.contains(row), "{rows}");
+    }
 }

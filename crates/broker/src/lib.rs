@@ -31,7 +31,7 @@ pub use self::broker::Broker;
 pub use self::broker::admin::Admin;
 pub use self::broker::inspection::ReplicatedState;
 pub use self::config::limits::StateLimits;
-pub use self::config::memory::MemoryBound;
+pub use self::config::memory::{Machine, MemoryBound};
 pub use self::config::mirror::MirrorConfig;
 pub use self::config::remote::RemoteConfig;
 pub use self::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Seed};

@@ -93,10 +93,14 @@ impl RaftNode {
         listener: Box<dyn Listener>,
         cluster: Arc<dyn ClusterHandler>,
     ) -> Result<Self, StartError> {
+        let defaults = floe_rpc::LinkLimits::default();
+        // The window grows with the memory for the appends that fill it.
+        let growth = (config.link_append_bytes / defaults.append_bytes).max(1);
         let limits = floe_rpc::LinkLimits {
             append_bytes: config.link_append_bytes,
             connection_fill_bytes: config.connection_fill_bytes,
-            ..floe_rpc::LinkLimits::default()
+            full_calls: growth * defaults.full_calls,
+            ..defaults
         };
         let links = Links::new(
             env.clone(),

@@ -6,7 +6,7 @@
 
 mod combinations;
 mod connections;
-mod effective;
+pub(crate) mod effective;
 mod file;
 pub(crate) mod first_user;
 mod host_name;

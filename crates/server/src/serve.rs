@@ -3,7 +3,7 @@
 //! If fault injection is enabled, this process only supervises the node, which runs as its child.
 
 use clap::Args;
-use floe_broker::{Bootstrap, NodeConfig};
+use floe_broker::{Bootstrap, Machine, NodeConfig};
 use floe_env::{Env, Faults, Supervisor, end_with_parent};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
@@ -11,7 +11,7 @@ use floe_process::{Signals, real_env};
 
 use crate::config::tls::node_tls;
 use crate::config::{
-    SettingArgs, Settings, first_user, keys, memory, nesting, node::node_config, oauth,
+    SettingArgs, Settings, effective, first_user, keys, memory, nesting, node::node_config, oauth,
     reachability,
 };
 use crate::node::{FrontendConfig, RunningNode};
@@ -26,7 +26,7 @@ pub struct ServeArgs {
     /// The sources of the configuration.
     #[command(flatten)]
     pub settings: SettingArgs,
-    /// Check the configuration and exit
+    /// Check the configuration, print the sizes that the node would use, and exit
     #[arg(long)]
     check: bool,
     /// Process id of the supervisor that started this node
@@ -48,14 +48,7 @@ pub fn configured_threads(settings: &Settings) -> Option<usize> {
 
 /// The number of Tokio worker threads of `floe serve`.
 pub fn worker_threads(settings: &Settings) -> usize {
-    if let Some(threads) = configured_threads(settings) {
-        return threads;
-    }
-
-    // The spare core is for the disk threads. A worker for that core would be woken constantly without finding work,
-    // which costs about 10% of the throughput.
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    processors.saturating_sub(1).max(1)
+    configured_threads(settings).unwrap_or_else(|| Machine::worker_threads(memory::cores()))
 }
 
 /// Runs `floe serve`. The caller has loaded `settings` to size the runtime, and a pipe cannot be read a second time.
@@ -114,6 +107,7 @@ async fn check(settings: &Settings, config: &NodeConfig, env: &Env) -> Result<()
     crate::schemas::external::of_console(settings, env)?;
     warnings.extend(first_user::check(settings));
 
+    say(effective::sizes(config, worker_threads(settings)));
     for warning in warnings {
         say(format_args!("warning: {warning}"));
     }

@@ -87,10 +87,12 @@ pub struct NodeConfig {
     pub retention_check: Duration,
     /// The time within which the scrub checks every file.
     pub scrub_period: Duration,
-    /// The rate limit of the log cleaner. Four bytes that it reads count as one byte that it writes.
+    /// The rate limit that the log cleaners share. Four bytes that they read count as one byte that they write.
     pub compaction_bytes_per_s: u64,
-    /// The memory limit for the log cleaner's map of keys. More keys take more passes.
+    /// The memory limit for the key maps of all log cleaners. More keys take more passes.
     pub compaction_memory_bytes: usize,
+    /// How many partitions may be compacted at the same time.
+    pub compaction_cleaners: usize,
     /// The budgets of the replicated state that clients can grow.
     pub state_limits: StateLimits,
     /// How long the committed offsets of a group without members are kept.
@@ -291,6 +293,7 @@ impl NodeConfig {
             scrub_period: Duration::from_secs(7 * 86_400),
             compaction_bytes_per_s: 16 << 20,
             compaction_memory_bytes: 64 << 20,
+            compaction_cleaners: 1,
             state_limits: StateLimits::default(),
             offsets_retention: Duration::from_secs(7 * 86_400),
             transaction_timeout_max: Duration::from_secs(15 * 60),

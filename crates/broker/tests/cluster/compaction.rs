@@ -17,6 +17,7 @@ use crate::harness::{
 use crate::retention::{create, lead, now_ms, often};
 use crate::survival::{back_up, recover, restore, start};
 
+mod cleaners;
 mod full_disk;
 mod overload;
 

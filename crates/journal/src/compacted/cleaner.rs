@@ -3,7 +3,7 @@
 //! A pass first drops the compacted segments that lie below the log start offset. It then maps each key of the dirty
 //! records to its newest offset, until the map is full. Finally it rewrites the compacted segments and copies the
 //! mapped part of the Raft log, leaving out superseded records and expired tombstones. If the map became full, the next
-//! pass continues from there.
+//! pass continues from there. Passes that share their memory [start with a part of it](CleanerPass::allow_key_map).
 //!
 //! Invariant: a pass reads only applied records, and fails instead of skipping records that it cannot read.
 
@@ -61,6 +61,8 @@ pub struct CleanerPass {
     request: CleanerRequest,
     phase: Phase,
     step_bytes: usize,
+    /// The part of the request's `key_map_bytes` that the map may use so far.
+    allowed_bytes: usize,
     last_offset: Option<Offset>,
     is_aborted: IsAborted,
 }
@@ -78,6 +80,8 @@ struct Mapping {
     coverage: Coverage,
     newest: KeyMap,
     position: Offset,
+    /// Whether the key at `position` did not fit into the allowed memory.
+    needs_memory: bool,
 }
 
 impl RaftGroupLog {
@@ -102,6 +106,7 @@ impl RaftGroupLog {
             phase: Phase::Start,
             last_offset: None,
             step_bytes: STEP_BYTES,
+            allowed_bytes: request.key_map_bytes,
             is_aborted: Arc::new(|_: &StampedBatch| false),
         }
     }
@@ -129,6 +134,18 @@ impl CleanerPass {
         } else {
             STEP_BYTES
         };
+    }
+
+    /// Sets how much of the request's `key_map_bytes` the map may use so far. After the first step, this can only grow.
+    pub fn allow_key_map(&mut self, allowed_bytes: usize) {
+        self.allowed_bytes = allowed_bytes.min(self.request.key_map_bytes);
+    }
+
+    /// Whether the last step has filled a map that may still grow. The pass has then written no segment yet, and makes no
+    /// progress until it is [allowed](Self::allow_key_map) more memory.
+    #[must_use]
+    pub fn needs_memory(&self) -> bool {
+        matches!(&self.phase, Phase::Map(mapping) if mapping.needs_memory)
     }
 
     /// Performs the next step. Returns `None` once the pass has ended. `now_ms` is the current wall time.
@@ -173,7 +190,8 @@ impl CleanerPass {
             .map_or(0, |node| node.meta.now().identity.incarnation.0);
         Ok(Phase::Map(Mapping {
             position: coverage.clean_before.max(request.log_start_offset),
-            newest: KeyMap::new(request.key_map_bytes, seed),
+            newest: KeyMap::new(self.allowed_bytes, seed),
+            needs_memory: false,
             set,
             coverage,
         }))
@@ -205,13 +223,19 @@ impl CleanerPass {
         step.read_bytes = size_bytes(&batches);
 
         batches.retain(|batch| !(self.is_aborted)(batch));
+        mapping.newest.raise_limit(self.allowed_bytes);
         let mapped = self.group.run_blocking(move |_| {
             let refused = map_keys(&mut mapping.newest, &batches, from);
             Ok((mapping, refused))
         });
-        let (mapping, refused) = mapped.await?;
+        let (mut mapping, refused) = mapped.await?;
 
+        mapping.needs_memory = refused.is_some() && self.allowed_bytes < self.request.key_map_bytes;
         match refused {
+            Some((offset, _)) if mapping.needs_memory => {
+                mapping.position = offset;
+                Ok(Phase::Map(mapping))
+            }
             Some((offset, batch_end)) => Ok(self.rewrite(mapping, offset, batch_end)),
             None => Ok(Phase::Map(mapping)),
         }

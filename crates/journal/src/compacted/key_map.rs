@@ -37,6 +37,10 @@ impl KeyMap {
         }
     }
 
+    pub(super) fn raise_limit(&mut self, limit_bytes: usize) {
+        self.limit_bytes = limit_bytes.clamp(self.limit_bytes, LIMIT_BYTES_MAX);
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.key_count == 0
     }

@@ -50,6 +50,8 @@ const SPACE_RETRY: Duration = Duration::from_millis(200);
 const REPLAY_BYTES_PER_FRAME: u64 = 256;
 /// Fewer frames than this never cause a checkpoint.
 const REPLAY_FRAMES_MIN: u64 = 1 << 16;
+/// This many always do, because each also takes time at a restart, which may have less memory.
+const REPLAY_FRAMES_MAX: u64 = 1 << 21;
 
 /// Where the next bundle goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -228,8 +230,8 @@ impl JournalWriter {
 
     /// Requests a checkpoint before the locations of very many small entries could fill the memory of a restart.
     fn limit_replay(&mut self) {
-        let frames_max =
-            REPLAY_FRAMES_MIN.max(self.node.config.tail_bytes / REPLAY_BYTES_PER_FRAME);
+        let frames_max = (self.node.config.tail_bytes / REPLAY_BYTES_PER_FRAME)
+            .clamp(REPLAY_FRAMES_MIN, REPLAY_FRAMES_MAX);
 
         self.recent_frames += self.taken.len() as u64;
         if self.recent_frames >= frames_max {

@@ -69,11 +69,12 @@ pub struct GatewayLimits {
 }
 
 impl GatewayLimits {
-    /// The default limits, lowered to fit the bound on the node's total memory.
+    /// The default limits, fitted to the bound on the node's total memory.
     #[must_use]
     pub fn for_node(config: &NodeConfig) -> Self {
         let (defaults, bound) = (Self::default(), config.memory);
         let in_progress_bytes = bound.share_bytes(16, defaults.in_progress_bytes_max);
+        let grown_bytes = defaults.in_progress_bytes_max * bound.in_flight_growth();
         Self {
             connections_max: config.client_connections_max,
             large_in_progress_bytes_max: bound
@@ -81,7 +82,7 @@ impl GatewayLimits {
             // Produce requests need both budgets, so this one follows a higher `limits.produce_memory`.
             in_progress_bytes_max: config
                 .produce_bytes_max
-                .clamp(in_progress_bytes, defaults.in_progress_bytes_max),
+                .clamp(in_progress_bytes, grown_bytes),
             small_in_progress_bytes_max: bound
                 .share_bytes(32, defaults.small_in_progress_bytes_max),
             elements_max: bound.share_bytes(BOUND_BYTES_PER_ELEMENT, defaults.elements_max),
@@ -134,5 +135,16 @@ mod tests {
         config.produce_bytes_max = 48 << 20;
         let limits = GatewayLimits::for_node(&config);
         assert_eq!(limits.in_progress_bytes_max, 48 << 20);
+    }
+
+    #[test]
+    fn kafka_producers_can_use_the_produce_memory_of_a_large_node() {
+        let mut config = NodeConfig::single(NodeId(1), "data".into());
+        config.bound_memory(16 << 30);
+        let limits = GatewayLimits::for_node(&config);
+        assert_eq!(limits.in_progress_bytes_max, 128 << 20);
+
+        config.produce_bytes_max = 64 << 20;
+        assert_eq!(GatewayLimits::for_node(&config), GatewayLimits::default());
     }
 }

@@ -1,10 +1,10 @@
-//! Lists the effective settings that a running node reports to clients.
+//! Lists the effective settings that a running node reports to clients, and the sizes that `floe serve --check` prints.
 //!
 //! Invariant: the list contains no secret. Passwords and keys are configured as the names of files, and the query of a
 //! URL, which can contain an access token, is removed.
 
 use floe_broker::NodeConfig;
-use floe_broker::api::NodeSetting;
+use floe_broker::api::{NodeSetting, session_partitions_max};
 use floe_model::units::show_bytes;
 
 use super::Settings;
@@ -20,6 +20,10 @@ pub(super) fn settings(settings: &Settings, config: &NodeConfig) -> Vec<NodeSett
             Some(count) if *key == keys::CONNECTIONS => (
                 count.to_string(),
                 "derived from open files and limits.memory".to_owned(),
+            ),
+            Some(bytes) if *key == keys::JOURNAL_SIZE => (
+                show_bytes(bytes),
+                "derived from limits.memory and free disk space".to_owned(),
             ),
             Some(number) => {
                 let text = match key.kind {
@@ -44,12 +48,63 @@ pub(super) fn settings(settings: &Settings, config: &NodeConfig) -> Vec<NodeSett
     rows.collect()
 }
 
+/// A table of the sizes that follow the machine: first those with a setting and its source, and then the others.
+pub(crate) fn sizes(config: &NodeConfig, worker_threads: usize) -> String {
+    let memory = config.memory;
+    let cores = super::memory::cores();
+    let mut table = format!("sizes for this machine, which has {cores} cores:");
+    let mut add = |name: &str, value: &str, source: &str| {
+        table.push_str(format!("\n  {name:<35} {value:<12} {source}").trim_end());
+    };
+
+    for setting in &config.settings {
+        if setting.name == keys::MEMORY.path && memory.total_bytes().is_none() {
+            add(&setting.name, "no bound", "set it to let the sizes grow");
+        } else if keys::find(&setting.name).is_some_and(|key| applied_limit(key, config).is_some())
+        {
+            add(&setting.name, &setting.value, &setting.source);
+        }
+    }
+
+    for (name, bytes) in [
+        ("unsent fetch responses", config.answer_bytes_max),
+        ("records on their way to a node", memory.link_append_bytes()),
+        (
+            "replica recovery to a node",
+            config.raft.recovery_window_bytes,
+        ),
+    ] {
+        add(name, &show_bytes(bytes as u64), "");
+    }
+    for (name, count) in [
+        ("fetch sessions", memory.fetch_sessions_max()),
+        (
+            "partitions in fetch sessions",
+            session_partitions_max(memory),
+        ),
+        ("worker threads", worker_threads),
+        (
+            "threads that validate batches",
+            memory.compute_threads(cores),
+        ),
+        (
+            "threads that decompress batches",
+            memory.decoder_threads(cores),
+        ),
+        ("log cleaners", config.compaction_cleaners),
+    ] {
+        add(name, &count.to_string(), "");
+    }
+    table
+}
+
 /// The value that the node uses for `key`, if `key` is a limit that can be derived.
 fn applied_limit(key: &Key, config: &NodeConfig) -> Option<u64> {
     let journal = &config.journal;
     let limits = [
         (keys::MEMORY, config.memory.total_bytes().unwrap_or(0)),
         (keys::CONNECTIONS, config.client_connections_max as u64),
+        (keys::JOURNAL_SIZE, journal.journal_bytes),
         (keys::TAIL_MEMORY, journal.tail_bytes),
         (keys::UNCOMMITTED, journal.uncommitted_group_bytes),
         (keys::PRODUCE_MEMORY, config.produce_bytes_max as u64),

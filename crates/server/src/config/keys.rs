@@ -225,7 +225,8 @@ keys! {
          directory. It is required if cluster.name or cluster.seeds is set, or if the \
          configuration file sets node.id.";
     JOURNAL_SIZE = "storage.journal_size", Kind::Bytes(64 * MIB, TIB), "1 GiB",
-        "The total size of the write-ahead journal. The journal always has at least four segments.";
+        "The total size of the write-ahead journal. The journal always has at least four segments. \
+         Unless it is set, it [grows](limits.md#derived-limits) to 2 GiB on a large machine.";
     JOURNAL_SEGMENT_SIZE = "storage.journal_segment_size", Kind::Bytes(16 * MIB, GIB), "64 MiB",
         "The size of one journal segment. It must be a multiple of 4 KiB, and large enough for \
          the largest record batch.";
@@ -246,7 +247,7 @@ keys! {
         "The time within which the background scrub verifies every file of every replica. Damage \
          that it finds is healed from the other replicas.";
     COMPACTION_RATE = "storage.compaction_rate", Kind::Bytes(MIB, TIB), "16 MiB",
-        "The bytes per second that log compaction may write. Bytes that it reads count a quarter. \
+        "The bytes per second that all log cleaners together may write. Bytes that they read count a quarter. \
          Compaction exceeds the limit if producers would otherwise outrun it.";
     REMOTE_URL = "remote.url", Kind::OptionalText, "",
         "The bucket of [tiered storage](tiered-storage.md): `s3://BUCKET/PREFIX`, or the absolute \
@@ -285,7 +286,7 @@ keys! {
          All nodes need the same files. If empty, this node mirrors nothing.";
     MEMORY = "limits.memory", Kind::Bytes(0, TIB), "0",
         "The memory that the node may use in total, at least 256 MiB. The other memory limits \
-         are derived from it unless they are set. 0 means the memory limit of the process's \
+         shrink and grow with it unless they are set. 0 means the memory limit of the process's \
          cgroup, if there is one. See [Memory](operations.md#memory).";
     TAIL_MEMORY = "limits.tail_memory", Kind::Bytes(MIB, TIB), "256 MiB",
         "The memory limit for the recent records of all partitions. Up to a quarter of it caches \
@@ -303,8 +304,8 @@ keys! {
         "The memory limit for aborted transactions, which take 24 bytes per partition replica \
          until their records are deleted. Near the limit, new transactions wait.";
     COMPACTION_MEMORY = "limits.compaction_memory", Kind::Bytes(MIB, 2 * GIB), "64 MiB",
-        "The memory limit for the keys that one pass of log compaction handles. More keys take \
-         more passes.";
+        "The memory limit for the keys that the log cleaners handle. One pass can use all of it, \
+         and more keys take more passes.";
     CONNECTIONS = "limits.connections", Kind::Integer(0, super::connections::CONNECTIONS_MAX), "0",
         "The maximum number of Kafka connections to this node, and separately of native \
          connections. Further connections are closed immediately. 0 derives it from the limit on \

@@ -1,8 +1,11 @@
-//! Applies `limits.memory`, or else the cgroup's memory limit, to a node's configuration.
+//! Fits a node's configuration to its machine: `limits.memory` or else the cgroup's memory limit, the cores and the disk.
 //!
-//! Invariant: a memory limit that the user has set is never changed.
+//! Invariant: a limit that the user has set is never changed.
 
-use floe_broker::{MemoryBound, NodeConfig, StateLimits};
+use std::path::Path;
+
+use floe_broker::{Machine, MemoryBound, NodeConfig, StateLimits};
+use floe_env::{RealVfs, Vfs as _};
 use floe_model::units::show_bytes;
 use floe_process::failure::CommandError;
 
@@ -10,57 +13,79 @@ use super::Settings;
 use super::keys::{self, Key};
 use super::layers::Source;
 
-/// Lowers the memory limits that have their default values, so that they fit the bound on the node's total memory.
-pub(super) fn bound(settings: &Settings, config: &mut NodeConfig) -> Result<(), CommandError> {
-    bound_within(settings, config, floe_env::cgroup_memory_limit_bytes())
+/// A partition's uncommitted bytes grow only to this fraction of the memory for entries, as between their defaults.
+const UNCOMMITTED_DIVISOR: u64 = 32;
+
+/// How many threads of this process can run at the same time.
+pub(crate) fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-fn bound_within(
-    settings: &Settings,
-    config: &mut NodeConfig,
-    cgroup_bytes: Option<u64>,
-) -> Result<(), CommandError> {
-    let total_bytes = match settings.number(&keys::MEMORY) {
-        0 => cgroup_bytes,
-        bytes if bytes >= MemoryBound::TOTAL_BYTES_MIN => Some(bytes),
+/// Measures the machine on which this process runs.
+pub(super) fn machine(settings: &Settings) -> Result<Machine, CommandError> {
+    Ok(Machine {
+        memory: bound(settings, floe_env::cgroup_memory_limit_bytes())?,
+        cores: cores(),
+        disk_free_bytes: free_bytes(Path::new(settings.text(&keys::DATA_DIR))).unwrap_or(0),
+    })
+}
+
+/// The free space on the disk on which `dir` is, or will be created.
+fn free_bytes(dir: &Path) -> Option<u64> {
+    let dir = std::path::absolute(dir).ok()?;
+    let existing = dir.ancestors().find(|path| path.exists())?;
+    RealVfs.available_bytes(existing).ok()
+}
+
+fn bound(settings: &Settings, cgroup_bytes: Option<u64>) -> Result<MemoryBound, CommandError> {
+    match settings.number(&keys::MEMORY) {
+        0 => Ok(cgroup_bytes.map(MemoryBound::of).unwrap_or_default()),
+        bytes if bytes >= MemoryBound::TOTAL_BYTES_MIN => Ok(MemoryBound::of(bytes)),
         _ => {
             let setting = settings.setting(&keys::MEMORY);
-            return Err(CommandError::usage(format!(
+            Err(CommandError::usage(format!(
                 "limits.memory = {} ({}) is too low: set at least {}, or 0 to follow the cgroup's memory limit",
                 setting.text,
                 setting.source,
                 show_bytes(MemoryBound::TOTAL_BYTES_MIN),
-            )));
+            )))
         }
-    };
-    let Some(total_bytes) = total_bytes else {
-        return Ok(());
-    };
-    config.bound_memory(total_bytes);
+    }
+}
+
+/// Fits the limits that the user has not set to `machine`.
+pub(super) fn fit(settings: &Settings, config: &mut NodeConfig, machine: Machine) {
+    config.fit_to(machine);
+
     let explicit =
         |key: &Key| (settings.setting(key).source != Source::Default).then(|| settings.number(key));
+    let journal = &mut config.journal;
+    if let Some(bytes) = explicit(&keys::JOURNAL_SIZE) {
+        journal.journal_bytes = bytes;
+    }
     if let Some(bytes) = explicit(&keys::TAIL_MEMORY) {
-        config.journal.tail_bytes = bytes;
+        journal.tail_bytes = bytes;
+        let fitting_bytes = (bytes / UNCOMMITTED_DIVISOR).max(settings.number(&keys::UNCOMMITTED));
+        journal.uncommitted_group_bytes = journal.uncommitted_group_bytes.min(fitting_bytes);
     }
     if let Some(bytes) = explicit(&keys::UNCOMMITTED) {
-        config.journal.uncommitted_group_bytes = bytes;
+        journal.uncommitted_group_bytes = bytes;
     }
-    if let Some(bytes) = explicit(&keys::PRODUCE_MEMORY) {
-        config.produce_bytes_max = bytes as usize;
-    }
-    if let Some(bytes) = explicit(&keys::PRODUCER_STATE_MEMORY) {
-        config.producer_state_bytes_max = bytes as usize;
-    }
-    if let Some(bytes) = explicit(&keys::ABORTED_MEMORY) {
-        config.aborted_bytes_max = bytes as usize;
-    }
-    if let Some(bytes) = explicit(&keys::COMPACTION_MEMORY) {
-        config.compaction_memory_bytes = bytes as usize;
+
+    for (key, limit) in [
+        (keys::PRODUCE_MEMORY, &mut config.produce_bytes_max),
+        (
+            keys::PRODUCER_STATE_MEMORY,
+            &mut config.producer_state_bytes_max,
+        ),
+        (keys::ABORTED_MEMORY, &mut config.aborted_bytes_max),
+        (keys::COMPACTION_MEMORY, &mut config.compaction_memory_bytes),
+    ] {
+        *limit = explicit(&key).map_or(*limit, |bytes| bytes as usize);
     }
     for (key, limit) in state_keys(&mut config.state_limits) {
         *limit = explicit(&key).unwrap_or(*limit);
     }
-    Ok(())
 }
 
 /// Each budget of replicated state, with its setting.
@@ -110,7 +135,13 @@ mod tests {
             ..SettingArgs::default()
         };
         let mut config = NodeConfig::single(NodeId(1), "data".into());
-        bound_within(&load(&args)?, &mut config, cgroup_bytes)?;
+        let settings = load(&args)?;
+        let machine = Machine {
+            memory: bound(&settings, cgroup_bytes)?,
+            cores: 16,
+            disk_free_bytes: u64::MAX,
+        };
+        fit(&settings, &mut config, machine);
         Ok(config)
     }
 
@@ -129,6 +160,41 @@ mod tests {
         let config = config(&["limits.tail_memory=256MiB"], Some(512 * MIB)).unwrap();
         assert_eq!(config.journal.tail_bytes, 256 * MIB);
         assert_eq!(config.produce_bytes_max, 32 << 20);
+    }
+
+    #[test]
+    fn limits_that_are_set_to_their_defaults_do_not_grow() {
+        let sizes_mib = |set: &[&str]| {
+            let config = config(set, Some(16_384 * MIB)).unwrap();
+            let sizes = [
+                config.journal.journal_bytes,
+                config.journal.tail_bytes,
+                config.journal.uncommitted_group_bytes,
+                config.produce_bytes_max as u64,
+                config.compaction_memory_bytes as u64,
+            ];
+            sizes.map(|bytes| bytes / MIB)
+        };
+        let defaults = [
+            "storage.journal_size=1GiB",
+            "limits.tail_memory=256MiB",
+            "limits.uncommitted_per_partition=8MiB",
+            "limits.produce_memory=64MiB",
+            "limits.compaction_memory=64MiB",
+        ];
+
+        assert_eq!(sizes_mib(&[]), [2048, 2016, 16, 128, 512]);
+        assert_eq!(sizes_mib(&defaults), [1024, 256, 8, 64, 64]);
+        // Otherwise, one partition without a quorum could take all the uncommitted bytes of this node.
+        let small_tail = ["limits.tail_memory=64MiB"];
+        assert_eq!(sizes_mib(&small_tail), [2048, 64, 8, 128, 512]);
+    }
+
+    #[test]
+    fn a_directory_that_does_not_exist_yet_has_the_free_space_of_its_parent() {
+        let parent = tempfile::tempdir().unwrap();
+        assert!(free_bytes(&parent.path().join("new/data")) > Some(0));
+        assert!(free_bytes(Path::new("new/data")) > Some(0));
     }
 
     #[test]

@@ -56,6 +56,7 @@ pub fn node_config(settings: &Settings) -> Result<NodeConfig, CommandError> {
         scrub_period: time(settings, &keys::SCRUB_PERIOD),
         compaction_bytes_per_s: settings.number(&keys::COMPACTION_RATE),
         compaction_memory_bytes: settings.number(&keys::COMPACTION_MEMORY) as usize,
+        compaction_cleaners: 1,
         state_limits: state_limits(settings),
         offsets_retention: time(settings, &keys::OFFSETS_RETENTION),
         transaction_timeout_max: time(settings, &keys::TRANSACTION_TIMEOUT_MAX),
@@ -92,7 +93,7 @@ pub fn node_config(settings: &Settings) -> Result<NodeConfig, CommandError> {
         faults: None,
         settings: Vec::new(),
     };
-    memory::bound(settings, &mut config)?;
+    memory::fit(settings, &mut config, memory::machine(settings)?);
     super::connections::limit(settings, &mut config, floe_env::open_files_hard_limit());
     config.settings = effective::settings(settings, &config);
     Ok(config)
@@ -182,8 +183,8 @@ mod tests {
 
     #[test]
     fn defaults_are_those_of_the_broker_and_the_journal() {
-        // Without an explicit bound, a small cgroup would lower the memory limits.
-        let ours = config(&["limits.memory=1TiB"]).unwrap();
+        // Without an explicit bound, a cgroup could change the memory limits.
+        let ours = config(&["limits.memory=3GiB"]).unwrap();
         let theirs = NodeConfig::single(NodeId(1), ours.data_dir.clone());
         let journal = JournalConfig::new(ours.data_dir.clone());
         assert_eq!(ours.journal, journal);

@@ -15,7 +15,7 @@ Without a file, `floe serve` runs a single-node cluster in `./floe-data`. It ref
 that directory inside another data directory, or a data directory around it.
 
 - `floe config show` prints every value and its source. `floe serve --check` validates the configuration
-  and exits.
+  and prints the [derived sizes](limits.md#derived-limits).
 - Any key can be set with `--set section.key=value` or with the environment variable `FLOE_SECTION__KEY`.
   In both forms, list items are separated by commas. `log.level` can also be set with `FLOE_LOG`.
 - [Broker settings](kafka-compatibility.md#broker-settings) maps Kafka's `server.properties` to these keys.

@@ -148,6 +148,8 @@ impl Limits {
         config.raft.recovery_window_bytes = size(self.recovery_window_bytes);
         // This gives the product's value, and two at which a few ordinary entries need several connections.
         config.raft.connection_fill_bytes = size(self.recovery_window_bytes / 128);
+        // Node 1 compacts one partition at a time, and the others several.
+        config.compaction_cleaners = size(u64::from(config.node_id.0));
         if let Some(budgets) = self.budgets {
             let limits = &mut config.state_limits;
             limits.topics_bytes = budgets.topics_bytes;

@@ -1,4 +1,4 @@
-//! What this node's log cleaner is working on and what waits for it, for the leaders that slow down producers on its
+//! What this node's log cleaners are working on and what waits for them, for the leaders that slow down producers on their
 //! behalf.
 
 use std::collections::BTreeMap;
@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 /// The partitions for which a pass is due. Only the compaction task changes it.
 #[derive(Default)]
 pub(crate) struct CleanerActivity {
-    /// The partition that is being cleaned, if any, and the state of that pass.
-    current: Mutex<Option<(RaftGroupId, CleanerState)>>,
+    /// The partitions that are being cleaned, and the states of their passes.
+    running: Mutex<BTreeMap<RaftGroupId, CleanerState>>,
     waiting: Mutex<BTreeMap<RaftGroupId, WaitingPass>>,
 }
 
@@ -34,9 +34,14 @@ impl WaitingPass {
 }
 
 impl CleanerActivity {
-    /// Records the state of the pass that is running. `Idle` means that it has ended.
+    /// Records the state of a pass that is running. `Idle` means that it has ended.
     pub(crate) fn report(&self, group: RaftGroupId, state: CleanerState) {
-        *self.current.lock() = (state != CleanerState::Idle).then_some((group, state));
+        let mut running = self.running.lock();
+        if state == CleanerState::Idle {
+            running.remove(&group);
+        } else {
+            running.insert(group, state);
+        }
     }
 
     pub(crate) fn begin_waiting(&self, pass: WaitingPass) {
@@ -48,15 +53,16 @@ impl CleanerActivity {
     }
 
     pub(crate) fn is_cleaning(&self, group: RaftGroupId) -> bool {
-        self.current
-            .lock()
-            .is_some_and(|(cleaned, _)| cleaned == group)
+        self.running.lock().contains_key(&group)
+    }
+
+    pub(crate) fn running_count(&self) -> usize {
+        self.running.lock().len()
     }
 
     pub(crate) fn state_of(&self, group: RaftGroupId) -> CleanerState {
-        let current = self.current.lock().filter(|(cleaned, _)| *cleaned == group);
-        if let Some((_, state)) = current {
-            return state;
+        if let Some(state) = self.running.lock().get(&group) {
+            return *state;
         }
         match self
             .waiting
@@ -72,12 +78,34 @@ impl CleanerActivity {
 
     /// The largest part of its allowance that a waiting partition has used.
     pub(crate) fn waiting_percent_max(&self) -> u64 {
-        let current = self.current.lock().map(|(group, _)| group);
+        let running = self.running.lock();
         let waiting = self.waiting.lock();
-        let others = waiting.iter().filter(|(group, _)| Some(**group) != current);
+        let others = waiting
+            .iter()
+            .filter(|(group, _)| !running.contains_key(*group));
         others
             .map(|(_, pass)| pass.grown_percent())
             .max()
             .unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_running_pass_has_its_own_state() {
+        let activity = CleanerActivity::default();
+        let groups = [RaftGroupId(7), RaftGroupId(8)];
+        let states = || groups.map(|group| activity.state_of(group));
+
+        activity.report(groups[0], CleanerState::Behind);
+        activity.report(groups[1], CleanerState::KeepingUp);
+        assert_eq!(states(), [CleanerState::Behind, CleanerState::KeepingUp]);
+
+        activity.report(groups[1], CleanerState::Idle);
+        assert_eq!(states(), [CleanerState::Behind, CleanerState::Idle]);
+        assert_eq!(activity.running_count(), 1);
     }
 }

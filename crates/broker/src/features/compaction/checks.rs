@@ -10,8 +10,8 @@ use floe_model::{Offset, RaftGroupId};
 use futures::future::join_all;
 
 use super::back_pressure::BackPressure;
-use super::cleaner::CleanerQueue;
 use super::plan::{Backlog, Plan, Rules};
+use super::queue::CleanerQueue;
 use super::{Compaction, cleaner, purge};
 use crate::core::{Core, Moment, Slices};
 use crate::features::retention::segments::exceeds_share;
@@ -288,7 +288,7 @@ fn cleaner_request(
 }
 
 /// A pass needs free space for one compacted segment, which must fit into the disk reserve whatever `segment.bytes` is.
-fn compacted_segment_bytes_max(core: &Core) -> u64 {
+pub(super) fn compacted_segment_bytes_max(core: &Core) -> u64 {
     let (least, most) = COMPACTED_SEGMENT_BYTES.into_inner();
     (core.config.journal.disk_reserve_bytes / 4).clamp(least, most)
 }

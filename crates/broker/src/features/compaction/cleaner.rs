@@ -1,23 +1,31 @@
-//! Runs the passes of the log cleaner, one partition at a time and at a limited rate.
+//! Runs the passes of the log cleaners, which share one memory budget, one rate limit and the free disk space.
+//!
+//! The memory for key maps has one *share* for each cleaner. A pass begins with one share, and takes free ones as its map
+//! fills. If none is free, it returns to the front of the queue and waits for twice as many, which wastes only reads.
 //!
 //! Invariants:
-//! - A partition is queued at most once, and partitions take turns pass by pass.
+//! - A map is cut short only at the whole budget, so more cleaners never cause more passes.
+//! - A pass never waits for memory while it holds some.
+//! - Only one pass at a time goes on working in the disk reserve.
 //! - A failed pass affects only its own partition, and is tried again after a pause.
-//! - The rate limit is lifted before the cleaner reports that it is behind the producers of a partition, whether
+//! - The rate limit is lifted before a cleaner reports that it is behind the producers of a partition, whether
 //!   that partition is being cleaned or waits for its turn.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use floe_journal::{CleanerRequest, CleanerStep, CompactionError, RaftGroupLog, ReadError};
+use floe_journal::{CleanerPass, CleanerRequest, CleanerStep, CompactionError, ReadError};
 use floe_model::{Offset, RaftGroupId};
 use floe_rpc::CleanerState;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::Compaction;
-use super::checks::retry_pause;
-use crate::features::compaction::activity::WaitingPass;
+use super::checks::{compacted_segment_bytes_max, retry_pause};
+use super::queue::{CleanerQueue, Job};
 use crate::partition::Partition;
 
 /// A byte that is read counts this many times less against the rate limit than a byte that is written and synced.
@@ -27,105 +35,132 @@ const READS_PER_WRITE: u64 = 4;
 const READS_PER_NEW_BYTE: u64 = 8;
 /// How many bytes producers may add beyond their share before the cleaner is behind.
 const BURST_BYTES: u64 = 16 << 20;
+/// The free space that each of several passes needs, in compacted segments: the one that it writes, and the previous one,
+/// whose source may not be deleted yet.
+const SEGMENTS_PER_PASS: u64 = 2;
 
-/// The partitions that wait for the cleaner.
-#[derive(Default)]
-pub(super) struct CleanerQueue {
-    waiting: Mutex<Waiting>,
-    pushed: Notify,
+/// What the passes of a node share.
+struct Cleaners<'a> {
+    compaction: &'a Compaction,
+    queue: &'a CleanerQueue,
+    share_count: u32,
+    free_shares: Semaphore,
+    /// The time by which the rate limit has paid for all steps so far.
+    paid_at: Mutex<Duration>,
+    /// The partitions whose last pass has failed, and when they are tried again.
+    retry_at: Mutex<BTreeMap<RaftGroupId, Duration>>,
 }
 
-#[derive(Default)]
-struct Waiting {
-    order: VecDeque<RaftGroupId>,
-    jobs: BTreeMap<RaftGroupId, Job>,
+/// A pass that may run, with its memory.
+struct Turn<'a> {
+    partition: Arc<Partition>,
+    job: Job,
+    shares: SemaphorePermit<'a>,
 }
 
-#[derive(Clone, Copy)]
-struct Job {
-    request: CleanerRequest,
-    /// The log's counter of applied bytes when the pass became due.
-    applied_bytes: u64,
+enum Outcome {
+    Finished,
+    /// The pass has left the memory or the disk space to other passes, and must begin again.
+    Yielded,
 }
 
-impl CleanerQueue {
-    /// Queues a pass. If the partition is queued already, it keeps its place and gets the new request.
-    /// Producers may add `allowance_bytes` while the pass waits, however often its request is extended.
-    pub(super) fn push(
-        &self,
-        compaction: &Compaction,
-        log: &RaftGroupLog,
-        request: CleanerRequest,
-        allowance_bytes: u64,
-    ) {
-        let (group, now_bytes) = (log.id(), log.applied_bytes());
-        let mut waiting = self.waiting.lock();
-        let same = waiting.jobs.get(&group).filter(|job| {
-            job.request.before == request.before || !compaction.cleaner.is_cleaning(group)
-        });
-        let job = Job {
-            request,
-            applied_bytes: same.map_or(now_bytes, |job| job.applied_bytes),
-        };
-        compaction.cleaner.begin_waiting(WaitingPass {
-            log: log.clone(),
-            applied_bytes: job.applied_bytes,
-            allowance_bytes,
-        });
-        if waiting.jobs.insert(group, job).is_none() {
-            waiting.order.push_back(group);
-        }
-        self.pushed.notify_one();
-    }
-
-    fn pop(&self) -> Option<(RaftGroupId, Job)> {
-        let mut waiting = self.waiting.lock();
-        let group = waiting.order.pop_front()?;
-        waiting.jobs.remove_entry(&group)
-    }
-
-    fn remove(&self, group: RaftGroupId) {
-        let mut waiting = self.waiting.lock();
-        if waiting.jobs.remove(&group).is_some() {
-            waiting.order.retain(|queued| *queued != group);
-        }
-    }
-
-    /// Whether the partition is queued for more than its last pass has done. It is also queued during that pass.
-    fn has_work_for(&self, log: &RaftGroupLog) -> bool {
-        let job = self.waiting.lock().jobs.get(&log.id()).copied();
-        job.is_some_and(|job| log.needs_cleaning(&job.request))
-    }
-}
-
-/// Runs until the future is dropped.
+/// Runs until the future is dropped, which abandons all passes.
 pub(super) async fn run(compaction: &Compaction, queue: &CleanerQueue) {
-    let core = &compaction.core;
-    let mut retry_at = BTreeMap::new();
+    let share_count = compaction.core.config.compaction_cleaners.max(1);
+    let cleaners = Cleaners {
+        compaction,
+        queue,
+        share_count: u32::try_from(share_count).unwrap_or(u32::MAX),
+        free_shares: Semaphore::new(share_count),
+        paid_at: Mutex::default(),
+        retry_at: Mutex::default(),
+    };
+
+    let mut passes = FuturesUnordered::new();
     loop {
-        let Some((group, job)) = queue.pop() else {
-            queue.pushed.notified().await;
-            continue;
-        };
-        compaction.cleaner.end_waiting(group);
-        retry_at.retain(|_, at| *at > core.env.clock.now());
-        // The scheduler queues a partition again for as long as it needs cleaning.
-        let partition = core.partitions.by_group(group);
-        let Some(partition) = partition
-            .filter(|one| !retry_at.contains_key(&group) && one.log().needs_cleaning(&job.request))
-        else {
-            continue;
-        };
-        compaction.cleaner.report(group, CleanerState::KeepingUp);
-        let cleaned = clean(compaction, &partition, job).await;
-        compaction.shortage.note_pass(group, cleaned.as_ref().err());
-        if cleaned.is_err() || !queue.has_work_for(partition.log()) {
-            queue.remove(group);
-            compaction.cleaner.end_waiting(group);
+        while let Some(turn) = cleaners.next_turn() {
+            passes.push(cleaners.take_turn(turn));
+        }
+
+        tokio::select! {
+            biased;
+            Some(()) = passes.next() => {}
+            () = queue.pushed.notified() => {}
+        }
+    }
+}
+
+impl Cleaners<'_> {
+    /// Takes the next pass from the queue, if there is memory and disk space for it. No later pass overtakes it.
+    fn next_turn(&self) -> Option<Turn<'_>> {
+        let compaction = self.compaction;
+        loop {
+            let (group, job) = self.queue.first(compaction)?;
+            let shares = self.free_shares.try_acquire_many(job.shares).ok()?;
+            let running = compaction.cleaner.running_count() as u64;
+            if running > 0 && !self.has_spare_segments((running + 1) * SEGMENTS_PER_PASS) {
+                return None;
+            }
+
+            // The scheduler queues a partition again for as long as it needs cleaning.
+            self.queue.remove(compaction, group);
+            if !self.waits_for_retry(group)
+                && let Some(partition) = compaction.core.partitions.by_group(group)
+                && partition.log().needs_cleaning(&job.request)
+            {
+                compaction.cleaner.report(group, CleanerState::KeepingUp);
+                return Some(Turn {
+                    partition,
+                    job,
+                    shares,
+                });
+            }
+        }
+    }
+
+    fn waits_for_retry(&self, group: RaftGroupId) -> bool {
+        let now = self.compaction.core.env.clock.now();
+        let mut retry_at = self.retry_at.lock();
+        retry_at.retain(|_, at| *at > now);
+        retry_at.contains_key(&group)
+    }
+
+    /// Whether this many compacted segments fit on the disk without its reserve.
+    fn has_spare_segments(&self, count: u64) -> bool {
+        let core = &self.compaction.core;
+        let needed_bytes =
+            core.config.journal.disk_reserve_bytes + count * compacted_segment_bytes_max(core);
+        !core.has_full_disk(core.config.node_id) && core.disk_use().free_bytes >= needed_bytes
+    }
+
+    async fn take_turn<'a>(&'a self, mut turn: Turn<'a>) {
+        let compaction = self.compaction;
+        let outcome = self.clean(&mut turn).await;
+        let log = turn.partition.log();
+        let group = log.id();
+
+        match outcome {
+            Ok(Outcome::Yielded) => self.queue.put_back(compaction, log, turn.job),
+            Ok(Outcome::Finished) => {
+                compaction.shortage.note_pass(group, None);
+                if !self.queue.has_work_for(log) {
+                    self.queue.remove(compaction, group);
+                }
+            }
+            Err(error) => {
+                compaction.shortage.note_pass(group, Some(&error));
+                self.queue.remove(compaction, group);
+                self.retry_later(&turn.partition, &error);
+            }
         }
         compaction.cleaner.report(group, CleanerState::Idle);
-        let Err(error) = cleaned else { continue };
-        retry_at.insert(group, core.env.clock.now() + retry_pause(core));
+    }
+
+    fn retry_later(&self, partition: &Partition, error: &CompactionError) {
+        let core = &self.compaction.core;
+        let at = core.env.clock.now() + retry_pause(core);
+        self.retry_at.lock().insert(partition.group(), at);
+
         // Retention or a snapshot has removed what the pass was about to read or replace.
         let is_overtaken = matches!(
             error,
@@ -134,55 +169,90 @@ pub(super) async fn run(compaction: &Compaction, queue: &CleanerQueue) {
         if !is_overtaken {
             let (topic, index) = (&partition.topic, partition.key.partition);
             tracing::warn!(%topic, partition = %index, %error, "compaction failed and will be retried");
-            compaction.metrics.compaction_errors.inc();
+            self.compaction.metrics.compaction_errors.inc();
         }
+    }
+
+    async fn clean<'a>(&'a self, turn: &mut Turn<'a>) -> Result<Outcome, CompactionError> {
+        let compaction = self.compaction;
+        let core = &compaction.core;
+        let log = turn.partition.log().clone();
+        let mut pass = begin_pass(&turn.partition, turn.job.request);
+        pass.allow_key_map(self.key_map_bytes(turn));
+
+        let mut progress = Progress::default();
+        let mut has_checkpoint = false;
+        while let Some(step) = Box::pin(pass.step(core.clock.wall_ms())).await? {
+            let metrics = &compaction.metrics;
+            metrics.compaction_read_bytes.inc_by(step.read_bytes);
+            metrics.compaction_written_bytes.inc_by(step.written_bytes);
+            if step.has_committed {
+                compaction.request_check(log.id());
+            }
+
+            progress.read_bytes += step.read_bytes;
+            progress.grown_bytes = log.applied_bytes().saturating_sub(turn.job.applied_bytes);
+            progress.waiting_percent = compaction.cleaner.waiting_percent_max();
+            compaction.cleaner.report(log.id(), progress.state());
+            pass.set_urgent(progress.is_urgent());
+            if progress.is_urgent() && !std::mem::replace(&mut has_checkpoint, true) {
+                // Only synced segments can be purged. Sync them now, so that each commit frees space at once.
+                log.request_checkpoint();
+            }
+
+            // While the disk is full, producers are waiting for the space that the pass frees.
+            if !progress.is_unthrottled() && !core.has_full_disk(core.config.node_id) {
+                self.pay_for(step).await;
+            }
+
+            if compaction.cleaner.running_count() > 1 && !self.has_spare_segments(0) {
+                return Ok(Outcome::Yielded);
+            }
+            if pass.needs_memory() {
+                let Ok(share) = self.free_shares.try_acquire() else {
+                    let wanted = u32::try_from(2 * turn.shares.num_permits());
+                    turn.job.shares = wanted.unwrap_or(u32::MAX).min(self.share_count);
+                    return Ok(Outcome::Yielded);
+                };
+                turn.shares.merge(share);
+                pass.allow_key_map(self.key_map_bytes(turn));
+            }
+        }
+        Ok(Outcome::Finished)
+    }
+
+    /// The part of the budget that the shares of `turn` stand for.
+    fn key_map_bytes(&self, turn: &Turn<'_>) -> usize {
+        turn.job.request.key_map_bytes * turn.shares.num_permits() / self.share_count as usize
+    }
+
+    /// Waits until the rate limit has covered `step`, and the earlier steps of all passes.
+    async fn pay_for(&self, step: CleanerStep) {
+        let core = &self.compaction.core;
+        let now = core.env.clock.now();
+        let pause = {
+            let mut paid_at = self.paid_at.lock();
+            *paid_at = now.max(*paid_at) + pause_after(step, core.config.compaction_bytes_per_s);
+            paid_at.saturating_sub(now)
+        };
+        tokio::time::sleep(pause).await;
     }
 }
 
-async fn clean(
-    compaction: &Compaction,
-    partition: &Partition,
-    mut job: Job,
-) -> Result<(), CompactionError> {
-    let core = &compaction.core;
+fn begin_pass(partition: &Partition, mut request: CleanerRequest) -> CleanerPass {
     // The replica may have been reopened since the job was queued. While it catches up, it knows the outcomes of
     // transactions only below its own mark. The mark is read first, so that the list has all of those outcomes.
-    job.request.before = job.request.before.min(partition.compaction_marks().before);
-    let (log, aborted) = (partition.log(), partition.stable_view().aborted);
+    request.before = request.before.min(partition.compaction_marks().before);
+    let aborted = partition.stable_view().aborted;
     // The list lacks the transactions below the current log start offset, so the pass must not keep their records.
-    job.request.log_start_offset = partition.log_start_offset();
-    let mut pass = log.clean(job.request);
+    request.log_start_offset = partition.log_start_offset();
+
+    let log = partition.log();
+    let mut pass = log.clean(request);
     pass.keep_last(Offset(log.high_watermark().0 - 1));
-    let aborted = aborted.overlapping(Offset::ZERO..job.request.before);
+    let aborted = aborted.overlapping(Offset::ZERO..request.before);
     pass.set_aborted(move |batch| aborted.has_records_of(batch));
-    let (mut progress, mut has_checkpoint) = (Progress::default(), false);
-    while let Some(step) = Box::pin(pass.step(core.clock.wall_ms())).await? {
-        compaction
-            .metrics
-            .compaction_read_bytes
-            .inc_by(step.read_bytes);
-        compaction
-            .metrics
-            .compaction_written_bytes
-            .inc_by(step.written_bytes);
-        if step.has_committed {
-            compaction.request_check(log.id());
-        }
-        progress.read_bytes += step.read_bytes;
-        progress.grown_bytes = log.applied_bytes().saturating_sub(job.applied_bytes);
-        progress.waiting_percent = compaction.cleaner.waiting_percent_max();
-        compaction.cleaner.report(log.id(), progress.state());
-        pass.set_urgent(progress.is_urgent());
-        if progress.is_urgent() && !std::mem::replace(&mut has_checkpoint, true) {
-            // Only synced segments can be purged. Sync them now, so that each commit frees space at once.
-            log.request_checkpoint();
-        }
-        // While the disk is full, producers are waiting for the space that the pass frees.
-        if !progress.is_unthrottled() && !core.has_full_disk(core.config.node_id) {
-            tokio::time::sleep(pause_after(step, core.config.compaction_bytes_per_s)).await;
-        }
-    }
-    Ok(())
+    pass
 }
 
 /// The pause after `step` that keeps the cleaner at its rate limit.

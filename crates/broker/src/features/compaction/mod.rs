@@ -1,9 +1,9 @@
 //! Compacts the partitions of topics with `cleanup.policy=compact`.
 //!
 //! The leader decides how far a partition may be compacted, and replicates that decision as a `CleanBefore` entry. Each
-//! replica then runs its own cleaner, and purges its Raft log behind the compacted segments. One task per node does all
-//! of this: a scheduler checks the partitions that are due, a cleaner works on one partition at a time, and
-//! [`back_pressure`] slows down producers that outrun it.
+//! replica then cleans its own log, and purges its Raft log behind the compacted segments. One task per node does all
+//! of this: a scheduler checks the partitions that are due, each cleaner works on one partition at a time, and
+//! [`back_pressure`] slows down producers that outrun them.
 //!
 //! Invariants:
 //! - A replica removes only what a committed `CleanBefore` entry allows, whatever its own copy of the topic's settings
@@ -22,6 +22,7 @@ mod full_disk;
 mod metrics;
 mod plan;
 mod purge;
+mod queue;
 mod repairs;
 
 use std::collections::BTreeSet;

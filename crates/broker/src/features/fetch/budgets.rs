@@ -8,7 +8,7 @@ const FETCH_SESSIONS: Budget = Budget {
     what: "fetch sessions",
     is_cluster_wide: false,
     at_limit: "further consumers send full fetch requests, which cost more CPU",
-    advice: "run fewer consumers, or add nodes",
+    advice: "run fewer consumers, add nodes, or raise limits.memory",
 };
 
 const SESSION_PARTITIONS: Budget = Budget {

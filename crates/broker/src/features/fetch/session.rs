@@ -23,7 +23,6 @@ use crate::partition::news::{News, Watch};
 
 /// The memory of one partition of a session.
 pub const SESSION_PARTITION_BYTES: usize = 256;
-const PARTITIONS_MAX: usize = 200_000;
 /// How often a consumer with a rack has all its partitions read. This keeps their read leases wanted, and finds the
 /// followers that have become able to serve them.
 const RACK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,7 +30,7 @@ const RACK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The limit on the partitions in the sessions of one kind.
 #[must_use]
 pub fn session_partitions_max(memory: MemoryBound) -> usize {
-    memory.share_bytes(48, PARTITIONS_MAX * SESSION_PARTITION_BYTES) / SESSION_PARTITION_BYTES
+    memory.fetch_session_bytes() / SESSION_PARTITION_BYTES
 }
 
 /// One partition of a request, in the terms of its protocol.

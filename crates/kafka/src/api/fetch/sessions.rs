@@ -23,8 +23,6 @@ use floe_kafka_codec::messages::{FetchPartition, FetchRequest};
 use floe_model::TopicId;
 use parking_lot::Mutex;
 
-/// The maximum number of fetch sessions per node, the same as Kafka's default.
-const SESSIONS_MAX: usize = 1000;
 /// The idle time after which a session may be evicted, the same as Kafka's default.
 const DISUSE: Duration = Duration::from_secs(120);
 /// The special epochs that create a session and close a session.
@@ -108,6 +106,7 @@ struct Session {
 
 struct Cache {
     sessions: BTreeMap<i32, Session>,
+    sessions_max: usize,
     /// The weight of all sessions.
     partitions: usize,
     partitions_max: usize,
@@ -123,6 +122,7 @@ impl FetchSessions {
     pub(crate) fn new(memory: MemoryBound) -> Self {
         let cache = Cache {
             sessions: BTreeMap::new(),
+            sessions_max: memory.fetch_sessions_max(),
             partitions: 0,
             partitions_max: session_partitions_max(memory),
         };
@@ -136,8 +136,9 @@ impl FetchSessions {
         let (sessions, clock) = (Arc::clone(self), Arc::clone(clock));
         let in_use = move || sessions.in_use(clock.now());
         let (read, partitions_max) = (in_use.clone(), self.cache.lock().partitions_max);
+        let sessions_max = self.cache.lock().sessions_max;
         broker.report_budget(GatewayBudget::FetchSessions, move || {
-            (read().0, SESSIONS_MAX)
+            (read().0, sessions_max)
         });
         broker.report_budget(GatewayBudget::FetchSessionPartitions, move || {
             (in_use().1, partitions_max)
@@ -215,7 +216,7 @@ impl Cache {
     /// Evicts idle sessions until the cache has room for a new session with this many partitions. Returns
     /// `None` if evicting idle sessions cannot make enough room.
     fn evict_for(&mut self, partitions: usize, now: Duration) -> Option<()> {
-        while self.sessions.len() >= SESSIONS_MAX
+        while self.sessions.len() >= self.sessions_max
             || self.partitions + partitions > self.partitions_max
         {
             let sessions = self.sessions.iter();

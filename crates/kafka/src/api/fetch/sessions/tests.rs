@@ -139,14 +139,20 @@ fn a_final_fetch_ends_its_session_and_one_without_session_makes_none() {
 
 #[test]
 fn sessions_are_bounded_and_only_idle_ones_are_evicted() {
-    let fixture = Fixture::new();
-    let full = request(0, 0, vec![topic("t", &[0])]);
-    for _ in 0..SESSIONS_MAX {
-        assert_ne!(fixture.open(0, &full).unwrap().session_id, 0);
+    let large = MemoryBound::of(4 << 30);
+    for (memory, sessions_max) in [(MemoryBound::default(), 1000), (large, 2000)] {
+        let fixture = Fixture {
+            sessions: FetchSessions::new(memory),
+            ..Fixture::new()
+        };
+        let full = request(0, 0, vec![topic("t", &[0])]);
+        for _ in 0..sessions_max {
+            assert_ne!(fixture.open(0, &full).unwrap().session_id, 0);
+        }
+        assert_eq!(fixture.open(60, &full).unwrap().session_id, 0);
+        assert_ne!(fixture.open(120, &full).unwrap().session_id, 0);
+        assert_eq!(fixture.sessions.len(), sessions_max);
     }
-    assert_eq!(fixture.open(60, &full).unwrap().session_id, 0);
-    assert_ne!(fixture.open(120, &full).unwrap().session_id, 0);
-    assert_eq!(fixture.sessions.len(), SESSIONS_MAX);
 }
 
 #[test]
