@@ -333,7 +333,12 @@ impl Spawn {
             }
         }
         drop(done);
-        items.iter_mut().for_each(work);
+        match &self.mode {
+            Mode::Sim {
+                disk: Some(disk), ..
+            } => disk.as_threads(items.iter_mut(), work),
+            Mode::Real | Mode::Sim { .. } => items.iter_mut().for_each(work),
+        }
         items.extend(finished);
         assert_eq!(items.len(), count, "a call has panicked");
         items
@@ -385,7 +390,11 @@ impl Spawn {
                         tokio::time::sleep(rng.jitter(Duration::ZERO, io_latency * 2)).await;
                         gate.pass().await;
                         disk.iter().for_each(SimVfs::settle);
-                        match machine.step() {
+                        let step = machine.step();
+                        if let Some(disk) = &disk {
+                            disk.complete_operations().await;
+                        }
+                        match step {
                             Step::Again => {}
                             Step::Idle => wake.wait(None).await,
                             Step::IdleFor(limit) => wake.wait(Some(limit)).await,

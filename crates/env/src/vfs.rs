@@ -12,7 +12,7 @@ use crate::platform::{self, os};
 use crate::task_guard::check_may_block;
 
 /// The number of threads that [`Vfs::run_overlapped`] uses at most.
-const OVERLAPPED_MAX: usize = 8;
+pub(crate) const OVERLAPPED_MAX: usize = 8;
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -47,6 +47,12 @@ fn pages(bytes: Range<usize>) -> Range<usize> {
     }
 }
 
+/// Cuts `bytes` or extends them with zeros. In a debug build, `Vec::resize` would write one byte at a time.
+pub(super) fn resize(bytes: &mut Vec<u8>, len_bytes: usize) {
+    bytes.truncate(len_bytes);
+    bytes.extend_from_slice(&vec![0; len_bytes - bytes.len()]);
+}
+
 impl FileState {
     pub(super) fn drop_cached_pages(&mut self) {
         self.uncached_pages = pages(0..self.live.len()).collect();
@@ -106,7 +112,7 @@ impl FileState {
     }
 
     pub(super) fn make_durable(&mut self) {
-        self.durable.resize(self.live.len(), 0);
+        resize(&mut self.durable, self.live.len());
         let end = self.dirty.end.min(self.live.len());
         let dirty = self.dirty.start.min(end)..end;
         self.durable[dirty.clone()].copy_from_slice(&self.live[dirty]);

@@ -14,8 +14,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::file_state::{FileState, SECTOR_BYTES, sectors};
+use super::disk_speed::{Operation, Timeline};
+use super::file_state::{FileState, SECTOR_BYTES, resize, sectors};
 use crate::platform::os;
+use crate::vfs::OVERLAPPED_MAX;
 use crate::{DirEntry, DirLock, OpenMode, Rng, Vfs, VfsFile};
 
 /// What a crash does to data that was not synced.
@@ -76,6 +78,7 @@ pub(super) struct Disk {
     /// The file and byte range of the latest `direct_sync` write. While the latest write is in flight, the list
     /// also keeps the write before it.
     pub(super) newest: Vec<(usize, Range<usize>)>,
+    pub(super) timeline: Timeline,
     locked: BTreeMap<PathBuf, u64>,
     generation: u64,
 }
@@ -114,6 +117,7 @@ impl SimVfs {
                 bytes_read: 0,
                 in_flight: Vec::new(),
                 newest: Vec::new(),
+                timeline: Timeline::default(),
                 locked: BTreeMap::new(),
                 generation: 0,
             })),
@@ -167,7 +171,9 @@ impl Disk {
     }
 
     /// Whether the sync asked for now fails.
+    /// Begins a sync, and returns whether it fails.
     fn sync_fails(&mut self) -> bool {
+        self.timeline.record(Operation::Sync);
         let fails = self.fail_syncs || self.failing_syncs > 0;
         self.failing_syncs = self.failing_syncs.saturating_sub(1);
         fails
@@ -187,7 +193,7 @@ impl Disk {
             if self.used_bytes() + (len - have) as u64 > self.capacity_bytes {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            self.files[id].live.resize(len, 0);
+            resize(&mut self.files[id].live, len);
             self.files[id].touch(have..len);
         }
         Ok(())
@@ -361,6 +367,12 @@ impl Vfs for SimVfs {
         Ok(disk.capacity_bytes.saturating_sub(disk.used_bytes()))
     }
 
+    fn run_overlapped(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
+        for first in (0..count).step_by(OVERLAPPED_MAX) {
+            self.as_threads(first..count.min(first + OVERLAPPED_MAX), work);
+        }
+    }
+
     fn size_bytes(&self, _path: &Path) -> io::Result<u64> {
         Ok(self.disk.lock().capacity_bytes)
     }
@@ -451,6 +463,8 @@ impl VfsFile for SimFile {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         disk.change()?;
+        let size_bytes = bytes.len();
+        disk.timeline.record(Operation::Write { size_bytes });
         if self.mode.direct_sync && disk.sync_fails() {
             return Err(io::Error::from_raw_os_error(os::EIO));
         }
@@ -462,7 +476,7 @@ impl VfsFile for SimFile {
         let file = &mut disk.files[self.id];
         if is_durable {
             if file.durable.len() < end {
-                file.durable.resize(end, 0);
+                resize(&mut file.durable, end);
             }
             file.in_flight = Some((start, file.durable[start..end].to_vec()));
             file.durable[start..end].copy_from_slice(bytes);
