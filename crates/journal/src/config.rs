@@ -40,7 +40,8 @@ pub struct JournalConfig {
     /// for data that was already accepted.
     pub disk_reserve_bytes: u64,
     /// A partition that appends this much during one journal write has these entries written only to its segment, from
-    /// feature level 12 on. While the disk is saturated, an eighth is enough.
+    /// feature level 12 on. Batches of a quarter of this size count together, whatever their partitions. While the disk
+    /// is saturated, an eighth is enough.
     pub write_through_bytes: u64,
     /// Whether to fill journal segments with zeros before they are used. Disabled only in tests.
     pub prewrite: bool,

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use crate::log::core::unapplied_segments;
 use crate::shared::Node;
+use crate::wal::queue::QueuedFrame;
+use crate::wal::write_through::selection::{BulkLoad, Threshold};
 
 /// Smaller bundles leave the disk enough time, and are never followed by a pause.
 const PACED_BYTES_MIN: u64 = 256 << 10;
@@ -54,10 +56,13 @@ pub(crate) struct Pace {
     written_through_bytes: u64,
     /// The size of the round's bundle, and when its write began.
     bundle: Option<(u64, Duration)>,
+    bulk: BulkLoad,
 }
 
 impl Pace {
-    pub(crate) fn begin_round(&mut self, now: Duration) {
+    pub(crate) fn begin_round(&mut self, node: &Node, frames: &[QueuedFrame]) {
+        let now = node.clock.now();
+        self.bulk.begin_round(&node.config, frames, now);
         self.busy_share *= 1.0 - weight(now.saturating_sub(self.ended_at));
         self.began_at = now;
     }
@@ -99,6 +104,8 @@ impl Pace {
         let through_bytes = node.counters.bytes_written_through.load(Ordering::Relaxed);
         let round_bytes = size_bytes + through_bytes - self.written_through_bytes;
         self.written_through_bytes = through_bytes;
+        self.bulk
+            .end_round(round_bytes - size_bytes, size_bytes, round);
         let is_limit = self.is_busy() || self.resume_at > self.ended_at;
         if is_limit && round_bytes >= PACED_BYTES_MIN && self.round >= SATURATED_ROUND {
             self.note_saturating_round(node, round_bytes, round);
@@ -135,17 +142,27 @@ impl Pace {
         self.busy_share > BUSY_SHARE
     }
 
-    /// The bytes that a partition needs in this round to be written through.
-    pub(crate) fn write_through_bytes(&self, node: &Node) -> u64 {
+    /// The most that the next round may take from the queue, including the entries that it will write through.
+    pub(crate) fn round_bytes(&self) -> u64 {
+        self.bulk.round_bytes()
+    }
+
+    /// What a partition needs in this round to be written through.
+    pub(crate) fn threshold(&self, node: &Node) -> Threshold {
         // Writing through takes up to five operations in sequence, and a bundle only one.
         if self.has_slow_operations {
-            return u64::MAX;
+            return Threshold::NEVER;
         }
         // After a single stall, a second series of syncs would only prolong the wait of the appends that have piled up.
         let is_lasting = node.saturation.lasting.bytes_per_s(self.ended_at).is_some();
-        match is_lasting && self.round >= SATURATED_ROUND {
+        let run_bytes = match is_lasting && self.round >= SATURATED_ROUND {
             true => node.config.write_through_bytes / SATURATED_DIVISOR,
             false => node.config.write_through_bytes,
+        };
+
+        Threshold {
+            run_bytes,
+            batch_bytes: self.bulk.batch_bytes_min(&node.config, self.began_at),
         }
     }
 }

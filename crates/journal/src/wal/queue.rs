@@ -142,19 +142,17 @@ impl JournalQueue {
         Vec::new()
     }
 
-    /// Moves frames to `into`, up to `max_bytes` and `max_frames` but at least one if any is
+    /// Moves frames to `into` as long as `fits` accepts them, but at least one if any is
     /// queued. Returns `true` if the queue is closing and is now empty.
     pub(crate) fn take(
         &self,
         into: &mut Vec<QueuedFrame>,
-        max_bytes: u64,
-        max_frames: usize,
+        mut fits: impl FnMut(&QueuedFrame) -> bool,
     ) -> bool {
         let mut inner = self.inner.lock();
         let mut bytes = 0;
         while let Some(next) = inner.frames.front() {
-            let over = bytes + next.size_bytes > max_bytes || into.len() >= max_frames;
-            if over && !into.is_empty() {
+            if !fits(next) && !into.is_empty() {
                 break;
             }
             bytes += next.size_bytes;

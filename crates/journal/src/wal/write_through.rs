@@ -12,5 +12,6 @@
 
 pub(crate) mod preparation;
 pub(crate) mod round;
+pub(crate) mod selection;
 pub(crate) mod state;
 mod write;

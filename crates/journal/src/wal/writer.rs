@@ -35,10 +35,11 @@ use crate::wal::position::JournalPosition;
 use crate::wal::queue::{FrameBody, QueuedFrame};
 use crate::wal::space::{FreeSegment, SealedSegment};
 use crate::wal::write_through::round::Rounds;
+use crate::wal::write_through::selection::{ROUND_BYTES_MIN, has_large_batches};
 use crate::{StoreError, SyncReceipt};
 
-/// Largest bundle, unless one frame is larger.
-const BUNDLE_BYTES_MAX: u64 = 4 << 20;
+/// Largest bundle, unless one frame is larger, or large batches could not be written through.
+const BUNDLE_BYTES_MAX: u64 = ROUND_BYTES_MIN;
 const BUNDLE_FRAMES_MAX: usize = 4096;
 /// After this much idle time, the writer appends an empty bundle. Because valid
 /// data then follows the last real write, crash recovery can tell corruption of that write from a torn write.
@@ -247,22 +248,45 @@ impl JournalWriter {
                 done(Err(error.clone()));
             }
 
-            self.node.queue.take(&mut self.taken, u64::MAX, usize::MAX);
+            self.node.queue.take(&mut self.taken, |_| true);
             if self.taken.is_empty() {
                 return;
             }
         }
     }
 
+    /// Fills `self.taken` for the next round. Returns whether the queue is closing and is now empty.
+    fn take_round(&mut self) -> bool {
+        let config = &self.node.config;
+        // If nothing can be written through, the whole round must fit into a journal file.
+        let round_bytes_max = self.pace.round_bytes();
+        let round_bytes_max = round_bytes_max.min(config.journal_segment_bytes / 2);
+
+        let mut frame_count = 0;
+        let mut round_bytes = 0;
+        let mut bundle_bytes = 0;
+        self.node.queue.take(&mut self.taken, |frame| {
+            frame_count += 1;
+            round_bytes += frame.size_bytes;
+            if !has_large_batches(config, frame) {
+                bundle_bytes += frame.size_bytes;
+            }
+
+            frame_count <= BUNDLE_FRAMES_MAX
+                && round_bytes <= round_bytes_max
+                && bundle_bytes <= BUNDLE_BYTES_MAX
+        })
+    }
+
     /// Writes the large entries in `self.taken` through to their segments. Returns whether there were any.
     fn begin_round(&mut self) -> bool {
         if !self.taken.is_empty() {
-            self.pace.begin_round(self.node.clock.now());
+            self.pace.begin_round(&self.node, &self.taken);
         }
 
-        let bytes_min = self.pace.write_through_bytes(&self.node);
+        let threshold = self.pace.threshold(&self.node);
         self.rounds
-            .begin(&self.node, &self.taken, bytes_min, self.pace.is_busy())
+            .begin(&self.node, &self.taken, threshold, self.pace.is_busy())
     }
 
     /// Writes the records in `self.taken` to the journal together, with one sync.
@@ -405,7 +429,6 @@ impl IoMachine for JournalWriter {
         }
 
         // Frames that are left from the previous step are written before new ones are taken.
-        let bundle_bytes = BUNDLE_BYTES_MAX.min(self.node.config.journal_segment_bytes / 2);
         let mut closing = false;
         if self.taken.is_empty() {
             let pause = self.pace.pause_left(self.node.clock.now());
@@ -413,8 +436,7 @@ impl IoMachine for JournalWriter {
                 return Step::IdleFor(pause);
             }
 
-            let queue = &self.node.queue;
-            closing = queue.take(&mut self.taken, bundle_bytes, BUNDLE_FRAMES_MAX);
+            closing = self.take_round();
             if self.begin_round() {
                 return Step::Again;
             }

@@ -239,7 +239,8 @@ keys! {
          segments and synced, as long as the disk keeps up.";
     WRITE_THROUGH_SIZE = "storage.write_through_size", Kind::Bytes(0, TIB), "256 KiB",
         "If a partition appends this much during one journal write, these records are written \
-         only to its segment, which halves the bytes but adds a sync. On a saturated disk, an \
+         only to its segment, which halves the bytes but adds a sync. Batches of at least a \
+         quarter of this size count together, whatever their partitions. On a saturated disk, an \
          eighth is enough. With 1 GiB or more, all records pass through the journal.";
     DISK_RESERVE = "storage.disk_reserve", Kind::Bytes(0, TIB), "256 MiB",
         "Produce requests are refused while the disk has less free space than this.";

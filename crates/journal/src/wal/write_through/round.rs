@@ -19,11 +19,17 @@ use crate::shared::Node;
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::frame::{REFERENCE_BYTES, SegmentPosition};
 use crate::wal::queue::{FrameBody, QueuedFrame};
+use crate::wal::write_through::selection::{ROUND_BYTES_MIN, Threshold};
 use crate::wal::write_through::state::{Cursor, Excess, Journaled};
 use crate::wal::write_through::write::{SegmentWrite, write_all};
 
 /// The most threads that write in one round, including the journal writer.
-const THREADS_MAX: usize = 8;
+const THREADS_USUAL: usize = 8;
+/// The larger rounds of a fast disk get more threads, so that they take no more syncs in sequence.
+const THREADS_MAX: usize = 64;
+/// The largest direct write of the usual threads, and of the further ones. All their buffers take at most 22 MiB.
+const BUFFER_BYTES: usize = 1 << 20;
+const FURTHER_BUFFER_BYTES: usize = 256 << 10;
 /// Fewer files per thread would cause more transactions of the file system.
 const FILES_PER_THREAD: usize = 2;
 /// A write also covers the earlier entries that the file lacks, up to this multiple of the new bytes in all.
@@ -35,6 +41,7 @@ struct Run<'a> {
     first: LogIndex,
     last: LogIndex,
     size_bytes: u64,
+    batch_count: usize,
 }
 
 /// The write of one group in a round.
@@ -44,6 +51,26 @@ struct Job {
     /// The position of each entry, and then their end.
     positions: Vec<u64>,
     write: SegmentWrite,
+}
+
+/// The work of one thread in a round.
+struct Share {
+    nth: usize,
+    jobs: Vec<Job>,
+    buffer: AlignedBuffer,
+}
+
+impl Share {
+    fn write(&mut self, node: &Node) {
+        let buffer_bytes = if self.nth < THREADS_USUAL {
+            BUFFER_BYTES
+        } else {
+            FURTHER_BUFFER_BYTES
+        };
+
+        let writes = self.jobs.iter_mut().map(|job| &mut job.write);
+        write_all(node, writes, &mut self.buffer, buffer_bytes);
+    }
 }
 
 /// The state that the journal writer keeps for write-through.
@@ -74,17 +101,17 @@ impl Rounds {
         &self.pool
     }
 
-    /// Begins the round of `frames` by writing through each group that has `bytes_min` among them. Returns whether
+    /// Begins the round of `frames` by writing through each group that meets `threshold`. Returns whether
     /// anything was written. A leader's entries pass through the page cache unless the writer `is_busy`.
     pub(crate) fn begin(
         &mut self,
         node: &Arc<Node>,
         frames: &[QueuedFrame],
-        bytes_min: u64,
+        threshold: Threshold,
         is_busy: bool,
     ) -> bool {
         let former = std::mem::take(&mut self.claimed);
-        let runs = large_runs(node, frames, bytes_min);
+        let runs = large_runs(node, frames, threshold);
         let large_bytes = runs.values().map(|run| run.size_bytes).sum();
         Counters::add(&node.counters.large_append_bytes, large_bytes);
         let jobs: Vec<Job> = runs
@@ -100,7 +127,7 @@ impl Rounds {
             return false;
         }
         node.counters.journal_time.start(node.clock.now());
-        self.write(node, jobs);
+        self.write(node, jobs, large_bytes);
         true
     }
 
@@ -126,19 +153,30 @@ impl Rounds {
         job
     }
 
-    fn write(&mut self, node: &Arc<Node>, jobs: Vec<Job>) {
-        let count = jobs.len().div_ceil(FILES_PER_THREAD).min(THREADS_MAX);
-        let share = |_| (Vec::new(), self.buffers.pop().unwrap_or_default());
-        let mut shares: Vec<(Vec<Job>, AlignedBuffer)> = (0..count).map(share).collect();
+    fn write(&mut self, node: &Arc<Node>, jobs: Vec<Job>, size_bytes: u64) {
+        let threads_max = if size_bytes > ROUND_BYTES_MIN {
+            THREADS_MAX
+        } else {
+            THREADS_USUAL
+        };
+        let count = jobs.len().div_ceil(FILES_PER_THREAD).min(threads_max);
+
+        self.buffers
+            .resize_with(count.max(self.buffers.len()), AlignedBuffer::default);
+        let share = |nth| Share {
+            nth,
+            jobs: Vec::new(),
+            buffer: std::mem::take(&mut self.buffers[nth]),
+        };
+        let mut shares: Vec<Share> = (0..count).map(share).collect();
         for (nth, job) in jobs.into_iter().enumerate() {
-            shares[nth % count].0.push(job);
+            shares[nth % count].jobs.push(job);
         }
+
         let node = node.clone();
-        let done = self.pool.for_each_blocking(shares, move |(jobs, buffer)| {
-            write_all(&node, jobs.iter_mut().map(|job| &mut job.write), buffer);
-        });
-        for (jobs, buffer) in done {
-            self.buffers.push(buffer);
+        let write = move |share: &mut Share| share.write(&node);
+        for Share { nth, jobs, buffer } in self.pool.for_each_blocking(shares, write) {
+            self.buffers[nth] = buffer;
             self.jobs
                 .extend(jobs.into_iter().map(|job| (job.write.group.id, job)));
         }
@@ -225,12 +263,13 @@ fn release(node: &Node, group: &Arc<RaftGroupCore>) {
     }
 }
 
-/// The partitions that append at least `bytes_min` in `frames`.
+/// The partitions whose appends in `frames` meet `threshold`.
 fn large_runs<'a>(
     node: &Node,
     frames: &'a [QueuedFrame],
-    bytes_min: u64,
+    threshold: Threshold,
 ) -> BTreeMap<RaftGroupId, Run<'a>> {
+    let bytes_min = threshold.run_bytes.min(threshold.batch_bytes);
     let mut runs = BTreeMap::new();
     // Only the journal is preallocated, so only it can take entries on a full disk.
     if frames.iter().map(|frame| frame.size_bytes).sum::<u64>() < bytes_min
@@ -254,12 +293,14 @@ fn large_runs<'a>(
                 first: entry.index,
                 last: entry.index,
                 size_bytes: 0,
+                batch_count: 0,
             });
             run.last = entry.index;
             run.size_bytes += frame.size_bytes;
+            run.batch_count += entry.batches().len();
         }
     }
-    runs.retain(|_, run| run.size_bytes >= bytes_min);
+    runs.retain(|_, run| threshold.is_met(run.size_bytes, run.batch_count));
     runs
 }
 

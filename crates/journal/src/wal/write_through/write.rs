@@ -16,9 +16,6 @@ use crate::shared::Node;
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
 
-/// The largest direct write, which bounds the buffer of each thread.
-const BUFFER_BYTES: usize = 1 << 20;
-
 /// Consecutive entries for one segment.
 pub(super) struct SegmentWrite {
     pub(super) group: Arc<RaftGroupCore>,
@@ -31,15 +28,17 @@ pub(super) struct SegmentWrite {
     pub(super) is_synced: bool,
 }
 
-/// Carries out `writes`. Those that fail are not marked as synced, and their entries must go to the journal.
+/// Carries out `writes`. Those that fail are not marked as synced, and their entries must go to the journal. A direct
+/// write has at most `buffer_bytes`.
 pub(super) fn write_all<'a>(
     node: &Node,
     writes: impl Iterator<Item = &'a mut SegmentWrite>,
     buffer: &mut AlignedBuffer,
+    buffer_bytes: usize,
 ) {
     let mut written = Vec::new();
     for write in writes {
-        match write.write(&*node.vfs, buffer) {
+        match write.write(&*node.vfs, buffer, buffer_bytes) {
             Ok(file) => written.extend(file.map(|file| (write, file))),
             Err(error) => drop(node.fail(IoFailure::write(&write.path, error))),
         }
@@ -56,6 +55,7 @@ impl SegmentWrite {
         &mut self,
         vfs: &dyn Vfs,
         buffer: &mut AlignedBuffer,
+        buffer_bytes: usize,
     ) -> io::Result<Option<Arc<dyn VfsFile>>> {
         let mode = OpenMode {
             direct: self.is_direct,
@@ -65,7 +65,7 @@ impl SegmentWrite {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) if self.is_direct && error.kind() == io::ErrorKind::InvalidInput => {
                 self.is_direct = false;
-                return self.write(vfs, buffer);
+                return self.write(vfs, buffer, buffer_bytes);
             }
             opened => opened?,
         };
@@ -87,7 +87,8 @@ impl SegmentWrite {
             return Ok(None);
         };
         let at = self.position - first_block.len() as u64;
-        self.last_block = Some(write_blocks(&*file, at, &first_block, parts, buffer)?);
+        let last_block = write_blocks(&*file, at, &first_block, parts, buffer, buffer_bytes)?;
+        self.last_block = Some(last_block);
         Ok(Some(file))
     }
 
@@ -108,17 +109,18 @@ fn write_blocks<'a>(
     first_block: &[u8],
     parts: impl Iterator<Item = &'a [u8]>,
     buffer: &mut AlignedBuffer,
+    buffer_bytes: usize,
 ) -> io::Result<Vec<u8>> {
-    buffer.prepare(BUFFER_BYTES);
+    buffer.prepare(buffer_bytes);
     buffer.tail().extend_from_slice(first_block);
     for mut part in parts {
         while !part.is_empty() {
-            if buffer.len() == BUFFER_BYTES {
+            if buffer.len() == buffer_bytes {
                 file.write_at(buffer.as_slice(), at)?;
-                at += BUFFER_BYTES as u64;
-                buffer.prepare(BUFFER_BYTES);
+                at += buffer_bytes as u64;
+                buffer.prepare(buffer_bytes);
             }
-            let (fitting, rest) = part.split_at(part.len().min(BUFFER_BYTES - buffer.len()));
+            let (fitting, rest) = part.split_at(part.len().min(buffer_bytes - buffer.len()));
             buffer.tail().extend_from_slice(fitting);
             part = rest;
         }

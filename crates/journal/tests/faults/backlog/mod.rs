@@ -1,6 +1,7 @@
 //! While committed entries pile up, a checkpoint syncs several groups together and leaders bypass the page cache.
 
 mod checkpoints;
+mod fast_disk;
 mod saturation;
 
 use std::sync::atomic::Ordering;
