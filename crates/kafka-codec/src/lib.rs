@@ -8,7 +8,7 @@
 //! - No input makes this crate panic or loop forever.
 //! - Decoding `n` bytes uses at most [`decoded_bytes_max`]`(n)` bytes of memory, or twice that
 //!   while vectors grow. No memory is reserved for a length that the input cannot contain.
-//! - Record batches are never copied. They are slices of the input when decoded, and shared slices
+//! - Decoding and encoding never copy record batches. They are slices of the input when decoded, and shared slices
 //!   of the output when encoded.
 
 pub mod acl;
@@ -19,6 +19,7 @@ mod error;
 mod frame;
 mod header;
 mod kafka_error;
+mod large_batches;
 mod message;
 pub mod messages;
 mod reader;
@@ -38,6 +39,7 @@ pub use error::{DecodeError, EncodeError};
 pub use frame::Frame;
 pub use header::{RequestHeader, ResponseHeader};
 pub use kafka_error::KafkaError;
+pub use large_batches::{BatchFinder, LARGE_BATCH_BYTES_MIN, Search, SeparateBatch};
 pub use message::{Decoded, Message, Request};
 pub use reader::decoded_bytes_max;
 pub use records::RecordSlices;

@@ -299,7 +299,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
             tokio::time::sleep(pause).await;
         }
         let mut query = None;
-        let answer = match login.admit(&mut cx, &frame.bytes).await {
+        let answer = match login.admit(&mut cx, &frame.bytes, frame.batches).await {
             Admission::Request(received) if received.is_commit() => {
                 dispatch::count(&cx, ApiKey::OffsetCommit, &received);
                 commits.add(cx.clone(), received)

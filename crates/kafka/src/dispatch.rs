@@ -31,6 +31,7 @@ use floe_kafka_codec::messages::{
 };
 use floe_kafka_codec::{
     ApiKey, DecodeError, Decoded, EncodeError, Frame, Message as _, Request, RequestHeader,
+    SeparateBatch,
 };
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -50,9 +51,17 @@ const UNRESERVED_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct RawRequest {
     pub(crate) header: RequestHeader,
     pub(crate) body: Bytes,
+    /// The large batches of a Produce request, which `body` lacks.
+    pub(crate) batches: Vec<SeparateBatch>,
 }
 
 impl RawRequest {
+    /// The size of the body as it was sent.
+    fn size_bytes(&self) -> usize {
+        let batches = self.batches.iter().map(|batch| batch.records.len());
+        self.body.len() + batches.sum::<usize>()
+    }
+
     /// Whether the request changes nothing, and spends its time waiting for a majority to confirm a leader.
     ///
     /// Fetch is no query: an end offset that follows its response must not lie below the records in that response.
@@ -215,7 +224,7 @@ fn answer(api: ApiKey, cx: &RequestContext, received: &RawRequest) -> impl Futur
 /// Updates the request metrics for a request that is answered without a call to [`begin`].
 pub(crate) fn count(cx: &RequestContext, api: ApiKey, received: &RawRequest) {
     let metrics = cx.broker().gateway_metrics();
-    metrics.request(name_of(api), received.body.len());
+    metrics.request(name_of(api), received.size_bytes());
 }
 
 /// Starts handling a request. Any work that must happen in the order of arrival is complete when this function
@@ -354,10 +363,20 @@ async fn begin_produce(
     received: RawRequest,
     producer: &Producer,
 ) -> BoxFuture<'static, Answer> {
-    let Some(request) = decode::<ProduceRequest>(cx, &received) else {
+    let Some(mut request) = decode::<ProduceRequest>(cx, &received) else {
         return std::future::ready(Answer::Close).boxed();
     };
-    let admission = producer.admit(cx, &request).await;
+
+    let has_separate_batches = !received.batches.is_empty();
+    if has_separate_batches {
+        request.restore_batches(received.batches);
+    }
+
+    let mut admission = producer.admit(cx, &request).await;
+    if has_separate_batches {
+        admission.set_separate_bytes_max(usize::MAX);
+    }
+
     let version = received.header.api_version;
     let produced = api::produce::begin(cx.clone(), version, request, admission).await;
     let header = received.header;
@@ -449,7 +468,7 @@ fn decode_counting<R: Request>(cx: &RequestContext, received: &RawRequest) -> Op
     let elements_max = cx
         .shared
         .elements
-        .request_elements_max(R::API, received.body.len());
+        .request_elements_max(R::API, received.size_bytes());
     R::decode_within(&received.body, version, elements_max)
         .inspect_err(|error| log_malformed(cx, R::API, version, error))
         .ok()

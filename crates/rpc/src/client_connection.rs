@@ -204,7 +204,7 @@ fn connected(
         }
         _ => {}
     }
-    let (stub, driver) = open(stream, welcome.framing, FRAME_BYTES_MAX);
+    let (stub, driver) = open(stream, &welcome, FRAME_BYTES_MAX);
     Ok(ClientConnection {
         stub,
         older: OlderNode::new(

@@ -11,8 +11,9 @@ use serde::de::Error as _;
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::payload::{FrameSlice, frame_buffer_bytes, share};
+use crate::payload::{FrameSlice, frame_buffer_bytes, is_in_frame, share};
 use crate::splice::SharedBytes;
+use crate::transport::attachments::{take_next, try_attach};
 use crate::{Payload, WireBatch};
 
 /// A Raft entry that is serialized as a header and separate parts.
@@ -49,8 +50,12 @@ impl Serialize for PartsOf<'_> {
             EntryBody::Data(batches) => {
                 let mut parts = serializer.serialize_seq(Some(batches.len()))?;
                 for batch in batches {
-                    let part = (Some(AsBytes(batch.prefix())), SharedBytes(batch.body()));
-                    parts.serialize_element(&part)?;
+                    let prefix = Some(AsBytes(batch.prefix()));
+                    if try_attach(batch.body()) {
+                        parts.serialize_element(&(prefix, AsBytes(&[])))?;
+                    } else {
+                        parts.serialize_element(&(prefix, SharedBytes(batch.body())))?;
+                    }
                 }
                 parts.end()
             }
@@ -72,6 +77,9 @@ impl<'de> Deserialize<'de> for WireEntry {
         let parts = parts
             .into_iter()
             .map(|(prefix, FrameSlice(body))| match prefix {
+                Some(prefix) if body.is_empty() => {
+                    Ok((Some(prefix_of(&prefix.0)?), take_next().unwrap_or(body)))
+                }
                 Some(prefix) => Ok((Some(prefix_of(&prefix.0)?), body)),
                 None => Ok((None, share(&body))),
             })
@@ -79,7 +87,9 @@ impl<'de> Deserialize<'de> for WireEntry {
             .map_err(D::Error::custom)?;
         let mut entry = Entry::from_wire(&header.0, parts).map_err(D::Error::custom)?;
         if let EntryBody::Data(batches) = &mut entry.body {
-            StampedBatch::all_held_in(batches, frame_buffer_bytes());
+            for in_frame in batches.split_mut(|batch| !is_in_frame(batch.body())) {
+                StampedBatch::all_held_in(in_frame, frame_buffer_bytes());
+            }
         }
         Ok(Self(entry))
     }

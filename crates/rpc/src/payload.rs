@@ -30,6 +30,16 @@ const FRAME_BYTES_PER_PAYLOAD: usize = 16;
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Payload(pub Bytes);
 
+impl Payload {
+    /// If the payloads of a received request have `all_bytes` together, each one up to the returned size has a buffer of
+    /// its own.
+    #[must_use]
+    pub fn separate_bytes_max(all_bytes: usize) -> usize {
+        // The frame is at least `PIN_FACTOR` bytes larger than its payloads.
+        all_bytes / PIN_FACTOR
+    }
+}
+
 /// Whether small payloads may keep their whole frame alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PinPolicy {
@@ -97,6 +107,15 @@ pub(crate) fn frame_buffer_bytes() -> usize {
         frame
             .as_ref()
             .map_or(0, |(frame, _)| frame.len().max(BUFFER_BYTES))
+    })
+}
+
+/// Whether `part` is a slice of the current frame.
+pub(crate) fn is_in_frame(part: &[u8]) -> bool {
+    FRAME.with_borrow(|frame| {
+        frame
+            .as_ref()
+            .is_some_and(|(frame, _)| lies_in(frame, part))
     })
 }
 

@@ -1,5 +1,6 @@
 //! The layers below tarpc: dialing, TLS, the handshake, authentication, framing and encoding.
 
+pub(crate) mod attachments;
 pub(crate) mod client_stream;
 pub(crate) mod codec;
 pub(crate) mod dial;

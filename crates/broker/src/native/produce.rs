@@ -41,7 +41,8 @@ impl ClientService {
         // A native producer has one request in flight for each partition.
         self.producer.set_resends_in_order(true);
         let admitting = broker.admit_produce(&self.producer, size_bytes, timeout_ms, || usize::MAX);
-        let admission = admitting.await;
+        let mut admission = admitting.await;
+        admission.set_separate_bytes_max(floe_rpc::Payload::separate_bytes_max(size_bytes));
         let produce = |_: &Broker, parts| {
             let request = Produce {
                 acks,

@@ -6,17 +6,19 @@
 //!   only after its first bytes have arrived.
 //! - The sender must then keep up a minimum transfer rate.
 //! - The buffer of a large frame grows only as its bytes arrive.
+//! - The large batches of a Produce request are read into buffers of their own, if it begins with one.
 
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use floe_env::timer_deadline;
+use floe_kafka_codec::{BatchFinder, LARGE_BATCH_BYTES_MIN, Search, SeparateBatch};
 use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, BufReader};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::coop;
-use tokio::time::Sleep;
+use tokio::time::{Instant, Sleep};
 
 use crate::GatewayLimits;
 use crate::connection::limits::within;
@@ -28,6 +30,11 @@ const TRUSTED_BYTES: usize = SMALL_BYTES_MAX;
 
 /// The size of the read buffer. It lets one system call read a small request, and larger reads bypass it.
 const BUFFER_BYTES: usize = 1 << 10;
+
+/// While it searches for large batches, the reader takes this much more than it needs, which covers the next header.
+const READ_AHEAD_BYTES: usize = 512;
+// A large batch must never be read completely before it is found.
+const _: () = assert!(TRUSTED_BYTES + READ_AHEAD_BYTES < LARGE_BATCH_BYTES_MIN);
 
 /// Why reading from a connection has ended.
 #[derive(Debug, thiserror::Error)]
@@ -60,9 +67,46 @@ pub(crate) enum ReadEnd {
 /// The body of a request frame, and the permit that reserves the frame's memory in the request budget.
 pub(crate) struct RequestFrame {
     pub(crate) bytes: Bytes,
+    /// The large batches of a Produce request, which were cut out of `bytes`.
+    pub(crate) batches: Vec<SeparateBatch>,
     pub(crate) budget: OwnedSemaphorePermit,
     /// How long a Produce request waited for the permit. It is zero for other requests.
     pub(crate) throttled: Duration,
+}
+
+/// The progress of one frame. The client must send each *share* of it within `stall_limit`.
+struct Transfer {
+    size_bytes: usize,
+    missing_bytes: usize,
+    share_left_bytes: usize,
+    share_due_at: Option<Instant>,
+}
+
+impl Transfer {
+    fn new(size_bytes: usize) -> Self {
+        Self {
+            size_bytes,
+            missing_bytes: size_bytes,
+            share_left_bytes: 0,
+            share_due_at: None,
+        }
+    }
+
+    /// The time for the rest of the current share. Begins the next share if there is no rest.
+    fn time_left(&mut self, limits: &GatewayLimits) -> Duration {
+        let now = timer_deadline(Duration::ZERO);
+        if let Some(due_at) = self.share_due_at
+            && self.share_left_bytes > 0
+        {
+            return due_at.saturating_duration_since(now);
+        }
+
+        let share_bytes = limits.bytes_per_second_min as f64 * limits.stall_limit.as_secs_f64();
+        // Rounded down, but never nothing.
+        self.share_left_bytes = (share_bytes as usize).max(1);
+        self.share_due_at = Some(now + limits.stall_limit);
+        limits.stall_limit
+    }
 }
 
 /// Reads the requests of one connection.
@@ -144,37 +188,95 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// first bytes have arrived.
     pub(crate) async fn body(&mut self, size: usize) -> Result<RequestFrame, ReadEnd> {
         let mut frame = BytesMut::with_capacity(size.min(TRUSTED_BYTES));
-        self.fill(&mut frame, size.min(TRUSTED_BYTES), size).await?;
+        let mut transfer = Transfer::new(size);
+        self.fill(&mut frame, size.min(TRUSTED_BYTES), &mut transfer)
+            .await?;
+
         let budget = self.own_budget.as_ref().unwrap_or(&self.budget);
         let (budget, throttled) = acquire_timed(budget, size, &frame).await;
-        // The memory budget has already been charged for this frame, so allocate the buffer now. Growing the
-        // buffer by doubling would cost extra copies.
-        let ordinary = size.min(self.limits.first_frame_bytes_max);
-        frame.reserve(ordinary.saturating_sub(frame.len()));
-        self.fill(&mut frame, size, size).await?;
+        transfer.share_left_bytes = 0;
+
+        // Small batches are cheaper to read together, and the frame of an unauthenticated client may be no request.
+        let mut batches = Vec::new();
+        if size > LARGE_BATCH_BYTES_MIN
+            && self.own_budget.is_none()
+            && matches!(BatchFinder::default().search(&frame), Search::Found { .. })
+        {
+            batches = Box::pin(self.read_batches(&mut frame, &mut transfer)).await?;
+        }
+
+        self.fill_reserved(&mut frame, transfer.missing_bytes, &mut transfer)
+            .await?;
         Ok(RequestFrame {
             bytes: frame.freeze(),
+            batches,
             budget,
             throttled,
         })
     }
 
-    /// Reads until the buffer `frame` holds `upto` bytes, and enforces the minimum transfer rate. `size` is the
-    /// size of the whole frame.
-    async fn fill(
+    /// Reads the large batches of a Produce request into buffers of their own, and what lies between them into `frame`.
+    async fn read_batches(
         &mut self,
         frame: &mut BytesMut,
-        upto: usize,
-        size: usize,
+        transfer: &mut Transfer,
+    ) -> Result<Vec<SeparateBatch>, ReadEnd> {
+        let mut finder = BatchFinder::default();
+        let mut batches = Vec::new();
+        loop {
+            match finder.search(frame) {
+                Search::Incomplete(needed_bytes) if needed_bytes <= transfer.missing_bytes => {
+                    let count = (needed_bytes + READ_AHEAD_BYTES).min(transfer.missing_bytes);
+                    self.fill_reserved(frame, count, transfer).await?;
+                }
+                Search::Found {
+                    size_bytes,
+                    missing_bytes,
+                } if missing_bytes <= transfer.missing_bytes => {
+                    let capacity_bytes = size_bytes.min(self.limits.first_frame_bytes_max);
+                    let mut batch = BytesMut::with_capacity(capacity_bytes);
+                    let position = finder.cut(frame, &mut batch);
+                    self.fill(&mut batch, missing_bytes, transfer).await?;
+
+                    let records = batch.freeze();
+                    batches.push(SeparateBatch { position, records });
+                }
+                // The decoder reports a request that is longer than its frame.
+                Search::Incomplete(_) | Search::Found { .. } | Search::End => return Ok(batches),
+            }
+        }
+    }
+
+    /// Like [`Self::fill`] for bytes that the memory budget covers. Growing the buffer by doubling would cost extra copies.
+    async fn fill_reserved(
+        &mut self,
+        buffer: &mut BytesMut,
+        count: usize,
+        transfer: &mut Transfer,
     ) -> Result<(), ReadEnd> {
-        let stretch = self.limits.stall_limit;
-        let share = self.limits.bytes_per_second_min as f64 * stretch.as_secs_f64();
-        // Rounded down, but never nothing.
-        let share = (share as usize).max(1);
-        while frame.len() < upto {
-            let next = upto.min(frame.len().saturating_add(share));
-            let arrived = within(stretch, self.read_to(frame, next, size)).await;
+        let ordinary = self.limits.first_frame_bytes_max;
+        buffer.reserve(count.min(ordinary.saturating_sub(buffer.len())));
+        self.fill(buffer, count, transfer).await
+    }
+
+    /// Appends the next `count` bytes of the frame to `buffer`, and enforces the minimum transfer rate.
+    async fn fill(
+        &mut self,
+        buffer: &mut BytesMut,
+        count: usize,
+        transfer: &mut Transfer,
+    ) -> Result<(), ReadEnd> {
+        let size = transfer.size_bytes;
+        let end = buffer.len() + count;
+        while buffer.len() < end {
+            let time_left = transfer.time_left(&self.limits);
+            let step_bytes = transfer.share_left_bytes.min(end - buffer.len());
+            let upto = buffer.len() + step_bytes;
+            let arrived = within(time_left, self.read_to(buffer, upto, end)).await;
             arrived.map_err(|_| ReadEnd::Stalled { size })??;
+
+            transfer.share_left_bytes -= step_bytes;
+            transfer.missing_bytes -= step_bytes;
         }
         Ok(())
     }
@@ -187,7 +289,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     ) -> std::io::Result<()> {
         while frame.len() < upto {
             if frame.len() == frame.capacity() {
-                // Double the capacity, but not beyond the size of the frame.
+                // Double the capacity, but not beyond the final size.
                 frame.reserve(frame.len().min(size - frame.len()));
             }
             let wanted = (frame.capacity().min(upto) - frame.len()) as u64;
@@ -223,6 +325,10 @@ async fn acquire_timed(
 mod tests {
     #![allow(clippy::unwrap_used)]
 
+    use floe_kafka_codec::messages::{ProducePartition, ProduceRequest, ProduceTopic};
+    use floe_kafka_codec::{Message as _, Request as _, RequestHeader};
+    use tokio::io::AsyncWriteExt as _;
+
     use super::*;
 
     fn reader(bytes: &[u8], limits: GatewayLimits) -> FrameReader<std::io::Cursor<Vec<u8>>> {
@@ -248,7 +354,7 @@ mod tests {
         let limits = GatewayLimits::default();
         let mut reader = FrameReader::new(server, RequestBudget::new(&limits), limits);
         let mut client = client;
-        let write = tokio::io::AsyncWriteExt::write_all(&mut client, &sent);
+        let write = client.write_all(&sent);
         let read = async {
             let size = reader.size(Duration::from_secs(9), 1 << 20).await.unwrap();
             reader.body(size).await.unwrap()
@@ -256,6 +362,112 @@ mod tests {
         let (written, frame) = tokio::join!(write, read);
         written.unwrap();
         assert_eq!(frame.bytes, body);
+    }
+
+    /// A request with two topics, each with batches of these sizes, and its frame without the size.
+    fn produce(version: i16, sizes_bytes: &[usize]) -> (ProduceRequest, Bytes) {
+        let partition = |(nth, &size_bytes): (usize, &usize)| ProducePartition {
+            index: i32::try_from(nth).unwrap(),
+            records: (size_bytes > 0).then(|| vec![nth as u8 + 1; size_bytes].into()),
+        };
+        let topic = |name: &str| ProduceTopic {
+            name: name.to_owned(),
+            partition_data: sizes_bytes.iter().enumerate().map(partition).collect(),
+        };
+        let request = ProduceRequest {
+            transactional_id: Some("id".to_owned()),
+            acks: -1,
+            timeout_ms: 1000,
+            topic_data: vec![topic("first"), topic("second")],
+        };
+
+        let frame = request.to_frame(version, 7, Some("client")).unwrap();
+        (request, frame.to_bytes().slice(4..))
+    }
+
+    fn decoded(frame: &Bytes) -> Option<ProduceRequest> {
+        let (header, body) = RequestHeader::decode(frame).ok()?;
+        ProduceRequest::decode(&body, header.api_version).ok()
+    }
+
+    /// Reads `sent` as a frame, and returns its request and the number of its separate batches.
+    async fn received(sent: &[u8]) -> (Option<ProduceRequest>, usize) {
+        let mut reader = reader(&[sent, b"next"].concat(), GatewayLimits::default());
+        let frame = reader.body(sent.len()).await.unwrap();
+        assert_eq!(reader.body(4).await.unwrap().bytes, b"next"[..]);
+
+        let count = frame.batches.len();
+        let mut request = decoded(&frame.bytes);
+        if let Some(request) = &mut request {
+            request.restore_batches(frame.batches);
+        }
+        (request, count)
+    }
+
+    #[tokio::test]
+    async fn each_large_batch_is_read_into_a_buffer_of_its_size() {
+        const LARGE: usize = LARGE_BATCH_BYTES_MIN;
+        for version in [3, 8, 9, 12] {
+            let (request, sent) = produce(version, &[100, 128_000, 0, LARGE - 1, LARGE, 5]);
+            assert!(received(&sent).await == (Some(request), 4), "{version}");
+
+            let mut reader = reader(&sent, GatewayLimits::default());
+            for batch in reader.body(sent.len()).await.unwrap().batches {
+                let buffer = batch.records.try_into_mut().unwrap();
+                assert_eq!(buffer.capacity(), buffer.len());
+            }
+
+            let (request, sent) = produce(version, &[15 << 10; 16]);
+            assert!(received(&sent).await == (Some(request), 0), "{version}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_malformed_produce_request_decodes_as_if_it_were_read_in_one_piece() {
+        for version in [8, 9] {
+            let (_, intact) = produce(version, &[40_000, 3, 40_000]);
+            let outside_batches = (0..intact.len()).filter(|at| {
+                let near = &intact[at.saturating_sub(1)..intact.len().min(at + 2)];
+                near != [1; 3] && near != [3; 3]
+            });
+
+            for at in outside_batches {
+                let mut variants = vec![intact[..=at].to_vec()];
+                for byte in [0, 1, 0x7f, 0xff] {
+                    let mut altered = intact.to_vec();
+                    altered[at] = byte;
+                    variants.push(altered);
+                }
+
+                for sent in variants {
+                    let (request, _) = received(&sent).await;
+                    assert!(request == decoded(&sent.into()), "{version} {at}");
+                }
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn the_minimum_rate_covers_all_batches_of_a_request_together() {
+        let limits = GatewayLimits {
+            stall_limit: Duration::from_millis(200),
+            bytes_per_second_min: 100 << 20,
+            ..GatewayLimits::default()
+        };
+        let (_, sent) = produce(9, &[40_000; 20]);
+        let (mut client, server) = tokio::io::duplex(sent.len());
+        let mut reader = FrameReader::new(server, RequestBudget::new(&limits), limits);
+
+        let trickle = async {
+            for part in sent.chunks(40_000) {
+                client.write_all(part).await.unwrap();
+                tokio::time::sleep(limits.stall_limit / 4).await;
+            }
+        };
+        tokio::select! {
+            () = trickle => panic!("the frame was accepted"),
+            read = reader.body(sent.len()) => assert!(matches!(read, Err(ReadEnd::Stalled { .. }))),
+        }
     }
 
     #[tokio::test]

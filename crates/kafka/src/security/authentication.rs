@@ -21,7 +21,7 @@ use floe_env::{Tls, UnauthenticatedSlot};
 use floe_kafka_codec::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use floe_kafka_codec::{ApiKey, Frame, KafkaError, RequestHeader};
+use floe_kafka_codec::{ApiKey, Frame, KafkaError, RequestHeader, SeparateBatch};
 use tokio_util::sync::CancellationToken;
 
 use self::mechanisms::{Proof, SaslMechanism, Step, step};
@@ -126,7 +126,12 @@ impl Login {
 
     /// Processes one incoming frame. A frame that belongs to the SASL exchange is answered here. For any other
     /// frame, decides whether the request may be served.
-    pub(crate) async fn admit(&mut self, cx: &mut RequestContext, frame: &Bytes) -> Admission {
+    pub(crate) async fn admit(
+        &mut self,
+        cx: &mut RequestContext,
+        frame: &Bytes,
+        batches: Vec<SeparateBatch>,
+    ) -> Admission {
         if let Some(slot) = &mut self.slot {
             slot.mark_active();
         }
@@ -134,7 +139,11 @@ impl Login {
             return Admission::Answered(Box::pin(self.take_token(cx, exchange, frame)).await);
         }
         let received = match RequestHeader::decode(frame) {
-            Ok((header, body)) => RawRequest { header, body },
+            Ok((header, body)) => RawRequest {
+                header,
+                body,
+                batches,
+            },
             Err(error) => {
                 if let Some(left_out) = cx.shared.may_warn() {
                     tracing::warn!(peer_addr = %cx.peer_addr, %error, left_out, "not a Kafka request");

@@ -325,12 +325,12 @@ impl LinkConnection {
             }
         };
 
-        let identity = dialled.welcome.server;
         let (stub, driver) = open(
             dialled.stream,
-            dialled.welcome.framing,
+            &dialled.welcome,
             self.channel.frame_bytes_max(),
         );
+        let identity = dialled.welcome.server;
         self.status.send_replace(Status::Up(stub));
         let newest = identity.levels.newest;
         self.state.send_replace(LinkState::Up { identity });

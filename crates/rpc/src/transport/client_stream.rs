@@ -270,6 +270,107 @@ mod tests {
         );
     }
 
+    /// The bytes of appends with batches of these sizes, for a follower that supports attachments.
+    async fn sent_with_attachments(framing: Framing, requests: &[&[usize]]) -> Vec<u8> {
+        let (near, mut far) = tokio::io::duplex(4 * LIMIT);
+        let mut codec = ClientCodec::<_, PeerApiResponse>::new(framing, LIMIT, Pulse::default());
+        codec.sends_attachments = true;
+        let mut stream = ClientStream::new(Box::new(near), codec);
+        for sizes in requests {
+            let batches = sizes.iter().copied().map(samples::batch).collect();
+            let fits = sizes.iter().sum::<usize>() < LIMIT;
+            assert_eq!(stream.feed(append(batches)).await.is_ok(), fits);
+        }
+        stream.close().await.unwrap();
+
+        let mut sent = Vec::new();
+        far.read_to_end(&mut sent).await.unwrap();
+        sent
+    }
+
+    /// Decodes `sent` in reads of up to `read_bytes`. Returns the batches of each append, and the number of those whose last
+    /// byte still lies where a read has put it.
+    fn received(
+        framing: Framing,
+        mut sent: &[u8],
+        read_bytes: usize,
+    ) -> Result<(Vec<Vec<StampedBatch>>, usize), FrameError> {
+        let mut reader = RequestReader::new(framing, LIMIT);
+        let mut arrived = BytesMut::with_capacity(BUFFER_BYTES);
+        let mut appends = Vec::new();
+        let mut read_ends = Vec::new();
+        while !sent.is_empty() {
+            arrived.reserve(1);
+            let room_bytes = arrived.capacity() - arrived.len();
+            let (read, rest) = sent.split_at(sent.len().min(read_bytes).min(room_bytes));
+            arrived.extend_from_slice(read);
+            read_ends.push(arrived.as_ptr_range().end);
+            sent = rest;
+
+            while let Some(IncomingMessage::Request { message, .. }) =
+                reader.decode(&mut arrived)?
+            {
+                let PeerApiRequest::Append { requests } = message else {
+                    panic!("{message:?}");
+                };
+                appends.push(requests[0].entries[0].0.batches().to_vec());
+            }
+        }
+
+        let is_in_place = |it: &&StampedBatch| read_ends.contains(&it.body().as_ptr_range().end);
+        let in_place = appends.iter().flatten().filter(is_in_place).count();
+        Ok((appends, in_place))
+    }
+
+    #[tokio::test]
+    async fn a_follower_keeps_each_large_batch_in_the_buffer_that_it_was_read_into() {
+        let requests: [&[usize]; 5] = [
+            &[128_000; 7],
+            &[10],
+            &[600_000, 600_000],
+            &[5000, 40_000, 10, 70_000, 9000],
+            &[10],
+        ];
+        let fitting = requests.iter().filter(|sizes| sizes[0] != 600_000);
+        let entry = |sizes: &&[usize]| {
+            let batches = sizes.iter().copied().map(samples::batch).collect();
+            samples::entry(4, EntryBody::Data(batches)).0
+        };
+        let expected: Vec<_> = fitting.map(|it| entry(it).batches().to_vec()).collect();
+
+        for framing in [Framing::Plain, Framing::Checksummed] {
+            let sent = sent_with_attachments(framing, &requests).await;
+            for read_bytes in [97, 5000, LIMIT] {
+                let (appends, in_place) = received(framing, &sent, read_bytes).unwrap();
+                assert_eq!(appends, expected);
+                assert!(in_place >= 8, "{in_place} with reads of {read_bytes}");
+
+                let mut batches = appends.iter().flatten();
+                assert!(batches.all(|batch| batch.held_bytes() == batch.body().len()));
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_wrong_list_of_attachments_is_refused() {
+        let intact = sent_with_attachments(Framing::Plain, &[&[40_000], &[40_000]]).await;
+        let frame_end = 4 + (&intact[..]).get_u32() as usize;
+        let (size_at, count_at) = (frame_end - 8, frame_end - 4);
+
+        for (at, value) in [
+            (size_at, 0),
+            (size_at, 40_000),
+            (size_at, u32::MAX),
+            (count_at, 0),
+            (count_at, 30),
+            (count_at, u32::MAX),
+        ] {
+            let mut altered = intact.clone();
+            altered[at..at + 4].copy_from_slice(&value.to_be_bytes());
+            assert!(received(Framing::Plain, &altered, LIMIT).is_err());
+        }
+    }
+
     #[tokio::test]
     async fn a_large_body_is_not_copied_but_delays_the_next_request() {
         let (mut stream, _far) = connection(16);

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | request | 0 u8, id u64, time to live in ms u32, the service's request enum |
 //! | cancel | 1 u8, id u64 |
+//! | request with [attachments](super::attachments) | 2 u8, the same as a request, their sizes |
 //! | reply | id u64, `Result` of the service's response enum or the text of a `ServerError` |
 //!
 //! Frames contain no clock readings and no random values.
@@ -14,7 +15,7 @@
 //! - A reply that is too large for a frame is replaced by an error reply, so the connection
 //!   survives.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::marker::PhantomData;
 use std::sync::atomic::Ordering;
@@ -27,16 +28,22 @@ use tarpc::{ClientMessage, Response, ServerError};
 use tokio_util::codec::{Decoder, Encoder};
 
 use crate::call::{Pulse, TimedRequest};
-use crate::limits::TTL_MAX;
+use crate::limits::{BUFFER_BYTES, TTL_MAX};
 use crate::payload::PinPolicy;
 use crate::server::in_flight::RequestLoad;
 use crate::splice::Splice;
+use crate::transport::attachments::{ArrivingRequest, put_sizes, with_attachments};
 use crate::transport::frame::{FrameError, Framing, SplicedBody};
 use crate::wire::{self, WireError};
 use crate::{ClientApiRequest, ClientApiResponse, PeerApiRequest, PeerApiResponse};
 
 const REQUEST: u8 = 0;
 const CANCEL: u8 = 1;
+const REQUEST_WITH_ATTACHMENTS: u8 = 2;
+/// After attachments, reads are this short, because whatever they take of the next attachment must be copied.
+const SHORT_READ_BYTES: usize = 4 << 10;
+/// Reads return to their usual size after this many frames without attachments, which is more than heartbeats explain.
+const SHORT_READ_FRAMES: u8 = 16;
 /// The first byte of an `Ok` in bincode.
 const OK: u8 = 0;
 
@@ -45,6 +52,8 @@ pub(crate) trait Message: DeserializeOwned {
     /// Whether some connections of the service have the smaller limit of control frames. That limit needs a second
     /// copy of the type's decoder.
     const HAS_CONTROL_FRAMES: bool;
+    /// Clients cannot send attachments, because their memory budget covers only frames.
+    const CAN_HAVE_ATTACHMENTS: bool = false;
 
     /// Whether the request whose frame begins with these bytes can list names, which grow most when they are decoded.
     fn can_list_names(_begun: &[u8]) -> bool {
@@ -68,6 +77,7 @@ impl Message for ClientApiResponse {
 
 impl Message for PeerApiRequest {
     const HAS_CONTROL_FRAMES: bool = true;
+    const CAN_HAVE_ATTACHMENTS: bool = true;
 }
 
 impl Message for PeerApiResponse {
@@ -98,6 +108,9 @@ pub(crate) enum IncomingMessage<Req> {
 pub(crate) struct RequestReader<Req> {
     framing: Framing,
     limit_bytes: usize,
+    arriving: Option<ArrivingRequest>,
+    /// The frames that may still follow before reads have their usual size again.
+    short_reads_left: u8,
     message: PhantomData<fn() -> Req>,
 }
 
@@ -106,6 +119,8 @@ impl<Req> RequestReader<Req> {
         Self {
             framing,
             limit_bytes,
+            arriving: None,
+            short_reads_left: 0,
             message: PhantomData,
         }
     }
@@ -119,26 +134,75 @@ impl<Req: Message> Decoder for RequestReader<Req> {
         &mut self,
         arrived: &mut BytesMut,
     ) -> Result<Option<IncomingMessage<Req>>, FrameError> {
+        if self.arriving.is_some() {
+            return self.receive_attachments(arrived);
+        }
+
         let Some(mut frame) = self.framing.take(arrived, self.limit_bytes)? else {
             return Ok(None);
         };
         let size_bytes = frame.len();
-        let kind = frame.try_get_u8().map_err(|_| WireError::Empty)?;
-        if kind == CANCEL {
-            let id = wire::decode_frame(&frame, self.limit_bytes, PinPolicy::Free)?;
-            return Ok(Some(IncomingMessage::Cancel { id }));
+        let message = match frame.try_get_u8().map_err(|_| WireError::Empty)? {
+            REQUEST => self.request(&frame, size_bytes)?,
+            CANCEL => IncomingMessage::Cancel {
+                id: wire::decode_frame(&frame, self.limit_bytes, PinPolicy::Free)?,
+            },
+            REQUEST_WITH_ATTACHMENTS if Req::CAN_HAVE_ATTACHMENTS => {
+                self.arriving = Some(ArrivingRequest::new(frame, self.limit_bytes)?);
+                return self.receive_attachments(arrived);
+            }
+            found => return Err(WireError::Version { found }.into()),
+        };
+
+        if self.short_reads_left == 1 {
+            replace_buffer(arrived, BUFFER_BYTES);
         }
-        if kind != REQUEST {
-            return Err(WireError::Version { found: kind }.into());
-        }
+        self.short_reads_left = self.short_reads_left.saturating_sub(1);
+        Ok(Some(message))
+    }
+}
+
+impl<Req: Message> RequestReader<Req> {
+    fn request(
+        &self,
+        frame: &Bytes,
+        size_bytes: usize,
+    ) -> Result<IncomingMessage<Req>, FrameError> {
         let (id, ttl_ms, message): (u64, u32, Req) =
-            decode_message::<Req, _>(&frame, self.limit_bytes, PinPolicy::Bounded)?;
+            decode_message::<Req, _>(frame, self.limit_bytes, PinPolicy::Bounded)?;
         let admitted = RequestLoad {
             id,
             ttl: Duration::from_millis(u64::from(ttl_ms)).min(TTL_MAX),
             size_bytes,
         };
-        Ok(Some(IncomingMessage::Request { admitted, message }))
+        Ok(IncomingMessage::Request { admitted, message })
+    }
+
+    /// Returns the arriving request once it is complete.
+    fn receive_attachments(
+        &mut self,
+        arrived: &mut BytesMut,
+    ) -> Result<Option<IncomingMessage<Req>>, FrameError> {
+        let Some(mut request) = self.arriving.take_if(|it| it.receive(arrived)) else {
+            return Ok(None);
+        };
+        replace_buffer(arrived, SHORT_READ_BYTES);
+        self.short_reads_left = SHORT_READ_FRAMES;
+
+        let decode = || self.request(&request.frame, request.size_bytes);
+        let message = with_attachments(&mut request.attachments, decode)?;
+        if !request.attachments.is_empty() {
+            return Err(FrameError::Attachments);
+        }
+        Ok(Some(message))
+    }
+}
+
+/// Changes how much the next read from the socket takes, unless bytes are waiting that this would have to copy again.
+fn replace_buffer(arrived: &mut BytesMut, capacity_bytes: usize) {
+    if arrived.len() <= SHORT_READ_BYTES {
+        let begun = std::mem::replace(arrived, BytesMut::with_capacity(capacity_bytes));
+        arrived.extend_from_slice(&begun);
     }
 }
 
@@ -180,6 +244,8 @@ pub(crate) struct ClientCodec<Req, Resp> {
     framing: Framing,
     limit_bytes: usize,
     pulse: Pulse,
+    /// Whether the server supports attachments.
+    pub(crate) sends_attachments: bool,
     /// Maps the id of each request that awaits a reply to the method that was called. A method is identified by the
     /// first byte of the encoded request enum.
     awaited: BTreeMap<u64, u8>,
@@ -192,6 +258,7 @@ impl<Req, Resp> ClientCodec<Req, Resp> {
             framing,
             limit_bytes,
             pulse,
+            sends_attachments: false,
             awaited: BTreeMap::new(),
             messages: PhantomData,
         }
@@ -205,33 +272,12 @@ impl<Req: Serialize, Resp> ClientCodec<Req, Resp> {
         &mut self,
         message: ClientMessage<TimedRequest<Req>>,
         out: &mut BytesMut,
-        mut splices: Option<&mut Vec<Splice>>,
+        splices: Option<&mut Vec<Splice>>,
     ) -> Result<(), FrameError> {
         let limit_bytes = self.limit_bytes;
         match message {
             ClientMessage::Request(request) => {
-                let TimedRequest { ttl, request: body } = request.message;
-                let ttl_ms = u32::try_from(ttl.as_millis()).unwrap_or(u32::MAX);
-                let mut method = None;
-                self.framing.put_spliced(out, |out| {
-                    let start = out.len();
-                    out.put_u8(REQUEST);
-                    wire::append(&(request.id, ttl_ms), out, limit_bytes)?;
-                    let head_bytes = out.len() - start;
-                    let body_bytes = wire::append_spliced(
-                        &body,
-                        out,
-                        limit_bytes - head_bytes,
-                        splices.as_deref_mut(),
-                    )?;
-                    method = out.get(start + head_bytes).copied();
-                    Ok(SplicedBody {
-                        size_bytes: head_bytes + body_bytes,
-                        splices: splices.map_or(&[][..], |splices| splices),
-                    })
-                })?;
-                self.awaited
-                    .extend(method.map(|method| (request.id, method)));
+                self.encode_request(request.id, &request.message, out, splices)?;
             }
             ClientMessage::Cancel { request_id, .. } => {
                 self.awaited.remove(&request_id);
@@ -243,6 +289,61 @@ impl<Req: Serialize, Resp> ClientCodec<Req, Resp> {
             // tarpc has no other messages today, and a server would not understand a new one.
             _ => {}
         }
+        Ok(())
+    }
+
+    fn encode_request(
+        &mut self,
+        id: u64,
+        request: &TimedRequest<Req>,
+        out: &mut BytesMut,
+        mut splices: Option<&mut Vec<Splice>>,
+    ) -> Result<(), WireError> {
+        let limit_bytes = self.limit_bytes;
+        let ttl_ms = u32::try_from(request.ttl.as_millis()).unwrap_or(u32::MAX);
+        let mut method = None;
+        let mut attachments = VecDeque::new();
+
+        self.framing.put_spliced(out, |out| {
+            let start = out.len();
+            out.put_u8(REQUEST);
+            wire::append(&(id, ttl_ms), out, limit_bytes)?;
+            let head_bytes = out.len() - start;
+
+            let mut append_body = || {
+                let splices = splices.as_deref_mut();
+                wire::append_spliced(&request.request, out, limit_bytes - head_bytes, splices)
+            };
+            let body_bytes = if self.sends_attachments {
+                with_attachments(&mut attachments, append_body)?
+            } else {
+                append_body()?
+            };
+            method = out.get(start + head_bytes).copied();
+
+            let mut size_bytes = head_bytes + body_bytes;
+            if !attachments.is_empty() {
+                out[start] = REQUEST_WITH_ATTACHMENTS;
+                size_bytes += put_sizes(&attachments, out);
+            }
+            if size_bytes + attachments.iter().map(Bytes::len).sum::<usize>() > limit_bytes {
+                return Err(WireError::TooLarge { limit_bytes });
+            }
+
+            Ok(SplicedBody {
+                size_bytes,
+                splices: splices.as_deref().map_or(&[][..], Vec::as_slice),
+            })
+        })?;
+
+        for bytes in attachments {
+            let at = out.len();
+            match &mut splices {
+                Some(splices) => splices.push(Splice { at, bytes }),
+                None => out.extend_from_slice(&bytes),
+            }
+        }
+        self.awaited.extend(method.map(|method| (id, method)));
         Ok(())
     }
 }

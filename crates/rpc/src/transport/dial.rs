@@ -19,7 +19,6 @@ use tarpc::RequestName;
 use crate::call::{CallStub, Pulse};
 use crate::transport::client_stream::ClientStream;
 use crate::transport::codec::{ClientCodec, Message};
-use crate::transport::frame::Framing;
 use crate::transport::handshake::{self, Fields, HandshakeError, Hello, Welcome};
 use crate::transport::{login, tls, token};
 use crate::{ClientLogin, LoginFault, PROTOCOL_VERSION, PeerIdentity, Refusal};
@@ -196,7 +195,7 @@ fn explain(env: &Env, port: Port, error: HandshakeError) -> ConnectError {
 /// the connection.
 pub(crate) fn open<Req, Resp>(
     stream: Stream,
-    framing: Framing,
+    welcome: &Welcome,
     frame_bytes_max: usize,
 ) -> (
     CallStub<Req, Resp>,
@@ -207,7 +206,9 @@ where
     Resp: Message + Send + 'static,
 {
     let pulse = Pulse::default();
-    let codec = ClientCodec::<Req, Resp>::new(framing, frame_bytes_max, pulse.clone());
+    let mut codec = ClientCodec::<Req, Resp>::new(welcome.framing, frame_bytes_max, pulse.clone());
+    // Only appends have attachments, so this changes nothing for a client.
+    codec.sends_attachments = welcome.server.levels.newest >= Level::LARGE_CLUSTERS;
     let transport = ClientStream::new(stream, codec);
     let mut config = tarpc::client::Config::default();
     config.max_in_flight_requests = crate::limits::CALLS_IN_FLIGHT_MAX;

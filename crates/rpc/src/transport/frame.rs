@@ -42,6 +42,9 @@ pub enum FrameError {
     /// A frame does not match its checksum.
     #[error("a frame does not match its checksum")]
     Corrupt,
+    /// A frame's list of attachments is malformed, or does not match its message.
+    #[error("a frame does not match its attachments")]
+    Attachments,
     /// A request reuses the id of a request that is still in progress.
     #[error("request id {id} is in use")]
     DuplicateRequest {

@@ -209,6 +209,14 @@ impl StartedProduce {
 pub struct ProduceAdmission {
     memory: Result<ProduceMemory, Error>,
     waited: Duration,
+    separate_bytes_max: usize,
+}
+
+impl ProduceAdmission {
+    /// Declares that each batch of up to `size_bytes` has a buffer of its own, and so need not be copied out of its request.
+    pub fn set_separate_bytes_max(&mut self, size_bytes: usize) {
+        self.separate_bytes_max = size_bytes;
+    }
 }
 
 impl Producing {
@@ -250,6 +258,7 @@ impl Producing {
             return ProduceAdmission {
                 memory: Ok(memory),
                 waited: Duration::ZERO,
+                separate_bytes_max: 0,
             };
         }
 
@@ -264,6 +273,7 @@ impl Producing {
                 limit_bytes: budget.bytes_max(),
             }),
             waited,
+            separate_bytes_max: 0,
         }
     }
 
@@ -305,7 +315,7 @@ impl Producing {
             deadline
         };
 
-        let validated = match self.prepare(request.parts, acks, admission.memory) {
+        let validated = match self.prepare(request.parts, acks, admission) {
             Ok(validation) => {
                 self.scheduler
                     .validate(&self.core, validation, validation_deadline)
@@ -342,10 +352,13 @@ impl Producing {
         &self,
         parts: Vec<ProducePart>,
         acks: Acks,
-        memory: Result<ProduceMemory, Error>,
+        admission: ProduceAdmission,
     ) -> Result<RequestValidation, Error> {
         self.core.check_serving()?;
-        let memory = memory.inspect_err(|_| self.remember_refused(&parts))?;
+        let separate_bytes_max = admission.separate_bytes_max;
+        let memory = admission
+            .memory
+            .inspect_err(|_| self.remember_refused(&parts))?;
 
         let state = self.core.metadata.state();
         let now_ms = self.core.clock.wall_ms();
@@ -357,6 +370,7 @@ impl Producing {
                 let schema_rules = SchemaRules::of(&partition.topic, &policy, state.schemas());
                 let mut validator = BatchValidator::new(policy, now_ms, request_bytes);
                 validator.schema_rules = schema_rules;
+                validator.separate_bytes_max = separate_bytes_max;
                 PartValidation::new(validator.within(self.core.config.memory), batches)
             });
             Part { key, validation }

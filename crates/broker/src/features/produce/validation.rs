@@ -56,6 +56,8 @@ pub(crate) struct BatchValidator {
     now_ms: i64,
     /// The size of the buffer that the request's batches are slices of.
     buffer_bytes: usize,
+    /// Batches up to this size have buffers of their own instead.
+    pub(super) separate_bytes_max: usize,
     /// `None` unless the topic requires a schema.
     pub(super) schema_rules: Option<Box<SchemaRules>>,
 }
@@ -73,6 +75,7 @@ impl BatchValidator {
             policy,
             now_ms,
             buffer_bytes,
+            separate_bytes_max: 0,
             schema_rules: None,
         }
     }
@@ -126,7 +129,11 @@ impl BatchValidator {
             return Err(self.explain_schema_fault(index, &batch).into());
         }
 
-        let mut batch = batch.held_in(self.buffer_bytes);
+        let mut batch = if batch.size_bytes() <= self.separate_bytes_max {
+            batch
+        } else {
+            batch.held_in(self.buffer_bytes)
+        };
         if stated.max_timestamp_ms != header.max_timestamp_ms {
             // The header's largest timestamp is wrong. Correct it, because retention and searches by timestamp rely on
             // that field.

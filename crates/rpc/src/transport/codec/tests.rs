@@ -3,7 +3,6 @@ use std::time::Duration;
 use tarpc::{Request, context};
 
 use super::*;
-use crate::limits::BUFFER_BYTES;
 use crate::samples;
 use crate::{ClientApiRequest, ClientApiResponse, NodeStats, Payload};
 

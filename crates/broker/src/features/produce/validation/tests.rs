@@ -117,6 +117,18 @@ fn a_batch_answers_for_the_request_it_is_a_slice_of_or_leaves_it() {
 }
 
 #[test]
+fn a_batch_with_its_own_buffer_is_neither_copied_nor_charged_for_its_request() {
+    let policy = Arc::new(ProducePolicy::of(&TopicConfig::default()));
+    let sent = batch(None, 5, Compression::None);
+    let mut validator = BatchValidator::new(policy, NOW_MS, 1 << 20);
+    validator.separate_bytes_max = sent.len();
+
+    let (stored, _) = validator.validate(0, sent.clone()).unwrap();
+    assert_eq!(stored.body().as_ptr_range().end, sent.as_ptr_range().end);
+    assert_eq!(stored.held_bytes(), stored.body().len());
+}
+
+#[test]
 fn a_compacted_topic_takes_no_record_without_a_key() {
     let compacted = validator(&[("cleanup.policy", "compact")]);
     let bare = batch(None, NOW_MS, Compression::Gzip);
