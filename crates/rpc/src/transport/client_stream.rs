@@ -6,6 +6,7 @@
 //! Invariants:
 //! - A request is queued completely or not at all.
 //! - No request is accepted while [`BUFFER_BYTES`] or more are unsent.
+//! - A failed read or write ends the connection without an error, for which tarpc would log a warning per call.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -107,11 +108,14 @@ impl<Req, Resp: Message> futures::Stream for ClientStream<Req, Resp> {
     type Item = Result<Response<Resp>, FrameError>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let reply = ready!(self.get_mut().framed.poll_next_unpin(context));
-        if let Some(Err(FrameError::Corrupt)) = reply {
-            tracing::warn!("refused a corrupt reply from a peer; reconnecting");
+        match ready!(self.get_mut().framed.poll_next_unpin(context)) {
+            Some(Err(FrameError::Corrupt)) => {
+                tracing::warn!("refused a corrupt reply from a peer; reconnecting");
+            }
+            Some(Err(error)) => tracing::debug!(%error, "connection broke"),
+            reply => return Poll::Ready(reply),
         }
-        Poll::Ready(reply)
+        Poll::Ready(None)
     }
 }
 
@@ -142,8 +146,14 @@ impl<Req: Serialize, Resp> Sink<ClientMessage<TimedRequest<Req>>> for ClientStre
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
         let Self { framed, unsent } = self.get_mut();
-        let written = unsent.poll_write_all(framed.get_mut(), context);
-        written.map_err(FrameError::from)
+        let Err(error) = ready!(unsent.poll_write_all(framed.get_mut(), context)) else {
+            return Poll::Ready(Ok(()));
+        };
+
+        tracing::debug!(%error, "connection broke");
+        // This wakes the connection's driver, which drops the dispatcher.
+        framed.decoder().end_connection();
+        Poll::Pending
     }
 
     fn poll_close(

@@ -263,6 +263,10 @@ impl<Req, Resp> ClientCodec<Req, Resp> {
             messages: PhantomData,
         }
     }
+
+    pub(crate) fn end_connection(&self) {
+        self.pulse.stop.cancel();
+    }
 }
 
 impl<Req: Serialize, Resp> ClientCodec<Req, Resp> {
