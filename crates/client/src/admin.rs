@@ -74,6 +74,9 @@ pub type StuckReplica = StuckCopy;
 ///
 /// The "Errors" section of each method names the [`ErrorKind`](crate::ErrorKind)s to expect.
 ///
+/// If the future of a method or of a request is dropped, its change may still take effect, and one of several steps may
+/// be left incomplete. Repeat the call to be sure. Methods that only read are cancel safe.
+///
 /// ```
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # // Runs where a cluster does; scripts/test starts one for it.

@@ -3,6 +3,9 @@
 //! Producers and consumers keep a clone of the client, so they share its cached metadata and the
 //! cluster id. Each opens its own connections, so that it never waits behind another's responses.
 
+mod time_slice;
+mod warnings;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,6 +13,8 @@ use std::time::Duration;
 use floe_env::Env;
 use parking_lot::Mutex;
 
+pub(crate) use self::time_slice::TimeSlice;
+pub(crate) use self::warnings::{WarningLimits, warn_limited};
 use crate::admin::Admin;
 use crate::connection::{Connections, Dialler};
 use crate::consumer::{ConsumerBuilder, ReaderBuilder};
@@ -69,6 +74,8 @@ pub(crate) struct Core {
     pub(crate) tables: TableConnections,
     /// Whether pieces refuse a record with too many headers.
     pub(crate) limits_headers: bool,
+    pub(crate) time_slice: TimeSlice,
+    pub(crate) warnings: WarningLimits,
 }
 
 /// Counts of events that the client has handled transparently. Returned by [`Client::stats`].
@@ -84,7 +91,7 @@ pub struct ClientStats {
 
 impl Client {
     /// Connects to the cluster through `seeds`, a list of the form `host:port[,host:port...]`. One
-    /// reachable node is enough.
+    /// reachable node is enough. This method is cancel safe.
     ///
     /// # Errors
     /// `InvalidInput` if the list is malformed. `Unavailable` if no node can be reached; the
@@ -95,7 +102,7 @@ impl Client {
     }
 
     /// Like [`Client::connect`], but uses the network, clock and randomness of `env`, for example
-    /// those of the simulator.
+    /// those of the simulator. This method is cancel safe.
     ///
     /// # Errors
     /// The same as [`Client::connect`].
@@ -129,6 +136,8 @@ impl Client {
             second_opinion: Mutex::new(None),
             env,
             limits_headers,
+            time_slice: TimeSlice::default(),
+            warnings: WarningLimits::default(),
         };
         Ok(Self {
             core: Arc::new(core),

@@ -31,7 +31,7 @@ pub(crate) use transactional::TransactionalOffsets;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use floe_model::ordering::CollectMap as _;
@@ -39,6 +39,7 @@ use floe_model::{Offset, PartitionIndex, TopicName, TopicPartition};
 use floe_rpc::PartitionKey;
 use futures::Stream;
 use futures::future::BoxFuture;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use self::current_batch::CurrentBatch;
@@ -143,12 +144,19 @@ impl Consumer {
                 assignor: builder.assignor,
             };
             let shared = Arc::new(ConsumerCore::new(client, builder.fetch, Some(group)));
-            let membership = Membership::join(Arc::clone(&shared), BUILD_TIMEOUT).await?;
-            let mut consumer = Self::start(shared);
-            let spawn = &consumer.shared.client.core.env.spawn;
-            consumer.membership = Some(spawn.task(membership.run()));
-            Ok(consumer)
+            Self::start(shared).joined().await
         })
+    }
+
+    /// The membership task joins, so that it also leaves the group if this future is dropped.
+    async fn joined(mut self) -> Result<Self, Error> {
+        let (respond, response) = oneshot::channel();
+        let membership = Membership::new(Arc::clone(&self.shared));
+        let spawn = &self.shared.client.core.env.spawn;
+        self.membership = Some(spawn.task(membership.run(BUILD_TIMEOUT, respond)));
+
+        response.await.map_err(|_| Cause::Closed)??;
+        Ok(self)
     }
 
     pub(crate) fn read(builder: ReaderBuilder) -> BoxFuture<'static, Result<Self, Error>> {
@@ -194,6 +202,8 @@ impl Consumer {
     /// Like [`assignment`](Self::assignment), but a group member waits until it has a partition. If the group has more
     /// members than partitions, that can take forever. This method is cancel safe.
     pub async fn wait_for_assignment(&mut self) -> Vec<TopicPartition> {
+        self.shared.client.yield_if_busy().await;
+
         std::future::poll_fn(|cx| {
             // Every heartbeat response wakes the task, and one follows each new assignment at once.
             self.shared.holding.lock().wait(cx.waker());
@@ -224,7 +234,7 @@ impl Consumer {
     }
 
     /// Starts reading another partition from `start`, for example one that was just added to its
-    /// topic. A partition that is already assigned keeps its position.
+    /// topic. A partition that is already assigned keeps its position. This method is cancel safe.
     ///
     /// # Errors
     /// `InvalidInput` if the name is invalid, or if this consumer belongs to a group, because the
@@ -253,7 +263,7 @@ impl Consumer {
     }
 
     /// Continues reading a partition at `offset`, as in `seek(&TopicPartition::new("orders", 0)?,
-    /// Offset(42))`.
+    /// Offset(42))`. With an [`offset_store`](Self::offset_store), the earlier messages below `offset` must still be stored.
     ///
     /// # Errors
     /// `InvalidInput` when the partition is not assigned.
@@ -272,6 +282,7 @@ impl Consumer {
     /// Continues reading these partitions at a time, at their start or at their end, as in
     /// `seek_to(&partitions, Start::Timestamp(noon_ms))`. A partition without a record at or after that
     /// time continues at its end. A new group member must first [wait for its partitions](Self::wait_for_assignment).
+    /// This method is cancel safe.
     ///
     /// # Errors
     /// `InvalidInput` if the list is empty or a partition is not assigned, `Unavailable`. No partition has moved then.
@@ -359,6 +370,8 @@ impl Consumer {
     /// Commits the position of every partition. All messages returned so far count as processed, unless the consumer
     /// has an [`offset_store`](Self::offset_store).
     ///
+    /// If this future is dropped, the commit may still take effect, but never after a later one.
+    ///
     /// # Errors
     /// `Fenced` if a partition was reassigned before its returned messages were committed; the
     /// other partitions are still committed. `InvalidInput` if this consumer has no group;
@@ -370,6 +383,8 @@ impl Consumer {
     }
 
     /// Commits these offsets atomically. Each offset is that of the next message to read.
+    ///
+    /// If this future is dropped, the commit may still take effect, but never after a later one.
     ///
     /// # Errors
     /// The same as [`Consumer::commit`]. `Fenced` also if the offset dates from an earlier
@@ -392,6 +407,7 @@ impl Consumer {
     }
 
     /// Fetches the group's committed offsets for the assigned partitions from the coordinator.
+    /// This method is cancel safe.
     ///
     /// # Errors
     /// `InvalidInput` without a group, `Unavailable`.
@@ -411,7 +427,7 @@ impl Consumer {
         Ok(stored.collect_map())
     }
 
-    /// Fetches the last stable offsets of the assigned partitions from their leaders.
+    /// Fetches the last stable offsets of the assigned partitions from their leaders. This method is cancel safe.
     ///
     /// # Errors
     /// `Unavailable` when a leader cannot be reached in time.
@@ -447,6 +463,8 @@ impl Consumer {
     /// Runs the [revocation hook](ConsumerBuilder::before_revoke), commits the returned messages if auto-commit is
     /// enabled, and leaves the group. With an [`offset_store`](Self::offset_store), it commits those stored so far.
     ///
+    /// If this future is dropped, the hook is cancelled, and the consumer commits and leaves in the background.
+    ///
     /// # Errors
     /// The errors of the final commit.
     ///
@@ -481,7 +499,7 @@ impl Consumer {
     }
 
     /// Returns the next prefetched message. If there is none, registers `waker`.
-    fn take(&mut self, waker: &Waker) -> Option<Result<Message, Error>> {
+    fn take(&mut self, now: Duration, waker: &Waker) -> Option<Result<Message, Error>> {
         let shared = Arc::clone(&self.shared);
         loop {
             let mut holding = shared.holding.lock();
@@ -496,7 +514,7 @@ impl Consumer {
             if let Some(error) = holding.next_error() {
                 return Some(Err(error));
             }
-            if shared.client.core.env.clock.now() >= holding.lease_until {
+            if now >= holding.lease_until {
                 holding.wait(waker);
                 return None;
             }
@@ -561,7 +579,11 @@ impl Stream for Consumer {
     type Item = Result<Message, Error>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        match self.get_mut().take(cx.waker()) {
+        let core = &self.shared.client.core;
+        let now = core.env.clock.now();
+        ready!(core.time_slice.poll_proceed(now, cx));
+
+        match self.get_mut().take(now, cx.waker()) {
             Some(message) => Poll::Ready(Some(message)),
             None => Poll::Pending,
         }

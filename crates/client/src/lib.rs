@@ -48,6 +48,9 @@
 //!   expires. A failure that remains is an [`Error`], which [`Error::kind`] classifies.
 //! - Memory use is bounded by the limits set on the builders.
 //! - No `Drop` implementation blocks.
+//! - Any future may be dropped, as in `select!` or after a timeout, and the object remains usable. A method that is
+//!   *cancel safe* has then had no effect and lost nothing. Every other method says what happens.
+//! - A runtime with one thread is enough. Methods that need not wait still yield if the task has not done so for a while.
 //!
 //! # Cargo features
 //!

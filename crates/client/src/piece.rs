@@ -52,6 +52,7 @@ impl PieceReader {
 
     /// Reads about `bytes_max` bytes of records, starting at `offset`. Returns at least one batch
     /// if one is available, or the first part of a batch with very many records or headers. Does not wait for new records.
+    /// This method is cancel safe.
     ///
     /// # Errors
     /// `NotFound`, `OutOfRange`, `Corrupt`, `Unavailable`.

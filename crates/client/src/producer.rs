@@ -26,6 +26,7 @@ pub use undelivered::{Undelivered, UndeliveredRecord};
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_env::Spawn;
 use floe_model::{Acks, Offset, TopicName, limits};
 use floe_record::Compression;
 use futures::future::BoxFuture;
@@ -39,6 +40,7 @@ use self::flushing::FlushGuard;
 use self::partition_queue::SealedBatch;
 use self::sender::Sender;
 use self::transactional::TransactionState;
+use crate::client::TimeSlice;
 use crate::connection::Connections;
 use crate::error::Cause;
 use crate::routing::topic_name;
@@ -50,6 +52,10 @@ const BUILD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Limits how early a record can time out. All records of a batch expire together with the oldest one, so a record
 /// may fail early by up to `delivery_timeout / EXPIRY_STEPS`.
 const EXPIRY_STEPS: u32 = 8;
+/// How long a loop around `enqueue` may keep the sender task from running, and how long it then waits at most. The
+/// pause is enough for a few round trips.
+const ENQUEUE_SLICE: Duration = Duration::from_millis(500);
+const ENQUEUE_PAUSE: Duration = Duration::from_millis(25);
 
 /// Sends records to one topic. Built with [`Client::producer`]. Clones share their buffers and
 /// connections.
@@ -117,6 +123,7 @@ struct Resources {
     budget: Arc<Semaphore>,
     connections: Connections,
     is_shared: bool,
+    time_slice: Arc<TimeSlice>,
 }
 
 impl Resources {
@@ -127,7 +134,27 @@ impl Resources {
             )),
             connections: Connections::new(Arc::clone(&builder.client.core.dialler)),
             is_shared: false,
+            time_slice: Arc::new(TimeSlice::new(ENQUEUE_SLICE)),
         }
+    }
+
+    /// Lets the sender task run, by making the buffer count as full for a moment. If `enqueue` yielded instead, later
+    /// calls would overtake it.
+    fn pause_callers(&self, spawn: &Spawn) {
+        // Another worker can run the sender, which could then free memory for a later call first.
+        let runtime = tokio::runtime::Handle::try_current();
+        if !runtime.is_ok_and(|runtime| runtime.metrics().num_workers() == 1) {
+            return;
+        }
+
+        let budget = Arc::clone(&self.budget);
+        let free_bytes = budget.forget_permits(usize::MAX);
+
+        // The task needs no owner, because it ends after the pause.
+        drop(spawn.task(async move {
+            tokio::time::sleep(ENQUEUE_PAUSE).await;
+            budget.add_permits(free_bytes);
+        }));
     }
 
     /// Fails the calls that wait for memory, unless they may be for other topics.
@@ -246,7 +273,7 @@ impl Producer {
     ///
     /// If the buffer is full, this waits for space. Records are accepted in the order of the calls.
     /// The wait counts towards the record's delivery timeout and cannot exceed it, because all
-    /// earlier records expire first.
+    /// earlier records expire first. This method is cancel safe: if its future is dropped, the record is not sent.
     ///
     /// # Errors
     /// `TooLarge` if the record exceeds both 8 MiB and the topic's `max.message.bytes`, `NotFound` if its partition
@@ -273,7 +300,13 @@ impl Producer {
             });
             return Err(error.in_topic(&shared.topic));
         }
-        let clock = &shared.client.core.env.clock;
+
+        let env = &shared.client.core.env;
+        if shared.resources.time_slice.is_used_up(called_at) {
+            shared.resources.pause_callers(&env.spawn);
+        }
+
+        let clock = &env.clock;
         let charged_bytes = size_bytes.min(shared.buffer_bytes);
         let permits = u32::try_from(charged_bytes).unwrap_or(u32::MAX);
         // Without `unconstrained`, a task that has used up its Tokio budget would yield here
@@ -294,7 +327,7 @@ impl Producer {
         Ok(delivery)
     }
 
-    /// Waits until every record enqueued so far is acknowledged or has failed.
+    /// Waits until every record enqueued so far is acknowledged or has failed. This method is cancel safe.
     ///
     /// # Errors
     /// The first failure since the last flush.
@@ -306,10 +339,14 @@ impl Producer {
     }
 
     async fn await_pending(&self) {
-        FlushGuard::start(&self.handle.shared).finish().await;
+        let shared = &self.handle.shared;
+        FlushGuard::start(shared).finish().await;
+        shared.client.yield_if_busy().await;
     }
 
     /// Flushes and closes the producer. Later calls on its clones fail with `Closed`.
+    ///
+    /// Dropping this future drops this clone. If it was the last one, the unacknowledged records are abandoned.
     ///
     /// # Errors
     /// Returns the failed records whose error was not already reported through their [`Delivery`]. If these records

@@ -63,6 +63,7 @@ pub struct Table {
 
 impl Client {
     /// Opens `topic` as a table. Whether the topic has a key index is checked by the first read.
+    /// This method is cancel safe.
     ///
     /// # Errors
     /// `InvalidInput` for an invalid name, `NotFound`, `Unavailable`.
@@ -117,6 +118,7 @@ impl Table {
     /// If another partition stays unavailable, the record is returned only if all keys that this table has read, and a
     /// sample of further ones, are in their default partitions. The sample can miss a producer that rarely places keys
     /// elsewhere. [`get_checked`](Self::get_checked) names the unavailable partitions instead.
+    /// This method is cancel safe.
     ///
     /// # Errors
     /// `InvalidInput` if the topic has no key index or access is denied. `NotFound` if the topic was deleted.
@@ -127,7 +129,7 @@ impl Table {
     }
 
     /// Like [`get`](Self::get) for up to [`KEYS_MAX`](Self::KEYS_MAX) keys. The results are in the order of `keys`.
-    /// Each of them is linearizable, but together they are not a snapshot of one moment.
+    /// Each of them is linearizable, but together they are not a snapshot of one moment. This method is cancel safe.
     ///
     /// # Errors
     /// The same as [`get`](Self::get), and `InvalidInput` for too many keys.

@@ -10,17 +10,21 @@
 //! - A transaction begins only after the coordinator has confirmed that the last one ended.
 
 mod builder;
+mod ending;
 
 pub use builder::TransactionalProducerBuilder;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::TopicName;
 use floe_record::Compression;
 use floe_rpc::ProducerIdentity;
 use futures::future::{join_all, try_join, try_join_all};
+use tokio::task::JoinHandle;
 
+use self::ending::{AbortOnDrop, NextIdentity};
 use crate::consumer::TransactionalOffsets;
 use crate::routing::{TransactionCoordinator, topic_name};
 use crate::{Client, Consumer, Delivery, Error, Producer, Record};
@@ -55,12 +59,14 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct TransactionalProducer {
     client: Client,
-    coordinator: TransactionCoordinator,
+    coordinator: Arc<TransactionCoordinator>,
     transaction_timeout: Duration,
     compression: Compression,
     identity: ProducerIdentity,
     /// Whether the coordinator may have an open transaction under `identity`, or may have replaced `identity`.
     is_unfinished: bool,
+    /// The task that ends the last transaction, until it has been joined.
+    ending: Option<JoinHandle<NextIdentity>>,
     producers: BTreeMap<TopicName, Producer>,
 }
 
@@ -79,11 +85,13 @@ pub struct Transaction<'a> {
 impl TransactionalProducer {
     /// Begins a transaction, after aborting the previous one if that is still open. The transaction timeout counts
     /// from the first write, so a transaction without records may wait for any length of time.
+    /// This method is cancel safe.
     ///
     /// # Errors
     /// `Fenced` if a newer producer uses the transactional id; this producer is then of no further use.
     /// `Unavailable`, `TimedOut`.
     pub async fn begin(&mut self) -> Result<Transaction<'_>, Error> {
+        self.client.yield_if_busy().await;
         self.abort_unfinished().await?;
         for producer in self.producers.values() {
             producer.begin_transaction(self.identity);
@@ -96,6 +104,8 @@ impl TransactionalProducer {
 
     /// Aborts the last transaction if it is still open, and closes the producer.
     ///
+    /// If this future is dropped, that transaction may stay open until its timeout.
+    ///
     /// # Errors
     /// The same as [`TransactionalProducer::begin`].
     pub async fn close(mut self) -> Result<(), Error> {
@@ -103,25 +113,6 @@ impl TransactionalProducer {
         // All records of these producers were acknowledged, so they have nothing to report.
         join_all(self.producers.into_values().map(Producer::close)).await;
         Ok(())
-    }
-
-    /// Gets a new epoch, which aborts the open transaction if there is one. Unlike an abort request, this also
-    /// succeeds if the transaction has already been committed or has timed out.
-    async fn abort_unfinished(&mut self) -> Result<(), Error> {
-        if self.is_unfinished {
-            self.discard_unsent_records();
-            let (timeout, current) = (self.transaction_timeout, Some(self.identity));
-            let init =
-                self.client
-                    .init_transactions(&self.coordinator, timeout, current, CALL_TIMEOUT);
-            self.identity = Box::pin(init).await?;
-            self.is_unfinished = false;
-        }
-        Ok(())
-    }
-
-    fn discard_unsent_records(&mut self) {
-        self.producers.retain(|_, producer| producer.is_reusable());
     }
 
     async fn enqueue(&mut self, topic: String, record: Record) -> Result<Delivery, Error> {
@@ -145,23 +136,29 @@ impl TransactionalProducer {
         Ok(delivery)
     }
 
-    async fn end(&mut self, is_commit: bool) -> Result<(), Error> {
-        self.discard_unsent_records();
-        if self.is_unfinished {
-            let (coordinator, identity) = (&self.coordinator, self.identity);
-            let end = self
-                .client
-                .end_transaction(coordinator, identity, is_commit, CALL_TIMEOUT);
-            self.identity = Box::pin(end).await?;
-            self.is_unfinished = false;
+    /// Waits for the acknowledgements of all records, unless the transaction has an earlier `failure`.
+    async fn flush(&self, failure: Option<Error>) -> Result<(), Error> {
+        if let Some(failure) = failure {
+            return Err(failure);
         }
+        try_join_all(self.producers.values().map(Producer::flush)).await?;
         Ok(())
+    }
+
+    /// Aborts the transaction because of `error`, and returns the error to report.
+    async fn abort_after(&mut self, error: Error) -> Error {
+        if let Err(error) = self.end(false).await {
+            tracing::debug!(%error, "failed to abort; the next transaction or the timeout will");
+        }
+        error.in_aborted_transaction()
     }
 }
 
 impl Transaction<'_> {
     /// Adds a record to the transaction. Like [`Producer::enqueue`], this returns as soon as the record is buffered.
     /// There is no need to await the [`Delivery`], because the commit fails if any record has failed.
+    ///
+    /// If this future is dropped, the record is not added, and the transaction can be committed without it.
     ///
     /// # Errors
     /// The errors of [`ProducerBuilder::build`](crate::ProducerBuilder::build) and [`Producer::enqueue`]. After an
@@ -180,14 +177,18 @@ impl Transaction<'_> {
 
     /// Waits until all records are acknowledged, and commits them.
     ///
+    /// If this future is dropped after its first poll, the transaction ends in the background: it is committed if that
+    /// had been requested, and aborted otherwise.
+    ///
     /// # Errors
     /// The first error of a record; `Fenced` if the transaction has timed out or a newer producer uses the
     /// transactional id; `Unavailable`, `TimedOut`. The transaction is then aborted, unless
     /// [`Error::is_outcome_unknown`] is true, in which case it may have been committed as a whole.
     pub async fn commit(self) -> Result<(), Error> {
-        match self.flush().await {
-            Ok(()) => self.producer.end(true).await,
-            Err(error) => Err(self.abort_after(error).await),
+        let guard = AbortOnDrop(self.producer);
+        match guard.0.flush(self.failure).await {
+            Ok(()) => guard.0.end(true).await,
+            Err(error) => Err(guard.0.abort_after(error).await),
         }
     }
 
@@ -195,9 +196,9 @@ impl Transaction<'_> {
     /// count as processed. The consumer must have been built with
     /// [`manual_commit`](crate::ConsumerBuilder::manual_commit).
     ///
-    /// If the commit fails or is cancelled, the consumer continues at its group's committed offsets. It therefore
-    /// returns the transaction's messages again exactly if the transaction was aborted, even if the error says that
-    /// the outcome is unknown.
+    /// If the commit fails or is cancelled, the transaction ends in the background as for [`commit`](Self::commit), and
+    /// the consumer continues at its group's committed offsets. It therefore returns the transaction's messages again
+    /// exactly if the transaction was aborted, even if the error says that the outcome is unknown.
     ///
     /// # Errors
     /// The errors of [`Transaction::commit`]. `Fenced` also if the group has reassigned a partition from which the
@@ -209,21 +210,25 @@ impl Transaction<'_> {
         async move {
             match offsets {
                 Ok(offsets) => self.commit_offsets(offsets).await,
-                Err(error) => Err(self.abort_after(error).await),
+                Err(error) => Err(self.producer.abort_after(error).await),
             }
         }
     }
 
     async fn commit_offsets(self, mut offsets: TransactionalOffsets<'_>) -> Result<(), Error> {
-        self.producer.is_unfinished |= !offsets.is_empty();
-        let transactional_id = self.producer.coordinator.transactional_id();
-        let staging = offsets.stage(transactional_id, self.producer.identity, CALL_TIMEOUT);
-        let prepared = Box::pin(try_join(self.flush(), staging)).await;
+        let guard = AbortOnDrop(self.producer);
+        let producer = &mut *guard.0;
+        producer.is_unfinished |= !offsets.is_empty();
+
+        let transactional_id = producer.coordinator.transactional_id();
+        let staging = offsets.stage(transactional_id, producer.identity, CALL_TIMEOUT);
+        let prepared = Box::pin(try_join(producer.flush(self.failure), staging)).await;
         if let Err(error) = prepared {
-            return Err(self.abort_after(error).await);
+            return Err(producer.abort_after(error).await);
         }
+
         offsets.commit_requested();
-        self.producer.end(true).await?;
+        producer.end(true).await?;
         offsets.committed();
         Ok(())
     }
@@ -231,27 +236,11 @@ impl Transaction<'_> {
     /// Aborts the transaction. Consumers never receive its records. If the records were derived from a consumer's
     /// messages, call [`Consumer::rewind`] to process those messages again.
     ///
+    /// Once this future has been polled, the abort continues even if it is dropped.
+    ///
     /// # Errors
     /// `Fenced`, `Unavailable`, `TimedOut`. The transaction is never committed, even after an error.
     pub async fn abort(self) -> Result<(), Error> {
         self.producer.end(false).await
-    }
-
-    /// Waits for the acknowledgements of all records.
-    async fn flush(&self) -> Result<(), Error> {
-        if let Some(failure) = &self.failure {
-            return Err(failure.clone());
-        }
-        let producers = self.producer.producers.values();
-        try_join_all(producers.map(Producer::flush)).await?;
-        Ok(())
-    }
-
-    /// Aborts the transaction because of `error`, and returns the error to report.
-    async fn abort_after(self, error: Error) -> Error {
-        if let Err(error) = self.abort().await {
-            tracing::debug!(%error, "failed to abort; the next transaction or the timeout will");
-        }
-        error.in_aborted_transaction()
     }
 }

@@ -52,7 +52,7 @@ impl AlterQueueRequest {
         self
     }
 
-    /// Sends the request.
+    /// Sends the request. If this future is dropped, the change may still take effect.
     ///
     /// # Errors
     /// `InvalidInput` for an invalid setting, `NotFound` for an unknown topic, `Incompatible`, `Unavailable`, `TimedOut`.

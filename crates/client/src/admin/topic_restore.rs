@@ -12,6 +12,8 @@ use crate::routing::Call;
 
 /// A node responds within a few seconds, even if the restore is still running.
 const WAIT_ATTEMPT_TIMEOUT: Duration = timeouts::CLIENT_RESTORE_ATTEMPT;
+/// The pause before the next request, in case a node responds without waiting.
+const WAIT_PAUSE: Duration = Duration::from_millis(50);
 
 impl Admin {
     /// Prepares the restore of a deleted topic from the newest backup that has it, with its settings, its records and
@@ -106,7 +108,9 @@ impl RestoreTopicRequest {
         while !client
             .ask_any_within(timeout, WAIT_ATTEMPT_TIMEOUT, wait)
             .await?
-        {}
+        {
+            tokio::time::sleep(WAIT_PAUSE).await;
+        }
         Ok(report)
     }
 }

@@ -354,6 +354,8 @@ impl CreateTopicRequest {
 
     /// Creates the topic and waits until every partition accepts writes.
     ///
+    /// If this future is dropped, the change may still take effect.
+    ///
     /// # Errors
     /// `AlreadyExists`, `InvalidInput`, `Unavailable`, `TimedOut`.
     pub async fn send(self) -> Result<TopicInfo, Error> {
@@ -373,7 +375,7 @@ impl CreateTopicRequest {
             .map_err(|error| error.in_topic(&topic))
     }
 
-    /// Checks whether the topic could be created. Nothing is changed.
+    /// Checks whether the topic could be created. Nothing is changed, so it is cancel safe.
     ///
     /// # Errors
     /// As for [`CreateTopicRequest::send`], and `Incompatible` if the nodes run an older release.
@@ -442,7 +444,7 @@ impl AlterTopicRequest {
         self
     }
 
-    /// Applies the changes and returns the updated topic.
+    /// Applies the changes and returns the updated topic. If this future is dropped, the change may still take effect.
     ///
     /// # Errors
     /// `NotFound`, `InvalidInput`, `Unavailable`, `TimedOut`.
@@ -463,7 +465,7 @@ impl AlterTopicRequest {
             .map_err(|error| error.in_topic(&name))
     }
 
-    /// Validates the changes, and returns which records they would remove. Nothing is changed.
+    /// Validates the changes, and returns which records they would remove. Nothing is changed, so it is cancel safe.
     ///
     /// # Errors
     /// As for [`AlterTopicRequest::send`], and `Incompatible` if the node runs an older release.

@@ -208,7 +208,7 @@ impl ClientBuilder {
         self.claiming(LoginClaim::Console { node, user }, secret)
     }
 
-    /// Connects to the cluster through `seeds`, as [`Client::connect`] does.
+    /// Connects to the cluster through `seeds`, as [`Client::connect`] does. This method is cancel safe.
     ///
     /// # Errors
     /// The same as [`Client::connect`]. In addition, `Incompatible` if TLS or authentication fails

@@ -8,12 +8,14 @@
 
 mod losses;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use floe_model::{FencingToken, Generation, LeaderEpoch, Offset, TopicName, TopicPartition};
+use floe_model::{
+    FencingToken, Generation, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition,
+};
 use floe_record::StampedBatch;
 use floe_rpc::PartitionKey;
 
@@ -65,11 +67,13 @@ pub(super) struct HeldPartitions {
     /// The time after which the group may have expelled this member. Each heartbeat response moves this time
     /// forward.
     pub(super) lease_until: Duration,
+    /// No partition is added before this time, because a leader may keep refusing one that the group keeps assigning.
+    pub(super) assign_not_before: Duration,
     pub(super) member_id: String,
     pub(super) generation: Generation,
     /// Partitions that this consumer lost while it had uncommitted messages from them. An entry stays until the
     /// loss is reported to the application, even if the partition is assigned to this consumer again.
-    lost: BTreeSet<TopicPartition>,
+    lost: BTreeMap<TopicPartition, TopicId>,
     /// For each previously assigned partition, the offset up to which messages were returned.
     returned_before: BTreeMap<TopicPartition, Offset>,
     /// Where reading began in the partitions that had no committed offset when a commit's outcome became unknown.
@@ -89,9 +93,10 @@ impl HeldPartitions {
             finished_by: FinishedBy::NextPoll,
             waker: None,
             lease_until,
+            assign_not_before: Duration::ZERO,
             member_id,
             generation: Generation(-1),
-            lost: BTreeSet::new(),
+            lost: BTreeMap::new(),
             returned_before: BTreeMap::new(),
             begins: BTreeMap::new(),
             next_version: 0,

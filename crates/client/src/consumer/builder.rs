@@ -38,12 +38,13 @@ pub enum OutOfRange {
     Fail,
 }
 
-/// Fetch settings that apply with and without a group.
+/// The settings that apply with and without a group.
 #[derive(Clone, Debug)]
 pub(crate) struct FetchSettings {
     pub(crate) prefetch_bytes: usize,
     pub(crate) wait: Duration,
     pub(crate) out_of_range: OutOfRange,
+    pub(crate) handler_timeout: Option<Duration>,
 }
 
 impl Default for FetchSettings {
@@ -52,6 +53,7 @@ impl Default for FetchSettings {
             prefetch_bytes: 32 << 20,
             wait: Duration::from_millis(500),
             out_of_range: OutOfRange::Start,
+            handler_timeout: None,
         }
     }
 }
@@ -202,7 +204,16 @@ impl ConsumerBuilder {
         self
     }
 
+    /// Cancels a handler of [`Consumer::process`] that takes longer than `timeout`, and ends the call with `TimedOut`.
+    /// Its message is not committed. A warning is logged after half of the time. By default, there is no timeout.
+    pub fn handler_timeout(mut self, timeout: Duration) -> Self {
+        self.fetch.handler_timeout = Some(timeout);
+        self
+    }
+
     /// Joins the group. Partitions are assigned later, by the first rebalance.
+    ///
+    /// If this future is dropped, the member leaves the group again in the background.
     ///
     /// # Errors
     /// `InvalidInput` for invalid names or settings, `NotFound` if a topic does not exist,
@@ -264,7 +275,13 @@ impl ReaderBuilder {
         self
     }
 
-    /// Looks up the partitions and starts fetching.
+    /// See [`ConsumerBuilder::handler_timeout`].
+    pub fn handler_timeout(mut self, timeout: Duration) -> Self {
+        self.fetch.handler_timeout = Some(timeout);
+        self
+    }
+
+    /// Looks up the partitions and starts fetching. This method is cancel safe.
     ///
     /// # Errors
     /// `InvalidInput` for invalid names or settings, `NotFound` if a topic or partition does not

@@ -64,9 +64,13 @@ impl CurrentBatch {
         let records = self.records.as_mut();
         let Some(record) = records.and_then(|it| it.find(|record| record.offset >= position))
         else {
-            if partition.position < Some(self.next_offset) {
-                partition.position = Some(self.next_offset);
-                partition.processed = partition.position;
+            let mut next_offset = self.next_offset;
+            if partition.ahead.is_empty() {
+                // The fetcher may have skipped deleted records after this batch.
+                next_offset = partition.fetch_from.unwrap_or(next_offset);
+            }
+            if partition.position < Some(next_offset) {
+                partition.pass_gap(next_offset);
             }
             return None;
         };

@@ -30,7 +30,7 @@ pub struct RebalanceEvents {
 
 impl RebalanceEvents {
     /// Waits for the next event. Returns `None` after the consumer is closed or dropped. A
-    /// subscriber that falls behind receives only the newest 64 events.
+    /// subscriber that falls behind receives only the newest 64 events. This method is cancel safe.
     pub async fn next(&mut self) -> Option<RebalanceEvent> {
         loop {
             match self.events.recv().await {

@@ -10,6 +10,7 @@
 //! - The next heartbeat omits the partition, which allows the group to reassign it.
 
 mod lease;
+mod leaving;
 mod subscription;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,22 +19,21 @@ use std::time::Duration;
 
 use floe_model::ErrorCode;
 use floe_model::ordering::CollectMap as _;
-use floe_rpc::{AssignedPartition, GroupHeartbeat, GroupHeartbeatReply, LeaveGroup, PartitionKey};
-use futures::future::join_all;
+use floe_rpc::{AssignedPartition, GroupHeartbeat, GroupHeartbeatReply, PartitionKey};
+use tokio::sync::oneshot;
 
 use self::lease::Lease;
 use self::subscription::MatchedTopics;
 use super::partition::StartPosition;
 use super::{ConsumerCore, MembershipSettings, RebalanceEvent};
+use crate::client::warn_limited;
 use crate::routing::Call;
 use crate::{Error, ErrorKind};
 
-/// The timeout for the final commit, and for the request to leave the group.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The heartbeat interval during a rebalance.
 const REBALANCE_INTERVAL: Duration = Duration::from_millis(100);
-/// Pause before joining again after a refusal.
-const REJOIN_PAUSE: Duration = Duration::from_millis(200);
+/// The pause before a join, a commit or the reading of a partition is tried again after a refusal.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The membership's state.
 pub(super) struct Membership {
@@ -53,10 +53,9 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    /// Joins the group.
-    pub(super) async fn join(shared: Arc<ConsumerCore>, timeout: Duration) -> Result<Self, Error> {
+    pub(super) fn new(shared: Arc<ConsumerCore>) -> Self {
         let now = shared.client.core.env.clock.now();
-        let mut membership = Self {
+        Self {
             shared,
             interval: Duration::ZERO,
             heartbeat_due: now,
@@ -67,14 +66,28 @@ impl Membership {
             former_id: None,
             matched: MatchedTopics::default(),
             leaving: BTreeMap::new(),
-        };
-
-        membership.join_group(timeout).await?;
-        Ok(membership)
+        }
     }
 
-    /// Runs until the consumer is closed or dropped, and then leaves the group.
-    pub(super) async fn run(mut self) -> Result<(), Error> {
+    /// Joins the group and reports that to `joined`. Runs until the consumer is closed or dropped, and then leaves.
+    pub(super) async fn run(
+        mut self,
+        join_timeout: Duration,
+        joined: oneshot::Sender<Result<(), Error>>,
+    ) -> Result<(), Error> {
+        // A stop does not interrupt the join, because the request to leave could then overtake it.
+        let outcome = self.join_group(join_timeout).await;
+        drop(joined.send(outcome.clone()));
+
+        match outcome {
+            Ok(()) => self.work_until_stop().await,
+            Err(error) if error.is_outcome_unknown() => {}
+            Err(error) => return Err(error),
+        }
+        self.leave().await
+    }
+
+    async fn work_until_stop(&mut self) {
         let stop = self.shared.stop.clone();
         loop {
             let due = if self.is_member {
@@ -98,8 +111,6 @@ impl Membership {
                 () = self.work() => {}
             }
         }
-
-        self.leave().await
     }
 
     /// Does what is due: rejoins the group, or releases revoked partitions, sends a heartbeat and commits.
@@ -109,8 +120,12 @@ impl Membership {
             if now >= self.heartbeat_due
                 && let Err(error) = self.join_group(self.group().session_timeout).await
             {
-                tracing::warn!(%error, group = %self.group().coordinator.group, "failed to join the consumer group");
-                self.heartbeat_due = self.now() + REJOIN_PAUSE;
+                warn_limited!(
+                    self.shared.client,
+                    "failed to join the consumer group",
+                    %error, group = %self.group().coordinator.group
+                );
+                self.heartbeat_due = self.now() + RETRY_PAUSE;
                 if !error.is_retriable() {
                     self.shared.holding.lock().report(error);
                 }
@@ -127,8 +142,11 @@ impl Membership {
 
         match self.group().auto_commit {
             Some(interval) if self.now() >= self.commit_due => {
-                self.commit_processed().await;
-                self.commit_due = self.now() + interval;
+                let mut pause = interval;
+                if !self.commit_processed().await {
+                    pause = pause.max(RETRY_PAUSE);
+                }
+                self.commit_due = self.now() + pause;
             }
             Some(_) => {}
             None => self.commit_due = Duration::MAX,
@@ -223,7 +241,11 @@ impl Membership {
             return;
         }
 
-        tracing::warn!(%error, group = %self.group().coordinator.group, "lost the group membership; rejoining");
+        warn_limited!(
+            self.shared.client,
+            "lost the group membership; rejoining",
+            %error, group = %self.group().coordinator.group
+        );
         self.leaving.clear();
         self.shared.lose_all();
 
@@ -273,7 +295,7 @@ impl Membership {
             }
 
             for (key, assigned) in assigned {
-                if !holding.partitions.contains_key(&key) {
+                if !holding.partitions.contains_key(&key) && now >= holding.assign_not_before {
                     wanted.push(assigned);
                 }
             }
@@ -303,7 +325,11 @@ impl Membership {
                 finished.push(*key);
             } else if now >= *due {
                 let partition = holding.partitions[key].name();
-                tracing::warn!(%partition, "releasing a partition with unfinished work; consider a longer rebalance_timeout");
+                warn_limited!(
+                    self.shared.client,
+                    "releasing a partition with unfinished work; consider a longer rebalance_timeout",
+                    %partition
+                );
                 finished.push(*key);
             }
         }
@@ -330,7 +356,7 @@ impl Membership {
             {
                 // The next owner of these partitions resumes from the last offsets that were committed
                 // successfully.
-                tracing::warn!(%error, "failed to commit the offsets of revoked partitions");
+                warn_limited!(self.shared.client, "failed to commit the offsets of revoked partitions", %error);
             }
         }
 
@@ -357,7 +383,7 @@ impl Membership {
             Err(error) => {
                 // The next heartbeat response lists these partitions again, which retries the
                 // lookup.
-                tracing::warn!(%error, "failed to fetch committed offsets; retrying");
+                warn_limited!(self.shared.client, "failed to fetch committed offsets; retrying", %error);
                 return false;
             }
         };
@@ -390,81 +416,19 @@ impl Membership {
         true
     }
 
-    async fn commit_processed(&self) {
+    /// Returns whether the commit has succeeded.
+    async fn commit_processed(&self) -> bool {
         let commit = self.shared.holding.lock().commit_processed(|_| true);
         let timeout = self.group().session_timeout / 3;
-        if let Err(error) = self.shared.commit_each(commit, timeout).await {
-            tracing::warn!(%error, group = %self.group().coordinator.group, "offset commit failed");
-            if error.kind() == ErrorKind::Fenced {
-                self.shared.request_heartbeat();
-            }
-        }
-    }
-
-    /// Commits the processed offsets if auto-commit is enabled, and leaves the group.
-    async fn leave(mut self) -> Result<(), Error> {
-        let mut outcome = Ok(());
-        if self.group().auto_commit.is_some() {
-            // If the membership has ended, no partitions are held and this commit is empty.
-            let commit = self.shared.holding.lock().commit_processed(|_| true);
-            outcome = self.shared.commit_each(commit, LEAVE_TIMEOUT).await;
-            let mut holding = self.shared.holding.lock();
-            holding.clear_committed_losses();
-            outcome = outcome.and(holding.report_lost());
-        }
-
-        if !self.is_member {
-            // A join request may still be in flight, so send a leave request anyway. If the leave request fails,
-            // the group removes the member when its session times out.
-            let mut ids = Vec::from_iter(self.former_id.take());
-            if self.has_sent_join {
-                ids.push(self.shared.holding.lock().member_id.clone());
-            }
-
-            let requests = ids
-                .into_iter()
-                .map(|id| self.leave_group_as(id, LEAVE_TIMEOUT));
-            join_all(requests).await;
-            return outcome;
-        }
-
-        let member_id = self.shared.holding.lock().member_id.clone();
-        outcome.and(self.leave_group_as(member_id, LEAVE_TIMEOUT).await)
-    }
-
-    /// Sends a leave request for this consumer's previous member id, so that the group immediately reassigns the
-    /// partitions that it reserves for that id.
-    async fn leave_under_former_id(&mut self, timeout: Duration) -> Result<(), Error> {
-        if let Some(former_id) = self.former_id.clone() {
-            self.leave_group_as(former_id, timeout).await?;
-            self.former_id = None;
-        }
-        Ok(())
-    }
-
-    /// Sends a leave request for `member_id`. Does nothing for a static member, which must keep its partitions
-    /// across a restart.
-    async fn leave_group_as(&self, member_id: String, timeout: Duration) -> Result<(), Error> {
-        if self.group().instance_id.is_some() {
-            return Ok(());
-        }
-
-        let coordinator = &self.group().coordinator;
-        let ask = |call: Call| {
-            let request = LeaveGroup {
-                group: coordinator.group.clone(),
-                member_id: member_id.clone(),
-            };
-            async move { call.api.leave_group(call.context, request).await }
+        let Err(error) = self.shared.commit_each(commit, timeout).await else {
+            return true;
         };
 
-        let client = &self.shared.client;
-        match client.ask_coordinator(coordinator, timeout, ask).await {
-            Ok(()) => Ok(()),
-            // The member has already left, which counts as success.
-            Err(error) if is_not_member(&error) => Ok(()),
-            Err(error) => Err(error),
+        warn_limited!(self.shared.client, "offset commit failed", %error, group = %self.group().coordinator.group);
+        if error.kind() == ErrorKind::Fenced {
+            self.shared.request_heartbeat();
         }
+        false
     }
 
     fn group(&self) -> &MembershipSettings {

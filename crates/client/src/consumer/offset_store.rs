@@ -13,7 +13,7 @@ use crate::{Error, Message};
 ///
 /// A partition is committed up to its first message that has not been stored. Unlike with librdkafka, storing a
 /// message says nothing about earlier ones, so **store every message**, including those that you ignore. A partition
-/// with a million missing messages returns an error, and stops until the next seek.
+/// with a million missing messages returns an error, and stops until a seek to the first of them.
 #[derive(Clone, Debug)]
 pub struct OffsetStore {
     consumer: Weak<ConsumerCore>,
@@ -35,7 +35,8 @@ impl Consumer {
 impl OffsetStore {
     /// Marks a message of this consumer, or a clone of it, as processed. This sends no request.
     ///
-    /// Returns `false`, and has no effect, if the consumer has since closed, given up the partition or seeked in it.
+    /// Returns `false`, and has no effect, if the consumer has since closed, given up the partition, or seeked back to
+    /// this message or an earlier one.
     pub fn store(&self, message: &Message) -> bool {
         let Ok(consumer) = running(&self.consumer) else {
             return false;
@@ -45,7 +46,7 @@ impl OffsetStore {
             return false;
         };
 
-        partition.unfinished.offsets.remove(&message.offset);
+        partition.unfinished.finish(message.offset);
         if partition.is_revoked {
             consumer.member_wake.notify_one();
         }
@@ -53,6 +54,8 @@ impl OffsetStore {
     }
 
     /// Commits the stored messages now. With auto-commit, this is optional.
+    ///
+    /// If this future is dropped, the commit may still take effect, but never after a later one.
     ///
     /// # Errors
     /// The same as [`Consumer::commit`], and `Closed`.

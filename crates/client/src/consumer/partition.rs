@@ -66,6 +66,8 @@ pub(super) struct Partition {
     /// Epoch of the last message returned.
     pub(super) position_epoch: LeaderEpoch,
     pub(super) fetch_from: Option<Offset>,
+    /// Where fetching continued after deleted records. A pause or a rewind must not skip further.
+    pub(super) skipped_to: Option<Offset>,
     pub(super) ahead: VecDeque<StampedBatch>,
     pub(super) ahead_bytes: usize,
     /// The id of the fetch or offset lookup in flight, or of the fetch session that has the current position.
@@ -110,6 +112,7 @@ impl Partition {
             returned: None,
             position_epoch: LeaderEpoch(-1),
             fetch_from: None,
+            skipped_to: None,
             ahead: VecDeque::new(),
             ahead_bytes: 0,
             asked: None,
@@ -153,16 +156,23 @@ impl Partition {
         self.rewind();
         self.is_stuck = false;
 
-        // Messages that were returned earlier no longer count. `MessageId` recognizes them by the old allocation.
-        self.unfinished = Unfinished::default();
+        // Messages from `offset` on are returned again. `MessageId` tells the deliveries apart by this allocation.
+        self.unfinished.seek(offset, &self.topic);
         self.topic = Arc::new(TopicName::clone(&self.topic));
     }
 
     /// Seeks to `offset`. Also clears `committed`, because an offset that was committed before the seek does not
     /// show which messages have been committed since the seek.
     pub(super) fn seek(&mut self, offset: Offset, version: u64) {
+        // A member's rewind must still reach the uncommitted messages below `offset`.
+        let mut begin = offset;
+        if self.token.is_some() && self.has_uncommitted() {
+            begin = self.committed.or(self.begin).unwrap_or(offset).min(offset);
+        }
+
         self.version = version;
-        self.begin = None;
+        self.begin = Some(begin);
+        self.skipped_to = None;
         self.committed = None;
         self.committed_by = version;
         self.begin_at(offset);
@@ -177,6 +187,26 @@ impl Partition {
         self.version = version;
         self.begin_at(offset);
         true
+    }
+
+    /// Continues fetching at `offset`, because the records before it were deleted.
+    pub(super) fn skip_to(&mut self, offset: Offset) {
+        let is_caught_up = self.position == self.fetch_from;
+        self.fetch_from = Some(offset);
+        self.skipped_to = Some(offset);
+
+        if is_caught_up {
+            self.pass_gap(offset);
+        }
+    }
+
+    /// Moves the position to `offset`, before which nothing more will be returned.
+    pub(super) fn pass_gap(&mut self, offset: Offset) {
+        // Otherwise a message is in progress, and its end does the same.
+        if self.processed == self.position {
+            self.processed = Some(offset);
+        }
+        self.position = Some(offset);
     }
 
     /// Returns where reading began, unless an offset has been committed.

@@ -3,9 +3,10 @@
 //! Invariants:
 //! - A message counts as processed only when its handler has succeeded.
 //! - A handler starts only after the previous message of its key was processed, and only during the member's lease.
-//! - No handler is polled after the consumer has given up its partition.
+//! - No handler is polled after the consumer has given up its partition, or while the lease has expired.
 
 mod key_queues;
+mod supervision;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -36,13 +37,16 @@ impl Consumer {
     /// - A rebalance waits for the handlers of a revoked partition, for up to half of the
     ///   [rebalance timeout](crate::ConsumerBuilder::rebalance_timeout). Handlers that take longer, or whose partition
     ///   is lost, are cancelled, and the next owner receives their messages.
+    /// - No handler is polled while the member's session may have expired. Code that is already running when the
+    ///   process is paused continues to its next `.await`, and a request that it has sent can still arrive late.
+    /// - A handler that runs for 10 seconds is logged. [`handler_timeout`](crate::ConsumerBuilder::handler_timeout) limits it.
     ///
     /// The handlers run on the calling task, so they may borrow, but must not block. Dropping this future, or a panic,
     /// cancels them and leaves the group. To let them finish, use [`process_until`](Self::process_until).
     ///
     /// # Errors
-    /// The first error of a handler or of [`next`](Self::next). No further handler starts then, and the consumer
-    /// drains and closes. `InvalidInput` if auto-commit is disabled, or if `concurrency` is not from 1 to 10,000.
+    /// The first error of a handler or of [`next`](Self::next), or `TimedOut` for a handler. No further handler starts then,
+    /// and the consumer drains and closes. `InvalidInput` if auto-commit is disabled, or if `concurrency` is not from 1 to 10,000.
     pub async fn process<F, E>(
         self,
         concurrency: usize,
@@ -58,6 +62,8 @@ impl Consumer {
 
     /// Like [`process`](Self::process), until `shutdown` completes. It then waits for the running handlers as long as
     /// a rebalance would, commits, and closes the consumer.
+    ///
+    /// Dropping this future cancels the handlers at once. Those that have succeeded are committed in the background.
     ///
     /// # Errors
     /// Those of [`process`](Self::process), of the final commit, and of leaving the group.
@@ -141,16 +147,20 @@ async fn handle<F, E>(
 ) -> Result<Option<OrderingKey>, E>
 where
     F: Future<Output = Result<(), E>>,
+    E: From<Error>,
 {
     let id = MessageId::of(&message);
     let key = OrderingKey::of(&message);
 
     let outcome = match shared.start_handler(&id).await {
-        Some(released) => tokio::select! {
-            biased;
-            () = released.cancelled() => None,
-            outcome = handler(message) => Some(outcome),
-        },
+        Some(released) => {
+            let running = pin!(handler(message));
+            tokio::select! {
+                biased;
+                () = released.cancelled() => None,
+                outcome = shared.supervise(&id, running) => Some(outcome),
+            }
+        }
         None => None,
     };
 
@@ -218,7 +228,7 @@ impl ConsumerCore {
 
         partition.unfinished.handlers -= 1;
         if has_succeeded {
-            partition.unfinished.offsets.remove(&message.offset);
+            partition.unfinished.finish(message.offset);
         }
 
         if partition.is_revoked && partition.unfinished.handlers == 0 {

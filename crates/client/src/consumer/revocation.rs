@@ -38,6 +38,8 @@ impl Revocation {
 
     /// Commits the processed messages of these partitions. With auto-commit, that happens after the hook anyway.
     ///
+    /// If this future is dropped, the commit may still take effect, but never after a later one.
+    ///
     /// # Errors
     /// `Fenced` if one of them has already been reassigned; the others are still committed. `Closed`, `Unavailable`,
     /// `TimedOut`.

@@ -12,9 +12,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::assignment::{Commit, HeldPartitions};
 use super::builder::{FetchSettings, REBALANCE_TIMEOUT_DEFAULT};
+use super::membership::RETRY_PAUSE;
 use super::pattern::TopicPatterns;
 use super::revocation::Hook;
 use super::{RebalanceEvent, Start};
+use crate::client::warn_limited;
 use crate::error::Cause;
 use crate::routing::{Call, Coordinator};
 use crate::{Client, Error};
@@ -121,9 +123,14 @@ impl ConsumerCore {
 
     /// Drops a partition that the group has reassigned to another member.
     pub(super) fn lose_one(&self, key: PartitionKey, error: &Error) {
-        let names = self.holding.lock().lose(&[key]);
+        let names = {
+            let mut holding = self.holding.lock();
+            holding.assign_not_before = self.client.core.env.clock.now() + RETRY_PAUSE;
+            holding.lose(&[key])
+        };
+
         if !names.is_empty() {
-            tracing::warn!(%error, partition = %names[0], "the partition was reassigned to another member");
+            warn_limited!(self.client, "the partition was reassigned to another member", %error, partition = %names[0]);
             self.publish(RebalanceEvent::Lost(names));
         }
         self.request_heartbeat();
@@ -174,6 +181,7 @@ impl ConsumerCore {
             return Err(Cause::NoGroup.into());
         };
         if commit.progress.is_empty() {
+            self.client.yield_if_busy().await;
             return Ok(());
         }
         let ask = |call: Call| {

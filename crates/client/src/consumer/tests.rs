@@ -26,6 +26,8 @@ pub(super) fn member(auto_commit: Option<Duration>) -> Arc<ConsumerCore> {
     let dialler = Arc::new(Dialler::new(env.clone(), None));
     let core = Core {
         limits_headers: false,
+        time_slice: Default::default(),
+        warnings: Default::default(),
         control: Connections::new(Arc::clone(&dialler)),
         side: Connections::new(Arc::clone(&dialler)),
         tables: Default::default(),
@@ -152,4 +154,51 @@ async fn a_batch_that_cannot_be_decoded_takes_no_memory_from_the_others() {
     consumer.seek(&orders, Offset(6)).unwrap();
     read(&mut consumer, 6, 2).await;
     assert_eq!(shared.holding.lock().ahead_bytes, 0);
+}
+
+#[tokio::test]
+async fn a_rewind_reaches_the_uncommitted_messages_before_a_seek() {
+    let shared = member(None);
+    let mut consumer = consumer(&shared);
+    let orders = assign(&shared, 1, 5);
+    consumer.seek(&orders, Offset(10)).unwrap();
+    read(&mut consumer, 10, 3).await;
+    consumer.seek(&orders, Offset(12)).unwrap();
+
+    consumer.rewind();
+    assert_eq!(consumer.position(&orders), Some(Offset(10)));
+}
+
+#[tokio::test]
+async fn messages_that_seeks_have_kept_are_forgotten_when_they_are_stored() {
+    let shared = member(None);
+    let mut consumer = consumer(&shared);
+    let orders = assign(&shared, 1, 0);
+    let store = consumer.offset_store();
+
+    let mut kept = Vec::new();
+    for offset in 0..3 {
+        consumer.seek(&orders, Offset(offset)).unwrap();
+        shared
+            .holding
+            .lock()
+            .buffer_batches(ORDERS, batches(offset, 2));
+        kept.push(consumer.next().await.unwrap().unwrap());
+        let repeated = consumer.next().await.unwrap().unwrap();
+        consumer.seek(&orders, repeated.offset).unwrap();
+        assert!(!store.store(&repeated));
+    }
+
+    for message in &kept {
+        assert_eq!(
+            shared.holding.lock().partitions[&ORDERS].to_commit(),
+            Some(message.offset)
+        );
+        assert!(store.store(message));
+        assert!(!store.store(message), "nothing remains of it");
+    }
+    assert_eq!(
+        shared.holding.lock().partitions[&ORDERS].to_commit(),
+        Some(Offset(3))
+    );
 }

@@ -33,7 +33,8 @@ enum Outcome {
 
 impl Consumer {
     /// Returns every partition to the offset that this consumer committed last, or to the offset at which it began to
-    /// read. Call this after aborting a transaction, to process its messages again.
+    /// read. A seek counts as a new beginning unless it passes a member's uncommitted messages. Call this after aborting
+    /// a transaction, to process its messages again.
     pub fn rewind(&mut self) {
         self.shared.rewind();
     }

@@ -2,9 +2,10 @@
 //!
 //! Invariants:
 //! - A message stays unfinished until the application reports it, even if its handler fails or never starts.
+//!   A seek forgets only those at or above its target.
 //! - Once a drain has refused to start a message, it refuses all later ones, which keeps the order of each key.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,8 +34,8 @@ pub(super) enum FinishedBy {
 pub(super) struct MessageId {
     /// A partition allocates its topic's name again at each assignment and seek. The address therefore tells this
     /// delivery from another one of the same offset, and from a record of a recreated topic.
-    topic: Arc<TopicName>,
-    partition: PartitionIndex,
+    pub(super) topic: Arc<TopicName>,
+    pub(super) partition: PartitionIndex,
     pub(super) offset: Offset,
 }
 
@@ -49,7 +50,7 @@ impl MessageId {
 }
 
 impl HeldPartitions {
-    /// Returns the partition of a message, unless it was released or has seeked since the message was returned.
+    /// Returns the partition of a message, unless it was released since, or a seek has forgotten the message.
     pub(super) fn origin_of(&mut self, message: &MessageId) -> Option<&mut Partition> {
         let key = self.key_of(&TopicPartition {
             topic: TopicName::clone(&message.topic),
@@ -57,7 +58,8 @@ impl HeldPartitions {
         })?;
 
         let partition = self.partitions.get_mut(&key)?;
-        if !Arc::ptr_eq(&partition.topic, &message.topic) {
+        let kept = partition.unfinished.before_seek.get(&message.offset);
+        if !Arc::ptr_eq(kept.unwrap_or(&partition.topic), &message.topic) {
             return None;
         }
 
@@ -65,10 +67,12 @@ impl HeldPartitions {
     }
 }
 
-/// The unfinished messages of one partition, since its assignment or its last seek.
+/// The unfinished messages of one partition.
 #[derive(Debug, Default)]
 pub(super) struct Unfinished {
     pub(super) offsets: BTreeSet<Offset>,
+    /// The lowest of `offsets`, which were returned before a seek, with the names that identify their deliveries.
+    before_seek: BTreeMap<Offset, Arc<TopicName>>,
     /// The number of messages whose handlers run or wait for their turn.
     pub(super) handlers: usize,
     /// Cancels those handlers when this value is dropped.
@@ -79,6 +83,22 @@ pub(super) struct Unfinished {
 }
 
 impl Unfinished {
+    pub(super) fn finish(&mut self, offset: Offset) {
+        self.offsets.remove(&offset);
+        self.before_seek.remove(&offset);
+    }
+
+    /// Keeps only the messages below `target`. Those since the last seek were returned with the name `topic`.
+    pub(super) fn seek(&mut self, target: Offset, topic: &Arc<TopicName>) {
+        self.offsets.split_off(&target);
+        self.before_seek.split_off(&target);
+
+        let added = self.offsets.len() - self.before_seek.len();
+        for offset in self.offsets.iter().rev().take(added) {
+            self.before_seek.insert(*offset, Arc::clone(topic));
+        }
+    }
+
     /// From now on, a handler starts only to close a gap, which would make the next owner repeat the finished
     /// messages behind it.
     pub(super) fn drain(&mut self, starts_until: Duration) {

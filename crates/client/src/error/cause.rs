@@ -78,6 +78,10 @@ pub(crate) enum Cause {
         "too many messages were never passed to OffsetStore::store, starting at offset {first}"
     )]
     NeverStored { first: Offset },
+    #[error("the handler of offset {offset} did not finish within {} ms", .after.as_millis())]
+    HandlerTimeout { offset: Offset, after: Duration },
+    #[error("the key was deleted in only some of its partitions, outcome unknown: {0}")]
+    PartlyDeleted(#[source] Error),
     #[error("the topic has only {partition_count} partitions")]
     NoSuchPartition { partition_count: u32 },
     #[error("no such node: {node}")]

@@ -95,7 +95,7 @@ impl Error {
                 ErrorKind::Incompatible
             }
             Cause::OlderBuild { .. } => ErrorKind::Incompatible,
-            Cause::Aborted(reason) => reason.kind(),
+            Cause::Aborted(reason) | Cause::PartlyDeleted(reason) => reason.kind(),
             Cause::Unreachable { .. }
             | Cause::NoLeader
             | Cause::LeaderLacksListener { .. }
@@ -110,6 +110,7 @@ impl Error {
             Cause::ConnectionLost { .. }
             | Cause::NoAnswer { .. }
             | Cause::RefusedAfterUnknownOutcome { .. }
+            | Cause::HandlerTimeout { .. }
             | Cause::DeadlineExceeded { .. } => ErrorKind::TimedOut,
             Cause::RecordTooLarge { .. } | Cause::RequestTooLarge => ErrorKind::TooLarge,
             Cause::NoSuchPartition { .. } | Cause::NoSuchNode { .. } => ErrorKind::NotFound,
@@ -168,11 +169,13 @@ impl Error {
         }
     }
 
-    /// Returns the offset that is out of range or corrupt, if any.
+    /// Returns the offset that is out of range or corrupt, or whose handler has timed out, if any.
     #[must_use]
     pub fn offset(&self) -> Option<Offset> {
         match &*self.cause {
-            Cause::OutOfRange { offset, .. } | Cause::Corrupt { offset, .. } => Some(*offset),
+            Cause::OutOfRange { offset, .. }
+            | Cause::Corrupt { offset, .. }
+            | Cause::HandlerTimeout { offset, .. } => Some(*offset),
             _ => None,
         }
     }
@@ -183,6 +186,7 @@ impl Error {
         match &*self.cause {
             Cause::ConnectionLost { .. }
             | Cause::NoAnswer { .. }
+            | Cause::PartlyDeleted(_)
             | Cause::RefusedAfterUnknownOutcome { .. } => true,
             Cause::DeadlineExceeded { is_unsure, .. } => *is_unsure,
             Cause::Refused { failure, .. } => failure.code == ErrorCode::Timeout,

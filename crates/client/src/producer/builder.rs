@@ -107,6 +107,8 @@ impl ProducerBuilder {
 
     /// Looks up the topic and starts the producer.
     ///
+    /// If this future is dropped, the topic may still be created automatically.
+    ///
     /// # Errors
     /// `InvalidInput` if a setting is out of range, `NotFound` if the topic does not exist and is
     /// not created automatically, `Unavailable` or `TimedOut` if no node responds in time.

@@ -66,7 +66,7 @@ impl MultiTopicProducerBuilder {
         Self(self.0.buffer_bytes(buffer_bytes))
     }
 
-    /// Creates the producer. It looks up each topic at its first record.
+    /// Creates the producer. It looks up each topic at its first record. This method is cancel safe.
     ///
     /// # Errors
     /// `InvalidInput` if a setting is out of range.
@@ -125,6 +125,8 @@ struct Slot {
 impl MultiTopicProducer {
     /// Sends a record to `topic`, and waits until it is acknowledged.
     ///
+    /// Once the record is enqueued, it is sent even if this future is dropped.
+    ///
     /// # Errors
     /// Those of [`ProducerBuilder::build`] and [`Producer::send`].
     pub async fn send(&self, topic: impl Into<String>, record: Record) -> Result<Ack, Error> {
@@ -132,6 +134,8 @@ impl MultiTopicProducer {
     }
 
     /// Adds a record for `topic` to the buffer, like [`Producer::enqueue`].
+    ///
+    /// If this future is dropped, the record is not sent.
     ///
     /// # Errors
     /// Those of [`ProducerBuilder::build`] and [`Producer::enqueue`]. The producer remains usable.
@@ -161,7 +165,7 @@ impl MultiTopicProducer {
         producer.enqueue_since(record, called_at).await
     }
 
-    /// Waits until every record enqueued so far is acknowledged or has failed.
+    /// Waits until every record enqueued so far is acknowledged or has failed. This method is cancel safe.
     ///
     /// # Errors
     /// One of the failures since the last flush.
@@ -183,6 +187,8 @@ impl MultiTopicProducer {
     }
 
     /// Flushes and closes the producer. Later calls on its clones fail with `Closed`.
+    ///
+    /// Dropping this future drops this clone. If it was the last one, the unacknowledged records are abandoned.
     ///
     /// # Errors
     /// The same as [`Producer::close`]. [`Error::topic`] names the topic of each record.

@@ -130,6 +130,8 @@ pub struct PooledWriter {
 impl PooledWriter {
     /// Writes a record at most once, and waits until a majority has it.
     ///
+    /// If this future is dropped, the record may be written.
+    ///
     /// # Errors
     /// Those of building a [`Producer`](super::Producer) and sending the record with it.
     pub fn send<'a>(
@@ -184,6 +186,7 @@ impl PooledWriter {
     }
 
     /// Checks that the user may write to a topic. It sends an empty batch, which a leader authorizes and then rejects.
+    /// This method is cancel safe.
     ///
     /// # Errors
     /// The write is denied, or the topic is missing or unavailable.

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::{Acks, NodeId, PartitionIndex};
+use floe_model::{Acks, Backoff, NodeId, PartitionIndex};
 use floe_rpc::{Produce, ProducePartReply, ProducerIdentity, TransactionalProduce};
 use futures::FutureExt as _;
 use futures::StreamExt as _;
@@ -26,6 +26,7 @@ use futures::stream::FuturesUnordered;
 use self::plan::Draft;
 use super::ProducerCore;
 use super::partition_queue::PartitionQueue;
+use crate::client::warn_limited;
 use crate::connection::Connections;
 use crate::error::Cause;
 use crate::layout::Layout;
@@ -40,6 +41,9 @@ const LAYOUT_AGE_MAX: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Extra time for the response to arrive, in addition to the request's timeout.
 const ANSWER_SLACK: Duration = Duration::from_secs(1);
+/// The pauses between requests for a producer id while no batch is acknowledged. A node can refuse the request at once,
+/// and a partition can refuse each new id.
+const IDENTITY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// The sender's state.
 pub(super) struct Sender {
@@ -65,6 +69,10 @@ pub(super) struct Sender {
     refreshed_at: Duration,
     is_fetching_identity: bool,
     wants_identity: bool,
+    identity_backoff: Backoff,
+    identity_not_before: Duration,
+    /// Why the last request for a producer id failed, if it did.
+    identity_error: Option<Error>,
 }
 
 struct Request {
@@ -103,6 +111,9 @@ impl Sender {
             refresh_not_before: Duration::ZERO,
             is_fetching_identity: false,
             wants_identity: false,
+            identity_backoff: IDENTITY_BACKOFF,
+            identity_not_before: Duration::ZERO,
+            identity_error: None,
             shared,
         }
     }
@@ -150,7 +161,11 @@ impl Sender {
             }
         }
         if self.wants_identity && !self.is_fetching_identity {
-            self.fetch_identity();
+            if now >= self.identity_not_before {
+                self.fetch_identity();
+            } else {
+                due = due.min(self.identity_not_before);
+            }
         }
         due.min(self.expiry_due())
     }
@@ -177,17 +192,23 @@ impl Sender {
                     Err(error) => tracing::debug!(%error, "failed to refresh topic metadata"),
                 }
             }
-            Event::Identity(outcome) => {
-                self.is_fetching_identity = false;
-                match outcome {
-                    Ok(identity) => {
-                        self.identity = Some(identity);
-                        self.wants_identity = false;
-                    }
-                    Err(error) => tracing::warn!(%error, "failed to get a producer id; retrying"),
-                }
-            }
+            Event::Identity(outcome) => self.take_identity(outcome, now),
         }
+    }
+
+    fn take_identity(&mut self, outcome: Result<ProducerIdentity, Error>, now: Duration) {
+        let client = &self.shared.client;
+        let delay = self.identity_backoff.next_delay();
+        self.identity_not_before = now + client.core.env.rng.equal_jitter(delay);
+        self.is_fetching_identity = false;
+        // After a failure, only a batch that needs the id asks again.
+        self.wants_identity = false;
+
+        match &outcome {
+            Ok(identity) => self.identity = Some(*identity),
+            Err(error) => warn_limited!(client, "failed to get a producer id", %error),
+        }
+        self.identity_error = outcome.err();
     }
 
     fn fetch_identity(&mut self) {

@@ -18,14 +18,14 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
+use super::Options;
 use super::calls::{Answers, CALL_TIMEOUT, Claimed, Fetched, Leaders};
 use super::fetches::{Fetches, PlannedFetch};
 use super::isolation::Isolation;
-use super::job::Unseen;
+use super::job::{Offer, Unseen};
 use super::listing::Listing;
 use super::locks::{LockOperation, Locks};
 use super::routes::Routes;
-use super::{Job, Options};
 use crate::routing::{ATTEMPT_TIMEOUT, Call, Coordinator, is_final};
 use crate::{Client, Error, ErrorKind};
 
@@ -49,7 +49,7 @@ pub(super) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 
 #[derive(Debug)]
 pub(super) enum Command {
-    Next(Reply<Job>),
+    Next(Reply<()>),
     Finish(u64, JobOutcome, Option<Reply<()>>),
     Close,
 }
@@ -72,7 +72,6 @@ pub(super) struct Driver {
     /// When to ask for the queue's topics again, if the application has named none.
     pub(super) topics_due_at: Option<Duration>,
     in_flight: usize,
-    commands: mpsc::Sender<Command>,
     calls: FuturesUnordered<BoxFuture<'static, Event>>,
     fetches: Fetches,
     routes: Routes,
@@ -81,12 +80,13 @@ pub(super) struct Driver {
     locks: Locks,
     /// The locked records that the application has not taken yet, oldest first.
     unseen: VecDeque<Unseen>,
+    pub(super) offer: Offer,
     unseen_for: Duration,
     /// A last delivery that waits for the other jobs to end.
     last_delivery: Option<Unseen>,
     isolation: Isolation,
     /// The application's request for its next job.
-    waiting: Option<Reply<Job>>,
+    waiting: Option<Reply<()>>,
     /// An error that the application receives instead of its next job.
     failure: Option<Error>,
     /// The number of acknowledgement requests in progress.
@@ -105,7 +105,6 @@ impl Driver {
         member: QueueMember,
         topics: Vec<TopicName>,
         options: Options,
-        commands: mpsc::Sender<Command>,
         timeout: Duration,
     ) -> Result<Self, Error> {
         let mut driver = Self {
@@ -116,13 +115,13 @@ impl Driver {
             topics,
             topics_due_at: None,
             in_flight: options.in_flight,
-            commands,
             calls: FuturesUnordered::new(),
             fetches: Fetches::default(),
             routes: Routes::default(),
             listings: BTreeMap::new(),
             locks: Locks::new(options.renew_for),
             unseen: VecDeque::new(),
+            offer: Offer::default(),
             unseen_for: UNSEEN_FOR_MAX,
             last_delivery: None,
             isolation: Isolation::new(options.isolate_for),
@@ -251,6 +250,16 @@ impl Driver {
             self.unseen.pop_front();
         }
 
+        // So does a record that was offered to a call that has been cancelled.
+        let is_abandoned = |record: &mut Unseen| {
+            let is_stale = now >= record.fetched_at + self.unseen_for;
+            self.is_closing || is_stale || record.lost.is_cancelled()
+        };
+        let abandoned = self.offer.lock().take_if(is_abandoned);
+        if let Some(record) = abandoned {
+            self.locks.finish(record.id, JobOutcome::Return, None, now);
+        }
+
         // A last delivery may wait longer, as long as the application wants a job and has room for it.
         let has_taker = self.waiting.is_some() && self.locks.undecided() <= self.in_flight;
         let is_unwanted = |record: &mut Unseen| {
@@ -271,7 +280,9 @@ impl Driver {
         if let Some(error) = self.failure.take() {
             drop(reply.send(Err(error)));
         } else if let Some(record) = self.next_record(now) {
-            drop(reply.send(Ok(Job::new(record, self.commands.clone()))));
+            let earlier = self.offer.lock().replace(record);
+            debug_assert!(earlier.is_none(), "a request follows the last offer");
+            drop(reply.send(Ok(())));
         } else {
             self.waiting = Some(reply);
         }
@@ -296,7 +307,11 @@ impl Driver {
             self.isolation.outlasted_id = record.id;
         }
         self.isolation.begin(record.id, now);
-        self.last_delivery.take()
+
+        // Its wait so far was not the application's doing.
+        let mut record = self.last_delivery.take()?;
+        record.fetched_at = now;
+        Some(record)
     }
 
     fn review_locks(&mut self, now: Duration) {

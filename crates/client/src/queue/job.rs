@@ -2,10 +2,12 @@
 //!
 //! Invariant: every job sends exactly one outcome to its consumer's task.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_record::EncodedHeaders;
 use floe_rpc::JobOutcome;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -15,7 +17,11 @@ use crate::{Error, Message};
 
 const DELAY_MAX: Duration = Duration::from_secs(12 * 3600);
 
+/// The record for the application's next job. Until a poll takes it, the consumer's task can give it back.
+pub(super) type Offer = Arc<Mutex<Option<Unseen>>>;
+
 /// A locked record that the application has not taken yet.
+#[derive(Debug)]
 pub(super) struct Unseen {
     pub(super) id: u64,
     /// The message without its headers, which take much more memory once they are decoded.
@@ -53,14 +59,8 @@ impl Job {
             id: record.id,
             lost: record.lost,
             commands,
-            when_dropped: Some(JobOutcome::Return),
+            when_dropped: Some(JobOutcome::Retry(None)),
         }
-    }
-
-    /// Marks the job as handed to the application. From then on, dropping it counts as a failed delivery.
-    pub(super) fn seen(mut self) -> Self {
-        self.when_dropped = Some(JobOutcome::Retry(None));
-        self
     }
 
     /// The record.
@@ -76,12 +76,14 @@ impl Job {
     }
 
     /// Completes when the consumer learns that it has lost the lock, so that another consumer may have the record. Stop
-    /// the work then. It does not complete merely because the cluster is unreachable.
+    /// the work then. It does not complete merely because the cluster is unreachable. This method is cancel safe.
     pub async fn lost(&self) {
         self.lost.cancelled().await;
     }
 
     /// Accepts the record, which the queue then never delivers again.
+    ///
+    /// Once this future has been polled, the outcome is sent even if it is dropped.
     ///
     /// # Errors
     /// `Fenced`, `Unavailable`, `TimedOut`, `Closed`.
@@ -91,6 +93,8 @@ impl Job {
 
     /// Lets the queue deliver the record again after its backoff. At the delivery limit, it becomes a dead letter.
     ///
+    /// Once this future has been polled, the outcome is sent even if it is dropped.
+    ///
     /// # Errors
     /// The same as [`ack`](Self::ack).
     pub async fn retry(self) -> Result<(), Error> {
@@ -98,6 +102,8 @@ impl Job {
     }
 
     /// Like [`retry`](Self::retry), with `delay` instead of the backoff. A delay above 12 hours is reduced to that.
+    ///
+    /// Once this future has been polled, the outcome is sent even if it is dropped.
     ///
     /// # Errors
     /// The same as [`ack`](Self::ack).
@@ -108,6 +114,8 @@ impl Job {
 
     /// Makes the record a dead letter, which carries the first 200 bytes of `reason`.
     ///
+    /// Once this future has been polled, the outcome is sent even if it is dropped.
+    ///
     /// # Errors
     /// The same as [`ack`](Self::ack).
     pub async fn reject(self, reason: impl AsRef<str>) -> Result<(), Error> {
@@ -116,6 +124,8 @@ impl Job {
     }
 
     /// Gives back a record on which no work was done. This delivery does not count, and there is no backoff.
+    ///
+    /// Once this future has been polled, the outcome is sent even if it is dropped.
     ///
     /// # Errors
     /// The same as [`ack`](Self::ack).

@@ -10,6 +10,7 @@ mod locks;
 mod routes;
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::driver::{Command, Driver};
 pub use self::job::Job;
+use self::job::Offer;
 use crate::error::Cause;
 use crate::routing::{group_name, topic_name};
 use crate::{Client, Error};
@@ -91,6 +93,8 @@ impl QueueBuilder {
 
     /// Joins the queue.
     ///
+    /// If this future is dropped, the queue may list the member until its session expires. It holds no records.
+    ///
     /// # Errors
     /// `NotFound` for an unknown topic. `InvalidInput` if there is no topic to read, access is denied, or the name
     /// belongs to a consumer group. `Incompatible` if the cluster does not support queues yet. `Unavailable`.
@@ -137,23 +141,18 @@ impl QueueBuilder {
             group,
             member_id: client.new_member_id(),
         };
-        let spawn = client.core.env.spawn.clone();
 
         // Each job sends one command, and the consumer a request for a job and one to close.
         let (commands, received) = mpsc::channel(options.in_flight + 2);
-        let mut driver = Driver::join(
-            client,
-            member,
-            topics,
-            options,
-            commands.clone(),
-            BUILD_TIMEOUT,
-        )
-        .await?;
+        let mut driver =
+            Driver::join(client.clone(), member, topics, options, BUILD_TIMEOUT).await?;
         driver.topics_due_at = topics_due_at;
 
-        let task = AbortOnDropHandle::new(spawn.task(driver.run(received)));
+        let offer = Arc::clone(&driver.offer);
+        let task = AbortOnDropHandle::new(client.core.env.spawn.task(driver.run(received)));
         Ok(QueueConsumer {
+            client,
+            offer,
             commands,
             requested: None,
             task,
@@ -169,15 +168,17 @@ impl QueueBuilder {
 /// Call [`close`](Self::close) when done. Dropping the consumer counts as a failed delivery of the records that it holds.
 #[derive(Debug)]
 pub struct QueueConsumer {
+    client: Client,
     commands: mpsc::Sender<Command>,
-    /// The request of a call that was cancelled.
-    requested: Option<oneshot::Receiver<Result<Job, Error>>>,
+    /// The request for a job, whose reply says that `offer` was filled. It outlives a call that is cancelled.
+    requested: Option<oneshot::Receiver<Result<(), Error>>>,
+    offer: Offer,
     task: AbortOnDropHandle<()>,
 }
 
 impl QueueConsumer {
     /// Waits for the next job, also through leader changes and outages. It returns `None` only if the runtime is
-    /// shutting down. Cancelling the call loses no job.
+    /// shutting down. This method is cancel safe: a record that no call takes within a second goes back to the queue.
     ///
     /// # Errors
     /// `NotFound` if a topic was deleted, `InvalidInput` if access is denied, `Corrupt`. The consumer remains usable.
@@ -185,13 +186,13 @@ impl QueueConsumer {
         self.next().await.transpose()
     }
 
-    /// Like [`try_next`](Self::try_next), in the form of a stream's item.
+    /// Like [`try_next`](Self::try_next), in the form of a stream's item. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Job, Error>> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
     /// Returns the records that the application has not seen, waits for the acknowledgements in progress, and leaves
-    /// the queue. Unfinished jobs count as failed deliveries.
+    /// the queue. Unfinished jobs count as failed deliveries. Dropping this future drops the consumer.
     pub async fn close(mut self) {
         self.requested = None;
         drop(self.commands.try_send(Command::Close));
@@ -204,19 +205,27 @@ impl Stream for QueueConsumer {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let consumer = self.get_mut();
-        let requested = consumer.requested.get_or_insert_with(|| {
-            let (reply, requested) = oneshot::channel();
-            drop(consumer.commands.try_send(Command::Next(reply)));
-            requested
-        });
+        ready!(consumer.client.poll_proceed(cx));
 
-        let reply = ready!(Pin::new(requested).poll(cx));
-        consumer.requested = None;
+        loop {
+            let requested = consumer.requested.get_or_insert_with(|| {
+                let (reply, requested) = oneshot::channel();
+                drop(consumer.commands.try_send(Command::Next(reply)));
+                requested
+            });
+            let reply = ready!(Pin::new(requested).poll(cx));
+            consumer.requested = None;
 
-        match reply {
-            Ok(job) => Poll::Ready(Some(job.map(Job::seen))),
-            // The consumer's task has ended.
-            Err(_) => Poll::Ready(None),
+            let Ok(offered) = reply else {
+                // The consumer's task has ended.
+                return Poll::Ready(None);
+            };
+            offered?;
+
+            // If the last call was cancelled, the record may have gone back to the queue since.
+            if let Some(record) = consumer.offer.lock().take() {
+                return Poll::Ready(Some(Ok(Job::new(record, consumer.commands.clone()))));
+            }
         }
     }
 }

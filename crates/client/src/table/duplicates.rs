@@ -13,7 +13,7 @@ impl Table {
     /// Looks for a value that is hidden by a newer record of its key in another partition. Such a value returns when
     /// the newer record is removed, for example when a tombstone expires.
     ///
-    /// Only the first 200 keys and the last 200 records of each partition are examined.
+    /// Only the first 200 keys and the last 200 records of each partition are examined. This method is cancel safe.
     ///
     /// # Errors
     /// The same as [`get`](Self::get).

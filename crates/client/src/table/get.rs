@@ -12,6 +12,7 @@ use floe_rpc::Payload;
 
 use super::locate::PlacedKey;
 use super::{Table, check_key_count, copied, keep_newest};
+use crate::client::warn_limited;
 use crate::{Error, Message, partition_for_key};
 
 /// The result of [`Table::get_checked`].
@@ -28,6 +29,7 @@ pub struct Lookup {
 impl Table {
     /// Like [`get_many`](Self::get_many), but also returns the partitions that could not be searched. It leaves the
     /// decision to the caller, and does not fail because other keys are outside their default partitions.
+    /// This method is cancel safe.
     ///
     /// # Errors
     /// The same as [`get_many`](Self::get_many).
@@ -49,7 +51,11 @@ impl Table {
                 return Ok(Box::pin(rest.get_keys(keys, false)).await?.records);
             }
             let (topic, partitions) = (&self.topic, &lookup.unavailable_partitions);
-            tracing::warn!(%topic, ?partitions, "unavailable partitions were not searched for newer records");
+            warn_limited!(
+                self.client,
+                "unavailable partitions were not searched for newer records",
+                %topic, ?partitions
+            );
         }
         Ok(lookup.records)
     }

@@ -17,7 +17,8 @@ use parking_lot::Mutex;
 
 use super::resolver::find_winners;
 use super::{CONCURRENT_PARTITIONS, ListCursor, Table, key_of, rank};
-use crate::{Error, Message};
+use crate::client::warn_limited;
+use crate::{Client, Error, Message};
 
 /// Selects what a [`Listing`] returns. Returned by [`Table::list`].
 #[derive(Debug)]
@@ -87,9 +88,11 @@ impl ListBuilder {
     pub fn start(mut self) -> Listing {
         self.includes_moved |= !self.has_limit;
         let (cursor, skipped) = (self.cursor.clone(), Arc::clone(&self.skipped));
+        let client = self.table.client.clone();
         let pages = stream::try_unfold(self, Self::next_page);
         let messages = pages.map_ok(|page| stream::iter(page.into_iter().map(Ok::<_, Error>)));
         Listing {
+            client,
             records: messages.try_flatten().fuse().boxed(),
             skipped,
             cursor,
@@ -176,7 +179,11 @@ impl ListBuilder {
         }
         for partition in skipped {
             if self.skipped.lock().insert(partition) {
-                tracing::warn!(topic = %table.topic, partition, "an unavailable partition was not searched for newer records");
+                warn_limited!(
+                    table.client,
+                    "an unavailable partition was not searched for newer records",
+                    topic = %table.topic, partition
+                );
             }
         }
         Ok(rivals)
@@ -298,6 +305,7 @@ impl Table {
 /// offset if more than 50,000 offsets follow the start of an open transaction.
 #[must_use = "streams do nothing unless polled"]
 pub struct Listing {
+    client: Client,
     records: BoxStream<'static, Result<(Message, ListCursor), Error>>,
     skipped: Arc<Mutex<BTreeSet<u32>>>,
     cursor: ListCursor,
@@ -331,6 +339,8 @@ impl Stream for Listing {
     type Item = Result<Message, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        ready!(self.client.poll_proceed(context));
+
         let Some((message, cursor)) = ready!(self.records.poll_next_unpin(context)?) else {
             return Poll::Ready(None);
         };

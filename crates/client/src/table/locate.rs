@@ -10,8 +10,9 @@ use bytes::Bytes;
 use floe_model::PartitionIndex;
 use floe_rpc::{Latest, LocateKeys, PartitionKey, Payload};
 use futures::future::{BoxFuture, join_all};
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
-use super::{Table, key_of};
+use super::{CONCURRENT_PARTITIONS, Table, key_of};
 use crate::routing::{ATTEMPT_TIMEOUT, Call};
 use crate::{Error, Message};
 
@@ -83,6 +84,24 @@ impl Table {
             .map(|one| (one.partition.0, key_of(one)))
             .collect();
         Box::pin(self.newest_elsewhere(&placed)).await
+    }
+
+    /// The partitions other than `home` in which the last record of `key` has a value.
+    pub(super) async fn other_holders(&self, home: u32, key: &Bytes) -> Result<Vec<u32>, Error> {
+        if !self.searches_partitions() || key.len() > Latest::BYTES_MAX {
+            return Ok(Vec::new());
+        }
+
+        let mut others = Vec::from_iter((0..self.partition_count).filter(|one| *one != home));
+        let located = self.locate(&[(home, key.clone())], &others).await;
+        others.retain(|one| located.get(one).is_none_or(|found| !found.is_empty()));
+
+        let reads = stream::iter(others).map(|one| self.all_pages(one, vec![Payload(key.clone())]));
+        let reads = reads.buffered(CONCURRENT_PARTITIONS).boxed();
+        let records: Vec<Message> = reads.try_concat().await?;
+
+        let values = records.iter().filter(|record| record.value.is_some());
+        Ok(values.map(|record| record.partition.0).collect())
     }
 
     /// For each partition whose leader can tell, the positions of the keys that may have a record there.

@@ -27,6 +27,7 @@ use super::resolver::{NO_PARTITION, Resolver, Winners, find_reachable_winners};
 use super::tracker::{Question, Step, Tracker};
 use super::unchecked::Unchecked;
 use super::{Table, WatchCursor, check_key_count, copied};
+use crate::client::warn_limited;
 use crate::error::Cause;
 use crate::{Error, Message};
 
@@ -35,6 +36,8 @@ const WAIT_MS: u32 = 5_000;
 /// The pages of all partitions share this much memory, but each page may have [`PAGE_BYTES_MIN`].
 const PAGES_BYTES_MAX: u32 = 8 << 20;
 const PAGE_BYTES_MIN: u32 = 16 << 10;
+/// The pause after a failed request, which has not paused by itself if the table's timeout is short.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// What a [`Watch`] reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -242,6 +245,8 @@ impl Watch {
     }
 
     fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Change, Error>>> {
+        ready!(self.table.client.poll_proceed(context));
+
         loop {
             if self.failure.is_some() || self.is_ended {
                 return Poll::Ready(self.failure.take().map(Err));
@@ -291,7 +296,7 @@ impl Watch {
                 Some(Ok((partition, Ok((page, history))))) => self.accept(partition, page, history),
                 Some(Ok((partition, Err(error)))) if error.is_retriable() => {
                     self.failing.insert(partition);
-                    self.due.push((partition, Duration::ZERO));
+                    self.due.push((partition, RETRY_PAUSE));
                     self.failure = Some(error);
                 }
                 Some(Ok((_, Err(error)))) => self.end(error),
@@ -324,7 +329,7 @@ impl Watch {
         }
         if !partitions.is_subset(&self.unchecked.missing) {
             let topic = &self.table.topic;
-            tracing::warn!(%topic, ?partitions, "a watch continues without unavailable partitions");
+            warn_limited!(self.table.client, "a watch continues without unavailable partitions", %topic, ?partitions);
         }
         self.checked_cursor
             .get_or_insert_with(|| self.cursor.clone());

@@ -1,6 +1,7 @@
 //! The builder for transactional producers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_record::Compression;
@@ -44,7 +45,7 @@ impl TransactionalProducerBuilder {
     }
 
     /// Registers the producer with its coordinator. This fences all earlier producers of the transactional id, and
-    /// aborts their open transaction.
+    /// aborts their open transaction. If this future is dropped, they may have been fenced.
     ///
     /// # Errors
     /// `InvalidInput` if the id is invalid, the timeout exceeds the cluster's maximum, or the cluster's feature level
@@ -63,11 +64,12 @@ impl TransactionalProducerBuilder {
         let identity = Box::pin(init).await?;
         Ok(TransactionalProducer {
             client: self.client,
-            coordinator,
+            coordinator: Arc::new(coordinator),
             transaction_timeout: timeout,
             compression: self.compression,
             identity,
             is_unfinished: false,
+            ending: None,
             producers: BTreeMap::new(),
         })
     }

@@ -82,6 +82,9 @@ pub(crate) struct State {
     pub(crate) open_fetches: usize,
     /// While set, nobody gets a producer id.
     pub(crate) lacks_controller: bool,
+    /// While set, requests for a producer id fail with an error that is not retriable.
+    pub(crate) refuses_producer_ids: bool,
+    pub(crate) producer_id_requests: usize,
     pub(crate) groups: Groups,
     pub(crate) transactions: Transactions,
     pub(crate) cuts: BTreeMap<NodeId, CancellationToken>,
@@ -133,6 +136,8 @@ impl Cluster {
                 lookups: 0,
                 open_fetches: 0,
                 lacks_controller: false,
+                refuses_producer_ids: false,
+                producer_id_requests: 0,
                 groups: Groups::default(),
                 transactions: Transactions::default(),
                 cuts: BTreeMap::new(),

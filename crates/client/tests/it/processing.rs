@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::consumer::next;
 use crate::fake::{Cluster, at, eventually, holds_for};
+use crate::logs::Warnings;
 
 /// Several heartbeats and commits happen in this time.
 const WINDOW: Duration = Duration::from_millis(200);
@@ -207,6 +208,29 @@ async fn a_hanging_handler_does_not_prevent_the_shutdown() {
 
     assert_eq!(scene.committed(), 1);
     assert!(scene.cluster.shared.state.lock().groups.members.is_empty());
+}
+
+#[tokio::test]
+async fn a_hanging_handler_is_reported_and_times_out() {
+    let warnings = Warnings::collect();
+    let scene = Scene::with_keys("abb").await;
+    scene.finish(&[0, 2]);
+    let builder = scene.builder().handler_timeout(WINDOW);
+    let consumer = builder.build().await.unwrap();
+
+    let processing = consumer.process(8, |message| scene.handle(message));
+    let error = Box::pin(processing).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::TimedOut);
+    assert_eq!(error.offset(), Some(at(1)));
+    assert_eq!(*scene.started.lock(), [0, 1]);
+    assert_eq!(scene.committed(), 1);
+
+    let reports = warnings.containing("a handler is still running");
+    assert_eq!(reports.len(), 1);
+    assert!(
+        reports[0].contains("topic=orders partition=0 offset=1"),
+        "{reports:?}"
+    );
 }
 
 #[tokio::test]

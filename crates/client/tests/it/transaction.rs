@@ -46,15 +46,28 @@ async fn after_a_commit_with_an_unknown_outcome_the_consumer_waits_for_the_outco
         let cluster = Cluster::start(1).await;
         let (mut producer, mut consumer) = after_one_message(&cluster, PATIENT).await;
         cluster.shared.state.lock().transactions.fails_next_end = true;
+        cluster.shared.state.lock().transactions.refuses_init = true;
         let transaction = producer.begin().await.unwrap();
         let error = transaction.commit_with(&mut consumer).await.unwrap_err();
         assert!(error.is_outcome_unknown(), "{error}");
         assert_silent(&mut consumer).await;
         cluster.shared.state.lock().decide(is_commit);
+        cluster.shared.state.lock().transactions.refuses_init = false;
         assert_eq!(text(&next(&mut consumer).await), expected);
         let transaction = producer.begin().await.unwrap();
         transaction.commit_with(&mut consumer).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_failed_commit_is_decided_without_another_call_of_the_producer() {
+    let cluster = Cluster::start(1).await;
+    let (mut producer, mut consumer) = after_one_message(&cluster, PATIENT).await;
+    cluster.shared.state.lock().transactions.fails_next_end = true;
+
+    let transaction = producer.begin().await.unwrap();
+    transaction.commit_with(&mut consumer).await.unwrap_err();
+    assert_eq!(text(&next(&mut consumer).await), "a");
 }
 
 #[tokio::test]

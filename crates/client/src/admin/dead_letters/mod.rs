@@ -146,7 +146,7 @@ impl DeadLettersRequest {
         self
     }
 
-    /// Finds the dead letters.
+    /// Finds the dead letters. This method is cancel safe.
     ///
     /// # Errors
     /// See [`DeadLetterError`].
@@ -178,11 +178,13 @@ impl DeadLettersRequest {
 }
 
 impl DeadLetters {
-    /// Returns the next dead letter.
+    /// Returns the next dead letter. This method is cancel safe.
     ///
     /// # Errors
     /// `NotFound`, `Corrupt`, `Unavailable`. `OutOfRange` if retention has overtaken the reading.
     pub async fn try_next(&mut self) -> Result<Option<DeadLetter>, Error> {
+        self.admin.client.yield_if_busy().await;
+
         while self.buffered.is_empty()
             && let Some(batch) = self.next_batch().await?
         {

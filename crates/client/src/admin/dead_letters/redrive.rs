@@ -145,7 +145,7 @@ impl RedriveRequest {
         self
     }
 
-    /// Finds the dead letters. No record is reopened before the first [`Redrive::step`].
+    /// Finds the dead letters. No record is reopened before the first [`Redrive::step`]. This method is cancel safe.
     ///
     /// # Errors
     /// See [`DeadLetterError`].

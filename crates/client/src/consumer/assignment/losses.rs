@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_model::{Offset, TopicPartition};
+use floe_model::{Offset, TopicId, TopicName, TopicPartition};
 use floe_rpc::{AssignedPartition, PartitionKey};
 
 use super::{HeldPartitions, Progress};
@@ -26,7 +26,7 @@ impl HeldPartitions {
             };
             let name = partition.name();
             if partition.has_uncommitted() && self.finished_by != FinishedBy::Handler {
-                self.lost.insert(name.clone());
+                self.lost.insert(name.clone(), key.topic_id);
             }
             names.push(name);
         }
@@ -67,9 +67,30 @@ impl HeldPartitions {
     /// reported only once.
     pub(in crate::consumer) fn report_lost(&mut self) -> Result<(), Error> {
         match std::mem::take(&mut self.lost).pop_first() {
-            Some(name) => Err(Error::from(Cause::Lost).in_partition(&name.topic, name.partition)),
+            Some((name, _)) => {
+                Err(Error::from(Cause::Lost).in_partition(&name.topic, name.partition))
+            }
             None => Ok(()),
         }
+    }
+
+    pub(in crate::consumer) fn has_losses(&self) -> bool {
+        !self.lost.is_empty()
+    }
+
+    /// The topics with processed messages that are not committed, in lost partitions or in held ones.
+    pub(in crate::consumer) fn uncommitted_topics(&self) -> BTreeMap<TopicId, TopicName> {
+        let mut topics = BTreeMap::new();
+        for (name, topic_id) in &self.lost {
+            topics.insert(*topic_id, name.topic.clone());
+        }
+
+        for (key, partition) in &self.partitions {
+            if partition.to_commit().is_some() {
+                topics.insert(key.topic_id, TopicName::clone(&partition.topic));
+            }
+        }
+        topics
     }
 
     /// Forgets all losses that have not been reported.
@@ -97,7 +118,7 @@ impl HeldPartitions {
     pub(in crate::consumer) fn clear_committed_losses(&mut self) {
         let (names, partitions) = (&self.names, &self.partitions);
         let returned_before = &self.returned_before;
-        self.lost.retain(|name| {
+        self.lost.retain(|name, _| {
             let partition = names.get(name).and_then(|key| partitions.get(key));
             let committed = partition.and_then(|partition| partition.committed);
             committed < returned_before.get(name).copied()
@@ -117,7 +138,7 @@ impl HeldPartitions {
         let key = self.key_of(name);
         let Some((key, partition)) = key.and_then(|key| Some((key, self.partitions.get(&key)?)))
         else {
-            return Err(match self.lost.contains(name) {
+            return Err(match self.lost.contains_key(name) {
                 true => Cause::Lost,
                 false => Cause::NotAssigned,
             });

@@ -173,7 +173,10 @@ impl Fetcher {
         let is_removed = wanted < reply.log_start_offset;
         let next = match self.shared.fetch.out_of_range {
             OutOfRange::Start if is_removed => reply.log_start_offset,
-            OutOfRange::End if is_removed => reply.high_watermark,
+            OutOfRange::End if is_removed => partition
+                .skipped_to
+                .filter(|earlier| *earlier >= reply.log_start_offset)
+                .unwrap_or(reply.high_watermark),
             OutOfRange::Start | OutOfRange::End | OutOfRange::Fail => {
                 let error = Error::from(Cause::OutOfRange {
                     offset: wanted,
@@ -186,10 +189,7 @@ impl Fetcher {
         };
         tracing::warn!(topic = %partition.topic, partition = %partition.index, %wanted, %next,
             "records were deleted before they were consumed; skipping ahead");
-        partition.fetch_from = Some(next);
-        if partition.ahead.is_empty() && partition.position == Some(wanted) {
-            partition.position = Some(next);
-        }
+        partition.skip_to(next);
     }
 
     /// Schedules a retry and a metadata refresh after a retriable fetch failure.

@@ -10,6 +10,7 @@ use floe_rpc::{JoinGroup, JoinGroupReply};
 
 use super::Membership;
 use crate::Error;
+use crate::client::warn_limited;
 use crate::routing::Call;
 
 /// The topics that matched the member's patterns in the newest metadata that it has seen.
@@ -61,7 +62,7 @@ impl Membership {
 
         // Both requests together delay the next heartbeat no longer than a commit does.
         if let Err(error) = self.subscribe(self.group().session_timeout / 6).await {
-            tracing::warn!(%error, "failed to update the topics of a pattern subscription");
+            warn_limited!(self.shared.client, "failed to update the topics of a pattern subscription", %error);
             if !error.is_retriable() {
                 self.shared.holding.lock().report(error);
             }

@@ -79,3 +79,29 @@ async fn messages_that_are_never_stored_end_in_an_error() {
     assert_eq!(error.kind(), ErrorKind::InvalidInput);
     assert!(error.to_string().contains("OffsetStore::store"), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_running_handler_waits_while_the_lease_has_expired() {
+    for is_lost in [false, true] {
+        let shared = member_with(0..1);
+        let has_continued = Cell::new(false);
+        let handler = |_| async {
+            shared.holding.lock().renew_lease(Duration::ZERO);
+            tokio::time::sleep(SECOND).await;
+            has_continued.set(true);
+            Ok::<_, Error>(())
+        };
+
+        let heartbeat = async {
+            tokio::time::sleep(5 * SECOND).await;
+            assert!(!has_continued.get());
+            if is_lost {
+                shared.lose_all();
+            }
+            shared.holding.lock().renew_lease(Duration::MAX);
+        };
+        let processing = consumer(&shared).process_until(1, heartbeat, handler);
+        processing.await.unwrap();
+        assert_eq!(has_continued.get(), !is_lost);
+    }
+}

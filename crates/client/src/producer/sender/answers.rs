@@ -47,6 +47,7 @@ impl Sender {
             let error = match answers.remove(&partition) {
                 Some(Ok(produced)) if queue.is_answered_by(&produced, self.shared.acks) => {
                     let settled = queue.acknowledged(&produced.base_offsets);
+                    self.identity_backoff.reset();
                     self.settle(settled);
                     self.arrived(partition);
                     continue;

@@ -128,6 +128,9 @@ impl Sender {
             None => self.shared.acks != floe_model::Acks::Quorum || queue.identify(self.identity),
         };
         if !can_send {
+            if let Some(error) = &self.identity_error {
+                queue.note_obstacle(error.clone());
+            }
             self.wants_identity = true;
             return Readiness::Later;
         }

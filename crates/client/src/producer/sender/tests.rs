@@ -91,6 +91,8 @@ fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
     let dialler = Arc::new(Dialler::new(env.clone(), None));
     let core = Core {
         limits_headers: false,
+        time_slice: Default::default(),
+        warnings: Default::default(),
         control: Connections::new(Arc::clone(&dialler)),
         side: Connections::new(Arc::clone(&dialler)),
         tables: Default::default(),

@@ -21,6 +21,8 @@ pub(crate) struct Groups {
     /// Who may read a partition, and under which token.
     owners: BTreeMap<PartitionKey, (String, FencingToken)>,
     pub(crate) refuses_members: bool,
+    /// While set, no fencing token is accepted, although partitions are still assigned.
+    pub(crate) fences_all: bool,
     /// Members in the order in which they joined.
     joined: Vec<String>,
     /// The last to join gets everything.
@@ -106,7 +108,7 @@ impl Groups {
     pub(crate) fn may_read(&self, key: PartitionKey, token: FencingToken) -> bool {
         self.owners
             .get(&key)
-            .is_some_and(|(_, current)| *current == token)
+            .is_some_and(|(_, current)| *current == token && !self.fences_all)
     }
 
     pub(crate) fn commit(&mut self, request: &CommitOffsets) -> Result<(), ErrorCode> {

@@ -332,6 +332,10 @@ impl Service {
 
     async fn init_producer(self) -> Result<ProducerIdentity, Failure> {
         let mut state = self.shared.state.lock();
+        state.producer_id_requests += 1;
+        if state.refuses_producer_ids {
+            return Err(ErrorCode::WrongCluster.into());
+        }
         if state.lacks_controller {
             return Err(ErrorCode::NotController.into());
         }

@@ -16,6 +16,8 @@ pub(crate) struct Transactions {
     pub(crate) staged: Option<CommitOffsets>,
     /// Whether the next request to end a transaction fails and leaves the transaction open.
     pub(crate) fails_next_end: bool,
+    /// While set, the producer gets no new epoch, and so cannot abort that transaction.
+    pub(crate) refuses_init: bool,
     epoch: i16,
 }
 
@@ -52,7 +54,11 @@ impl Service {
         self,
         _: InitTransactions,
     ) -> Result<ProducerIdentity, Failure> {
-        Ok(self.shared.state.lock().decide(false))
+        let mut state = self.shared.state.lock();
+        if state.transactions.refuses_init {
+            return Err(ErrorCode::CoordinatorLoading.into());
+        }
+        Ok(state.decide(false))
     }
 
     pub(super) async fn stage_offsets(self, request: StageOffsets) -> Result<(), Failure> {

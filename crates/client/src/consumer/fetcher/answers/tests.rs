@@ -7,7 +7,7 @@ use floe_rpc::{NodeInfo, PartitionInfo, TopicInfo, WireBatch};
 
 use super::*;
 use crate::consumer::ConsumerCore;
-use crate::consumer::tests::{ORDERS, assign, batches, member};
+use crate::consumer::tests::{ORDERS, assign, batches, consumer, member};
 
 fn answer(metadata_version: u64, topic_id: TopicId) -> Topics {
     let node = NodeInfo {
@@ -98,4 +98,48 @@ async fn an_answer_to_a_question_from_before_a_pause_skips_nothing() {
     );
     let (_, from_now, ahead) = read_state(&shared);
     assert_eq!((from_now, ahead), (from, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_skip_is_committed_after_the_messages_before_it() {
+    for (prefetched, read_before) in [(0, 0), (1, 1), (2, 1), (2, 0)] {
+        let mut shared = member(None);
+        Arc::get_mut(&mut shared).unwrap().fetch.out_of_range = OutOfRange::End;
+        assign(&shared, 1, 10);
+        shared
+            .holding
+            .lock()
+            .buffer_batches(ORDERS, batches(10, prefetched));
+        let mut consumer = consumer(&shared);
+        let mut fetcher = Fetcher::new(Arc::clone(&shared));
+
+        let to_commit = || shared.holding.lock().partitions[&ORDERS].to_commit();
+        let mut refuse = |high_watermark| {
+            let reply = FetchPartReply {
+                key: ORDERS,
+                log_start_offset: Offset(50),
+                high_watermark: Offset(high_watermark),
+                leader_epoch: LeaderEpoch(1),
+                outcome: Err(ErrorCode::OffsetOutOfRange.into()),
+            };
+            let version = shared.holding.lock().partitions[&ORDERS].version;
+            fetcher.take_reply(reply, version, Duration::ZERO);
+        };
+
+        for _ in 0..read_before {
+            consumer.next().await.unwrap().unwrap();
+        }
+        refuse(100);
+        assert_eq!(to_commit().is_some(), prefetched == 0);
+        for _ in read_before..prefetched {
+            consumer.next().await.unwrap().unwrap();
+        }
+        let silence = tokio::time::timeout(Duration::from_secs(1), consumer.next());
+        silence.await.unwrap_err();
+        assert_eq!(to_commit(), Some(Offset(100)));
+
+        consumer.rewind();
+        refuse(120);
+        assert_eq!(to_commit(), Some(Offset(100)), "it skips only once");
+    }
 }
