@@ -1,15 +1,18 @@
-//! Charges up to 100 customers at a time, and each customer's invoices in order.
+//! Charges up to 100 customers at a time, and each customer's invoices in order, until it is stopped.
 //!
 //! ```text
 //! charged 1000 invoices
+//! ^C
+//! committed, and left the group
 //! ```
 #![allow(clippy::print_stdout)]
 
+use std::cell::Cell;
 use std::error::Error;
 use std::time::Duration;
 
 use floe_client::{Client, Message, Record};
-use tokio::sync::watch;
+use tokio::signal::unix::{SignalKind, signal};
 
 const TOPIC: &str = "example-invoices";
 const INVOICES: u32 = 1000;
@@ -32,31 +35,46 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     producer.close().await?;
 
-    // A service would run until `tokio::signal::ctrl_c()` instead.
-    let (charged, mut progress) = watch::channel(0);
-    let shutdown = progress.wait_for(|count| *count >= INVOICES);
-
+    let charged = Cell::new(0);
     let consumer = client
         .consumer("example-billing")
         .topics([TOPIC])
+        .handler_timeout(Duration::from_secs(60))
         .build()
         .await?;
     consumer
-        .process_until(100, shutdown, |invoice| charge(invoice, &charged))
+        .process_until(100, stop_signal()?, |invoice| charge(invoice, &charged))
         .await?;
 
-    println!("charged {} invoices", *charged.borrow());
+    println!("committed, and left the group");
     Ok(())
 }
 
 /// An error stops the processing, and the next run receives this invoice again.
-async fn charge(invoice: Message, charged: &watch::Sender<u32>) -> Result<(), Box<dyn Error>> {
+async fn charge(invoice: Message, charged: &Cell<u32>) -> Result<(), Box<dyn Error>> {
     if invoice.value.is_none() {
         return Err("the invoice has no amount".into());
     }
 
     // This stands for the call to a payment provider.
     tokio::time::sleep(Duration::from_millis(10)).await;
-    charged.send_modify(|count| *count += 1);
+
+    charged.set(charged.get() + 1);
+    if charged.get() == INVOICES {
+        println!("charged {INVOICES} invoices");
+    }
     Ok(())
+}
+
+/// Completes on Ctrl-C, or on the SIGTERM with which containers and services are stopped.
+fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
 }

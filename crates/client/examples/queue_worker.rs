@@ -1,8 +1,10 @@
-//! Works through a queue as a stream of jobs, and retries the one that fails.
+//! Works through a queue as a stream of jobs until it is stopped, and retries the one that fails.
 //!
 //! ```text
 //! sent to ada@example.com in attempt 1
 //! sent to busy@example.com in attempt 2
+//! ^C
+//! finished the running jobs, and left the queue
 //! ```
 #![allow(clippy::print_stdout)]
 
@@ -10,6 +12,7 @@ use std::time::Duration;
 
 use floe_client::{Client, Error, Job, Record};
 use futures::{StreamExt as _, TryStreamExt as _};
+use tokio::signal::unix::{SignalKind, signal};
 
 const TOPIC: &str = "example-emails";
 
@@ -30,17 +33,19 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     producer.send(Record::new("busy@example.com")).await?;
     producer.close().await?;
 
-    // Each job has its own acknowledgement, so jobs may finish in any order. A service would omit `take`.
+    // Each job has its own acknowledgement, so jobs may finish in any order. A signal ends only the stream.
     let mut jobs = client
         .queue("example-mailer")
         .topics([TOPIC])
         .build()
         .await?;
     jobs.by_ref()
-        .take(3)
+        .take_until(stop_signal()?)
         .try_for_each_concurrent(8, send_email)
         .await?;
+
     jobs.close().await;
+    println!("finished the running jobs, and left the queue");
     Ok(())
 }
 
@@ -56,4 +61,17 @@ async fn send_email(job: Job) -> Result<(), Error> {
 
     println!("sent to {address} in attempt {}", job.deliveries());
     job.ack().await
+}
+
+/// Completes on Ctrl-C, or on the SIGTERM with which containers and services are stopped.
+fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
 }

@@ -1,9 +1,11 @@
 //! Runs the programs of `examples/`, which `cargo test` builds anyway, against the cluster that `scripts/test` starts.
 
 use std::path::Path;
+use std::process::Stdio;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
 #[tokio::test]
@@ -32,18 +34,34 @@ async fn check(source: &Path, server: &str) {
     let build = this_test.ancestors().nth(2).unwrap();
     let program = build.join("examples").join(source.file_stem().unwrap());
 
-    let mut command = Command::new(&program);
-    let running = command
-        .env("FLOE_SERVER", server)
-        .kill_on_drop(true)
-        .output();
-    match tokio::time::timeout(Duration::from_secs(120), running).await {
-        Ok(Ok(output)) if output.status.success() => {
-            assert_eq!(
-                String::from_utf8_lossy(&output.stdout),
-                shown.replace("//! ", "")
-            );
+    let shown = shown.replace("//! ", "");
+    let running = run(&program, server, &shown);
+    let printed = tokio::time::timeout(Duration::from_secs(120), running).await;
+    assert_eq!(printed, Ok(shown), "{}", program.display());
+}
+
+/// Returns the output of a program. Where `shown` has the line `^C`, the program receives SIGTERM.
+async fn run(program: &Path, server: &str, shown: &str) -> String {
+    let mut command = Command::new(program);
+    command.env("FLOE_SERVER", server).stdout(Stdio::piped());
+    let mut child = command.kill_on_drop(true).spawn().unwrap();
+    let mut stdout = BufReader::new(child.stdout.take().unwrap());
+
+    let before_signal = shown.split_once("^C\n").map(|(before, _)| before);
+    let mut printed = String::new();
+    while stdout.read_line(&mut printed).await.unwrap() > 0 {
+        if before_signal == Some(&printed) {
+            let kill = format!("kill -s TERM {}", child.id().unwrap());
+            Command::new("sh")
+                .args(["-c", &kill])
+                .status()
+                .await
+                .unwrap();
+            printed += "^C\n";
         }
-        failure => panic!("{}: {failure:?}", program.display()),
     }
+
+    let status = child.wait().await.unwrap();
+    assert!(status.success(), "{}: {status}", program.display());
+    printed
 }
