@@ -203,6 +203,7 @@ impl NodeConfig {
 
         let caches = bound.growth(CACHE_GROWTH_MAX);
         self.journal.tail_bytes *= caches as u64;
+        self.journal.index_cache_bytes *= caches as u64;
         self.answer_bytes_max *= caches;
 
         self.compaction_memory_bytes *= bound.growth(COMPACTION_GROWTH_MAX);
@@ -228,6 +229,8 @@ impl NodeConfig {
         lower(&mut self.remote.upload_bytes_max, 32);
         lower(&mut self.remote.cache_bytes_max, 32);
         lower(&mut self.raft.recovery_window_bytes, 64);
+        let index_cache_bytes = self.journal.index_cache_bytes as usize;
+        self.journal.index_cache_bytes = bound.share_bytes(64, index_cache_bytes) as u64;
         // A small node needs most of its memory for what does not shrink with the bound.
         let spare = MemoryBound {
             total_bytes: Some(total_bytes.saturating_sub(MemoryBound::TOTAL_BYTES_MIN)),
@@ -295,6 +298,14 @@ mod tests {
     }
 
     #[test]
+    fn the_indexes_of_closed_segments_count_against_the_bound() {
+        let cache_mib = |total_bytes| fitted(total_bytes, 2, 0).journal.index_cache_bytes >> 20;
+
+        let bounds = [Some(512 * MIB), None, Some(64 * GIB)];
+        assert_eq!(bounds.map(cache_mib), [8, 64, 512]);
+    }
+
+    #[test]
     fn the_sockets_of_both_protocols_fit_every_bound_from_512_mib() {
         for mib in [512, 513, 1000, 4096, 65_536] {
             let bound = MemoryBound {
@@ -326,9 +337,9 @@ mod tests {
                 + config.compaction_memory_bytes
                 + 8 * config.raft.recovery_window_bytes
                 + 2 * config.memory.fetch_session_bytes();
-            let index_cache_bytes = total_gib * GIB / 64;
 
-            let sum_bytes = config.journal.tail_bytes + others as u64 + index_cache_bytes;
+            let journal = &config.journal;
+            let sum_bytes = journal.tail_bytes + journal.index_cache_bytes + others as u64;
             assert!(sum_bytes <= total_gib * GIB / 2, "{total_gib} GiB");
         }
     }

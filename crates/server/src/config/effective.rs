@@ -68,6 +68,10 @@ pub(crate) fn sizes(config: &NodeConfig, worker_threads: usize) -> String {
 
     for (name, bytes) in [
         ("unsent fetch responses", config.answer_bytes_max),
+        (
+            "indexes of closed segments",
+            config.journal.index_cache_bytes as usize,
+        ),
         ("records on their way to a node", memory.link_append_bytes()),
         (
             "replica recovery to a node",

@@ -186,7 +186,10 @@ mod tests {
         // Without an explicit bound, a cgroup could change the memory limits.
         let ours = config(&["limits.memory=3GiB"]).unwrap();
         let theirs = NodeConfig::single(NodeId(1), ours.data_dir.clone());
-        let journal = JournalConfig::new(ours.data_dir.clone());
+        let journal = JournalConfig {
+            index_cache_bytes: (3 << 30) / 64,
+            ..JournalConfig::new(ours.data_dir.clone())
+        };
         assert_eq!(ours.journal, journal);
         assert_eq!(ours.raft, theirs.raft);
         assert_eq!(ours.keeps_rack_spread, theirs.keeps_rack_spread);
