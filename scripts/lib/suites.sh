@@ -256,9 +256,9 @@ packages() {
 schemas() {
   scripts/test-schemas --install
 
-  # This test needs the Python client that the script has installed.
+  # These tests need the Python client that the script has installed.
   FLOE_SCHEMAS_PYTHON=$(realpath "${FLOE_CLIENTS_DIR:-target/clients}")/schemas/python/bin/python \
-    workspace test --test api -- typed::confluents_python
+    workspace test --test api -- typed::confluents_python differential::
 }
 
 # --- background jobs of the quick suite -----------------------------------------------------

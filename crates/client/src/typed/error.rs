@@ -1,7 +1,6 @@
 //! The error of a codec.
 //!
-//! Invariant: a missing schema, an unavailable registry or a denial never counts as a bad record,
-//! because applications skip those.
+//! Invariant: only a malformed or missing payload counts as a bad record, because applications skip those.
 
 use std::fmt::Display;
 
@@ -13,14 +12,15 @@ use crate::{Error, Message};
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CodecError {
-    /// This one key or value cannot be converted. The text has the reason, and the position of a consumed record.
+    /// This one key or value is malformed or null. The text has the reason and the record's position.
     #[error("{0}")]
     BadRecord(String),
     /// The record names a schema that the registry does not have. It may be garbage, or a mirrored record that decodes
     /// once its schema has been imported.
     #[error("{0}")]
     UnknownSchema(String),
-    /// The record is valid Avro, but the Rust type cannot represent it, or would read one branch of a union as another.
+    /// The record is valid, but the Rust type cannot represent it exactly. When encoding, the schema or JSON cannot
+    /// represent the value.
     #[error("{0}")]
     TypeMismatch(String),
     /// The subject or the schema is invalid, or the registry has refused it.
@@ -29,11 +29,17 @@ pub enum CodecError {
     /// The request to the registry has failed.
     #[error(transparent)]
     Client(#[from] Error),
+    /// The codec's schema cannot read this record of another schema, for example because of a new enum symbol.
+    #[error("{0}")]
+    IncompatibleSchema(String),
+    /// The Avro value exceeds the codec's limit on nesting or memory.
+    #[error("{0}")]
+    TooLarge(String),
 }
 
 impl CodecError {
-    /// Returns whether the failure concerns only this record. After any other failure, the record may well be valid, so
-    /// do not skip or commit it.
+    /// Returns whether the record is malformed or null. After any other failure, it may well be valid, so do not skip
+    /// or commit it.
     #[must_use]
     pub fn is_bad_record(&self) -> bool {
         matches!(self, Self::BadRecord(_))
@@ -43,7 +49,11 @@ impl CodecError {
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {
-            Self::BadRecord(_) | Self::UnknownSchema(_) | Self::TypeMismatch(_) => false,
+            Self::BadRecord(_)
+            | Self::UnknownSchema(_)
+            | Self::TypeMismatch(_)
+            | Self::IncompatibleSchema(_)
+            | Self::TooLarge(_) => false,
             Self::Schema(error) => matches!(
                 error.kind,
                 RegistryErrorKind::Outdated | RegistryErrorKind::ParsersUnavailable
@@ -56,14 +66,16 @@ impl CodecError {
         Self::BadRecord(reason.to_string())
     }
 
-    #[cfg(feature = "avro")]
     pub(super) fn type_mismatch(reason: impl Display) -> Self {
-        Self::TypeMismatch(format!("the Rust type does not fit the schema: {reason}"))
+        Self::TypeMismatch(format!("the Rust type does not fit: {reason}"))
     }
 
     pub(super) fn in_message(mut self, message: &Message, part: &str) -> Self {
-        if let Self::BadRecord(reason) | Self::UnknownSchema(reason) | Self::TypeMismatch(reason) =
-            &mut self
+        if let Self::BadRecord(reason)
+        | Self::UnknownSchema(reason)
+        | Self::TypeMismatch(reason)
+        | Self::IncompatibleSchema(reason)
+        | Self::TooLarge(reason) = &mut self
         {
             *reason = format!(
                 "topic '{}' partition {} offset {}: cannot decode the {part}: {reason}",

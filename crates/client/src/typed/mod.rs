@@ -30,10 +30,6 @@ mod avro;
 mod error;
 mod finite;
 mod registry;
-#[cfg(feature = "avro")]
-mod resolution;
-#[cfg(feature = "avro")]
-mod unions;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -42,7 +38,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use floe_model::schema::{SchemaType, frame, unframe};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 pub use self::error::CodecError;
 use self::registry::Registration;
@@ -89,9 +85,12 @@ impl<T> Codec<T> {
     /// Writes Avro with this schema, and reads records of every schema that resolves to it. The subject is usually
     /// `TOPIC-value`.
     ///
-    /// Types are mapped as in the crate `apache-avro`. In particular, a struct has the name of its record, which
-    /// `#[serde(rename)]` can give it. The enum for a union must list its variants in the order of the branches.
-    /// If a union has several records, the codec checks their names by encoding each decoded value, which needs `Serialize`.
+    /// Fields, symbols and the branches of unions are matched by name, and a value is converted exactly or not at all.
+    /// A struct has the name of its record, and a variant that of its branch, which `#[serde(rename)]` can give them.
+    /// A variant with another name stands for the branch at its position. `Uuid`, `serde_json::Value` and the helpers
+    /// of the crate `apache-avro` work too, and a struct may omit fields.
+    ///
+    /// Decoding also needs `Serialize`, because only serializing reveals which variant an untagged enum has chosen.
     ///
     /// # Errors
     /// The subject or the schema is invalid.
@@ -139,8 +138,8 @@ impl<T: Serialize> Codec<T> {
     pub async fn encode(&self, value: &T) -> Result<Bytes, CodecError> {
         let payload = match &*self.format {
             Format::Json(_) => {
-                finite::check(value).map_err(CodecError::bad_record)?;
-                serde_json::to_vec(value).map_err(CodecError::bad_record)?
+                finite::check(value).map_err(CodecError::type_mismatch)?;
+                serde_json::to_vec(value).map_err(CodecError::type_mismatch)?
             }
             #[cfg(feature = "avro")]
             Format::Avro(avro) => avro.encode(value)?,
@@ -159,8 +158,8 @@ impl<T: DeserializeOwned> Codec<T> {
     /// Decodes the value of a message. If the topic has tombstones, check for them first.
     ///
     /// # Errors
-    /// The value is null or does not decode, or its schema cannot be fetched. [`CodecError::is_bad_record`] tells these
-    /// cases apart. Neither affects the codec or the consumer.
+    /// The value is null or malformed, which [`CodecError::is_bad_record`] reports, or it does not fit the codec's schema
+    /// or type, or its schema cannot be fetched. No failure affects the codec or the consumer.
     pub async fn decode(&self, message: &Message) -> Result<T, CodecError> {
         let decoded = self.decode_part(message, Part::Value).await;
         decoded.map_err(|error| error.in_message(message, "value"))
@@ -186,11 +185,21 @@ impl<T: DeserializeOwned> Codec<T> {
             Format::Json(_) => {
                 // JSON never starts with a zero byte.
                 let payload = unframe(bytes).map_or(bytes, |(_, payload)| payload);
-                serde_json::from_slice(payload).map_err(CodecError::bad_record)
+                serde_json::from_slice(payload).map_err(|error| json_failure(payload, &error))
             }
             #[cfg(feature = "avro")]
             Format::Avro(avro) => avro.decode(bytes, &message.headers, part).await,
         }
+    }
+}
+
+/// Tells malformed JSON from JSON that the type cannot read. The error's category cannot: the type may refuse a field
+/// before the damage, and a number that is too large for it counts as a syntax error.
+fn json_failure(payload: &[u8], error: &serde_json::Error) -> CodecError {
+    match str::from_utf8(payload).map(serde_json::from_str::<IgnoredAny>) {
+        Ok(Ok(_)) => CodecError::type_mismatch(error),
+        Ok(Err(malformed)) => CodecError::bad_record(malformed),
+        Err(malformed) => CodecError::bad_record(malformed),
     }
 }
 

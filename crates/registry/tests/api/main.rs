@@ -3,6 +3,7 @@
 
 mod access;
 mod decoding;
+mod differential;
 mod failures;
 mod routes;
 mod spellings;

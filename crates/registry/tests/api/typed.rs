@@ -43,7 +43,7 @@ fn order() -> Order {
     }
 }
 
-fn message(value: impl Into<Bytes>) -> Message {
+pub(super) fn message(value: impl Into<Bytes>) -> Message {
     Message {
         topic: Arc::new(TopicName::new("t").unwrap()),
         partition: PartitionIndex(0),
@@ -56,7 +56,7 @@ fn message(value: impl Into<Bytes>) -> Message {
     }
 }
 
-async fn client_of(cluster: &Cluster) -> Client {
+pub(super) async fn client_of(cluster: &Cluster) -> Client {
     Client::connect(&cluster.client_addr(NodeId(1)))
         .await
         .unwrap()
@@ -111,7 +111,11 @@ async fn a_bad_record_fails_alone_and_known_schemas_need_no_registry() {
     assert!(json.decode(&unknown).await.unwrap_err().is_bad_record());
 
     let of_json = message(json.encode(&order()).await.unwrap());
-    assert!(avro.decode(&of_json).await.unwrap_err().is_bad_record());
+    let error = avro.decode(&of_json).await.unwrap_err();
+    assert!(
+        matches!(error, CodecError::IncompatibleSchema(_)),
+        "{error}"
+    );
 
     let registered = api.ask("GET /schemas/ids/1").await.unwrap();
     let guid: SchemaGuid = registered["guid"].as_str().unwrap().parse().unwrap();
@@ -181,12 +185,16 @@ async fn records_of_other_schemas_keep_their_meaning_or_fail() {
         let codec = Codec::<Value>::avro(&client, subject, &named("R", "v", &reader).to_string());
         let error = codec.unwrap().decode(&written).await.unwrap_err();
         assert!(error.to_string().contains("cannot be read as"), "{error}");
+        assert!(
+            matches!(error, CodecError::IncompatibleSchema(_)),
+            "{error}"
+        );
     }
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_enum_in_another_order_than_its_union_is_an_error() {
+async fn an_enum_in_another_order_than_its_union_is_matched_by_name() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     enum Event {
         Refunded { cents: i64 },
@@ -212,22 +220,17 @@ async fn an_enum_in_another_order_than_its_union_is_an_error() {
     let schema = json!({ "type": "array", "items": branches });
     let codec = Codec::<Vec<Event>>::avro(&client, "t-value", &schema.to_string()).unwrap();
 
-    let paid: &[u8] = &[2, 0, 14, 0];
-    let opened: &[u8] = &[2, 4, 0];
-    for payload in [paid, opened] {
-        let written = api.written("t-value", &schema, payload).await;
-        let error = codec.decode(&written).await.unwrap_err();
-        assert!(
-            matches!(error, CodecError::TypeMismatch(_)) && !error.is_bad_record(),
-            "{error}"
-        );
-    }
+    let events = vec![
+        Event::Paid { cents: 7 },
+        Event::Opened,
+        Event::Tipped { cents: 7 },
+    ];
+    let written = api
+        .written("t-value", &schema, &[6, 0, 14, 4, 8, 14, 0])
+        .await;
 
-    let tipped = api.written("t-value", &schema, &[2, 8, 14, 0]).await;
-    assert_eq!(
-        codec.decode(&tipped).await.unwrap(),
-        [Event::Tipped { cents: 7 }]
-    );
+    assert_eq!(codec.decode(&written).await.unwrap(), events);
+    assert_eq!(codec.encode(&events).await.ok(), written.value);
     cluster.stop().await;
 }
 
@@ -267,7 +270,10 @@ async fn a_valid_record_that_its_type_would_misread_is_not_skipped() {
 
     let swapped = Codec::<Swapped>::avro(&client, "t-value", &schema.to_string()).unwrap();
     let read = swapped.decode(&refund).await;
-    assert!(matches!(read, Err(CodecError::TypeMismatch(_))), "{read:?}");
+    assert!(
+        matches!(read, Ok(Swapped::Refunded(Refunded { cents: 7 }))),
+        "{read:?}"
+    );
     cluster.stop().await;
 }
 
@@ -290,6 +296,29 @@ async fn json_refuses_the_numbers_that_it_would_write_as_null() {
     for speed in [f32::NAN, f32::INFINITY, f32::NEG_INFINITY] {
         let error = codec.encode(&trip(speed)).await.unwrap_err();
         assert!(error.to_string().contains("cannot represent"), "{error}");
+        assert!(!error.is_bad_record());
+    }
+}
+
+#[tokio::test]
+async fn only_malformed_json_is_a_bad_record() {
+    let codec = Codec::<Order>::json();
+    let deep = "[".repeat(100_000) + &"]".repeat(100_000);
+
+    let new_symbol = r#"{"id": 1, "sizes": {}, "more": ["XL"]}"#;
+    for valid in [new_symbol, r#"{"id": 1}"#, r#"{"id": 1e999}"#, &deep] {
+        let error = codec.decode(&message(valid.to_owned())).await.unwrap_err();
+        assert!(matches!(error, CodecError::TypeMismatch(_)), "{error}");
+    }
+
+    // The type refuses each of these before the parser reaches the damage.
+    for malformed in [
+        &br#"{"id": "x", "#[..],
+        b"[[]] x",
+        b"{\"id\": [], \"note\": \"\xff\"}",
+    ] {
+        let error = codec.decode(&message(malformed)).await.unwrap_err();
+        assert!(error.is_bad_record(), "{error}");
     }
 }
 
