@@ -20,6 +20,7 @@ mod apply;
 mod bad_input;
 mod bad_start;
 mod bench;
+mod cancellation;
 mod chaos;
 mod chaos_ends;
 mod closed_node;
