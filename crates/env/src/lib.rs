@@ -21,7 +21,7 @@ mod io_machine;
 mod log_lines;
 mod net;
 mod platform;
-#[cfg(unix)]
+#[cfg(all(unix, feature = "node"))]
 mod process;
 mod resolver;
 mod rng;
@@ -41,7 +41,7 @@ pub use io_machine::{IoMachine, IoWake, Step};
 pub use log_lines::DroppedLogLines;
 pub use net::{Connection, Listener, Net, RealNet, ReservedPort, Stream, TCP_USER_TIMEOUT};
 pub use platform::{PLATFORM_VARIABLE, SocketBudget, is_portable_platform};
-#[cfg(unix)]
+#[cfg(all(unix, feature = "node"))]
 pub use process::{
     ProcessSignal, ProcessUsage, ProgramLock, cgroup_memory_limit_bytes, end_with_parent,
     host_name, is_hangup_ignored, lift_open_files_limit, open_files_hard_limit, open_files_limit,

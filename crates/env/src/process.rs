@@ -1,4 +1,5 @@
-//! Limits, signals and resource usage of processes. Only nodes and the command line need them, so they require Unix.
+//! Limits, signals and resource usage of processes. Only nodes and the command line need them, so they require Unix
+//! and the feature `node`.
 
 use std::ffi::OsString;
 use std::io;

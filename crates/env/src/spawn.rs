@@ -123,7 +123,7 @@ impl Spawn {
     }
 
     /// The CPU time and memory of this process. The simulator has none, because they differ from run to run.
-    #[cfg(unix)]
+    #[cfg(all(unix, feature = "node"))]
     #[must_use]
     pub fn process_usage(&self) -> Option<crate::ProcessUsage> {
         match self.mode {

@@ -66,7 +66,7 @@ impl Supervisor {
     ///
     /// # Errors
     /// Fails if `process_id` is not the current parent, which means that it has already exited.
-    #[cfg(unix)]
+    #[cfg(all(unix, feature = "node"))]
     pub fn attach(process_id: u32) -> io::Result<Self> {
         crate::end_with_parent(process_id)?;
         Ok(Self { _attached: () })

@@ -16,7 +16,7 @@ pub(crate) mod os;
 mod portable;
 mod socket_budget;
 #[cfg(test)]
-#[cfg(unix)]
+#[cfg(all(unix, feature = "node"))]
 mod tests;
 
 use std::fs::File;
@@ -30,7 +30,7 @@ use std::time::Duration;
 use socket2::Socket;
 use tokio::net::{TcpListener, TcpStream};
 
-#[cfg(unix)]
+#[cfg(all(unix, feature = "node"))]
 use crate::process::Processes;
 use crate::{OpenMode, ReservedPort, Stream};
 
@@ -104,7 +104,7 @@ pub(crate) trait Platform: Sync {
         Box::new(stream)
     }
 
-    #[cfg(unix)]
+    #[cfg(all(unix, feature = "node"))]
     fn processes(&self) -> &dyn Processes;
 }
 

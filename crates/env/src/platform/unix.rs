@@ -7,6 +7,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
 
 use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpStream;
 
 use super::DiskSpace;
@@ -76,5 +77,6 @@ pub(crate) fn disk_space(path: &Path) -> io::Result<DiskSpace> {
 /// free number, so all numbers below that of `newest` are in use.
 pub(crate) fn files_left(newest: &TcpStream) -> u64 {
     let number = u64::try_from(newest.as_raw_fd()).unwrap_or(0);
-    crate::open_files_limit().saturating_sub(number + 1)
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    limit.saturating_sub(number + 1)
 }

@@ -1,8 +1,12 @@
 //! The implementation for production: direct I/O, control of the page cache, and bounded socket buffers.
 
+#[cfg(feature = "node")]
 mod cgroup;
+#[cfg(feature = "node")]
 mod processes;
+#[cfg(feature = "node")]
 mod program_lock;
+#[cfg(feature = "node")]
 mod socket_buffers;
 
 use std::fs::File;
@@ -20,8 +24,9 @@ use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{Platform, bound_addr};
-use crate::process::Processes;
-use crate::{OpenMode, ReservedPort, SocketBudget, Stream};
+use crate::{OpenMode, ReservedPort};
+#[cfg(feature = "node")]
+use crate::{SocketBudget, Stream, process::Processes};
 
 /// `O_DSYNC`, which makes a write return once its data is on disk. The rustix constant with that
 /// name is really `O_SYNC`, which also waits for a file system transaction to update timestamps.
@@ -104,14 +109,17 @@ impl Platform for Linux {
         drop(SockRef::from(listener).set_tcp_notsent_lowat(bytes_max));
     }
 
+    #[cfg(feature = "node")]
     fn prepare_for_budget(&self, listener: &TcpListener) -> io::Result<()> {
         socket_buffers::prepare(listener)
     }
 
+    #[cfg(feature = "node")]
     fn apply_budget(&self, stream: TcpStream, budget: &SocketBudget) -> Stream {
         Box::new(socket_buffers::BudgetedStream::new(stream, budget))
     }
 
+    #[cfg(feature = "node")]
     fn processes(&self) -> &dyn Processes {
         self
     }

@@ -1,7 +1,7 @@
 //! The implementation for systems other than Linux. It is as durable, but leaves the page cache and the buffers of
 //! sockets to the operating system.
 
-#[cfg(unix)]
+#[cfg(all(unix, feature = "node"))]
 mod processes;
 
 use std::fs::File;
@@ -48,7 +48,7 @@ impl Platform for Portable {
         Ok(ReservedPort::held_by(vec![client.into(), server], addr))
     }
 
-    #[cfg(unix)]
+    #[cfg(all(unix, feature = "node"))]
     fn processes(&self) -> &dyn crate::process::Processes {
         self
     }
