@@ -177,8 +177,10 @@ async fn members(client: &Client) {
         } else {
             // Only the first handler finishes.
             let handler = async |later: Message| {
-                while later.offset > message.offset + 1 {
-                    tokio::task::yield_now().await;
+                if later.offset > message.offset + 1 {
+                    loop {
+                        sleep(Duration::from_millis(1)).await;
+                    }
                 }
                 handled.borrow_mut().insert(number(&later));
                 Ok(())
