@@ -176,8 +176,10 @@ class Generator:
                 if self.chance(0.5):
                     it.attributes["default"] = it.attributes["symbols"][-1]
             elif it.kind == "union" and not it.is_recursive:
-                if self.chance(0.3):
-                    add_branch(it, self.plain_type([], DEPTH_MAX))
+                # The older version would promote the new branch to another. fastavro ignores logical types there, but the Rust client does not.
+                added = self.plain_type([], DEPTH_MAX)
+                if self.chance(0.3) and all("logicalType" not in branch.attributes for branch in [added, *it.inner]):
+                    add_branch(it, added)
                 self.random.shuffle(it.inner)
         return evolved
 
