@@ -38,9 +38,9 @@ const GROWTH_STEP_BYTES: u64 = 2048 * MIB;
 /// The most by which the limits on records in flight grow. They grow together, so that admitted records fit into a link. A
 /// follower cannot refuse uncommitted entries, and one with 512 MiB must hold what two large leaders have in flight to it.
 const IN_FLIGHT_GROWTH_MAX: usize = 2;
-/// The most by which the journal grows, because the time of a restart follows its used size.
-const JOURNAL_GROWTH_MAX: usize = 2;
-/// The most by which caches and the limits on consumers grow. The memory for entries then equals the largest journal.
+/// The journal grows by this fraction of its size. The time of a restart follows its used size, and must not double.
+const JOURNAL_GROWTH_DIVISOR: u64 = 2;
+/// The most by which caches and the limits on consumers grow. The memory for entries then holds the largest journal.
 const CACHE_GROWTH_MAX: usize = 8;
 /// The most by which the cleaners' memory grows, because one key map can address only 2 GiB.
 const COMPACTION_GROWTH_MAX: usize = 32;
@@ -74,9 +74,14 @@ impl Machine {
 
     /// Grows a journal of `size_bytes` by whole segments.
     fn journal_bytes(self, size_bytes: u64, segment_bytes: u64) -> u64 {
-        let by_memory = size_bytes * self.memory.growth(JOURNAL_GROWTH_MAX) as u64;
-        let by_disk = self.disk_free_bytes / JOURNAL_DISK_DIVISOR / segment_bytes * segment_bytes;
-        by_disk.clamp(size_bytes, by_memory)
+        if self.memory.growth(CACHE_GROWTH_MAX) == 1 {
+            return size_bytes;
+        }
+
+        let by_restart = size_bytes + size_bytes / JOURNAL_GROWTH_DIVISOR;
+        let by_disk = self.disk_free_bytes / JOURNAL_DISK_DIVISOR;
+        let grown_bytes = by_restart.min(by_disk) / segment_bytes * segment_bytes;
+        grown_bytes.max(size_bytes)
     }
 }
 
@@ -385,15 +390,15 @@ mod tests {
     }
 
     #[test]
-    fn the_journal_doubles_only_with_memory_and_free_space() {
+    fn the_journal_grows_only_with_memory_and_free_space() {
         let journal_mib = |total_bytes, free_gib: u64| {
             fitted(total_bytes, 2, free_gib * GIB).journal.journal_bytes / MIB
         };
 
         assert_eq!(journal_mib(Some(512 * MIB), 1000), 1024);
         assert_eq!(journal_mib(Some(4 * GIB - 1), 1000), 1024);
-        let by_space = [0, 8, 12, 16, 1000].map(|free_gib| journal_mib(Some(64 * GIB), free_gib));
-        assert_eq!(by_space, [1024, 1024, 1536, 2048, 2048]);
+        let by_space = [0, 8, 10, 12, 1000].map(|free_gib| journal_mib(Some(64 * GIB), free_gib));
+        assert_eq!(by_space, [1024, 1024, 1280, 1536, 1536]);
     }
 
     #[test]

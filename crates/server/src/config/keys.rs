@@ -226,7 +226,7 @@ keys! {
          configuration file sets node.id.";
     JOURNAL_SIZE = "storage.journal_size", Kind::Bytes(64 * MIB, TIB), "1 GiB",
         "The total size of the write-ahead journal. The journal always has at least four segments. \
-         Unless it is set, it [grows](limits.md#derived-limits) to 2 GiB on a large machine.";
+         Unless it is set, it [grows](limits.md#derived-limits) to 1.5 GiB on a large machine.";
     JOURNAL_SEGMENT_SIZE = "storage.journal_segment_size", Kind::Bytes(16 * MIB, GIB), "64 MiB",
         "The size of one journal segment. It must be a multiple of 4 KiB, and large enough for \
          the largest record batch.";

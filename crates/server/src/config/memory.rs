@@ -183,11 +183,11 @@ mod tests {
             "limits.compaction_memory=64MiB",
         ];
 
-        assert_eq!(sizes_mib(&[]), [2048, 2016, 16, 128, 512]);
+        assert_eq!(sizes_mib(&[]), [1536, 2016, 16, 128, 512]);
         assert_eq!(sizes_mib(&defaults), [1024, 256, 8, 64, 64]);
         // Otherwise, one partition without a quorum could take all the uncommitted bytes of this node.
         let small_tail = ["limits.tail_memory=64MiB"];
-        assert_eq!(sizes_mib(&small_tail), [2048, 64, 8, 128, 512]);
+        assert_eq!(sizes_mib(&small_tail), [1536, 64, 8, 128, 512]);
     }
 
     #[test]
