@@ -31,6 +31,9 @@ const WRITE_CHUNK_BYTES_BACKLOG: u64 = 8 << 20;
 /// What a waiting group may gather on average, as far as the memory allows. Its write then has about twice this size, at
 /// which a cloud volume reaches its limit on bytes before that on operations.
 const GATHERED_BYTES_PER_GROUP: u64 = 32 << 10;
+/// The allowance leaves this much between the first pressure and the point at which proposals wait. The journal needs
+/// several of its largest bundles to slow down.
+const PACING_BYTES_MIN: u64 = 32 << 20;
 
 /// A direct write covers whole blocks, so it needs at least two blocks of data.
 const DIRECT_BYTES_MIN: u64 = 8 << 10;
@@ -60,13 +63,15 @@ impl TailBudget {
         // Also scale with the size of the journal. Entries that are not yet in a partition segment keep journal
         // space from being reused, and must be replayed after a restart.
         let gathered_bytes_max = limit_bytes.min(journal_bytes) / 8;
-        let with_allowance_bytes = (limit_bytes / 2).min(journal_bytes / 8);
+        let by_journal = journal_bytes / 8 - gathered_bytes_max;
+        let by_memory = limit_bytes / 2 - gathered_bytes_max;
+        let by_pacing = (limit_bytes / 2).saturating_sub(PACING_BYTES_MIN);
 
         Self {
             limit_bytes,
             gathered_bytes_max,
             allowance_bytes: AtomicU64::new(0),
-            allowance_bytes_max: with_allowance_bytes - gathered_bytes_max,
+            allowance_bytes_max: by_journal.min(by_memory).min(by_pacing),
             kept_bytes_max: limit_bytes / 4,
             tail_bytes: AtomicU64::new(0),
             unwritten_bytes: AtomicU64::new(0),
@@ -309,6 +314,13 @@ mod tests {
         assert!(budget.is_writer_behind(1));
 
         budget.set_waiting_groups(0);
+        assert_eq!(budget.allowance_bytes(), 0);
+    }
+
+    #[test]
+    fn a_small_node_has_no_allowance() {
+        let budget = TailBudget::new(32 << 20, 1 << 30);
+        budget.set_waiting_groups(100_000);
         assert_eq!(budget.allowance_bytes(), 0);
     }
 

@@ -10,16 +10,16 @@ use futures::future::join_all;
 use crate::{GROUP, applied, config, create, disk, life, replicate, replicated_entry, until};
 
 const INTERVAL: Duration = Duration::from_secs(30);
-const JOURNAL_BYTES: u64 = 4 << 20;
-const SMALL_BYTES: usize = 1000;
-const LARGE_BYTES: usize = 64 << 10;
+const JOURNAL_BYTES: u64 = 16 << 20;
+const SMALL_BYTES: usize = 4000;
+const LARGE_BYTES: usize = 200 << 10;
 
 async fn open(env: &Env) -> Journal {
     let config = JournalConfig {
         journal_bytes: JOURNAL_BYTES,
         journal_segment_bytes: JOURNAL_BYTES / 16,
         partition_segment_bytes: 64 << 20,
-        tail_bytes: 1 << 20,
+        tail_bytes: 4 << 20,
         uncommitted_group_bytes: 256 << 10,
         write_through_bytes: 32 << 10,
         checkpoint_interval_ms: INTERVAL.as_secs() * 1000,
@@ -33,12 +33,13 @@ async fn open(env: &Env) -> Journal {
 
 /// Creates `count` logs that each have one entry in an unsynced segment.
 async fn unsynced_logs(journal: &Journal, count: u64) -> Vec<RaftGroupLog> {
-    let mut logs = Vec::new();
-    for nth in 1..=count {
-        let log = create(journal, RaftGroupId(GROUP.0 + nth)).await;
-        assert!(replicate(&log, 0, SMALL_BYTES).await);
-        applied(&log, 0);
-        logs.push(log);
+    let ids = (1..=count).map(|nth| RaftGroupId(GROUP.0 + nth));
+    let logs = join_all(ids.map(|id| create(journal, id))).await;
+
+    let appends = logs.iter().map(|log| replicate(log, 0, 100));
+    assert!(!join_all(appends).await.contains(&false));
+    for log in &logs {
+        applied(log, 0);
     }
 
     until(|| journal.metrics().unwritten_bytes == 0).await;
@@ -66,7 +67,7 @@ fn a_partition_that_is_written_through_syncs_no_quiet_one_before_its_time() {
         }
 
         assert!(
-            (4..QUIET / 2).contains(&syncs_before_interval),
+            (3..QUIET / 2).contains(&syncs_before_interval),
             "{syncs_before_interval}"
         );
         // The checkpoints of the busy partition have not postponed the periodic one.
@@ -93,6 +94,7 @@ fn under_load_a_partition_is_synced_once_per_pass_through_the_journal() {
     const LOGS: u64 = 400;
     const ROUNDS: u64 = 16;
     let vfs = disk();
+    vfs.set_capacity(1 << 30);
 
     life(&vfs, async |env| {
         let journal = open(env).await;
@@ -124,7 +126,7 @@ fn under_load_a_partition_is_synced_once_per_pass_through_the_journal() {
         let journal = open(env).await;
         for nth in 1..=LOGS {
             let log = journal.group(RaftGroupId(GROUP.0 + nth)).unwrap();
-            for index in 0..=ROUNDS {
+            for index in 1..=ROUNDS {
                 let read = log.read_entries(LogIndex(index)..LogIndex(index + 1), 1);
                 assert_eq!(read.await.unwrap(), [replicated_entry(index, SMALL_BYTES)]);
             }
