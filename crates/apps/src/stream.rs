@@ -16,7 +16,7 @@ use floe_web::{Event, EventStream, StatusCode};
 use futures::future::BoxFuture;
 use futures::stream::{self, Stream, StreamExt as _};
 use serde_json::json;
-use tokio::time::{Instant, Sleep};
+use tokio::time::Sleep;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::budget::Reservation;
@@ -72,7 +72,7 @@ pub(crate) fn open(
         bearer: bearer.clone(),
         updates,
         timer: Box::pin(tokio::time::sleep(time_left.min(PING_INTERVAL))),
-        opened_at: Instant::now(),
+        opened_at: service.env.clock.now(),
         ended: Box::pin(end.cancelled_owned()),
         is_ended: false,
         _user_stream: user_stream,
@@ -140,7 +140,7 @@ struct ClientEvents {
     updates: Updates,
     /// Expires for the next ping, or with the token.
     timer: Pin<Box<Sleep>>,
-    opened_at: Instant,
+    opened_at: Duration,
     /// Resolves when the server stops, or a newer stream of the user takes this one's place.
     ended: Pin<Box<WaitForCancellationFutureOwned>>,
     is_ended: bool,
@@ -159,7 +159,8 @@ impl ClientEvents {
             self.timer.as_mut().reset(timer_deadline(delay));
 
             // With the age, a client notices that it receives events late.
-            let ping = json!({ "age_ms": self.opened_at.elapsed().as_millis() as u64 });
+            let age = self.service.env.clock.now().saturating_sub(self.opened_at);
+            let ping = json!({ "age_ms": age.as_millis() as u64 });
             return Poll::Ready(Ok(Update::Event(Event::json("ping", &ping))));
         }
 

@@ -18,7 +18,7 @@ use floe_client::{Change, Error, Table, Watch, WatchCursor};
 use floe_web::Event;
 use futures::stream::{self, StreamExt as _};
 use parking_lot::Mutex;
-use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
+use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use super::cells::{Cells, Group};
 use super::mailbox::{Mailbox, QueuedEvent};
@@ -140,7 +140,7 @@ impl<T: Clone + Ord> SharedWatches<T> {
     }
 
     async fn open_and_follow(&self, topic: &T, source: &dyn Source) -> Result<(), Error> {
-        let began_at = Instant::now();
+        let mut waited = Duration::ZERO;
         let mut opening = pin!(open_with_retries(source));
         loop {
             if let Ok(opened) = timeout(REST, &mut opening).await {
@@ -148,7 +148,8 @@ impl<T: Clone + Ord> SharedWatches<T> {
                 return self.follow(topic, source, &table).await;
             }
 
-            if began_at.elapsed() >= OPENING_MAX
+            waited += REST;
+            if waited >= OPENING_MAX
                 && let Some(outage) = source.slow_to_open()
             {
                 self.publish_outage(topic, outage);
