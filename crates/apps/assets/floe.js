@@ -6,6 +6,7 @@
 // - A key gets no other value while a lost post for that key can still be written.
 // - The status is `live` only while each watch has its current records, and the server's pings arrive on time.
 // - A call never uses a token that was requested after `close`, unless the call was made after it too.
+// - A repeated record never uses the token of another user than the one at its call.
 // - A refused record or key fails only its own call, although requests are shared.
 // - Only the server decides when a token or a post has expired, because a phone's clock can be wrong.
 
@@ -60,7 +61,7 @@ export function connect({ token, url, onStatus, pauseWhenHidden = true, fetch = 
     const json = encodeRecord(key, value, id);
 
     if (!outboxes.has(topic)) outboxes.set(topic, new Outbox(topic));
-    return outboxes.get(topic).add({ kind, session, key, json });
+    return outboxes.get(topic).add({ kind, session, login: session.login, key, json });
   }
 
   return {
@@ -198,6 +199,8 @@ class Session {
   #token = null;
   #ending = new AbortController();
   ended = this.#ending.signal;
+  /** Has the `user` once a token is known, and is replaced when a token names another one. */
+  login = {};
 
   constructor(server, source) {
     this.#server = server;
@@ -231,6 +234,14 @@ class Session {
   async #loadToken() {
     const token = this.canRenew ? await withTimeout(this.#source(), REQUEST_TIMEOUT_MS) : this.#source;
     if (typeof token !== "string" || !/^[\w-]+\.[\w-]+\.[\w-]*$/.test(token.trim())) throw new Error("the value is not a JWT");
+
+    const user = userOf(token.trim());
+    if ("user" in this.login && this.login.user !== user) {
+      if (this.ended.aborted) throw new Error("it belongs to the next user");
+      this.login = {};
+    }
+
+    this.login.user = user;
     return token.trim();
   }
 
@@ -254,6 +265,8 @@ class Session {
     for (;;) {
       const token = this.token();
       const headers = { Authorization: `Bearer ${await token}` };
+      if (post?.login && post.login !== this.login) throw new FloeError("closed", "another user has logged in before the record was written");
+
       const { response, answer } = await (post ? this.#server.post(path, headers, post) : this.#server.exchange(path, { headers }));
       const hadEffect = answer?.records?.some(({ status }) => status !== "refused");
       if (hadEffect || (response.ok && answer)) return answer;
@@ -272,6 +285,15 @@ class Session {
       if (!error.retriable || error.mayBeWritten || performance.now() + waitMs > deadlineMs) throw error;
       await sleep(waitMs);
     }
+  }
+}
+
+/** The claim `sub` of a token, if it can be read. */
+function userOf(token) {
+  try {
+    return JSON.parse(atob(token.split(".")[1].replaceAll("-", "+").replaceAll("_", "/"))).sub;
+  } catch {
+    return undefined;
   }
 }
 
@@ -324,9 +346,9 @@ class Outbox {
   }
 
   /** Gives a newer value to the record that waits with an older one, and returns that record. */
-  #replaceWaiting({ kind, session, key, json }) {
+  #replaceWaiting({ kind, login, key, json }) {
     const last = kind === "latest" && this.#queue.filter((record) => record.key === key).pop();
-    if (last?.kind !== "latest" || last.session !== session) return null;
+    if (last?.kind !== "latest" || last.login !== login) return null;
 
     last.json = json;
     return last;
@@ -362,11 +384,11 @@ class Outbox {
     let count = 0;
     let characters = 0;
 
-    for (const { kind, session, key, json } of this.#queue) {
+    for (const { kind, login, key, json } of this.#queue) {
       characters += json.length;
       if (count === BATCH_RECORDS_MAX || (count > 0 && characters > BATCH_CHARACTERS_MAX)) break;
       // A post is not atomic, so a repeated record could otherwise follow its successor.
-      if (session !== this.#queue[0].session || repeatableKeys.has(key)) break;
+      if (login !== this.#queue[0].login || repeatableKeys.has(key)) break;
 
       if (kind !== "once" && key !== null) repeatableKeys.add(key);
       count += 1;
@@ -400,7 +422,7 @@ class Outbox {
     const batch = records.filter((record) => !rejectIfOverdue(record));
     if (batch.length === 0) return;
 
-    const post = { body: `[${batch.map((record) => record.json)}]` };
+    const post = { body: `[${batch.map((record) => record.json)}]`, login: batch.find((record) => record.kind !== "once")?.login };
     // The other kinds are repeated by `#drain`, which takes their newest values.
     const deadlineMs = batch.find((record) => record.kind === "once")?.deadlineMs ?? 0;
 
@@ -440,7 +462,7 @@ class Outbox {
 
     // A proxy refuses a large post without a code.
     const isRefused = RECORD_CODES.includes(error.code) || error.status === 413 || (error.code.startsWith("token_") && !session.canRenew);
-    if (isRefused || session.ended.aborted) {
+    if (isRefused || error.code === "closed" || session.ended.aborted) {
       const { code, message, status } = session.ended.aborted ? closedError() : error;
       return record.reject(new FloeError(code, message, { status, mayBeWritten: record.mayBeWritten, cause: error }));
     }

@@ -224,6 +224,40 @@ test("repetitions end with a refusal of the record, or with close", async (conte
   assert.equal(requests.length, count);
 });
 
+const tokenOf = (sub) => `a.${Buffer.from(JSON.stringify({ sub })).toString("base64url")}.c`;
+const expired = json(401, { code: "token_expired" });
+
+test("a repeated record is never written as the next user, even without close", async (context) => {
+  let user = "alice";
+  const { floe, requests, pass, network } = simulate(context, [expired, written], { token: () => tokenOf(user) });
+  network.isUp = false;
+  const refused = assert.rejects(floe.sendEvent("t", "k", "of alice"), { code: "closed" });
+  await pass(2);
+
+  user = "bob";
+  network.isUp = true;
+  await pass(10);
+  await refused;
+
+  await floe.sendEvent("t", "k", "of bob");
+  assert.deepEqual(valuesOf(requests), [["of alice"], ["of bob"]]);
+  assert.deepEqual(requests.map(({ headers }) => headers.Authorization), ["alice", "bob"].map((one) => `Bearer ${tokenOf(one)}`));
+});
+
+test("a renewal that ends after close with the next user's token is not used", async (context) => {
+  let user = "alice";
+  const token = () => new Promise((resolve) => setTimeout(() => resolve(tokenOf(user)), 2000));
+  const { floe, requests, pass } = simulate(context, [expired, written], { token });
+  const refused = assert.rejects(floe.send("t", "k", "of alice"), { code: "token_unavailable" });
+  await pass(3);
+
+  floe.close();
+  user = "bob";
+  await pass(3);
+  await refused;
+  assert.equal(requests.length, 1);
+});
+
 test("a post with an unknown outcome is not repeated", async (context) => {
   const responses = [reset, () => new Response("<html>", { status: 502 }), json(200, {}), json(503, { code: "unavailable", records: [{ status: "unknown" }] })];
   const { floe, requests } = simulate(context, responses);
