@@ -401,6 +401,7 @@ impl Consumer {
                     .map_err(|cause| Error::from(cause).in_partition(&name.topic, name.partition))
             });
             let progress = progress.collect::<Result<Vec<_>, Error>>()?;
+            holding.note_lowering(&progress);
             holding.commit(progress)
         };
         self.shared.commit(&commit, CALL_TIMEOUT).await

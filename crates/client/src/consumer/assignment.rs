@@ -353,6 +353,16 @@ impl HeldPartitions {
             if let Some(partition) = partition.filter(|one| one.committed_by < commit.number) {
                 partition.committed = Some(*offset);
                 partition.committed_by = commit.number;
+                partition.may_be_lowered = false;
+            }
+        }
+    }
+
+    /// Called before explicit offsets are sent, because their commit can take effect without a response.
+    pub(super) fn note_lowering(&mut self, progress: &[Progress]) {
+        for Progress { key, offset, .. } in progress {
+            if let Some(partition) = self.partitions.get_mut(key) {
+                partition.may_be_lowered |= Some(*offset) < partition.committed;
             }
         }
     }

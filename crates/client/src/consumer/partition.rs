@@ -66,6 +66,8 @@ pub(super) struct Partition {
     /// Epoch of the last message returned.
     pub(super) position_epoch: LeaderEpoch,
     pub(super) fetch_from: Option<Offset>,
+    /// Whether the group's offset may be below `committed`, so that the next commit must not be omitted.
+    pub(super) may_be_lowered: bool,
     /// Where fetching continued after deleted records. A pause or a rewind must not skip further.
     pub(super) skipped_to: Option<Offset>,
     pub(super) ahead: VecDeque<StampedBatch>,
@@ -112,6 +114,7 @@ impl Partition {
             returned: None,
             position_epoch: LeaderEpoch(-1),
             fetch_from: None,
+            may_be_lowered: false,
             skipped_to: None,
             ahead: VecDeque::new(),
             ahead_bytes: 0,
@@ -256,7 +259,8 @@ impl Partition {
             offset = offset.min(*unfinished);
         }
 
-        (Some(offset) > self.committed).then_some(offset)
+        let is_repeated = self.may_be_lowered && Some(offset) == self.committed;
+        (is_repeated || Some(offset) > self.committed).then_some(offset)
     }
 
     /// Fails if the partition cannot track more unfinished messages.

@@ -202,3 +202,24 @@ async fn messages_that_seeks_have_kept_are_forgotten_when_they_are_stored() {
         Some(Offset(3))
     );
 }
+
+#[tokio::test]
+async fn a_commit_is_repeated_after_a_lower_one_was_cancelled() {
+    let shared = member(None);
+    let mut consumer = consumer(&shared);
+    let orders = assign(&shared, 1, 0);
+    let commit_positions = || {
+        let mut holding = shared.holding.lock();
+        let commit = holding.commit_positions();
+        holding.committed(&commit);
+        commit.progress.len()
+    };
+
+    read(&mut consumer, 0, 3).await;
+    assert_eq!([commit_positions(), commit_positions()], [1, 0]);
+
+    let lower = [(orders, Offset(1))];
+    let cancelled = futures::FutureExt::now_or_never(consumer.commit_offsets(&lower));
+    assert!(!matches!(cancelled, Some(Ok(()))));
+    assert_eq!([commit_positions(), commit_positions()], [1, 0]);
+}
