@@ -135,10 +135,10 @@ async fn quotas_are_listed_as_they_were_set_and_nonsense_is_refused() {
 #[tokio::test]
 async fn requests_that_keep_a_processor_busy_are_paced_too() {
     let server = start().await;
-    let mut client = server.connect().await;
     for number in 0..50 {
         server.topic(&format!("t{number}"), 20, &[]).await;
     }
+    let mut client = server.connect().await;
     let whom = entity("client-id", Some("test"));
     let set = limit(&mut client, whom, "request_percentage", 0.01).await;
     assert_eq!(set, KafkaError::NONE);
