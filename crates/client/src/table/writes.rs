@@ -40,7 +40,8 @@ impl Default for TableWrites {
 
 impl Table {
     /// Sets the value of `key`, and waits until a majority of the replicas has it. Every later [`get`](Self::get)
-    /// reflects the write, and the client's retries do not duplicate it.
+    /// reflects the write, and the client's retries do not duplicate it. If another producer has written the key to a
+    /// different partition, the newer timestamp wins.
     ///
     /// Each write is one request, and concurrent writes have no order. To load many keys, use a
     /// [`Producer`](crate::Producer), which chooses the same partitions. That relies on the key index, which fixes the

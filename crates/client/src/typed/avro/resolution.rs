@@ -38,7 +38,9 @@ impl<'a> Resolver<'a, '_> {
         let Self { writer, reader, .. } = *self;
         match (datum, &written.kind, &wanted.kind) {
             (Datum::Union(position, value), Kind::Union(branches), _) => {
-                self.value(*value, &writer[branches[position]], wanted)
+                let branch = &writer[branches[position]];
+                self.check_namesakes(branch, branches, wanted)?;
+                self.value(*value, branch, wanted)
             }
             (datum, _, Kind::Union(branches)) => {
                 let position = self.branch_for(written, branches)?;
@@ -71,6 +73,27 @@ impl<'a> Resolver<'a, '_> {
                 scalar(datum, written, wanted).ok_or_else(|| unreadable(written, wanted))
             }
         }
+    }
+
+    /// Names match without their namespaces, but not if the writer's union has the reader's type as another branch.
+    fn check_namesakes(&self, written: &Type, siblings: &[TypeId], wanted: &Type) -> Result<()> {
+        let target = match &wanted.kind {
+            Kind::Union(branches) => &self.reader[branches[self.branch_for(written, branches)?]],
+            _ => wanted,
+        };
+        if !target.is_named()
+            || target.name == written.name
+            || target.aliases.iter().any(|alias| *alias == written.name)
+        {
+            return Ok(());
+        }
+
+        let is_target = |id: &TypeId| self.writer[*id].name == target.name;
+        if simple_name(&target.name) == simple_name(&written.name) && siblings.iter().any(is_target)
+        {
+            return Err(unreadable(written, target));
+        }
+        Ok(())
     }
 
     /// Prefers the writer's own type to one with a similar name, and that to one that it can be promoted to.

@@ -17,6 +17,8 @@ use super::library::{self, BytesHint};
 pub(super) enum Tree {
     /// `None` or `()`.
     Null,
+    /// A field that `skip_serializing_if` has left out.
+    Skipped,
     Some(Box<Self>),
     Boolean(bool),
     /// An integer of a type that always fits an `int`.
@@ -381,6 +383,11 @@ macro_rules! collect_fields {
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<()> {
                 self.parts.push((name, capture(value, self.is_readable)?));
+                Ok(())
+            }
+
+            fn skip_field(&mut self, name: &'static str) -> Result<()> {
+                self.parts.push((name, Tree::Skipped));
                 Ok(())
             }
 

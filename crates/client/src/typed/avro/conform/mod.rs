@@ -203,6 +203,7 @@ impl<'a> Conformer<'a, '_> {
         let mut values = Vec::with_capacity(trees.len());
         for (field, tree) in record.fields.iter().zip(trees) {
             let value = match tree {
+                Some(Tree::Skipped) => self.skipped(field, context),
                 Some(tree) => self.value(&self.schema[field.type_id], tree, context),
                 None => self.omitted(field, context),
             };
@@ -243,6 +244,30 @@ impl<'a> Conformer<'a, '_> {
         Ok(Datum::Record(values))
     }
 
+    /// Programs skip a field that is `None` or empty. Any other default would replace that value.
+    fn skipped(&mut self, field: &'a Field, context: Context) -> Result<Datum<'a>> {
+        let default = self.omitted(field, context)?;
+
+        let is_nullable = match &self.schema[field.type_id].kind {
+            Kind::Union(ids) => ids.iter().any(|id| self.schema[*id].is_null()),
+            _ => false,
+        };
+        let has_content = match &default {
+            Datum::Union(_, value) => is_nullable && !matches!(**value, Datum::Null),
+            Datum::Array(items) => !items.is_empty(),
+            Datum::Map(entries) => !entries.is_empty(),
+            Datum::String(text) => !text.is_empty(),
+            _ => false,
+        };
+
+        if has_content {
+            return Err(mismatch(
+                "it is skipped, but its default is neither null nor empty; remove skip_serializing_if",
+            ));
+        }
+        Ok(default)
+    }
+
     fn omitted(&mut self, field: &'a Field, context: Context) -> Result<Datum<'a>> {
         if self.purpose == Purpose::Compare && (field.default.is_some() || !context.is_trial) {
             return Ok(Datum::Null);
@@ -276,7 +301,7 @@ fn arranged<'a>(
     for (name, tree) in given {
         let Some(position) = record.positions.get(&*name) else {
             // Other implementations ignore the unknown members of a default too.
-            if context.is_default() {
+            if context.is_default() || *tree == Tree::Skipped {
                 continue;
             }
             return Err(mismatch(format_args!("{declared} has no field '{name}'")));
@@ -302,6 +327,7 @@ impl Display for Tree {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Null => f.write_str("null"),
+            Self::Skipped => f.write_str("a skipped field"),
             Self::Boolean(_) => f.write_str("a boolean"),
             Self::Int(_) | Self::Long(_) | Self::Wide(_) => f.write_str("this integer"),
             Self::Float(_) | Self::Double(_) => f.write_str("this floating-point number"),

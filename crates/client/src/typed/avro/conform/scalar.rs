@@ -20,7 +20,7 @@ pub(super) fn convert<'a>(declared: &Type, tree: &'a Tree, source: Source) -> Op
         (Kind::Long, _) => Datum::Long(integer(tree, source)?),
         (Kind::Float, _) => Datum::Float(float(tree, source)?),
         (Kind::Double, _) => Datum::Double(double(tree, source)?),
-        (Kind::String, _) => Datum::String(text(tree)?.into()),
+        (Kind::String, _) => Datum::String(string(declared, tree, source)?.into()),
         (Kind::Enum(declared), _) => Datum::Enum(*declared.positions.get(text(tree)?)?),
         (Kind::Bytes, _) => Datum::Bytes(bytes(declared, tree, source)?),
         (Kind::Fixed(size), _) => {
@@ -87,6 +87,15 @@ fn text(tree: &Tree) -> Option<&str> {
         Tree::Variant(variant) if variant.content == Content::Unit => Some(variant.name),
         _ => None,
     }
+}
+
+fn string<'a>(declared: &Type, tree: &'a Tree, source: Source) -> Option<&'a str> {
+    let text = text(tree)?;
+
+    // Other clients fail on a record whose UUID is invalid. A reader's own default must not make records unreadable.
+    let is_checked =
+        declared.logical == Some(Logical::Uuid) && !matches!(source, Source::Default(_));
+    (!is_checked || Uuid::try_parse(text).is_ok()).then_some(text)
 }
 
 fn bytes<'a>(declared: &Type, tree: &'a Tree, source: Source) -> Option<Cow<'a, [u8]>> {

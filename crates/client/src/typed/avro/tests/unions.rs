@@ -167,3 +167,17 @@ fn json_names_a_branch_where_its_content_does_not() {
     fails(write(&date_or_count, &json!(3)), Cause::Mismatch);
     assert_eq!(write(&date_or_count, &json!({"int": 3})).unwrap(), [0, 6]);
 }
+
+#[test]
+fn a_branch_is_not_read_as_its_namesake_in_another_namespace() {
+    let payment = record("payments.Paid", "long");
+    let writer = json!([payment, record("refunds.Paid", "long")]);
+
+    for reader in [json!([payment, "null"]), payment.clone()] {
+        assert_eq!(read_as::<Json>(&writer, &reader, &[0, 2]).unwrap()["a"], 1);
+        fails(read_as::<Json>(&writer, &reader, &[2, 2]), Cause::Schema);
+    }
+
+    let moved = json!([record("billing.Paid", "long"), "null"]);
+    assert_eq!(read_as::<Json>(&moved, &payment, &[0, 2]).unwrap()["a"], 1);
+}

@@ -203,3 +203,49 @@ fn a_decimal_keeps_its_value_and_its_precision() {
         Cause::Schema,
     );
 }
+
+#[test]
+fn a_skipped_field_does_not_get_a_default_with_content() {
+    #[derive(Serialize)]
+    struct Order {
+        a: i32,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        b: Vec<i64>,
+    }
+    let written = |field_type: Json, default: Json| {
+        let schema = order_with(&json!({"name": "b", "type": field_type, "default": default}));
+        write(
+            &schema,
+            &Order {
+                a: 1,
+                b: Vec::new(),
+            },
+        )
+    };
+    let longs = || json!({"type": "array", "items": "long"});
+
+    assert_eq!(written(longs(), json!([])).unwrap(), [2, 0]);
+    assert_eq!(
+        written(json!(["null", "long"]), Json::Null).unwrap(),
+        [2, 0]
+    );
+    fails(written(longs(), json!([1])), Cause::Mismatch);
+    fails(written(json!(["long", "null"]), json!(7)), Cause::Mismatch);
+    assert_eq!(
+        write(
+            &record("Order", "int"),
+            &Order {
+                a: 1,
+                b: Vec::new()
+            }
+        )
+        .unwrap(),
+        [2]
+    );
+}
+
+#[test]
+fn an_invalid_uuid_is_not_written() {
+    let logical = json!({"type": "string", "logicalType": "uuid"});
+    fails(write(&logical, &"nope"), Cause::Mismatch);
+}
