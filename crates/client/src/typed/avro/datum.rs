@@ -50,6 +50,17 @@ impl<'a> Datum<'a> {
         Ok(datum)
     }
 
+    /// Returns the value if it is a number that an `f64` holds without rounding.
+    pub(super) fn exact_double(&self) -> Option<f64> {
+        match *self {
+            Self::Int(value) => Some(value.into()),
+            Self::Long(value) => Some(value as f64).filter(|it| *it as i128 == i128::from(value)),
+            Self::Float(value) => Some(value.into()),
+            Self::Double(value) => Some(value),
+            _ => None,
+        }
+    }
+
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         match self {
             Self::Null => {}

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::conform::{Purpose, conform};
 use super::datum::Datum;
-use super::deserialize::{Doubts, deserialize};
+use super::deserialize::{Doubts, Roundings, deserialize};
 use super::fault::{Cause, Result};
 use super::resolution::resolve;
 use super::schema::Schema;
@@ -51,7 +51,18 @@ impl<T> Mapping<T> {
         };
 
         let doubts = Doubts::default();
-        let value = deserialize(&self.schema, &datum, &doubts)?;
+        let roundings = Roundings::default();
+        let value = deserialize(&self.schema, &datum, &doubts, &roundings)?;
+
+        // A type that refuses to be serialized shows no rounding.
+        if !roundings.is_empty()
+            && let Ok(tree) = (self.capture)(&value)
+            && roundings.occur_in(&tree, &datum)
+        {
+            return Err(Cause::Mismatch.because(
+                "a flattened field or an enum's variant would round a number; use the number type of the schema",
+            ));
+        }
 
         if !doubts.is_empty() {
             let verdict = self.verify(&value, &datum, &doubts);

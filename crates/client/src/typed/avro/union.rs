@@ -83,12 +83,14 @@ impl<'a> Union<'a> {
         unnamed.find(|it| it.declared.name.eq_ignore_ascii_case(word))
     }
 
-    /// Returns whether a unit variant may stand for a symbol of one of the enums.
+    /// Returns whether a unit variant may stand for its name, as a symbol of one of the enums or as an optional string.
     pub(super) fn may_be_symbol(self, enum_name: &str, variant: &str) -> bool {
-        let mut enums = self
-            .branches()
-            .filter(|it| matches!(it.declared.kind, Kind::Enum(_)));
-        enums.any(|it| it.declared.is_called(enum_name) || it.declared.has_symbol(variant))
+        self.branches().any(|it| match it.declared.kind {
+            Kind::Enum(_) => it.declared.is_called(enum_name) || it.declared.has_symbol(variant),
+            // Among alternatives, a Rust enum is needed to tell the branches apart, so its variants are not text.
+            Kind::String => !self.has_alternatives() && self.spelled(variant).is_none(),
+            _ => false,
+        })
     }
 
     /// Returns whether a value of this branch looks like one of another branch that means something else.

@@ -244,7 +244,8 @@ impl<'a> Conformer<'a, '_> {
         Ok(Datum::Record(values))
     }
 
-    /// Programs skip a field that is `None` or empty. Any other default would replace that value.
+    /// Serde does not report a skipped value. Programs skip one that is `None`, empty or zero, which any other default
+    /// would replace.
     fn skipped(&mut self, field: &'a Field, context: Context) -> Result<Datum<'a>> {
         let default = self.omitted(field, context)?;
 
@@ -252,17 +253,14 @@ impl<'a> Conformer<'a, '_> {
             Kind::Union(ids) => ids.iter().any(|id| self.schema[*id].is_null()),
             _ => false,
         };
-        let has_content = match &default {
-            Datum::Union(_, value) => is_nullable && !matches!(**value, Datum::Null),
-            Datum::Array(items) => !items.is_empty(),
-            Datum::Map(entries) => !entries.is_empty(),
-            Datum::String(text) => !text.is_empty(),
-            _ => false,
+        let is_faithful = match &default {
+            Datum::Union(_, value) if is_nullable => matches!(**value, Datum::Null),
+            _ => is_blank(&default),
         };
 
-        if has_content {
+        if !is_faithful {
             return Err(mismatch(
-                "it is skipped, but its default is neither null nor empty; remove skip_serializing_if",
+                "it is skipped, but its default is not null, empty or zero; remove skip_serializing_if",
             ));
         }
         Ok(default)
@@ -287,6 +285,26 @@ impl<'a> Conformer<'a, '_> {
                 .cause
                 .because(format_args!("its default is invalid: {fault}"))
         })
+    }
+}
+
+/// Returns whether this is the value that a derived `Default` usually has.
+fn is_blank(datum: &Datum<'_>) -> bool {
+    match datum {
+        Datum::Null => true,
+        Datum::Boolean(value) => !value,
+        Datum::Int(value) => *value == 0,
+        Datum::Long(value) => *value == 0,
+        Datum::Float(value) => *value == 0.0,
+        Datum::Double(value) => *value == 0.0,
+        Datum::Bytes(bytes) => bytes.is_empty(),
+        Datum::Fixed(bytes) => bytes.iter().all(|byte| *byte == 0),
+        Datum::String(text) => text.is_empty(),
+        Datum::Enum(position) => *position == 0,
+        Datum::Array(items) => items.is_empty(),
+        Datum::Map(entries) => entries.is_empty(),
+        Datum::Record(values) => values.iter().all(is_blank),
+        Datum::Union(_, value) => is_blank(value),
     }
 }
 

@@ -85,7 +85,11 @@ impl<'a> Conformer<'a, '_> {
             .filter(is_null)
             .or(placed.filter(is_null));
 
-        let null = null.ok_or_else(|| unfit(tree, union))?;
+        let Some(null) = null else {
+            return Err(mismatch(format_args!(
+                "{tree} names no branch of {union}; wrap the enum in an Option, or rename the variant to \"null\" if it means that"
+            )));
+        };
         Ok(Datum::Union(null.index, Box::new(Datum::Null)))
     }
 

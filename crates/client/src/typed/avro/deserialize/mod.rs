@@ -1,12 +1,14 @@
 //! Builds a Rust value from an Avro value of the codec's schema.
 //!
 //! Invariants:
-//! - A number that the Rust type would round is an error, and a struct has the name of its record.
+//! - A struct has the name of its record.
+//! - A number that the Rust type would round is an error. If serde hides that type, the caller must verify the [`Roundings`].
 //! - A type can read a union without seeing the name of its branch, as an untagged enum does. Wherever it could take
 //!   one branch for another, the union is added to the [`Doubts`], which the caller must verify.
 
 mod doubts;
 mod fields;
+mod rounding;
 mod variant;
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
@@ -14,6 +16,7 @@ use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Vi
 
 pub(super) use self::doubts::Doubts;
 use self::fields::Fields;
+pub(super) use self::rounding::Roundings;
 use super::datum::Datum;
 use super::fault::{Fault, Result};
 use super::library;
@@ -28,14 +31,20 @@ pub(super) fn deserialize<T: DeserializeOwned>(
     schema: &Schema,
     datum: &Datum<'_>,
     doubts: &Doubts,
+    roundings: &Roundings,
 ) -> Result<T> {
-    let shared = Shared { schema, doubts };
+    let shared = Shared {
+        schema,
+        doubts,
+        roundings,
+    };
     T::deserialize(shared.reader(&schema[schema.root], datum))
 }
 
 struct Shared<'a> {
     schema: &'a Schema,
     doubts: &'a Doubts,
+    roundings: &'a Roundings,
 }
 
 /// One value. That of a union is the value of its branch, with a `selection`.
@@ -176,16 +185,6 @@ impl<'a> Reader<'a> {
             .map_err(|_| Fault::custom(format_args!("{value} is out of range for {wanted}")))
     }
 
-    fn double(&self) -> Option<f64> {
-        match *self.datum {
-            Datum::Int(value) => Some(value.into()),
-            Datum::Long(value) => Some(value as f64).filter(|it| *it as i128 == i128::from(value)),
-            Datum::Float(value) => Some(value.into()),
-            Datum::Double(value) => Some(value),
-            _ => None,
-        }
-    }
-
     /// Visits the value as what it is.
     fn visit<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match self.datum {
@@ -244,7 +243,7 @@ impl<'a> Reader<'a> {
             return MapDeserializer::new(tagged).deserialize_any(visitor);
         }
 
-        match self.double() {
+        match self.datum.exact_double() {
             Some(number) if !number.is_finite() => Err(Fault::custom(format_args!(
                 "JSON cannot represent {number}"
             ))),
@@ -326,6 +325,7 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         }
 
         self.expect_no_rival();
+        self.shared.roundings.add(self.datum);
         self.visit(visitor)
     }
 
@@ -395,7 +395,8 @@ impl<'de> Deserializer<'de> for Reader<'_> {
 
         self.expect(false);
         let exact = self
-            .double()
+            .datum
+            .exact_double()
             .filter(|it| f64::from(*it as f32) == *it || it.is_nan());
         visitor.visit_f32(exact.ok_or_else(|| self.unfit("f32 without rounding"))? as f32)
     }
@@ -403,7 +404,8 @@ impl<'de> Deserializer<'de> for Reader<'_> {
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         self.expect(matches!(self.datum, Datum::Double(_)));
         visitor.visit_f64(
-            self.double()
+            self.datum
+                .exact_double()
                 .ok_or_else(|| self.unfit("f64 without rounding"))?,
         )
     }

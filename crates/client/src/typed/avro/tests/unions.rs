@@ -91,6 +91,31 @@ fn a_symbol_is_never_null() {
 }
 
 #[test]
+fn a_variant_is_null_in_an_optional_string_only_by_name() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Author {
+        #[serde(rename = "null")]
+        Anonymous,
+        Name(String),
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Cell {
+        Blank,
+        Text(String),
+        Count(i64),
+    }
+
+    let optional = json!(["null", "string"]);
+    fails(write(&optional, &Status::New), Cause::Mismatch);
+    fails(read::<Status>(&optional, &[0]), Cause::Mismatch);
+    converts(&optional, &Some(Status::New), b"\x02\x06New");
+
+    converts(&optional, &Author::Anonymous, &[0]);
+    converts(&optional, &Author::Name("A".to_owned()), b"\x02\x02A");
+    converts(&json!(["null", "string", "long"]), &Cell::Blank, &[0]);
+}
+
+#[test]
 fn branches_with_the_same_content_differ_by_name() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     enum Digest {

@@ -229,7 +229,16 @@ fn a_skipped_field_does_not_get_a_default_with_content() {
         written(json!(["null", "long"]), Json::Null).unwrap(),
         [2, 0]
     );
+    assert_eq!(written(json!("long"), json!(0)).unwrap(), [2, 0]);
+    assert_eq!(written(json!("boolean"), json!(false)).unwrap(), [2, 0]);
+
     fails(written(longs(), json!([1])), Cause::Mismatch);
+    fails(written(json!("long"), json!(5)), Cause::Mismatch);
+    fails(written(json!("double"), json!(0.5)), Cause::Mismatch);
+    fails(written(json!("boolean"), json!(true)), Cause::Mismatch);
+    fails(written(json!("bytes"), json!("x")), Cause::Mismatch);
+    fails(written(status(), json!("Sent")), Cause::Mismatch);
+    fails(written(json!(["long", "null"]), json!(0)), Cause::Mismatch);
     fails(written(json!(["long", "null"]), json!(7)), Cause::Mismatch);
     assert_eq!(
         write(
@@ -248,4 +257,69 @@ fn a_skipped_field_does_not_get_a_default_with_content() {
 fn an_invalid_uuid_is_not_written() {
     let logical = json!({"type": "string", "logicalType": "uuid"});
     fails(write(&logical, &"nope"), Cause::Mismatch);
+}
+
+#[test]
+fn a_number_that_serde_buffers_is_not_rounded() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Flat<T> {
+        #[serde(flatten)]
+        order: Order<T>,
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Amount {
+        Number(f32),
+        Text(String),
+    }
+
+    let doubles = record("Order", "double");
+    let longs = record("Order", "long");
+    let tenth = write(&doubles, &Order { a: 0.1 }).unwrap();
+    let half = write(&doubles, &Order { a: 0.5 }).unwrap();
+    let odd = write(&longs, &Order { a: i64::MAX }).unwrap();
+
+    fails(read::<Flat<f32>>(&doubles, &tenth), Cause::Mismatch);
+    fails(read::<Order<Amount>>(&doubles, &tenth), Cause::Mismatch);
+    fails(read::<Flat<f64>>(&longs, &odd), Cause::Mismatch);
+
+    converts(
+        &doubles,
+        &Flat {
+            order: Order { a: 0.1f64 },
+        },
+        &tenth,
+    );
+    converts(
+        &doubles,
+        &Flat {
+            order: Order { a: 0.5f32 },
+        },
+        &half,
+    );
+    converts(
+        &longs,
+        &Flat {
+            order: Order { a: i64::MAX },
+        },
+        &odd,
+    );
+}
+
+#[test]
+fn a_float_beside_an_omitted_double_is_not_taken_for_its_rounding() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Flat {
+        #[serde(flatten)]
+        order: Order<f32>,
+    }
+
+    let fields = json!([{"name": "a", "type": "float"}, {"name": "precise", "type": "double"}]);
+    let schema = json!({"type": "record", "name": "Order", "fields": fields});
+    let payload = write(&schema, &json!({"a": 0.1, "precise": 0.1})).unwrap();
+
+    assert_eq!(
+        read::<Flat>(&schema, &payload).unwrap().order,
+        Order { a: 0.1 }
+    );
 }
