@@ -94,8 +94,8 @@ impl Default for LinkLimits {
             full_calls: 24,
             call_appends: 512,
             call_bytes: 1 << 20,
-            // From about this size, the cost of a call is small beside that of its bytes.
-            connection_fill_bytes: 128 << 10,
+            // This is one full call. Spreading less makes the calls, and the peer's journal writes, smaller.
+            connection_fill_bytes: 1 << 20,
             // A handshake costs about a millisecond of CPU time, which is negligible at this interval.
             extra_idle_after: Duration::from_secs(10),
         }

@@ -28,9 +28,9 @@ pub(crate) const FIRST: usize = 0;
 /// A busy group leaves its connection only if the other groups there have this many times the load of the least loaded
 /// connection. A move pauses the group, so it must not follow every fluctuation.
 const IMBALANCE_FACTOR: usize = 2;
-/// With this many times the load that fills it, which is two full calls, a connection has work for others that costs no
+/// With this many times the load that fills it, which is as many full calls, a connection has work for others that costs no
 /// batching. Below that, a link that answers quickly would only pay for more and smaller calls.
-const BACKLOG_FACTOR: usize = 16;
+const BACKLOG_FACTOR: usize = 4;
 /// Busy nodes on a fast network answer a call in a fraction of this time.
 const SLOW_CALL: Duration = Duration::from_millis(40);
 /// A single stall of the peer's disk delays fewer consecutive calls.

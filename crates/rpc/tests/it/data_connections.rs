@@ -227,16 +227,27 @@ async fn small_appends_a_single_group_and_an_older_peer_need_no_extra_connection
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_calls_open_the_extra_connections_without_a_backlog() {
+async fn slow_calls_open_an_extra_connection_without_a_backlog() {
     let limits = LinkLimits {
-        connection_fill_bytes: LARGE_BYTES,
+        connection_fill_bytes: 4 * LARGE_BYTES,
         ..limits()
     };
     let pair = Pair::start(Level::NEWEST, 3, limits).await;
     pair.state.lock().added_delay = Duration::from_millis(40);
 
-    let all_used = eventually("all are used", async || pair.channels().len() == 4);
-    pair.load(&GROUPS, LARGE_BYTES, all_used).await;
+    let is_spread = eventually("another is used", async || pair.channels().len() > 1);
+    pair.load(&GROUPS, LARGE_BYTES, is_spread).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn less_than_a_full_call_stays_on_one_connection_even_if_the_peer_is_slow() {
+    let limits = LinkLimits::default();
+    let size_bytes = limits.call_bytes / (2 * GROUPS.len() * DEPTH);
+    let pair = Pair::start(Level::NEWEST, 3, limits).await;
+    pair.state.lock().added_delay = Duration::from_millis(40);
+
+    pair.load(&GROUPS, size_bytes, pair.received(200)).await;
+    assert_eq!(pair.channels(), BTreeSet::from([Channel::Data]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
