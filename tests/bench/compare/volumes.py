@@ -9,6 +9,7 @@ import contextlib
 import os
 import shutil
 import subprocess
+import threading
 from collections.abc import Iterator
 from enum import Enum, auto
 from pathlib import Path
@@ -26,6 +27,9 @@ DIRTY_BYTES_MAX = 256 << 20
 PACKAGES = {"nbdkit": "nbdkit", "nbdfuse": "libnbd-bin", "mkfs.ext4": "e2fsprogs", "losetup": "mount"}
 BLOCK_DEVICES = Path("/sys/class/block")
 LIMIT_S = 120
+# A real volume does not wait for the nodes' cores. Without priority, a serial one serves a fifth fewer requests.
+PRIORITY = ("chrt", "--rr", "5")
+EVICTION_INTERVAL_S = 0.5
 MEMORY_FILE_SYSTEM = Path("/dev/shm")
 
 
@@ -44,6 +48,8 @@ def check_requirements() -> None:
         raise Unavailable(f"the table disk needs more tools: apt-get install {' '.join(missing)}")
     if os.geteuid() != 0 or not all(map(os.path.exists, ("/dev/fuse", "/dev/loop-control"))):
         raise Unavailable("the table disk mounts file systems, so it needs root, FUSE and loop devices")
+    if not shutil.which(PRIORITY[0]) or _try(*PRIORITY, "true").returncode != 0:
+        raise Unavailable("the table disk needs chrt and the right to use real-time scheduling, for its volumes")
     if not any(Path("/sys/class/bdi").glob("*/max_bytes")):
         raise Unavailable("the table disk needs Linux 6.2 or later, to limit the page cache of each volume")
 
@@ -76,6 +82,8 @@ class Volume:
         self.data = self.mount_point / "data"
         self.device = ""
         self._server: subprocess.Popen[bytes] | None = None
+        self._evictor: threading.Thread | None = None
+        self._is_removed = threading.Event()
 
     def create(self) -> None:
         self.mount_point.mkdir(parents=True)
@@ -86,6 +94,8 @@ class Volume:
         # Lazy initialization would write to the volume during the measurement.
         _run("mkfs.ext4", "-q", "-E", "lazy_itable_init=0,lazy_journal_init=0", image)
         self._serve(image)
+        self._evictor = threading.Thread(target=self._keep_uncached, args=(image,), daemon=True)
+        self._evictor.start()
         self.device = Path(_run("losetup", "--find", "--show", "--direct-io=on", self.export)).name
         (BLOCK_DEVICES / self.device / "bdi/strict_limit").write_text("1")
         (BLOCK_DEVICES / self.device / "bdi/max_bytes").write_text(str(DIRTY_BYTES_MAX))
@@ -105,16 +115,26 @@ class Volume:
         command = ["nbdfuse", "--pidfile", str(ready), str(self.export), "--socket-activation", *nbdkit, *settings]
         with log.open("wb") as output:
             self._server = server = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
+                [*PRIORITY, *command], stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
             )
         wait_until(lambda: ready.exists() or server.poll() is not None, "nbdfuse has started")
         if server.poll() is not None:
             raise ToolFailed(f"nbdfuse did not start: {log.read_text().strip()}")
 
+    def _keep_uncached(self, image: Path) -> None:
+        """The image would otherwise push the nodes' own pages out of the page cache, which no real volume does."""
+        with image.open("rb") as file:
+            while not self._is_removed.wait(EVICTION_INTERVAL_S):
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
     def written_mb(self) -> float:
         return int((BLOCK_DEVICES / self.device / "stat").read_text().split()[6]) * SECTOR_BYTES / 1e6
 
     def remove(self) -> None:
+        self._is_removed.set()
+        if self._evictor:
+            self._evictor.join()
+
         # Unmounting need not write the cached data of deleted files.
         shutil.rmtree(self.data, ignore_errors=True)
         _unmount(self.mount_point)
