@@ -22,9 +22,14 @@ const SATURATED_BYTES_MIN: u64 = 32 << 10;
 /// The smallest segment write that bypasses the page cache.
 ///
 /// The kernel writes dirty pages back in bursts, behind which the journal of a saturated disk waits for seconds. There, a
-/// write is direct as soon as its bytes take longer than the operation itself.
+/// write is direct as soon as its bytes take longer than the operation itself. With very many groups, however, operations
+/// are the limit: a direct write takes three with its two ends, while the page cache merges a group's writes until its sync.
 pub(crate) fn direct_bytes_min(node: &Node) -> u64 {
     let usual_bytes = node.budget.direct_write_bytes_min();
+    if node.budget.allowance_bytes() > 0 {
+        return usual_bytes;
+    }
+
     let rate = node.saturation.bundles.bytes_per_s(node.clock.now());
     let worthwhile_bytes = rate.map_or(u64::MAX, |rate| (rate * OPERATION_S) as u64);
     usual_bytes.min(worthwhile_bytes.max(SATURATED_BYTES_MIN))

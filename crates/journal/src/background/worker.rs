@@ -50,8 +50,8 @@ const SPACE_HOLD: Duration = Duration::from_secs(2);
 const _: () = assert!(SPACE_RETRY.as_millis() < SPACE_HOLD.as_millis());
 
 /// While the worker is late, a step writes up to this many chunks or bytes. With one small chunk per step, the memory would
-/// fill up during a checkpoint, whose steps take much longer.
-const LATE_CHUNKS_MAX: usize = 256;
+/// fill up during a checkpoint, whose steps take much longer. Chunks of one default batch reach both limits together.
+const LATE_CHUNKS_MAX: usize = 1024;
 const LATE_BYTES_MAX: u64 = 16 << 20;
 /// With a backlog, this many groups are written together, or as many as hold this fraction of the memory for entries.
 const TOGETHER_GROUPS_MAX: usize = 64;

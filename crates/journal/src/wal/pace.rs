@@ -21,7 +21,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(400);
 /// A pause slows the journal at most to this multiple of its sustained rate, minus `RATE_FACTOR_SLOPE` times the pressure.
 /// The pressure rises and falls with each checkpoint, and the rate would otherwise swing between the extremes with it.
 const RATE_FACTOR_MAX: f64 = 1.25;
-const RATE_FACTOR_SLOPE: f64 = 2.0;
+const RATE_FACTOR_SLOPE: f64 = 1.0;
 /// The sustained rate covers about this much time, which is as long as a checkpoint takes on a saturated disk.
 const SUSTAINED_WINDOW: Duration = Duration::from_secs(20);
 /// Other averages cover about this much time.
