@@ -213,7 +213,7 @@ mod tests {
         };
         // The second time is that of a write that competes with segment writes.
         for took in [130, 250].map(Duration::from_millis) {
-            for pressure in [0.09, 0.18, 0.27] {
+            for pressure in [0.18, 0.36, 0.54] {
                 let turn = took + pace.pause(4_000_000, took, pressure);
                 let rate = 4e6 / turn.as_secs_f64();
                 assert!((9e6..16e6).contains(&rate), "{took:?} {pressure}: {rate}");
