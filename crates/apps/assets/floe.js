@@ -6,7 +6,7 @@
 // - A key gets no other value while a lost post for that key can still be written.
 // - The status is `live` only while each watch has its current records, and the server's pings arrive on time.
 // - A call never uses a token that was requested after `close`, unless the call was made after it too.
-// - A repeated record never uses the token of another user than the one at its call.
+// - A record never uses the token of another user than the one at its call, unless only that other user may write it.
 // - A refused record or key fails only its own call, although requests are shared.
 // - Only the server decides when a token or a post has expired, because a phone's clock can be wrong.
 
@@ -25,6 +25,8 @@ const DELIVERY_MS = 10_000;
 const DELIVERY_MARGIN_MS = 2000;
 /** A bad clock drifts by less than 100 ms in this time. */
 const CLOCK_AGE_MAX_MS = 300_000;
+/** A first token that arrives this soon after `close` still serves the pending sends, because nobody logs in that quickly. */
+const CLOSE_GRACE_MS = 1000;
 const RETRY_MS = 1000;
 const RETRY_MAX_MS = 8000;
 const QUEUED_RECORDS_MAX = 1000;
@@ -73,7 +75,7 @@ export function connect({ token, url, onStatus, pauseWhenHidden = true, fetch = 
     watchPrefix: (topic, key, onRecord, options) => watches.add(session, "prefix", { ...options, topic, key, onRecord }),
     close() {
       session.end();
-      session = new Session(server, token);
+      session = new Session(server, token, { followsClose: true });
       watches.close();
     },
   };
@@ -197,14 +199,22 @@ class Session {
   #source;
   /** The promise of the current token. */
   #token = null;
+  #followsClose;
+  #endedAtMs = Infinity;
   #ending = new AbortController();
   ended = this.#ending.signal;
   /** Has the `user` once a token is known, and is replaced when a token names another one. */
   login = {};
 
-  constructor(server, source) {
+  constructor(server, source, { followsClose = false } = {}) {
     this.#server = server;
     this.#source = source;
+    this.#followsClose = followsClose;
+  }
+
+  /** Whether there has been no token since `close`, so that a record which waits for one would go to the next user. */
+  get isLoggedOut() {
+    return this.#followsClose && !("user" in this.login);
   }
 
   get canRenew() {
@@ -213,6 +223,7 @@ class Session {
 
   /** Pending calls keep the current token, but get no other, which could be that of the next user. */
   end() {
+    this.#endedAtMs = performance.now();
     this.#ending.abort();
   }
 
@@ -234,6 +245,9 @@ class Session {
   async #loadToken() {
     const token = this.canRenew ? await withTimeout(this.#source(), REQUEST_TIMEOUT_MS) : this.#source;
     if (typeof token !== "string" || !/^[\w-]+\.[\w-]+\.[\w-]*$/.test(token.trim())) throw new Error("the value is not a JWT");
+
+    const isTooLate = performance.now() > this.#endedAtMs + CLOSE_GRACE_MS;
+    if (isTooLate && !("user" in this.login)) throw new Error("it may belong to the next user");
 
     const user = userOf(token.trim());
     if ("user" in this.login && this.login.user !== user) {
@@ -278,6 +292,8 @@ class Session {
       if (mayRenew && renewedCodes.includes(error.code)) {
         mayRenew = false;
         this.discard(token);
+        // A page that has changed its user without `close` still has the previous token, which lacks the new user's keys.
+        if (error.code === "denied" && post?.isOnce) post.login = null;
         continue;
       }
 
@@ -422,7 +438,7 @@ class Outbox {
     const batch = records.filter((record) => !rejectIfOverdue(record));
     if (batch.length === 0) return;
 
-    const post = { body: `[${batch.map((record) => record.json)}]`, login: batch.find((record) => record.kind !== "once")?.login };
+    const post = { body: `[${batch.map((record) => record.json)}]`, login: batch[0].login, isOnce: batch.every(({ kind }) => kind === "once") };
     // The other kinds are repeated by `#drain`, which takes their newest values.
     const deadlineMs = batch.find((record) => record.kind === "once")?.deadlineMs ?? 0;
 
@@ -460,8 +476,9 @@ class Outbox {
     }
     if (kind === "once") return record.reject(error);
 
+    const lacksToken = error.code.startsWith("token_") && (!session.canRenew || session.isLoggedOut);
     // A proxy refuses a large post without a code.
-    const isRefused = RECORD_CODES.includes(error.code) || error.status === 413 || (error.code.startsWith("token_") && !session.canRenew);
+    const isRefused = RECORD_CODES.includes(error.code) || error.status === 413 || lacksToken;
     if (isRefused || error.code === "closed" || session.ended.aborted) {
       const { code, message, status } = session.ended.aborted ? closedError() : error;
       return record.reject(new FloeError(code, message, { status, mayBeWritten: record.mayBeWritten, cause: error }));

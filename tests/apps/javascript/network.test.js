@@ -258,6 +258,52 @@ test("a renewal that ends after close with the next user's token is not used", a
   assert.equal(requests.length, 1);
 });
 
+test("a send fails if its expired token is renewed for the next user", async (context) => {
+  const users = ["alice", "bob"];
+  const { floe, requests } = simulate(context, [expired, written], { token: () => tokenOf(users.shift()) });
+
+  await assert.rejects(floe.send("t", "k", "of alice"), { code: "closed" });
+  assert.equal(requests.length, 1);
+});
+
+test("a send that the previous user may not write gets the next user's token", async (context) => {
+  const users = ["alice", "bob"];
+  const { floe, requests } = simulate(context, [json(403, { code: "denied" }), written], { token: () => tokenOf(users.shift()) });
+
+  await floe.send("t", "k", "of bob");
+  assert.equal(requests[1].headers.Authorization, `Bearer ${tokenOf("bob")}`);
+});
+
+test("a first token that arrives long after close is not used", async (context) => {
+  const token = () => new Promise((resolve) => setTimeout(() => resolve(tokenOf("bob")), 3000));
+  const { floe, requests, pass } = simulate(context, [written], { token });
+  const calls = [floe.sendEvent("t", "k", "of alice"), floe.send("u", "k", "of alice")];
+  const refused = Promise.all(calls.map((call) => assert.rejects(call)));
+
+  floe.close();
+  await pass(5);
+  await refused;
+  assert.equal(requests.length, 0);
+});
+
+test("a record from between a logout and the next login does not wait for a token", async (context) => {
+  let user = "alice";
+  const token = () => (user ? tokenOf(user) : Promise.reject(new Error("not logged in")));
+  const { floe, requests, pass } = simulate(context, [written], { token });
+  await floe.sendLatest("t", "k", "of alice");
+
+  floe.close();
+  user = null;
+  const refused = assert.rejects(floe.sendLatest("t", "k", "of nobody"), { code: "token_unavailable" });
+  await pass(1);
+
+  user = "bob";
+  await pass(10);
+  await refused;
+  await floe.sendLatest("t", "k", "of bob");
+  assert.deepEqual(valuesOf(requests), [["of alice"], ["of bob"]]);
+});
+
 test("a post with an unknown outcome is not repeated", async (context) => {
   const responses = [reset, () => new Response("<html>", { status: 502 }), json(200, {}), json(503, { code: "unavailable", records: [{ status: "unknown" }] })];
   const { floe, requests } = simulate(context, responses);
