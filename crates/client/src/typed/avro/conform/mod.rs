@@ -199,12 +199,22 @@ impl<'a> Conformer<'a, '_> {
             _ => return Err(unfit(tree, declared)),
         };
 
+        // Beside a flattened field, serde does not tell a skipped field from one that the struct lacks.
+        let hides_skips = matches!(
+            tree,
+            Tree::Map {
+                is_sized: false,
+                ..
+            }
+        );
+
         let trees = arranged(declared, record, given, context)?;
         let mut values = Vec::with_capacity(trees.len());
         for (field, tree) in record.fields.iter().zip(trees) {
             let value = match tree {
                 Some(Tree::Skipped) => self.skipped(field, context),
                 Some(tree) => self.value(&self.schema[field.type_id], tree, context),
+                None if hides_skips => self.skipped(field, context),
                 None => self.omitted(field, context),
             };
             values.push(value.map_err(|fault| fault.in_field(&field.name))?);
@@ -260,7 +270,7 @@ impl<'a> Conformer<'a, '_> {
 
         if !is_faithful {
             return Err(mismatch(
-                "it is skipped, but its default is not null, empty or zero; remove skip_serializing_if",
+                "it is skipped, but its default is not null, empty or zero; always write the field, without skip_serializing_if",
             ));
         }
         Ok(default)

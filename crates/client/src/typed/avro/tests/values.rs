@@ -323,3 +323,22 @@ fn a_float_beside_an_omitted_double_is_not_taken_for_its_rounding() {
         Order { a: 0.1 }
     );
 }
+
+#[test]
+fn a_flattened_field_does_not_hide_a_skipped_one() {
+    #[derive(Serialize)]
+    struct Flat {
+        #[serde(flatten)]
+        order: Order<i32>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        b: bool,
+    }
+    let written = |default: bool| {
+        let schema = order_with(&json!({"name": "b", "type": "boolean", "default": default}));
+        let order = Order { a: 1 };
+        write(&schema, &Flat { order, b: false })
+    };
+
+    assert_eq!(written(false).unwrap(), [2, 0]);
+    fails(written(true), Cause::Mismatch);
+}
