@@ -6,7 +6,7 @@
 // - A key gets no other value while a lost post for that key can still be written.
 // - The status is `live` only while each watch has its current records, and the server's pings arrive on time.
 // - A call never uses a token that was requested after `close`, unless the call was made after it too.
-// - A record never uses the token of another user than the one at its call, unless only that other user may write it.
+// - A record never uses the token of another user than the one at its call.
 // - A refused record or key fails only its own call, although requests are shared.
 // - Only the server decides when a token or a post has expired, because a phone's clock can be wrong.
 
@@ -279,7 +279,7 @@ class Session {
     for (;;) {
       const token = this.token();
       const headers = { Authorization: `Bearer ${await token}` };
-      if (post?.login && post.login !== this.login) throw new FloeError("closed", "another user has logged in before the record was written");
+      if (post && post.login !== this.login) throw new FloeError("closed", "another user has logged in before the record was written");
 
       const { response, answer } = await (post ? this.#server.post(path, headers, post) : this.#server.exchange(path, { headers }));
       const hadEffect = answer?.records?.some(({ status }) => status !== "refused");
@@ -292,8 +292,6 @@ class Session {
       if (mayRenew && renewedCodes.includes(error.code)) {
         mayRenew = false;
         this.discard(token);
-        // A page that has changed its user without `close` still has the previous token, which lacks the new user's keys.
-        if (error.code === "denied" && post?.isOnce) post.login = null;
         continue;
       }
 
@@ -438,7 +436,7 @@ class Outbox {
     const batch = records.filter((record) => !rejectIfOverdue(record));
     if (batch.length === 0) return;
 
-    const post = { body: `[${batch.map((record) => record.json)}]`, login: batch[0].login, isOnce: batch.every(({ kind }) => kind === "once") };
+    const post = { body: `[${batch.map((record) => record.json)}]`, login: batch[0].login };
     // The other kinds are repeated by `#drain`, which takes their newest values.
     const deadlineMs = batch.find((record) => record.kind === "once")?.deadlineMs ?? 0;
 

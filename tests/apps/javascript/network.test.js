@@ -266,12 +266,12 @@ test("a send fails if its expired token is renewed for the next user", async (co
   assert.equal(requests.length, 1);
 });
 
-test("a send that the previous user may not write gets the next user's token", async (context) => {
+test("a send fails if its denied token is renewed for the next user", async (context) => {
   const users = ["alice", "bob"];
   const { floe, requests } = simulate(context, [json(403, { code: "denied" }), written], { token: () => tokenOf(users.shift()) });
 
-  await floe.send("t", "k", "of bob");
-  assert.equal(requests[1].headers.Authorization, `Bearer ${tokenOf("bob")}`);
+  await assert.rejects(floe.send("t", "k", "of alice"), { code: "closed" });
+  assert.equal(requests.length, 1);
 });
 
 test("a first token that arrives long after close is not used", async (context) => {

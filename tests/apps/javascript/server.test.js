@@ -15,9 +15,9 @@ const [url, keyFile] = process.argv.slice(2);
 const signingKey = await importPKCS8(readFileSync(keyFile, "utf8"), "ES256");
 const TOPIC = "positions";
 
-function sign(prefix, allow = ["read", "write", "delete"]) {
+function sign(prefix, allow = ["read", "write", "delete"], user = prefix) {
   const grants = [TOPIC, "missing"].map((topic) => ({ topic, prefix, allow }));
-  const claims = { iss: "floe-apps", aud: "floe-apps", sub: prefix, floe_grants: grants };
+  const claims = { iss: "floe-apps", aud: "floe-apps", sub: user, floe_grants: grants };
   return new SignJWT(claims).setProtectedHeader({ alg: "ES256" }).setExpirationTime("10m").sign(signingKey);
 }
 
@@ -138,7 +138,7 @@ test("after a logout, each call has the token of its own user", async (context) 
 
 test("a new delivery gets a new token", async (context) => {
   let prefix = "e/1";
-  const floe = client(context, () => sign(prefix));
+  const floe = client(context, () => sign(prefix, ["read", "write"], "courier"));
   await floe.send(TOPIC, "e/1", "one");
 
   prefix = "e/2";
