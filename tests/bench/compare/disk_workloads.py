@@ -14,7 +14,7 @@ from .clusters import DefaultFloe, Kafka, running_nodes, wait_until
 from .generator import Result
 from .load_report import Figure
 from .load_turn import Attempt
-from .load_workloads import LARGE_BATCHES, REPLICAS, SMALL_BATCHES, LoadWorkload, Measure, restart
+from .load_workloads import LARGE_BATCHES, REPLICAS, SMALL_BATCHES, LoadWorkload, Measure, restart, stolen
 from .systems import BROKERS, FLOES
 from .volumes import MB_PER_S, Storage
 
@@ -39,10 +39,6 @@ def _figures(mb_per_s: float, written_mb_per_s: float) -> list[Figure]:
     ]
 
 
-def _stolen(share: float) -> Figure:
-    return Figure("stolen CPU time", "%", round(100 * share))
-
-
 def _device_writes(result: Result) -> list[Figure]:
     writes_per_s = result["writes_per_s"] / REPLICAS
     return [
@@ -62,7 +58,7 @@ def flood(options: str, counts_writes: bool = False) -> Measure:
             Figure("longest wait", "s", result["longest_wait_s"]),
             Figure("slowest producer", "% of the mean", None if slowest is None else 100 * slowest),
             Figure("elections", "count", result["elections"]),
-            _stolen(result["stolen_share"]),
+            stolen(result["stolen_share"]),
         ]
 
     return measure
@@ -75,7 +71,7 @@ def small_producer(attempt: Attempt) -> list[Figure]:
         Figure("its throughput", "% of what it offers", 100 * small["records_per_s"] / SMALL_BATCHES_PER_S),
         Figure("its longest wait", "s", small["longest_wait_s"]),
         Figure("the flood's share of the volume's rate", "%", 100 * large["mb_per_s"] / MB_PER_S),
-        _stolen(small["stolen_share"]),
+        stolen(small["stolen_share"]),
     ]
 
 
@@ -109,7 +105,7 @@ def recovery(attempt: Attempt) -> list[Figure]:
     # An idle volume saves up for a burst of two seconds' worth of writes, which a longer recovery could not sustain.
     written_mb_per_s = min(MB_PER_S, (ended_mb - began_mb) / seconds)
     mb_per_s = written_mb_per_s * missing_mb / (ended_mb - before_mb)
-    return [*_figures(mb_per_s, written_mb_per_s), _stolen(machine.stolen_share(stolen_s, seconds))]
+    return [*_figures(mb_per_s, written_mb_per_s), stolen(machine.stolen_share(stolen_s, seconds))]
 
 
 def _workload(key: str, title: str, measure: Measure, systems: Sequence[str] = BROKERS) -> LoadWorkload:

@@ -13,7 +13,7 @@ from .steal import Discards
 from .systems import FLOES, in_turns
 from .testbed import FAILURES, Testbed, say
 from .turn import Findings
-from .volumes import Volume
+from .volumes import Storage, Volume
 
 
 class LoadRounds:
@@ -81,7 +81,7 @@ class LoadRounds:
 
     def _measure_on_new_cluster(self, workload: LoadWorkload, system: str) -> tuple[Measurement, float]:
         if workload.network:
-            with self.testbed.started_apart(system, workload.network) as cluster:
+            with self.testbed.started_apart(system, workload.network, workload.storage is Storage.MEMORY) as cluster:
                 return self._measure(workload, cluster)
         if workload.storage:
             with self.testbed.started_on(system, workload.storage) as (cluster, volumes):

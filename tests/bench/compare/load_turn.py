@@ -9,7 +9,7 @@ from . import generator, machine
 from .clusters import Cluster, DefaultFloe, running_nodes
 from .generator import Result
 from .load_report import Requests
-from .systems import NATS
+from .systems import FLOES, NATS
 from .testbed import Testbed
 from .threads import Costs
 from .tools import ToolFailed
@@ -19,6 +19,8 @@ from .volumes import Volume
 WARM_S = 2.0
 # The floor has no caches, queues or JIT compiler, so it reaches its steady state at once.
 FLOOR_TIME_SHARE = 0.5
+# Floe creates a partition's first segment this long after its first record, which would be during a short measurement.
+FLOE_SEGMENT_DELAY_S = 5.0
 
 
 @dataclass
@@ -53,7 +55,8 @@ class Attempt:
 
     def create_topic(self, options: str) -> None:
         """Creates a topic in a separate run, so that the nodes can finish that work before the measurement."""
-        self.load(f"{options} -conns 1 -rate 1", warm=0, seconds=0.1, is_timed=False)
+        seconds = FLOE_SEGMENT_DELAY_S if self.cluster.name in FLOES else 0.1
+        self.load(f"{options} -conns 1 -rate 1", warm=0, seconds=seconds, is_timed=False)
 
     def load_together(self, loads: Sequence[str], *, is_timed: bool = True) -> list[Result]:
         """Runs several load generators, and measures them in the same interval."""

@@ -54,6 +54,11 @@ class LoadWorkload:
         return self.needs_new_cluster or (self.writes_gigabytes and system != "kafka")
 
 
+def stolen(share: float) -> Figure:
+    """For a workload that is not repeated when the host steals CPU time."""
+    return Figure("stolen CPU time", "%", round(100 * share))
+
+
 def _topic(partitions: int) -> str:
     """Workloads share topics, because creating 1,000 partitions takes longer than measuring them."""
     return f"-topic load-{partitions} -partitions {partitions}"
@@ -121,8 +126,7 @@ def restart(partitions: int) -> Measure:
             cluster.start()
             cluster.await_ready(RESTART_LIMIT_S)
             seconds = time.monotonic() - began
-            if not attempt.volumes:
-                attempt.stolen_share = machine.stolen_share(stolen_s, seconds)
+            stolen_share = machine.stolen_share(stolen_s, seconds)
 
         # A ready node may still copy entries from its journal.
         nodes = running_nodes(cluster)
@@ -130,6 +134,7 @@ def restart(partitions: int) -> Measure:
         return [
             Figure("until all nodes are ready", "s", seconds),
             Figure("peak memory of a node", "MB", max(map(machine.peak_memory_mb, nodes))),
+            stolen(stolen_share),
         ]
 
     return measure
@@ -159,16 +164,20 @@ def live_groups(attempt: Attempt) -> list[Figure]:
 def backlog(attempt: Attempt) -> list[Figure]:
     """Reads twice: with whatever the nodes have left in the page cache, and after their files are evicted from it."""
     attempt.load(f"{_topic(12)} {LARGE_BATCHES} -fill {BACKLOG_GB}", warm=0, seconds=BACKLOG_LIMIT_S, is_timed=False)
-    alone = attempt.load(f"{_topic(12)} {PACED}")
-    first = attempt.load(f"{_topic(12)} {PACED} -catch-up", warm=0.5, seconds=BACKLOG_LIMIT_S)
+    alone = attempt.load(f"{_topic(12)} {PACED}", is_timed=False)
+
+    catch_up = f"{_topic(12)} {PACED} -catch-up"
+    first = attempt.load(catch_up, warm=0.5, seconds=BACKLOG_LIMIT_S, is_timed=False)
     machine.evict(attempt.cluster.directory)
-    cold = attempt.load(f"{_topic(12)} {PACED} -catch-up", warm=0.5, seconds=BACKLOG_LIMIT_S)
+    cold = attempt.load(catch_up, warm=0.5, seconds=BACKLOG_LIMIT_S, is_timed=False)
+
     return [
         Figure("producer p99 without the consumer", "ms", alone["p99_ms"]),
         Figure("consumer throughput", "MB/s", first["backlog_mb_per_s"]),
         Figure("producer p99", "ms", first["p99_ms"]),
         Figure("consumer throughput from disk", "MB/s", cold["backlog_mb_per_s"]),
         Figure("producer p99 during reads from disk", "ms", cold["p99_ms"]),
+        stolen(max(one["stolen_share"] for one in (alone, first, cold))),
     ]
 
 

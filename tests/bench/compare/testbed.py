@@ -116,9 +116,13 @@ class Testbed:
             yield cluster
 
     @contextlib.contextmanager
-    def started_apart(self, system: str, network: Network) -> Iterator[Cluster]:
-        with self.cluster(system, network=network) as cluster:
+    def started_apart(self, system: str, network: Network, is_in_memory: bool) -> Iterator[Cluster]:
+        memory = volumes.in_memory(self.home) if is_in_memory else contextlib.nullcontext({})
+        with memory as places, self.cluster(system, network=network) as cluster:
             assert isinstance(cluster, DistantFloe | SecureKafka)
+            for node, place in places.items():
+                cluster.place_data(node, place)
+
             with relayed(self.relay, network.round_trip_ms, cluster.peer_ports(), network.flow_mb_per_s):
                 cluster.prepare()
                 cluster.start()

@@ -13,6 +13,7 @@ from ..load_report import Figure
 from ..load_turn import Attempt
 from ..load_workloads import TYPICAL_BATCHES, LoadWorkload
 from ..systems import FLOES
+from ..volumes import Storage
 
 LIVE_READERS = "-size 150 -conns 1000 -rate 300 -readers 3"
 CODECS = ("gzip", "snappy", "lz4", "zstd")
@@ -121,10 +122,12 @@ TRAFFIC_WORKLOADS = (
     ),
     LoadWorkload(
         "limited-flows",
-        f"producing with {FLOW_MB_PER_S} MB/s per connection between nodes",
+        f"producing with {FLOW_MB_PER_S} MB/s per connection between nodes, memory file system",
         limited_flows,
         FLOES,
         needs_new_cluster=True,
+        # All three nodes write every record, so one shared disk would be the limit before the flows are.
+        storage=Storage.MEMORY,
         network=Network(round_trip_ms=0, flow_mb_per_s=FLOW_MB_PER_S),
         programs=("load", "relay"),
     ),
