@@ -1,15 +1,15 @@
 //! Checks that replicas have equal state after applying the same entries, and that fencing tokens are never
 //! reused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Buf as _;
 use floe_broker::Broker;
 use floe_jepsen::Key;
 use floe_metadata::State;
 use floe_model::{
-    FencingToken, Generation, GroupName, LogIndex, MemberId, Offset, RaftGroupId, ReplicaId,
-    TopicIdPartition,
+    FencingToken, Generation, GroupName, LogIndex, MemberId, Offset, ProducerId, RaftGroupId,
+    ReplicaId, TopicIdPartition,
 };
 
 use crate::book::Book;
@@ -132,36 +132,65 @@ fn add_around(digest: &mut Fnv64, mut state: &[u8], gaps: &[(Offset, Offset)]) {
         digest.add(&first.0.to_le_bytes());
         digest.add(&epoch.to_le_bytes());
     }
+
+    let mut later_producers = BTreeSet::new();
     for _ in 0..state.get_u32_le() {
         let producer = state.copy_to_bytes(18);
         for _ in 0..state.get_u8() {
             let batch = state.copy_to_bytes(16);
             if (&batch[8..]).get_i64_le() >= from.0 {
+                later_producers.insert(producer_of(&producer));
                 digest.add(&producer);
                 digest.add(&batch);
             }
         }
     }
+
     while state.has_remaining() {
-        let (number, len_bytes) = (state.get_u16_le(), state.get_u32_le());
+        let number = state.get_u16_le();
+        let len_bytes = state.get_u32_le();
         let body = state.copy_to_bytes(len_bytes as usize);
-        digest.add(&number.to_le_bytes());
-        match number {
-            TRANSACTIONS_SECTION => add_transactions(digest, &body, gaps),
-            _ => digest.add(&body),
+
+        // A replica omits this section if it is empty, so its number must not count.
+        if number == TRANSACTIONS_SECTION {
+            add_transactions(digest, &body, gaps, later_producers.clone());
+        } else {
+            digest.add(&number.to_le_bytes());
+            digest.add(&body);
         }
     }
 }
 
-/// Adds the transactions, except for aborted ones whose records lie entirely within a gap. Only a replica that had saved
-/// its state after the gap knows those, and they leave a consumer nothing to skip.
-fn add_transactions(digest: &mut Fnv64, mut body: &[u8], gaps: &[(Offset, Offset)]) {
-    // The open transactions, and each producer's last marker.
-    for entry_bytes in [24, 20] {
-        let count = body.get_u32_le();
-        digest.add(&count.to_le_bytes());
-        digest.add(&body.copy_to_bytes(count as usize * entry_bytes));
+/// The producer id with which an encoded producer, transaction or marker begins.
+fn producer_of(mut entry: &[u8]) -> ProducerId {
+    ProducerId(entry.get_i64_le())
+}
+
+/// Adds the transactions, except for what only a replica that had saved its state after a gap can know:
+///
+/// - An aborted transaction whose records lie entirely within a gap. It leaves a consumer nothing to skip.
+/// - A producer's last marker, which may be the lost batch. It certainly follows the gaps only if the producer is among
+///   `later_producers`, which have written after them, and has no open transaction.
+fn add_transactions(
+    digest: &mut Fnv64,
+    mut body: &[u8],
+    gaps: &[(Offset, Offset)],
+    mut later_producers: BTreeSet<ProducerId>,
+) {
+    for _ in 0..body.get_u32_le() {
+        let open = body.copy_to_bytes(24);
+        later_producers.remove(&producer_of(&open));
+        digest.add(b"open");
+        digest.add(&open);
     }
+
+    for _ in 0..body.get_u32_le() {
+        let last_marker = body.copy_to_bytes(20);
+        if later_producers.contains(&producer_of(&last_marker)) {
+            digest.add(&last_marker);
+        }
+    }
+
     for _ in 0..body.get_u32_le() {
         let aborted = body.copy_to_bytes(24);
         let [first, marker] = [8, 16].map(|at| Offset((&aborted[at..]).get_i64_le()));
@@ -176,6 +205,8 @@ fn add_transactions(digest: &mut Fnv64, mut body: &[u8], gaps: &[(Offset, Offset
 mod tests {
     use super::*;
 
+    const GAP: (Offset, Offset) = (Offset(10), Offset(20));
+
     #[test]
     fn only_an_aborted_transaction_whose_records_are_all_lost_may_differ() {
         let digest = |aborted: &[[i64; 3]]| {
@@ -183,12 +214,38 @@ mod tests {
             let entries = aborted.iter().flatten().flat_map(|it| it.to_le_bytes());
             let body: Vec<u8> = counts.into_iter().chain(entries).collect();
             let mut digest = Fnv64::default();
-            add_transactions(&mut digest, &body, &[(Offset(10), Offset(20))]);
+            add_transactions(&mut digest, &body, &[GAP], BTreeSet::new());
             digest.0
         };
         assert_eq!(digest(&[[7, 10, 19]]), digest(&[]));
         assert_ne!(digest(&[[7, 9, 19]]), digest(&[]));
         assert_eq!(digest(&[[7, 10, 20]]), digest(&[]));
         assert_ne!(digest(&[[7, 10, 21]]), digest(&[]));
+    }
+
+    #[test]
+    fn only_a_last_marker_that_a_gap_may_have_replaced_may_differ() {
+        let producer = ProducerId(7);
+        let digest = |number: u64, has_written_later: bool, is_open: bool| {
+            let mut body = u32::from(is_open).to_le_bytes().to_vec();
+            if is_open {
+                body.extend([producer.0, 25, 0].map(i64::to_le_bytes).concat());
+            }
+            body.extend(1_u32.to_le_bytes());
+            body.extend(producer.0.to_le_bytes());
+            body.extend(number.to_le_bytes());
+            // The coordinator's epoch, and no aborted transactions.
+            body.extend([0; 8]);
+
+            let later_producers = BTreeSet::from_iter(has_written_later.then_some(producer));
+            let mut digest = Fnv64::default();
+            add_transactions(&mut digest, &body, &[GAP], later_producers);
+            digest.0
+        };
+
+        assert_ne!(digest(1, true, false), digest(2, true, false));
+        assert_eq!(digest(1, false, false), digest(2, false, false));
+        assert_eq!(digest(1, true, true), digest(2, true, true));
+        assert_ne!(digest(1, false, true), digest(1, false, false));
     }
 }
