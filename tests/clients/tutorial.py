@@ -1,6 +1,6 @@
 """Runs the manual's code blocks that are marked `tutorial`, in reading order, against one `floe dev`.
 
-Only the addresses are replaced. Every command must succeed, and one with the comment `# prints TEXT` must print that text.
+Only the addresses are replaced. Every command must succeed.
 A `console` block is a transcript, in which each command must print exactly the lines that follow it.
 `scripts/test-fixtures tutorial` provides `floe` on the PATH and confluent-kafka.
 """
@@ -42,9 +42,7 @@ def run_page(page: str, kafka: str, server: str) -> None:
             run([sys.executable, "-c", code.replace("localhost:9092", kafka)], server)
             continue
         for line in code.splitlines():
-            output = run(["bash", "-o", "pipefail", "-c", line], server)
-            _, _, expected = line.partition("# prints ")
-            assert expected in output, f"{page}: {line!r} printed {output!r}"
+            run(["bash", "-o", "pipefail", "-c", line], server)
 
 
 def main() -> None:

@@ -14,4 +14,5 @@ mod links;
 mod mutants;
 mod one_build;
 mod platform;
+mod shell_blocks;
 mod tidy;
