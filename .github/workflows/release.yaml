@@ -1,4 +1,4 @@
-# Turns a tag into a GitHub release, as docs/releasing.md describes.
+# Turns a tag into a GitHub release, as docs/contributing/releasing.md describes.
 name: Release
 
 on:

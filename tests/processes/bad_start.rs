@@ -121,7 +121,7 @@ fn a_data_directory_of_a_newer_format_is_left_as_it_is() {
     drop(Node::start(dir.path(), &data, SMALL, ""));
     let file = data.join("node.meta");
     let mut bytes = fs::read(&file).unwrap();
-    // The version stands behind the magic, the checksum at the end; see docs/reference/storage-formats.md.
+    // The version stands behind the magic, the checksum at the end; see docs/contributing/storage-formats.md.
     bytes[4] = 99;
     let crc = crc32c::crc32c(&bytes[..60]);
     bytes[60..64].copy_from_slice(&crc.to_le_bytes());

@@ -1,7 +1,7 @@
 //! Tasks, blocking calls, long computations and I/O threads.
 //!
 //! Tokio compiles its task machinery again for each type of future or closure, so work is boxed before it reaches
-//! Tokio (docs/reference/build-time.md). The `unboxed` methods save that allocation on the produce and fetch paths.
+//! Tokio (docs/contributing/build-time.md). The `unboxed` methods save that allocation on the produce and fetch paths.
 
 use std::any::Any;
 use std::future::{Future, poll_fn};

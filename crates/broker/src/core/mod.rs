@@ -178,7 +178,7 @@ impl Core {
         self.spawn_boxed_until_stop(Box::pin(task));
     }
 
-    /// The box lets all tasks share one compiled copy of the cancellation and tracking code (docs/reference/build-time.md).
+    /// The box lets all tasks share one compiled copy of the cancellation and tracking code (docs/contributing/build-time.md).
     fn spawn_boxed_until_stop(&self, task: BoxFuture<'static, ()>) {
         let stop = self.stop.clone();
         self.spawn(async move {

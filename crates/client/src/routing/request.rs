@@ -1,7 +1,7 @@
 //! The entry points for requests that are routed and retried.
 //!
 //! They erase the types of a request and its answer, so that the retry loops are compiled once, and not for each kind
-//! of request in each crate that sends it (docs/reference/build-time.md). This costs a few allocations, so produce and
+//! of request in each crate that sends it (docs/contributing/build-time.md). This costs a few allocations, so produce and
 //! fetch requests call [`Connections::ask`] instead.
 //!
 //! Invariant: an [`Answer`] is converted back by the function that created its [`Request`], so the type matches.
