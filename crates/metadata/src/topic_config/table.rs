@@ -163,7 +163,7 @@ pub const SETTINGS: &[Setting] = &[
             "",
             SettingKind::Boolean,
             "false",
-            "Whether each key must name a [registered schema](schema-validation.md).",
+            "Whether each key must name a [registered schema](schemas.md#schema-validation).",
         )),
     ),
     since(
@@ -183,7 +183,7 @@ pub const SETTINGS: &[Setting] = &[
             "",
             SettingKind::Boolean,
             "false",
-            "Whether each value must name a [registered schema](schema-validation.md).",
+            "Whether each value must name a [registered schema](schemas.md#schema-validation).",
         )),
     ),
     since(
