@@ -1,4 +1,4 @@
-"""Queues and schemas follow to a standby, as docs/standby.md describes it."""
+"""Queues and schemas follow to a standby, as docs/mirroring.md#what-a-standby-has describes it."""
 
 # mypy: disable-error-code="import-not-found"
 
