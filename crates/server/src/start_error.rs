@@ -54,7 +54,7 @@ impl StartContext {
     fn choose_cluster(&self) -> String {
         format!(
             "if the seeds lost their disks and created a new cluster, keep this directory and see Disaster recovery \
-             in docs/operations.md; otherwise {}",
+             in docs/recovery.md; otherwise {}",
             self.begin_elsewhere()
         )
     }
