@@ -38,25 +38,11 @@ def table(results):
 
 
 def summary(results):
-    """Markdown: a row for each client, with its version and the reasons for the checks that it does not pass."""
-    lines = ["| Client | Version | Limitations |", "|---|---|---|"]
+    """Markdown: a row for each client, with its version."""
+    lines = ["| Client | Version |", "|---|---|"]
     for entry in results.clients.values():
-        reasons, not_offered = [], []
-        for cell, found in entry["cells"].items():
-            if found["outcome"] == PASS:
-                continue
-            if found["outcome"] == FAIL:
-                reasons.append(f"**fails** {cell}")
-            elif found["outcome"] == GAP:
-                reasons.append("Floe: " + GAPS[entry["client"], cell])
-            elif _is_not_offered(cell, found):
-                not_offered.append(cell)
-            else:
-                reasons.append(found["detail"])
-        if not_offered:
-            reasons.append("does not offer: " + ", ".join(sorted(not_offered)))
         name = entry["title"].removesuffix(" " + entry["version"].split()[0])
-        lines.append(f"| {name} | {entry['version']} | {'; '.join(sorted(set(reasons))) or 'none'} |")
+        lines.append(f"| {name} | {entry['version']} |")
     return "\n".join(lines)
 
 
