@@ -11,7 +11,7 @@ from ..clusters import NODES
 from ..distant import Network
 from ..load_report import Figure
 from ..load_turn import Attempt
-from ..load_workloads import TYPICAL_BATCHES, LoadWorkload
+from ..load_workloads import TYPICAL_BATCHES, LoadWorkload, stolen
 from ..systems import FLOES
 from ..volumes import Storage
 
@@ -63,9 +63,9 @@ def codecs(attempt: Attempt) -> list[Figure]:
 
 
 def backfill(attempt: Attempt) -> list[Figure]:
-    small_alone = attempt.load(SMALL_PRODUCER)
-    bulk_alone = attempt.load(BACKFILL)
-    small, bulk = attempt.load_together([SMALL_PRODUCER, BACKFILL])
+    small_alone = attempt.load(SMALL_PRODUCER, is_timed=False)
+    bulk_alone = attempt.load(BACKFILL, is_timed=False)
+    small, bulk = attempt.load_together([SMALL_PRODUCER, BACKFILL], is_timed=False)
 
     kept = _ratio(bulk["records_per_s"], bulk_alone["records_per_s"])
     return [
@@ -73,6 +73,7 @@ def backfill(attempt: Attempt) -> list[Figure]:
         Figure("p50 beside the backfill", "times that", _ratio(small["p50_ms"], small_alone["p50_ms"])),
         Figure("the backfill alone", "records/s", bulk_alone["records_per_s"]),
         Figure("the backfill beside the producer", "times that", kept),
+        stolen(max(one["stolen_share"] for one in (small_alone, bulk_alone, bulk))),
     ]
 
 
