@@ -117,8 +117,9 @@ class Testbed:
 
     @contextlib.contextmanager
     def started_apart(self, system: str, network: Network, is_in_memory: bool) -> Iterator[Cluster]:
-        memory = volumes.in_memory(self.home) if is_in_memory else contextlib.nullcontext({})
-        with memory as places, self.cluster(system, network=network) as cluster:
+        with contextlib.ExitStack() as cleanup:
+            places = cleanup.enter_context(volumes.in_memory(self.home)) if is_in_memory else {}
+            cluster = cleanup.enter_context(self.cluster(system, network=network))
             assert isinstance(cluster, DistantFloe | SecureKafka)
             for node, place in places.items():
                 cluster.place_data(node, place)
