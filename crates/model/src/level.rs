@@ -50,6 +50,12 @@ impl Level {
     pub const LARGE_CLUSTERS: Self = Self(18);
     /// Adds group records of several MiB and their deltas, groups that mix both consumer protocols, and the timeouts of single groups.
     pub const LARGE_GROUPS: Self = Self::LARGE_CLUSTERS;
+    /// Adds the protection of topics against the deletion of their records.
+    pub const PROTECTED_TOPICS: Self = Self::LARGE_CLUSTERS;
+    /// Adds the final backup of a deleted topic, and the restores that copy a topic, replace one, or reset a group.
+    pub const LIVE_RESTORES: Self = Self::LARGE_CLUSTERS;
+    /// A topic remembers the ids that it had before a restore, or in the source of its mirror.
+    pub const FORMER_TOPIC_IDS: Self = Self::LARGE_CLUSTERS;
     /// The newest that this build reads and writes.
     pub const NEWEST: Self = Self::LARGE_CLUSTERS;
 }
