@@ -46,19 +46,20 @@ pub use floe_access::{
 };
 pub use floe_model::{InvalidMirrorName, MirrorName};
 pub use floe_rpc::{
-    AccessComparison, AccessQuestion, AccessReport, BackupMethod, BackupState, BackupSummary,
-    ChaosFault, ChaosHits, ChaosRequest, ChaosState, ClientReport, ClusterInfo, ClusterLevel,
-    CommittedOffset, CopyOf, ElectLeaders, FindingReport, GroupDescription, GroupListing,
-    GroupMember, GroupPhase, GroupPositions, InitOutcome, LetThroughInfo, MirrorAction,
-    MirrorOutcome, MirrorPhase, MirrorProgress, MirrorStatus, MirrorTopic, MirrorVerification,
-    MissingQuota, MoveOrder, MovePlan, NodeFindings, NodeInfo, NodeLevel, NodeOrder, NodeSetting,
-    NodeState, NodeStats, ObservedGroup, ObservedPosition, ObservedProducer, ObservedRebalances,
-    OpenTransaction, PROTOCOL_VERSION, PartitionInfo, PartitionKey, PartitionRestore, PlannedMove,
-    PositionsPage, PositionsRequest, QueueDescription, QueueProgress, QueueSetting, QueueTopic,
-    QuotaInfo, RackTolerance, RemoteStatus, Severity, SourceProblem, SourceReport, StopVerdict,
-    StoreHealth, StricterCleanup, StuckCopy, TopicBackup, TopicDefault, TopicDefaultEdits,
-    TopicInfo, TopicRestore, TopicSetting, TrafficSample, TransactionInfo, TransactionPhase,
-    UnreadQuery, UnreadRecord, UpgradeCluster, UserInfo,
+    AccessComparison, AccessQuestion, AccessReport, BackedUpTopic, BackupMethod, BackupState,
+    BackupSummary, ChaosFault, ChaosHits, ChaosRequest, ChaosState, ClientReport, ClusterInfo,
+    ClusterLevel, CommittedOffset, CopyOf, EarlierRecords, ElectLeaders, FindingReport,
+    GroupDescription, GroupListing, GroupMember, GroupPhase, GroupPositions, InitOutcome,
+    LetThroughInfo, MirrorAction, MirrorOutcome, MirrorPhase, MirrorProgress, MirrorStatus,
+    MirrorTopic, MirrorVerification, MissingQuota, MoveOrder, MovePlan, NodeFindings, NodeInfo,
+    NodeLevel, NodeOrder, NodeSetting, NodeState, NodeStats, ObservedGroup, ObservedPosition,
+    ObservedProducer, ObservedRebalances, OpenTransaction, PROTOCOL_VERSION, PartitionInfo,
+    PartitionKey, PartitionRestore, PlannedMove, PositionsPage, PositionsRequest, QueueDescription,
+    QueueProgress, QueueSetting, QueueTopic, QuotaInfo, RackTolerance, RemoteStatus, ReplacedTopic,
+    Severity, SourceProblem, SourceReport, StopVerdict, StoreHealth, StricterCleanup, StuckCopy,
+    TopicBackup, TopicDefault, TopicDefaultEdits, TopicInfo, TopicRestore, TopicRestoreDetails,
+    TopicSetting, TrafficSample, TransactionInfo, TransactionPhase, UnreadQuery, UnreadRecord,
+    UpgradeCluster, UserInfo,
 };
 
 use std::time::Duration;

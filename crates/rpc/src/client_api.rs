@@ -84,7 +84,10 @@ pub use topic_defaults::{
     StricterCleanup, StricterCleanups, TopicDefault, TopicDefaultEdits, TopicRemovals,
 };
 pub use topic_details::{ReplicaSize, TopicSetting, TopicSettingsRequest};
-pub use topic_restore::{PartitionRestore, RestoreTopic, TopicRestore};
+pub use topic_restore::{
+    BackedUpTopic, EarlierRecords, PartitionRestore, ReplacedTopic, RestoreTopic, RestoreTopicWith,
+    TopicRestore, TopicRestoreDetails,
+};
 pub use transaction::{
     AbortInPartition, EndTransaction, InitTransactions, ListTransactions, OpenTransaction,
     StageOffsets, TransactionInfo, TransactionPhase, TransactionalProduce, TransactionsPage,
@@ -405,4 +408,6 @@ pub trait ClientApi {
     async fn rack_tolerance() -> Result<Vec<RackTolerance>, Failure>;
     /// Gives up a rack by draining all its nodes, and returns the planned reassignments.
     async fn drain_rack(request: DrainRack) -> Result<MovePlan, Failure>;
+    /// Like `restore_topic`, but it can also copy a topic or replace one, and it reports more.
+    async fn restore_topic_with(request: RestoreTopicWith) -> Result<TopicRestoreDetails, Failure>;
 }

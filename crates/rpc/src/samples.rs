@@ -485,6 +485,19 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 request_id: RequestId([3; 16]),
             },
         },
+        R::RestoreTopicWith {
+            request: crate::RestoreTopicWith {
+                name: TopicName::new("emails").unwrap(),
+                topic_id: key().topic_id,
+                at_ms: Some(5),
+                is_dry_run: false,
+                accepts_loss: true,
+                verifies_records: true,
+                source_id: Some(key().topic_id),
+                new_name: Some(TopicName::new("old-emails").unwrap()),
+                replaces: false,
+            },
+        },
     ]
 }
 

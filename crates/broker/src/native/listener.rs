@@ -250,6 +250,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::QueuePurge(answer) => answer.as_ref().err(),
         R::QueueReopen(answer) => answer.as_ref().err(),
         R::RestoreTopic(answer) => answer.as_ref().err(),
+        R::RestoreTopicWith(answer) => answer.as_ref().err(),
         R::AwaitTopicRestore(answer) => answer.as_ref().err(),
         R::ListQueues(answer) => answer.as_ref().err(),
         R::DescribeQueue(answer) => answer.as_ref().err(),

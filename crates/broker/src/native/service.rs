@@ -654,6 +654,16 @@ impl ClientApi for ClientService {
         request: floe_rpc::RestoreTopic,
     ) -> Result<floe_rpc::TopicRestore, Failure> {
         let broker = self.as_superuser("restore_topic")?;
+        let details = self.admin(broker).restore_topic(&request.into()).await?;
+        Ok(details.restore)
+    }
+
+    async fn restore_topic_with(
+        self,
+        _: Context,
+        request: floe_rpc::RestoreTopicWith,
+    ) -> Result<floe_rpc::TopicRestoreDetails, Failure> {
+        let broker = self.as_superuser("restore_topic")?;
         Ok(self.admin(broker).restore_topic(&request).await?)
     }
 

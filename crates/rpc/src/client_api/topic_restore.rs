@@ -1,4 +1,6 @@
-//! The restore of a deleted topic from a backup.
+//! The restore of a topic from a backup.
+
+use std::collections::BTreeMap;
 
 use floe_model::{GroupName, Offset, PartitionIndex, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
@@ -18,6 +20,132 @@ pub struct RestoreTopic {
     pub accepts_loss: bool,
     /// Whether the objects of a tiered topic are read, and not only listed.
     pub verifies_records: bool,
+}
+
+/// Like [`RestoreTopic`], with the options that a cluster with running applications needs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreTopicWith {
+    /// The topic's name in the backups.
+    pub name: TopicName,
+    /// A random id for the restored topic, by which a retry is recognized.
+    pub topic_id: TopicId,
+    /// Backups after this time are ignored.
+    pub at_ms: Option<i64>,
+    /// Whether the backup is only checked.
+    pub is_dry_run: bool,
+    /// Whether the topic is restored despite [`TopicRestore::losses`].
+    pub accepts_loss: bool,
+    /// Whether the objects of a tiered topic are read, and not only listed.
+    pub verifies_records: bool,
+    /// Which of the topics that have had the name is restored.
+    pub source_id: Option<TopicId>,
+    /// The name of a new topic into which the records are copied.
+    pub new_name: Option<TopicName>,
+    /// Whether the restored topic replaces an existing topic of the same name.
+    pub replaces: bool,
+}
+
+impl RestoreTopicWith {
+    /// The name of the topic that the restore creates.
+    pub fn target_name(&self) -> &TopicName {
+        self.new_name.as_ref().unwrap_or(&self.name)
+    }
+
+    /// The same request for an older node, unless it has an option that such a node lacks.
+    pub fn for_older_node(&self) -> Option<RestoreTopic> {
+        if self.source_id.is_some() || self.new_name.is_some() || self.replaces {
+            return None;
+        }
+
+        Some(RestoreTopic {
+            name: self.name.clone(),
+            topic_id: self.topic_id,
+            at_ms: self.at_ms,
+            is_dry_run: self.is_dry_run,
+            accepts_loss: self.accepts_loss,
+            verifies_records: self.verifies_records,
+        })
+    }
+}
+
+impl From<RestoreTopic> for RestoreTopicWith {
+    fn from(request: RestoreTopic) -> Self {
+        Self {
+            name: request.name,
+            topic_id: request.topic_id,
+            at_ms: request.at_ms,
+            is_dry_run: request.is_dry_run,
+            accepts_loss: request.accepts_loss,
+            verifies_records: request.verifies_records,
+            source_id: None,
+            new_name: None,
+            replaces: false,
+        }
+    }
+}
+
+/// A [`TopicRestore`], with what the restore replaces and what else it could have restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TopicRestoreDetails {
+    /// What the restore brings back.
+    pub restore: TopicRestore,
+    /// The id that the topic has in the backup. An older node does not report it.
+    pub source_id: Option<TopicId>,
+    /// The existing topic that the restore replaces.
+    pub replaced: Option<ReplacedTopic>,
+    /// How many offsets each partition had at the topic's deletion beyond those in the backup, where that is known.
+    pub lost_at_deletion: BTreeMap<PartitionIndex, u64>,
+    /// Every topic that has had the name in the kept backups, newest first.
+    pub history: Vec<BackedUpTopic>,
+    /// The newest backup of the same topic that has records before the restored ones.
+    pub earlier_records: Option<EarlierRecords>,
+}
+
+impl From<TopicRestore> for TopicRestoreDetails {
+    fn from(restore: TopicRestore) -> Self {
+        Self {
+            restore,
+            source_id: None,
+            replaced: None,
+            lost_at_deletion: BTreeMap::new(),
+            history: Vec::new(),
+            earlier_records: None,
+        }
+    }
+}
+
+/// A topic that a restore replaces.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplacedTopic {
+    /// The topic's id.
+    pub topic_id: TopicId,
+    /// The number of its offsets, or `None` if a partition could not be asked.
+    pub records: Option<u64>,
+}
+
+/// One of the topics that have had a name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackedUpTopic {
+    /// The topic's id.
+    pub topic_id: TopicId,
+    /// When the topic was created or restored, in milliseconds since the Unix epoch.
+    pub created_at_ms: i64,
+    /// The time of the newest backup that has the topic.
+    pub backup_at_ms: i64,
+    /// The number of offsets that this backup restores.
+    pub records: u64,
+    /// Whether the topic still exists.
+    pub exists: bool,
+}
+
+/// A backup with records that retention or a trim has deleted since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlierRecords {
+    /// The time of the backup, in milliseconds since the Unix epoch.
+    pub backup_at_ms: i64,
+    /// The number of its offsets that precede the restored ones.
+    pub records: u64,
 }
 
 /// What a restore brings back of a topic. Records that were written after the backup are lost, and their number is unknown.

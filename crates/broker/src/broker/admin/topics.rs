@@ -6,8 +6,8 @@ use floe_access::Resource;
 use floe_metadata::ConfigEdit;
 use floe_model::{NodeId, Offset, TopicId, TopicName};
 use floe_rpc::{
-    AlterTopic, CreateTopic, PartitionKey, RestoreTopic, TopicInfo, TopicRestore, Topics,
-    TopicsRequest, Trim,
+    AlterTopic, CreateTopic, PartitionKey, RestoreTopicWith, TopicInfo, TopicRestoreDetails,
+    Topics, TopicsRequest, Trim,
 };
 
 use super::Admin;
@@ -31,10 +31,16 @@ impl Admin<'_> {
         change.record(self.broker.create_topic(request).await)
     }
 
-    pub(crate) async fn restore_topic(self, request: &RestoreTopic) -> Result<TopicRestore, Error> {
+    pub(crate) async fn restore_topic(
+        self,
+        request: &RestoreTopicWith,
+    ) -> Result<TopicRestoreDetails, Error> {
         let change = self
             .audit("restore_topic", Resource::Topic(request.name.as_str()))
             .with_some("at_ms", request.at_ms)
+            .with_some("topic_id", request.source_id.map(|id| id.to_string()))
+            .with_some("as", request.new_name.as_ref().map(TopicName::as_str))
+            .with_some("replace", request.replaces.then_some(true))
             .with_some("accept_loss", request.accepts_loss.then_some(true))
             .unless(request.is_dry_run);
         change.record(self.broker.restore_topic(request).await)

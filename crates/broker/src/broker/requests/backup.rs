@@ -68,8 +68,8 @@ impl Broker {
     /// The topic exists, no backup has it, a loss was not accepted, or the bucket has failed.
     pub async fn restore_topic(
         &self,
-        request: &floe_rpc::RestoreTopic,
-    ) -> Result<floe_rpc::TopicRestore, Error> {
+        request: &floe_rpc::RestoreTopicWith,
+    ) -> Result<floe_rpc::TopicRestoreDetails, Error> {
         Box::pin(self.features.topic_restores.begin(request)).await
     }
 

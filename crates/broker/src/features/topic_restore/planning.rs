@@ -9,7 +9,7 @@ use floe_group::offsets::{CommittedOffset, OffsetCommit, OffsetsState};
 use floe_metadata::{PartitionStart, State, Topic};
 use floe_model::{GroupName, Offset, RaftGroupId, Term, TopicIdPartition};
 use floe_remote::{BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, GroupBackup, Stamp};
-use floe_rpc::{PartitionRestore, RestoreTopic, TopicRestore};
+use floe_rpc::{PartitionRestore, RestoreTopicWith, TopicRestore};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use super::plan::Plan;
@@ -57,7 +57,7 @@ struct Checked {
 pub(super) async fn draft(
     core: &Core,
     store: BackupStore<'_>,
-    request: &RestoreTopic,
+    request: &RestoreTopicWith,
 ) -> Result<Option<Draft>, LoadError> {
     let Some(source) = find(core, store, request).await? else {
         return Ok(None);
@@ -84,7 +84,7 @@ pub(super) async fn draft(
 async fn find(
     core: &Core,
     store: BackupStore<'_>,
-    request: &RestoreTopic,
+    request: &RestoreTopicWith,
 ) -> Result<Option<Source>, LoadError> {
     let usable =
         core.metadata.state().restores().expired_before_ms()..=request.at_ms.unwrap_or(i64::MAX);
@@ -132,7 +132,7 @@ async fn find(
 async fn check_partitions(
     store: BackupStore<'_>,
     source: &Source,
-    request: &RestoreTopic,
+    request: &RestoreTopicWith,
 ) -> Result<Vec<Checked>, BackupError> {
     let listed = store.stamps(CHUNKS_FOLDER).await?.into_iter().collect();
     let chunks = if request.is_dry_run || request.accepts_loss {
@@ -234,7 +234,7 @@ async fn verify_records(
 }
 
 impl Draft {
-    fn new(source: &Source, request: &RestoreTopic) -> Self {
+    fn new(source: &Source, request: &RestoreTopicWith) -> Self {
         let report = TopicRestore {
             topic_id: request.topic_id,
             backup_at_ms: source.stamp.at_ms,

@@ -11,7 +11,7 @@ use floe_metadata::{
 };
 use floe_model::{LeaderEpoch, Level, NodeId, Term, TopicId, timeouts};
 use floe_raft::survivor::TERMS_AHEAD;
-use floe_rpc::{RestoreTopic, TopicRestore, WaitTarget};
+use floe_rpc::{RestoreTopicWith, TopicRestore, TopicRestoreDetails, WaitTarget};
 
 use super::plan::Plan;
 use super::planning::{Draft, draft};
@@ -25,12 +25,20 @@ const _: () = assert!(2 * WAIT_MAX.as_millis() < timeouts::CLIENT_RESTORE_ATTEMP
 
 impl TopicRestores {
     /// Begins a restore unless it is a dry run, and returns what it brings back.
-    pub(crate) async fn begin(&self, request: &RestoreTopic) -> Result<TopicRestore, Error> {
+    pub(crate) async fn begin(
+        &self,
+        request: &RestoreTopicWith,
+    ) -> Result<TopicRestoreDetails, Error> {
         let store = self.store()?;
+        if request.for_older_node().is_none() {
+            return Err(Error::invalid_request(
+                "this node lacks an option of the restore",
+            ));
+        }
 
         let _turn = self.planning.lock().await;
         if let Some(report) = self.check_request(request).await? {
-            return Ok(report);
+            return Ok(report.into());
         }
 
         let drafted = Box::pin(draft(&self.core, store, request)).await;
@@ -50,7 +58,7 @@ impl TopicRestores {
         let mut new = self.new_restore(&state, &mut draft)?;
         self.check_admission(&state, request.topic_id, &new)?;
         if request.is_dry_run {
-            return Ok(draft.plan.report);
+            return Ok(draft.plan.report.into());
         }
         check_losses(request, &draft.plan.report)?;
 
@@ -61,17 +69,21 @@ impl TopicRestores {
             .map_err(final_error)?;
         let command = self.command(request.topic_id, new);
         match self.core.propose_once(&command, METADATA_TIMEOUT).await {
-            Ok(_) => Ok(draft.plan.report),
+            Ok(_) => Ok(draft.plan.report.into()),
             // An earlier attempt of this request may have been faster.
             Err(error) => self
                 .check_request(request)
                 .await?
+                .map(TopicRestoreDetails::from)
                 .ok_or_else(|| error.into()),
         }
     }
 
     /// Checks that the topic can be restored. Returns a report if the requested restore has already begun.
-    async fn check_request(&self, request: &RestoreTopic) -> Result<Option<TopicRestore>, Error> {
+    async fn check_request(
+        &self,
+        request: &RestoreTopicWith,
+    ) -> Result<Option<TopicRestore>, Error> {
         let state = self.core.confirmed_metadata().await?;
         if state.level() < Level::CONSISTENT_BACKUPS {
             return Err(MetadataRefusal::BelowLevel {
@@ -230,7 +242,7 @@ impl TopicRestores {
     }
 }
 
-fn check_losses(request: &RestoreTopic, report: &TopicRestore) -> Result<(), Error> {
+fn check_losses(request: &RestoreTopicWith, report: &TopicRestore) -> Result<(), Error> {
     match report.losses.first() {
         Some(first) if !request.accepts_loss => Err(Error::invalid_request(format!(
             "the restore needs --accept-loss (--dry-run lists all losses): {first}"

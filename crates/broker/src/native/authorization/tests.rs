@@ -120,6 +120,7 @@ fn expected(request: &Request) -> Answer {
         | Request::ChangeMirror { .. }
         | Request::SchemaRegistry { .. }
         | Request::RestoreTopic { .. }
+        | Request::RestoreTopicWith { .. }
         | Request::AwaitTopicRestore { .. }
         | Request::QueueHeartbeat { .. }
         | Request::QueueFetch { .. }
@@ -381,6 +382,19 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
                 is_dry_run: true,
                 accepts_loss: false,
                 verifies_records: true,
+            },
+        },
+        Request::RestoreTopicWith {
+            request: floe_rpc::RestoreTopicWith {
+                name: topic.clone(),
+                topic_id: key.topic_id,
+                at_ms: None,
+                is_dry_run: true,
+                accepts_loss: false,
+                verifies_records: true,
+                source_id: None,
+                new_name: Some(TopicName::new("copy").unwrap()),
+                replaces: false,
             },
         },
         Request::AwaitTopicRestore {

@@ -58,7 +58,7 @@ async fn begin_slowly(cluster: &Cluster, node: NodeId) -> TopicRestore {
         accepts_loss: false,
         verifies_records: true,
     };
-    let report = broker.restore_topic(&request).await.unwrap();
+    let report = broker.restore_topic(&request.into()).await.unwrap().restore;
     set_fault(cluster, SLOW, true);
     report
 }
@@ -313,7 +313,7 @@ async fn the_sweeper_spares_a_waiting_restore_whose_backup_it_deletes() {
         accepts_loss: false,
         verifies_records: true,
     };
-    let report = broker.restore_topic(&request).await.unwrap();
+    let report = broker.restore_topic(&request.into()).await.unwrap().restore;
     broker.delete_topic(topic_name("doomed")).await.unwrap();
 
     eventually("only the restore's objects to remain", async || {
@@ -325,7 +325,7 @@ async fn the_sweeper_spares_a_waiting_restore_whose_backup_it_deletes() {
         .unwrap();
     assert!(backups[0].at_ms() > report.backup_at_ms);
 
-    assert_eq!(broker.topic_id_named(&request.name), None);
+    assert_eq!(broker.topic_id_named(&topic_name("orders")), None);
     hold_others(false);
     outcome_of(&cluster, &report).await.unwrap();
     assert_serves(&broker, key_in(&report), 0..40).await;

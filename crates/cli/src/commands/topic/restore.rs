@@ -21,6 +21,12 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) struct RestoreArgs {
     /// Name of the deleted topic
     topic: String,
+    /// Copy the records into a new topic with this name and unlimited retention; the original may still exist
+    #[arg(long = "as", value_name = "NEW_TOPIC", conflicts_with = "replace")]
+    new_name: Option<String>,
+    /// Replace the topic that has the name now; its records are dropped only with --accept-loss
+    #[arg(long)]
+    replace: bool,
     /// Ignore the backups after this time, such as 2026-03-01T12:00:00Z
     #[arg(long, value_name = "TIMESTAMP")]
     at: Option<Timestamp>,
@@ -41,6 +47,9 @@ pub(crate) struct RestoreArgs {
 
 pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
     topic_name(&args.topic, &args.connect.server)?;
+    if let Some(new_name) = &args.new_name {
+        topic_name(new_name, &args.connect.server)?;
+    }
     let connection = Connection::open(&args.connect).await?;
 
     let mut request = connection
@@ -48,6 +57,12 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
         .restore_topic(&args.topic);
     if let Some(at) = args.at {
         request = request.at_ms(at.as_millisecond());
+    }
+    if let Some(new_name) = &args.new_name {
+        request = request.new_name(new_name);
+    }
+    if args.replace {
+        request = request.replace();
     }
     if args.dry_run {
         request = request.validate_only();
@@ -59,14 +74,15 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
         request = request.skip_verification();
     }
 
-    let report = request
-        .send()
+    let details = request
+        .send_detailed()
         .await
         .map_err(|error| explain(&connection, &error, &args))?;
+    let report = &details.restore;
 
     let mut out = Stdout::new();
     match args.output.output {
-        OutputForm::Json => out.json(&document(&args, &report))?,
+        OutputForm::Json => out.json(&document(&args, report))?,
         OutputForm::Table => {
             let header = [
                 "PARTITION",
@@ -80,7 +96,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
         }
     }
     out.flush()?;
-    summarize(&args, &report);
+    summarize(&args, report);
 
     if args.dry_run && !args.accept_loss && !report.losses.is_empty() {
         return Err(CommandError::failed("the backup is incomplete")
