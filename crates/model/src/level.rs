@@ -54,8 +54,6 @@ impl Level {
     pub const PROTECTED_TOPICS: Self = Self::LARGE_CLUSTERS;
     /// Adds the final backup of a deleted topic, and the restores that copy a topic, replace one, or reset a group.
     pub const LIVE_RESTORES: Self = Self::LARGE_CLUSTERS;
-    /// A topic remembers the ids that it had before a restore, or in the source of its mirror.
-    pub const FORMER_TOPIC_IDS: Self = Self::LARGE_CLUSTERS;
     /// The newest that this build reads and writes.
     pub const NEWEST: Self = Self::LARGE_CLUSTERS;
 }
