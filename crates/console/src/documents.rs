@@ -13,6 +13,7 @@ mod duplicate_keys;
 mod group;
 mod mirror;
 mod queue;
+mod queue_check;
 mod rack;
 mod record;
 mod remote;
@@ -32,6 +33,9 @@ pub use group::{
 };
 pub use mirror::{MirrorDocument, MirrorPartitionRow, MirrorTopicRow};
 pub use queue::{QueueCounts, QueueDocument, QueuePartitionRow, QueueSettingRow};
+pub use queue_check::{
+    PlannedTopics, QueueChecker, QueueProblemRow, SettingEdits, count_new_jobs, queue_settings,
+};
 pub use rack::RackRow;
 pub use record::{HeaderRow, RecordRow};
 pub use remote::{RemoteDocument, TopicBackupRow};

@@ -12,6 +12,7 @@ mod command;
 mod outcome;
 pub mod placement;
 pub mod plan;
+mod queue_check;
 mod refusal;
 pub mod replication;
 mod share_settings;
@@ -26,6 +27,7 @@ pub use apply::{
 pub use command::{Command, NewTopic, Rebalance, RebalanceDelta, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
 pub use outcome::{MetadataEffect, Outcome, decode_outcome, encode_outcome};
+pub use queue_check::{DeadLetterNeeds, QueueConflict, QueueProblem, QueueSetup, TopicFacts};
 pub use refusal::{AssignmentFault, MetadataRefusal};
 pub use share_settings::{
     CONSUMER_SETTINGS, DEAD_LETTER_CONTENT, DEAD_LETTER_CONTENT_DENIED, DEAD_LETTER_TOPIC,

@@ -127,6 +127,16 @@ impl TopicConfig {
         })
     }
 
+    /// The effective settings that a cluster has reported, for a client to examine. They are not validated, because the
+    /// cluster can be of another release.
+    #[must_use]
+    pub fn described(values: BTreeMap<String, String>) -> Self {
+        Self {
+            overrides: values,
+            defaults: Arc::default(),
+        }
+    }
+
     /// The same settings after `changes`, where `None` returns a key to its default.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! `floe queue`: manages queues, which Kafka calls share groups, and processes their records.
 
+pub(super) mod check;
 pub(super) mod dead_letter_topic;
 mod dead_letters;
 mod describe;

@@ -5,16 +5,19 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use floe_client::{AlterQueueRequest, TopicName};
+use floe_console::documents::{PlannedTopics, QueueChecker, QueueProblemRow, queue_settings};
 use floe_metadata::{DEAD_LETTER_TOPIC, SHARE_SETTINGS};
 use floe_model::units::parse_duration;
 use floe_process::failure::CommandError;
 use floe_process::nearest::nearest;
 use floe_process::stderr::say;
+use serde::Serialize;
 use serde_json::json;
 
 use super::dead_letter_topic::{self, Needs};
-use super::explain;
+use super::{check, explain};
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
+use crate::commands::topic::counted;
 use crate::commands::topic::settings::checked_pairs;
 use crate::connect::connection::Connection;
 
@@ -214,8 +217,8 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
         .map_err(explain)?;
 
     announce_creation(queue, &target);
-    args.output
-        .json_only(&json!({ "queue": queue, "created": true }))
+    let review = Box::pin(review(&connection, queue, topics)).await;
+    args.output.json_only(&json!({ "queue": queue, "created": true, "added_topics": review.added, "problems": review.problems }))
 }
 
 pub(super) async fn alter(args: AlterArgs) -> Result<(), CommandError> {
@@ -245,34 +248,56 @@ pub(super) async fn alter(args: AlterArgs) -> Result<(), CommandError> {
         .send()
         .await
         .map_err(explain)?;
-    if let Some(target) = settings.get(DEAD_LETTER_TOPIC).filter(|it| !it.is_empty())
-        && admin
-            .describe_topic(target)
-            .await
-            .is_err_and(|it| it.kind() == floe_client::ErrorKind::NotFound)
-    {
-        say(format_args!(
-            "dead letters wait until topic '{target}' is created with errors.deadletterqueue.group.enable=true"
-        ));
-    }
-
-    let former_target = former
-        .settings
-        .iter()
-        .find(|it| it.name == DEAD_LETTER_TOPIC);
-    let target = settings
-        .get(DEAD_LETTER_TOPIC)
-        .or(former_target.map(|it| &it.value));
-    let mut topics = args.topics.clone();
-    topics.extend(former.topics.iter().map(|it| it.name.to_string()));
-    if let Some(target) = target
-        && let Ok(target) = admin.describe_topic(target).await
-        && let Ok(needs) = Needs::of(&connection, &topics).await
-    {
-        needs.warn_unless_met_by(&target, &connection);
-    }
 
     say(format_args!("altered queue '{queue}'"));
-    args.output
-        .json_only(&json!({ "queue": queue, "altered": true }))
+    let mut added = args.topics.clone();
+    added.retain(|name| former.topics.iter().all(|it| it.name.as_str() != name));
+    let review = Box::pin(review(&connection, queue, &added)).await;
+    args.output.json_only(&json!({ "queue": queue, "altered": true, "added_topics": review.added, "problems": review.problems }))
+}
+
+/// A topic that a queue has gained.
+#[derive(Serialize)]
+struct AddedTopic {
+    topic: String,
+    existing_records: Option<u64>,
+}
+
+/// The consequences of a change.
+#[derive(Default)]
+pub(super) struct Review {
+    added: Vec<AddedTopic>,
+    problems: Vec<QueueProblemRow>,
+}
+
+/// Says what a queue that was just changed delivers from its `added` topics, and how it conflicts with its topics.
+pub(super) async fn review(connection: &Connection, queue: &str, added: &[String]) -> Review {
+    let mut review = Review::default();
+    let Ok(described) = connection.admin().describe_queue(queue).await else {
+        return review;
+    };
+
+    let settings = queue_settings(&described);
+    for topic in added {
+        let existing_records = check::new_jobs(connection, topic, &settings).await;
+        if let Some(count @ 1..) = existing_records {
+            let records = counted(
+                usize::try_from(count).unwrap_or(usize::MAX),
+                "existing record",
+            );
+            say(format_args!("it will deliver {records} of topic '{topic}'"));
+        }
+
+        review.added.push(AddedTopic {
+            topic: topic.clone(),
+            existing_records,
+        });
+    }
+
+    let mut checker = QueueChecker::new(connection.admin());
+    let problems = checker
+        .check_described(&described, &PlannedTopics::default())
+        .await;
+    review.problems = check::warn(connection, queue, &problems);
+    review
 }
