@@ -4,14 +4,15 @@
 
 mod rows;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_client::{
-    Admin, BackupMethod, ClientReport, GroupDescription, NodeInfo, ObservedPosition, TopicInfo,
-    UnreadQuery,
+    Admin, BackupMethod, ClientReport, GroupDescription, NodeInfo, ObservedPosition, Start,
+    TopicId, TopicInfo, UnreadQuery,
 };
 use floe_model::ordering::CollectMap as _;
+use futures::StreamExt as _;
 use futures::future::join_all;
 use serde::Serialize;
 
@@ -21,6 +22,8 @@ pub use self::rows::{AdviceKind, AdviceRow};
 pub const STUCK_AFTER: Duration = crate::lag::STALLED_AFTER;
 /// The timeout for one request to a node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many topics have their log start offsets looked up concurrently.
+const TOPICS_AT_ONCE: usize = 16;
 /// The text shows this many rows of each kind.
 const SHOWN_MAX: usize = 10;
 
@@ -130,7 +133,11 @@ impl ClientAdvice {
                 });
             }
         }
-        for (node, places, records) in join_all(asked).await {
+
+        let deleted = Box::pin(deleted_unread(admin, &topics, report));
+        let (answers, deleted) = futures::join!(join_all(asked), deleted);
+        self.advice.extend(deleted);
+        for (node, places, records) in answers {
             let Ok(records) = records else {
                 self.clients_unchecked.insert(node.node.0);
                 continue;
@@ -166,4 +173,46 @@ impl ClientAdvice {
         }
         lines
     }
+}
+
+/// Finds the committed offsets below the start of their logs. It omits the topics whose leaders do not respond in time.
+async fn deleted_unread(
+    admin: &Admin,
+    topics: &BTreeMap<TopicId, &TopicInfo>,
+    report: &ClientReport,
+) -> Vec<AdviceRow> {
+    let mut lagging = BTreeMap::new();
+    for position in report.groups.iter().flat_map(|group| &group.positions) {
+        if let Some(topic) = topics.get(&position.key.topic_id) {
+            lagging.insert(topic.topic_id, &topic.name);
+        }
+    }
+
+    let mut lookups = Vec::new();
+    for (&topic_id, name) in &lagging {
+        lookups.push(async move {
+            let starts = admin.offsets(name.as_str(), Start::Start).await;
+            (topic_id, starts.unwrap_or_default())
+        });
+    }
+    let starts: BTreeMap<_, _> = futures::stream::iter(lookups)
+        .buffer_unordered(TOPICS_AT_ONCE)
+        .take_until(tokio::time::sleep(NODE_TIMEOUT))
+        .collect()
+        .await;
+
+    let mut found = Vec::new();
+    for group in &report.groups {
+        for position in &group.positions {
+            let key = position.key;
+            if let Some(of_topic) = starts.get(&key.topic_id)
+                && let Some(&Some(start)) = of_topic.get(&key.partition)
+                && position.offset < start
+            {
+                let topic = lagging[&key.topic_id];
+                found.push(rows::deleted(&group.group, topic, position, start));
+            }
+        }
+    }
+    found
 }

@@ -84,6 +84,24 @@ async fn advice_follows_what_producers_and_consumers_do() {
     served.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_is_named_after_the_deletion_of_records_that_it_had_not_read() {
+    let served = serve_with(false, false).await;
+    served.become_ready().await;
+    let client = served.client().await;
+    let _consumer = stuck_consumer(&served, &client, Acks::Quorum).await;
+    assert_eq!(kinds(&client, HOUR).await, []);
+
+    let (admin, partition) = (client.admin(), floe_model::PartitionIndex(0));
+    let end = floe_model::Offset(2);
+    admin.trim("orders", partition, end).await.unwrap();
+    eventually("the advice", async || {
+        kinds(&client, HOUR).await == [AdviceKind::UnreadRecordsDeleted]
+    })
+    .await;
+    served.stop().await;
+}
+
 async fn page_as(served: &TestServer, browser: &Env, name: &str) -> String {
     let addr = served.console.local_addr().to_string();
     let tls = browser.net.tls(Port::Client).unwrap();

@@ -3,13 +3,15 @@
 //! Invariant: client ids and group names are escaped in the text, because clients choose them and terminals show it.
 
 use floe_client::{ObservedGroup, ObservedPosition, ObservedProducer, UnreadRecord};
-use floe_model::{Acks, GroupName, TopicName};
+use floe_model::{Acks, GroupName, Offset, TopicName};
 use serde::Serialize;
 
 /// A kind of advice. The most urgent sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AdviceKind {
+    /// Records were deleted before a group had read them.
+    UnreadRecordsDeleted,
     /// Retention will soon delete records that a group has not read.
     RetentionOvertakes,
     /// A live member does not get past a record.
@@ -135,6 +137,29 @@ pub(super) fn expiring(
             "retention will soon delete offset {offset} of {topic}-{index}, which group {name:?} has not read{client}"
         ),
         advice: "start or add consumers, or raise the topic's retention.ms or retention.bytes",
+    }
+}
+
+pub(super) fn deleted(
+    group: &GroupName,
+    topic: &TopicName,
+    position: &ObservedPosition,
+    log_start: Offset,
+) -> AdviceRow {
+    let (name, index, offset) = (group.as_str(), position.key.partition.0, position.offset.0);
+    // Transaction markers and compacted records have offsets too.
+    let count = log_start.0 - offset;
+    AdviceRow {
+        finding: AdviceKind::UnreadRecordsDeleted,
+        group: Some(name.to_owned()),
+        topics: vec![topic.to_string()],
+        partition: Some(index),
+        offset: Some(offset),
+        client_ids: position.client_id.as_slice().to_vec(),
+        what: format!(
+            "group {name:?} has missed up to {count} deleted records of {topic}-{index}, from offset {offset}"
+        ),
+        advice: "check the topic's retention; floe topic restore --as can copy the records from a backup",
     }
 }
 
