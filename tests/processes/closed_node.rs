@@ -386,6 +386,22 @@ fn a_closed_node_asks_nodes_for_certificates_from_its_start_though_that_was_opti
     });
 }
 
+#[test]
+fn a_deleted_access_state_is_reported_and_written_again() {
+    let mut closed = ClosedNode::start(&["tls.peer=optional"]);
+    let state = closed.home.path().join("data/access.state");
+    eventually_blocking("the copy", || state.with_extension("state.copy").exists());
+    drop(closed.node);
+
+    fs::remove_file(&state).unwrap();
+    closed.set.retain(|pair| pair != "access.closed=true");
+    closed.node = Node::start_set(closed.home.path(), &closed.set);
+    assert!(closed.node.log().contains("using access.state.copy"));
+    eventually_blocking("the file", || {
+        fs::read(&state).is_ok_and(|said| said == b"closed\n")
+    });
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_native_client_above_its_quota_is_held_back_and_loses_nothing() {
     let closed = ClosedNode::start(&[]);

@@ -2,7 +2,8 @@
 //!
 //! A node accepts connections from other nodes, which have full access, before it has loaded its metadata. The node
 //! therefore saves in a file whether the cluster requires authentication. After a restart, the node relies on that
-//! file until the controller confirms the current setting.
+//! file until the controller confirms the current setting. The file has a copy, because a missing file would look like
+//! a cluster that never required authentication.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,6 +17,8 @@ const LOG_TARGET: &str = "floe::server::closed_ports";
 /// The name of the file, in the data directory, that records whether the cluster requires authentication ("closed")
 /// or not ("open"). The file is created when the cluster first requires authentication.
 const NAME: &str = "access.state";
+/// The copy counts only if the file is missing, because older releases do not update it.
+const COPY_NAME: &str = "access.state.copy";
 const OPEN: &[u8] = b"open\n";
 const CLOSED: &[u8] = b"closed\n";
 /// The retry interval for asking the controller whether the cluster requires authentication.
@@ -25,7 +28,7 @@ const RETRY: Duration = Duration::from_millis(200);
 /// authentication).
 pub(crate) struct ClosedPorts {
     tls: NodeTls,
-    file: PathBuf,
+    dir: PathBuf,
     is_closed: bool,
 }
 
@@ -33,12 +36,19 @@ impl ClosedPorts {
     /// Reads from the data directory `dir` whether the cluster required authentication when the node last ran, and
     /// sets the ports' TLS mode to match. Call this function before the ports start listening.
     pub(crate) fn recall(tls: NodeTls, dir: &Path, starts_closed: bool) -> Self {
-        let file = dir.join(NAME);
-        let is_closed = std::fs::read(&file).map_or(starts_closed, |said| said != OPEN);
+        let saved = std::fs::read(dir.join(NAME)).or_else(|error| {
+            let copy = std::fs::read(dir.join(COPY_NAME));
+            if copy.is_ok() {
+                tracing::warn!(target: LOG_TARGET, %error, "cannot read {NAME}; using {COPY_NAME}");
+            }
+            copy
+        });
+
+        let is_closed = saved.map_or(starts_closed, |said| said != OPEN);
         tls.set_closed(is_closed);
         Self {
             tls,
-            file,
+            dir: dir.to_owned(),
             is_closed,
         }
     }
@@ -65,9 +75,12 @@ impl ClosedPorts {
 
     fn write(&self) {
         let said = if self.is_closed { CLOSED } else { OPEN };
-        if let Err(error) = replace(&self.file, said, 0o600) {
-            let file = self.file.display();
-            tracing::warn!(target: LOG_TARGET, %error, %file, "cannot save the access state; after a restart, this node may be slow to require TLS");
+        for name in [NAME, COPY_NAME] {
+            let file = self.dir.join(name);
+            if let Err(error) = replace(&file, said, 0o600) {
+                let file = file.display();
+                tracing::warn!(target: LOG_TARGET, %error, %file, "cannot save the access state; after a restart, this node may be slow to require TLS");
+            }
         }
     }
 }
