@@ -194,6 +194,40 @@ fn a_setting_that_deletes_records_causes_a_warning() {
 }
 
 #[test]
+fn an_alteration_shows_what_it_changed_and_no_other_default() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &[]);
+    run(&node, "topic create t --set retention.ms=1d", "");
+
+    let alter = "topic alter t --unset retention.ms --set segment.ms=1h";
+    let text = stdout(&run(&node, alter, ""));
+    let settings = Vec::from_iter(text.lines().filter(|line| line.contains('=')));
+    let expected = [
+        "altered      retention.ms=604800000  (7d, default)",
+        "altered      segment.ms=3600000  (1h)",
+    ];
+    assert_eq!(settings, expected);
+
+    let document = stdout(&run(&node, &format!("{alter} -o json"), ""));
+    assert!(document.contains("cleanup.policy"), "{document}");
+}
+
+#[test]
+fn a_topic_that_requires_a_schema_without_a_subject_causes_a_warning() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &[]);
+    let require = |verb: &str, part: &str| {
+        let setting = format!("confluent.{part}.schema.validation=true");
+        run(&node, &format!("topic {verb} t --set {setting}"), "")
+    };
+    refused(&require("create", "value"), 0, &["warning", "'t-value'"]);
+
+    run(&node, "schema create t-value - --type avro", r#""string""#);
+    assert!(require("alter", "value").stderr.is_empty());
+    refused(&require("alter", "key"), 0, &["warning", "'t-key'"]);
+}
+
+#[test]
 fn a_profile_that_overrides_the_environment_is_named() {
     let home = TempDir::new().unwrap();
     let node = Node::start_set(home.path(), &[]);

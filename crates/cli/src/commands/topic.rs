@@ -6,6 +6,7 @@ mod preview;
 mod restore;
 mod row;
 pub(super) mod settings;
+pub(super) mod subjects;
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use floe_process::stderr::say;
 use futures::StreamExt as _;
 use serde_json::json;
 
+use self::row::ShownSettings;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::output::Stdout;
@@ -255,6 +257,7 @@ async fn create(args: CreateArgs) -> Result<(), CommandError> {
     if args.if_not_exists {
         Box::pin(warn_of_differences(&connection, &args, &pairs, &made)).await;
     }
+    Box::pin(warn_of_missing_subjects(&connection, &made)).await;
 
     let row = TopicRow::new(&made);
     say(format_args!(
@@ -343,12 +346,19 @@ async fn describe(args: DescribeArgs) -> Result<(), CommandError> {
         Ok(info) => info,
         Err(error) => return Err(connection.explain_topic(&error, &args.topic).await),
     };
-    show(&connection, &info, args.output.output).await
+    show(
+        &connection,
+        &info,
+        ShownSettings::Effective,
+        args.output.output,
+    )
+    .await
 }
 
 async fn show(
     connection: &Connection,
     info: &TopicInfo,
+    shown: ShownSettings<'_>,
     form: OutputForm,
 ) -> Result<(), CommandError> {
     let mut document = TopicDocument::new(info);
@@ -372,7 +382,7 @@ async fn show(
     let mut out = Stdout::new();
     match form {
         OutputForm::Json => out.json(&document)?,
-        OutputForm::Table => row::print(&document, &mut out)?,
+        OutputForm::Table => row::print(&document, shown, &mut out)?,
     }
     out.flush()
 }
@@ -453,7 +463,7 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
         if !changes_settings {
             let info = connection.admin().describe_topic(args.topic.as_str()).await;
             let info = info.map_err(|error| connection.explain(&error))?;
-            return show(&connection, &info, args.output.output).await;
+            return show_altered(&connection, &info, &args, &pairs).await;
         }
     }
 
@@ -464,7 +474,30 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
             return Err(explain_alter(&connection, &error, &args.topic, args.partitions).await);
         }
     };
-    show(&connection, &info, args.output.output).await
+    show_altered(&connection, &info, &args, &pairs).await
+}
+
+async fn show_altered(
+    connection: &Connection,
+    info: &TopicInfo,
+    args: &AlterArgs,
+    pairs: &[(String, String)],
+) -> Result<(), CommandError> {
+    let keys = pairs.iter().map(|(key, _)| key).chain(&args.unset);
+    let keys = Vec::from_iter(keys.map(String::as_str));
+    if keys.iter().any(|key| subjects::concerns_schemas(key)) {
+        Box::pin(warn_of_missing_subjects(connection, info)).await;
+    }
+
+    let shown = ShownSettings::Altered(&keys);
+    show(connection, info, shown, args.output.output).await
+}
+
+async fn warn_of_missing_subjects(connection: &Connection, info: &TopicInfo) {
+    let admin = connection.client.admin().timeout(DETAILS_TIMEOUT);
+    for warning in subjects::warnings(&admin, info.name.as_str(), &info.configs, &[]).await {
+        say(format_args!("warning: {warning}"));
+    }
 }
 
 fn alteration(admin: &Admin, args: &AlterArgs, pairs: &[(String, String)]) -> AlterTopicRequest {

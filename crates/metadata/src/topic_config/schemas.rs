@@ -18,6 +18,21 @@ pub enum SubjectStrategy {
     Record,
 }
 
+impl SubjectStrategy {
+    /// Whether `subject` can have the schemas of a topic. `part` is `key` or `value`.
+    #[must_use]
+    pub fn admits(self, topic: &str, part: &str, subject: &str) -> bool {
+        let rest = subject.strip_prefix(topic);
+        let rest = rest.and_then(|rest| rest.strip_prefix('-'));
+
+        match self {
+            Self::Topic => rest == Some(part),
+            Self::TopicAndRecord => rest.is_some(),
+            Self::Record => true,
+        }
+    }
+}
+
 impl TopicConfig {
     /// Where the schemas of keys must be registered, or `None` if keys need no schema.
     #[must_use]

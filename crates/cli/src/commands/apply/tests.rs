@@ -31,6 +31,11 @@ const MISTAKES: &[(&str, usize, &str)] = &[
     ),
     ("[[topic]]|name = 'a'|partitions = 0", 3, "above 0"),
     (
+        "[[topic]]|name = 'a'|replicas = 3",
+        3,
+        "did you mean 'replication'",
+    ),
+    (
         "[[topic]]|name = 'a'|retention.ms = 1|retention.byte = 1",
         4,
         "'retention.bytes'",

@@ -71,8 +71,21 @@ pub(crate) fn partition_cells(row: &PartitionRow) -> Vec<String> {
     ]
 }
 
+/// Which settings of a topic are printed.
+#[derive(Clone, Copy)]
+pub(super) enum ShownSettings<'a> {
+    /// Its own, and the defaults that have an effect.
+    Effective,
+    /// The settings with these keys, which a command has just altered, and then its own.
+    Altered(&'a [&'a str]),
+}
+
 /// Prints a topic for people.
-pub(super) fn print(document: &TopicDocument, out: &mut Stdout) -> Result<(), CommandError> {
+pub(super) fn print(
+    document: &TopicDocument,
+    shown: ShownSettings<'_>,
+    out: &mut Stdout,
+) -> Result<(), CommandError> {
     let partitions = document.partitions.len();
     out.line(&format!("topic        {}", document.name))?;
     out.line(&format!("topic id     {}", document.topic_id))?;
@@ -80,8 +93,8 @@ pub(super) fn print(document: &TopicDocument, out: &mut Stdout) -> Result<(), Co
     out.line(&format!("replication  {}", document.replication))?;
     out.line(&format!("size         {}", size(document.size_bytes)))?;
     out.line(&format!("disk         {}", size(document.disk_bytes)))?;
-    for setting in setting_lines(document) {
-        out.line(&format!("setting      {setting}"))?;
+    for line in setting_lines(document, shown) {
+        out.line(&line)?;
     }
     out.line("")?;
     let header = [&PARTITION_HEADER[..], &["SIZE"][..]].concat();
@@ -93,15 +106,30 @@ pub(super) fn print(document: &TopicDocument, out: &mut Stdout) -> Result<(), Co
     out.table(&header, rows)
 }
 
-/// The settings that the topic sets, followed by the defaults that have an effect if those are known.
-fn setting_lines(document: &TopicDocument) -> Vec<String> {
+/// Without the effective settings, only those that the topic sets are known.
+fn setting_lines(document: &TopicDocument, shown: ShownSettings<'_>) -> Vec<String> {
     let Some(all) = &document.settings else {
         let own = document.configs.iter();
-        return own.map(|(key, value)| format!("{key}={value}")).collect();
+        return own
+            .map(|(key, value)| format!("setting      {key}={value}"))
+            .collect();
     };
-    let own = all.iter().filter(|setting| !setting.is_default);
-    let defaults = all
-        .iter()
-        .filter(|setting| setting.is_default && setting.has_effect);
-    own.chain(defaults).map(settings::line).collect()
+
+    let mut altered = Vec::new();
+    let mut own = Vec::new();
+    let mut defaults = Vec::new();
+    for setting in all {
+        let text = settings::line(setting);
+        match shown {
+            ShownSettings::Altered(keys) if keys.contains(&setting.name.as_str()) => {
+                altered.push(format!("altered      {text}"));
+            }
+            _ if !setting.is_default => own.push(format!("setting      {text}")),
+            ShownSettings::Effective if setting.has_effect => {
+                defaults.push(format!("setting      {text}"));
+            }
+            ShownSettings::Effective | ShownSettings::Altered(_) => {}
+        }
+    }
+    [altered, own, defaults].concat()
 }

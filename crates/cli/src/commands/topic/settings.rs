@@ -16,11 +16,26 @@ pub(super) fn check_key(key: &str) -> Result<(), CommandError> {
     }
     let keys = floe_metadata::SETTINGS.iter().map(|setting| setting.key);
     let error = CommandError::usage(format!("unknown topic setting '{key}'"));
-    let error = match nearest(key, keys) {
-        Some(meant) => error.at(format!("did you mean '{meant}'?")),
-        None => error,
+    let error = match (layout_option(key), nearest(key, keys)) {
+        (Some(option), _) => error.at(format!(
+            "did you mean '{option}'? It is a key of its own in a file, and the option --{option} of a command"
+        )),
+        (None, Some(meant)) => error.at(format!("did you mean '{meant}'?")),
+        (None, None) => error,
     };
     Err(error.next("see the settings:  floe topic create --help"))
+}
+
+/// The option for what Strimzi, Terraform and Kafka's brokers call `key`.
+fn layout_option(key: &str) -> Option<&'static str> {
+    let letters = key.replace(['.', '_', '-'], "").to_lowercase();
+    match letters.as_str() {
+        "replicas" | "replication" | "replicationfactor" | "defaultreplicationfactor" => {
+            Some("replication")
+        }
+        "partitions" | "numpartitions" | "partitioncount" | "partitionscount" => Some("partitions"),
+        _ => None,
+    }
 }
 
 /// Validates a value, and returns it as the cluster stores it.
@@ -137,6 +152,8 @@ mod tests {
             ("=1", "is not KEY=VALUE"),
             ("retention.ms", "is not KEY=VALUE"),
             ("retention.mss=7d", "did you mean 'retention.ms'?"),
+            ("replicas=3", "did you mean 'replication'?"),
+            ("num.partitions=3", "did you mean 'partitions'?"),
             ("retention.ms=1GiB", "expected a time"),
         ] {
             let text = parsed(bad).unwrap_err().message().unwrap();
