@@ -50,6 +50,7 @@ mod nodes;
 mod ports;
 mod process;
 mod profiles;
+mod protection;
 mod queues;
 mod rust_client;
 mod rust_fixture;

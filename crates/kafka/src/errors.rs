@@ -56,11 +56,7 @@ pub(crate) fn kafka_error(error: &Error, asked: RequestFamily) -> KafkaError {
         Error::Offsets(refusal) => of_code(refusal.code(), asked),
         Error::Transaction(refusal) => transaction::refusal_error(*refusal, asked),
         Error::Share(refusal) => crate::share::refusal_error(*refusal),
-        Error::Metadata(refusal)
-            if **refusal == floe_broker::api::MetadataRefusal::TopicMirrored =>
-        {
-            KafkaError::POLICY_VIOLATION
-        }
+        Error::Metadata(refusal) if refusal.is_policy_violation() => KafkaError::POLICY_VIOLATION,
         Error::Metadata(refusal) => of_code(refusal.code(), asked),
         Error::FromPeer(failure) => of_code(failure.code, asked),
         Error::OverBudget(refusal) => over_budget(refusal.kind),

@@ -28,7 +28,7 @@ pub use command::{Command, NewTopic, Rebalance, RebalanceDelta, decode, encode, 
 pub use floe_model::versioned::DecodeError;
 pub use outcome::{MetadataEffect, Outcome, decode_outcome, encode_outcome};
 pub use queue_check::{DeadLetterNeeds, QueueConflict, QueueProblem, QueueSetup, TopicFacts};
-pub use refusal::{AssignmentFault, MetadataRefusal};
+pub use refusal::{AssignmentFault, MetadataRefusal, ProtectedChange};
 pub use share_settings::{
     CONSUMER_SETTINGS, DEAD_LETTER_CONTENT, DEAD_LETTER_CONTENT_DENIED, DEAD_LETTER_TOPIC,
     SHARE_SETTINGS, ShareSetting, ShareSettingKind, ShareSettings, ShareStart,
@@ -53,9 +53,9 @@ pub use state::token_keys::{TOKEN_KEYS_BYTES_MAX, TokenKeys};
 pub use state::topic::{OffsetsPartition, Partition, Tombstone, Topic};
 pub use state::{RaftGroupOwner, State, offsets_partition_of, transaction_partition_of};
 pub use topic_config::{
-    CompactionSettings, ConfigEdit, ConfigError, Effect, SETTINGS, Setting, SettingKind,
-    StoredCompression, SubjectStrategy, TierLimits, TopicConfig, TopicDefaults, setting,
-    setting_at, settings_table,
+    CompactionSettings, ConfigEdit, ConfigError, EarlierDeletion, Effect, PROTECTION, SETTINGS,
+    Setting, SettingKind, StoredCompression, SubjectStrategy, TierLimits, TopicConfig,
+    TopicDefaults, setting, setting_at, settings_table,
 };
 
 use floe_model::versioned;

@@ -281,6 +281,36 @@ pub enum MetadataRefusal {
         /// What is wrong.
         reason: String,
     },
+    /// The topic has `deletion.protection=true`.
+    #[error(
+        "topic '{topic}' is protected, so {change}; first set deletion.protection=false in a separate change"
+    )]
+    TopicProtected {
+        /// The topic.
+        topic: TopicName,
+        /// What was refused.
+        change: ProtectedChange,
+    },
+    /// Resetting `deletion.protection` would lift the protection.
+    #[error("removing deletion.protection would lift the protection; to lift it, set it to false")]
+    ProtectionReset,
+}
+
+/// What the protection of a topic forbids. It is sent over the network, so new variants may only be appended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum ProtectedChange {
+    /// The deletion of the topic.
+    #[error("it cannot be deleted")]
+    Deletion,
+    /// The deletion of records at a client's request.
+    #[error("its records cannot be deleted")]
+    RecordDeletion,
+    /// Settings that delete records sooner.
+    #[error("it refuses a change of {} that deletes records sooner", .keys.join(", "))]
+    Settings {
+        /// The settings that would change.
+        keys: Vec<String>,
+    },
 }
 
 /// The reason why a replica assignment is invalid.
@@ -320,6 +350,15 @@ pub enum AssignmentFault {
 }
 
 impl MetadataRefusal {
+    /// Whether the request is valid, and only the topic's protection or mirror forbids it.
+    #[must_use]
+    pub fn is_policy_violation(&self) -> bool {
+        matches!(
+            self,
+            Self::TopicMirrored | Self::TopicProtected { .. } | Self::ProtectionReset
+        )
+    }
+
     /// The error code for a native client.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
@@ -357,6 +396,8 @@ impl MetadataRefusal {
             | Self::TooManyShareGroups { .. }
             | Self::Mirror { .. }
             | Self::TopicMirrored
+            | Self::TopicProtected { .. }
+            | Self::ProtectionReset
             | Self::Schemas(_)
             | Self::Restore { .. }
             | Self::InvalidCount { .. }

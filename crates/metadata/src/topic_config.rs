@@ -6,7 +6,9 @@
 //! Invariant: every stored value was valid for the topic's replication factor when it was set.
 
 mod defaults;
+mod earlier_deletion;
 mod error;
+mod protection;
 mod schemas;
 mod setting;
 mod table;
@@ -24,10 +26,11 @@ use floe_model::ordering::CollectMap as _;
 use serde::{Deserialize, Serialize};
 
 pub use defaults::TopicDefaults;
+pub use earlier_deletion::EarlierDeletion;
 pub use error::ConfigError;
 pub use schemas::SubjectStrategy;
 pub use setting::{Effect, Setting, SettingKind, setting, setting_at};
-pub use table::SETTINGS;
+pub use table::{PROTECTION, SETTINGS};
 pub use tiering::TierLimits;
 
 /// The table as Markdown, for the documentation.
@@ -199,12 +202,13 @@ impl TopicConfig {
         Ok(())
     }
 
-    /// The settings of this topic after all of them were reset.
-    pub(crate) fn without_overrides(&self) -> Self {
-        Self {
-            overrides: BTreeMap::new(),
-            defaults: Arc::clone(&self.defaults),
-        }
+    /// The settings from which a request starts that replaces all of them. Omitting the protection does not lift it.
+    pub(crate) fn cleared(&self) -> Self {
+        let mut cleared = self.clone();
+        cleared
+            .overrides
+            .retain(|key, value| key == PROTECTION && value == "true");
+        cleared
     }
 
     fn list(&self, row: &Setting) -> Result<&str, ConfigError> {
@@ -235,6 +239,7 @@ impl TopicConfig {
         let keys = [
             table::CLEANUP_POLICY,
             table::MAX_MESSAGE_BYTES,
+            PROTECTION,
             table::RETENTION_BYTES,
             table::RETENTION_MS,
         ];

@@ -3,6 +3,7 @@
 mod defaults;
 mod delete_records;
 mod preview;
+pub(super) mod protection;
 mod restore;
 mod row;
 pub(super) mod settings;
@@ -71,7 +72,7 @@ pub(crate) enum TopicCommand {
     /// Show or change the cluster-wide defaults of topic settings
     ///
     /// A default applies to every topic without a value of its own, including existing topics. If a change makes topics
-    /// delete records sooner, the command lists them and asks for confirmation.
+    /// delete records sooner, the command lists them and asks for confirmation. Protected topics keep their values instead.
     Defaults(defaults::DefaultsArgs),
     /// The same as floe produce
     #[command(hide = true)]

@@ -74,6 +74,28 @@ async fn a_topic_is_made_changed_trimmed_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_protected_topic_is_not_deleted_trimmed_or_shortened() {
+    let served = serve().await;
+    served.become_ready().await;
+    let topic = r#"{"name":"t","configs":{"deletion.protection":"true"}}"#;
+    served.ask("POST", "/api/v1/topics", topic).await;
+    let record = r#"{"value":"v"}"#;
+    served.ask("POST", "/api/v1/topics/t/records", record).await;
+
+    for (method, path, body) in [
+        ("DELETE", "", ""),
+        ("POST", "/trim", r#"{"to":"end"}"#),
+        ("PATCH", "", r#"{"configs":{"retention.ms":"1"}}"#),
+    ] {
+        let path = format!("/api/v1/topics/t{path}");
+        let (status, refusal) = served.ask(method, &path, body).await;
+        assert_eq!(status, 400, "{refusal}");
+        assert!(refusal.to_string().contains("is protected"), "{refusal}");
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_group_is_set_back_after_a_preview_unless_it_has_members() {
     let served = serve().await;
     served.become_ready().await;

@@ -14,6 +14,7 @@ mod mirrors;
 mod moves;
 mod nodes;
 mod operations;
+mod protection;
 mod recovery;
 mod restores;
 mod scale;

@@ -10,9 +10,9 @@ use super::nodes::reserve_replicas;
 use super::{Change, Reach, damage};
 use crate::placement::{self, Candidate};
 use crate::{
-    AssignmentFault, ConfigEdit, DesiredNodeState, MetadataEffect, MetadataRefusal, NewTopic,
-    NodeRecord, NodeRegistration, Partition, Replica, ReplicaSet, State, Tombstone, Topic,
-    TopicConfig, TopicDefaults,
+    AssignmentFault, ConfigEdit, ConfigError, DesiredNodeState, MetadataEffect, MetadataRefusal,
+    NewTopic, NodeRecord, NodeRegistration, Partition, ProtectedChange, Replica, ReplicaSet, State,
+    Tombstone, Topic, TopicConfig,
 };
 
 /// The replication factor of a topic that does not specify one.
@@ -105,15 +105,18 @@ pub(super) fn alter(
     nodes: Option<&[Vec<NodeId>]>,
 ) -> Change {
     if let Some(known) = state.topic(&topic_id) {
-        let config = known
-            .config
-            .altered(configs.clone(), known.replicas_min(), state.level())?;
-        state.check_mirrored_change(known, &config, partitions.is_some())?;
+        let mut topic = Topic::clone(known);
+        topic.config =
+            known
+                .config
+                .altered(configs.clone(), known.replicas_min(), state.level())?;
+        state.check_mirrored_change(known, &topic.config, partitions.is_some())?;
+        state.check_protected_change(known, &topic)?;
     }
     alter_unchecked(state, topic_id, configs, partitions, nodes)
 }
 
-/// Like [`alter`], but also for a mirrored topic.
+/// Like [`alter`], but also for a mirrored topic, which follows its source even if it is protected.
 pub(super) fn alter_unchecked(
     state: &mut State,
     topic_id: TopicId,
@@ -150,7 +153,7 @@ pub(super) fn edit_config(
         .get(&topic_id)
         .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
     let former = if replace {
-        &known.config.without_overrides()
+        &known.config.cleared()
     } else {
         &known.config
     };
@@ -162,6 +165,7 @@ pub(super) fn edit_config(
     }
     let mut topic = Topic::clone(known);
     topic.config = config;
+    state.check_protected_change(known, &topic)?;
     state.store_topic(topic);
     Ok((MetadataEffect::Done, Reach::Layout))
 }
@@ -173,32 +177,38 @@ pub(super) fn edit_defaults(
     edits: BTreeMap<String, ConfigEdit>,
 ) -> Change {
     let former = if replace {
-        &TopicDefaults::default()
+        &state.topic_defaults().cleared()
     } else {
         state.topic_defaults()
     };
-    let defaults = former.edited(edits, state.level())?;
-    if defaults == *state.topic_defaults {
+    let defaults = Arc::new(former.edited(edits, state.level())?);
+    if defaults == state.topic_defaults {
         return Ok((MetadataEffect::Done, Reach::Nothing));
     }
-    let tiered = state.topics().filter(|topic| topic.config.is_tiered());
-    let tiered: Vec<_> = tiered.map(|topic| topic.topic_id).collect();
-    let former = std::mem::replace(&mut state.topic_defaults, Arc::new(defaults));
-    state.share_topic_defaults();
-    // Tiered topics require feature level 13, so older nodes never get here.
-    if tiered.iter().any(|id| {
-        state
-            .topic(id)
-            .is_some_and(|topic| !topic.config.is_tiered())
-    }) {
-        state.topic_defaults = former;
-        state.share_topic_defaults();
-        return Err(crate::topic_config::ConfigError::NotTierable.into());
+    defaults.check_protection(state.topic_defaults())?;
+
+    let mut topics = Vec::new();
+    for old in state.topics.values() {
+        let new = state.with_defaults(old, &defaults)?;
+        // Tiered topics require feature level 13, so older nodes never get here.
+        if old.config.is_tiered() && !new.config.is_tiered() {
+            return Err(ConfigError::NotTierable.into());
+        }
+        topics.push(new);
+    }
+
+    state.topic_defaults = defaults;
+    for topic in topics {
+        state.store_topic(topic);
     }
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
 pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change {
+    if let Some(topic) = state.topic(&topic_id) {
+        topic.check_unprotected(ProtectedChange::Deletion)?;
+    }
+
     let topic = state
         .remove_topic(&topic_id)
         .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;

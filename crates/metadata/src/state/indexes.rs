@@ -140,7 +140,7 @@ impl State {
     /// Stores a topic that is new, has new settings or has more partitions. Its existing partitions must be
     /// unchanged.
     pub(crate) fn store_topic(&mut self, mut topic: Topic) {
-        topic.config.defaults = Arc::clone(&self.topic_defaults);
+        topic.config.defaults = self.topic_defaults.inherited_by(&topic.name);
         let stored = self.topic(&topic.topic_id);
         let known = stored.map_or(0, |stored| stored.partitions.len());
         self.indexes.topics_bytes -= stored.map_or(0, Topic::size_bytes);

@@ -10,7 +10,9 @@ use floe_model::Level;
 use floe_model::limits::TOPIC_PARTITIONS_MAX;
 use serde::{Deserialize, Serialize};
 
-use super::{ConfigEdit, ConfigError, Effect, SETTINGS, Setting, SettingKind, TopicConfig};
+use super::{
+    ConfigEdit, ConfigError, Effect, PROTECTION, SETTINGS, Setting, SettingKind, TopicConfig,
+};
 
 /// Defaults are validated for the default replication factor. That limits `min.insync.replicas` to 2, which every
 /// topic with two or more replicas meets.
@@ -32,7 +34,7 @@ const PARTITIONS: Setting = Setting {
 /// The defaults that were set for the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicDefaults {
-    values: BTreeMap<String, String>,
+    pub(super) values: BTreeMap<String, String>,
 }
 
 impl TopicDefaults {
@@ -62,6 +64,15 @@ impl TopicDefaults {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.values.is_empty()
+    }
+
+    /// The defaults from which a request starts that replaces all of them. Omitting the protection does not lift it.
+    pub(crate) fn cleared(&self) -> Self {
+        let mut cleared = self.clone();
+        cleared
+            .values
+            .retain(|key, _| key == PROTECTION && self.protects());
+        cleared
     }
 
     /// Returns the defaults after applying `edits`.

@@ -42,6 +42,9 @@ pub(super) const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 pub(super) const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
 pub(super) const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
 
+/// The key of the setting that protects a topic against deletion.
+pub const PROTECTION: &str = "deletion.protection";
+
 const FOREVER: &str = "9223372036854775807";
 
 const fn long(min: i64) -> SettingKind {
@@ -203,6 +206,17 @@ pub const SETTINGS: &[Setting] = &[
         "86400000",
         "How long a tombstone stays after compaction has removed the older records of its key, \
          in milliseconds.",
+    ),
+    since(
+        Level::PROTECTED_TOPICS,
+        honoured(
+            PROTECTION,
+            PROTECTION,
+            SettingKind::Boolean,
+            "false",
+            "Whether the nodes [refuse](operations.md#protect-a-topic) to delete the topic or its records, \
+             or to shorten its retention. Specific to Floe.",
+        ),
     ),
     since(
         Level::KAFKA_TOPIC_SETTINGS,

@@ -62,7 +62,7 @@ fn every_key_of_kafka_is_known_once_and_its_default_is_legal_on_any_topic() {
     }
     assert_eq!(
         SETTINGS.len(),
-        KAFKA_KEYS.len() + 4 + 3,
+        KAFKA_KEYS.len() + 4 + 4,
         "and Confluent's and Floe's own settings"
     );
     for (place, row) in SETTINGS.iter().enumerate() {

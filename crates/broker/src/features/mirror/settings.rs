@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use floe_kafka_client::SourceSetting;
 use floe_metadata::{
-    ConfigError, Effect, MIRRORED_SETTINGS, State, SubjectStrategy, TopicConfig, setting,
+    ConfigError, Effect, MIRRORED_SETTINGS, PROTECTION, State, TopicConfig, setting,
 };
 use floe_model::{Level, TopicName};
 use floe_rpc::SourceProblem;
@@ -92,6 +92,14 @@ impl Settings {
             settings.copy(topic, DEAD_LETTERS, "true");
         }
         found.remove(DEAD_LETTERS);
+
+        // The protection must survive a failover, and only an administrator of this cluster lifts it here.
+        if state.level() >= Level::PROTECTED_TOPICS {
+            if is_on(&found, PROTECTION) {
+                settings.copy(topic, PROTECTION, "true");
+            }
+            found.remove(PROTECTION);
+        }
 
         for part in ["key", "value"] {
             settings.copy_validation(state, topic, part, &mut found);
@@ -221,16 +229,11 @@ impl Settings {
 
 fn has_subject(state: &State, topic: &TopicName, part: &str, config: &TopicConfig) -> bool {
     let strategy = config.key_subjects().or(config.value_subjects());
-    let prefix = format!("{topic}-");
 
-    state.schemas().subjects().any(|subject| {
-        let rest = subject.as_str().strip_prefix(&prefix);
-        match strategy {
-            Some(SubjectStrategy::Topic) => rest == Some(part),
-            Some(SubjectStrategy::TopicAndRecord) => rest.is_some(),
-            Some(SubjectStrategy::Record) | None => true,
-        }
-    })
+    state
+        .schemas()
+        .subjects()
+        .any(|subject| strategy.is_none_or(|it| it.admits(topic.as_str(), part, subject.as_str())))
 }
 
 #[cfg(test)]
@@ -268,6 +271,7 @@ mod tests {
             ("confluent.key.schema.validation", "true", None, 1),
             (DEAD_LETTERS, "true", Some("true"), 0),
             (DEAD_LETTERS, "false", None, 0),
+            (PROTECTION, "true", None, 0),
         ] {
             let copy = inherited(&[(key, value), ("compression.type", "lz4")]);
 

@@ -1,16 +1,21 @@
 //! Serves DeleteRecords: moves the log start offset of a partition forward at a client's request.
+//!
+//! Invariant: a request that arrives after a topic's protection was acknowledged deletes nothing.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::TopicConfig;
-use floe_model::{Offset, TopicId, TopicName};
+use floe_metadata::{ProtectedChange, State, TopicConfig};
+use floe_model::{Level, Offset, TopicId, TopicName};
 use floe_rpc::{PartitionKey, Trim};
 
 use super::Retention;
 use crate::error::{Error, out_of_range};
+use crate::metadata::METADATA_TIMEOUT;
 use crate::partition::Control;
 
-/// How long a request waits for the controller to confirm a topic's cleanup policy. The local metadata decides after that.
+/// How long a request waits for the controller to confirm a topic's cleanup policy, in a cluster that cannot protect topics
+/// yet. The local metadata decides after that.
 const CONFIRM_LIMIT: Duration = Duration::from_millis(500);
 
 impl Retention {
@@ -18,8 +23,8 @@ impl Retention {
     /// Returns the new log start offset.
     ///
     /// # Errors
-    /// This node does not lead the partition, `compact` is the only cleanup policy of the topic, or `before` is negative
-    /// or above the high watermark.
+    /// This node does not lead the partition, the topic is protected or only compacted, the controller did not respond,
+    /// or `before` is negative or above the high watermark.
     pub(crate) async fn delete_records(
         &self,
         key: PartitionKey,
@@ -27,7 +32,8 @@ impl Retention {
     ) -> Result<Offset, Error> {
         self.core.check_serving()?;
         let (partition, _) = self.core.leader_replica(key).await?;
-        Box::pin(self.check_deletable(key.topic_id)).await?;
+        let state = Box::pin(self.current_metadata()).await?;
+        check_deletable(&state, key.topic_id)?;
         partition.check_not_mirrored(&self.core.metadata.state())?;
         let end = partition.log().high_watermark();
         let before = before.unwrap_or(end);
@@ -36,6 +42,8 @@ impl Retention {
         }
         if before > partition.log_start_offset() {
             Box::pin(self.admit_trim(partition.group(), before)).await;
+            // The topic may have been protected while a backup delayed the trim.
+            check_deletable(&self.core.metadata.state(), key.topic_id)?;
             partition.control(Control::TrimBefore(before)).await?;
             self.schedule.now(partition.group());
         }
@@ -67,15 +75,25 @@ impl Retention {
         Ok(topic_id)
     }
 
-    async fn check_deletable(&self, topic_id: TopicId) -> Result<(), Error> {
-        // The policy may have been changed through another node a moment ago.
-        let confirmed = self.core.confirmer.confirm(CONFIRM_LIMIT).await;
-        let state = confirmed.unwrap_or_else(|_| self.core.metadata.state());
-        let topic = state
-            .topic(&topic_id)
-            .ok_or(Error::UnknownTopicOrPartition)?;
-        refuse_compacted(&topic.config)
+    /// The settings may have been changed through another node a moment ago.
+    async fn current_metadata(&self) -> Result<Arc<State>, Error> {
+        let confirmer = &self.core.confirmer;
+        if self.core.feature_level() >= Level::PROTECTED_TOPICS {
+            return confirmer.confirm(METADATA_TIMEOUT / 4).await;
+        }
+
+        let confirmed = confirmer.confirm(CONFIRM_LIMIT).await;
+        Ok(confirmed.unwrap_or_else(|_| self.core.metadata.state()))
     }
+}
+
+fn check_deletable(state: &State, topic_id: TopicId) -> Result<(), Error> {
+    let topic = state
+        .topic(&topic_id)
+        .ok_or(Error::UnknownTopicOrPartition)?;
+
+    topic.check_unprotected(ProtectedChange::RecordDeletion)?;
+    refuse_compacted(&topic.config)
 }
 
 fn refuse_compacted(config: &TopicConfig) -> Result<(), Error> {

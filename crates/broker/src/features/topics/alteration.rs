@@ -44,9 +44,8 @@ impl TopicCatalog {
         let versions = before.topic(&topic_id).zip(after.topic(&topic_id));
         Ok(TopicRemovals {
             cleanup: versions.and_then(|(old, new)| stricter(&after, old, new)),
-            discards_remote_records: versions.is_some_and(|(old, new)| {
-                old.config.is_tiered() && new.config.discards_remote_records()
-            }),
+            discards_remote_records: versions
+                .is_some_and(|(old, new)| after.earlier_deletion(old, new).discards_remote_records),
         })
     }
 

@@ -115,20 +115,16 @@ pub(crate) fn resolve_names(
 
 /// The limits of a topic that have become stricter, if any have.
 pub(super) fn stricter(state: &State, old: &Topic, new: &Topic) -> Option<StricterCleanup> {
-    let lower =
-        |old: Option<u64>, new: Option<u64>| new.filter(|&new| old.is_none_or(|old| new < old));
-    let retention_ms = lower(old.config.retention_ms(), new.config.retention_ms());
-    let retention_bytes = lower(old.config.retention_bytes(), new.config.retention_bytes());
-    let (from, to) = (old.config.compaction(), new.config.compaction());
-    let keeps_less =
-        to.lag_min_ms < from.lag_min_ms || to.delete_retention_ms < from.delete_retention_ms;
-    let compacts_sooner = state.compacts(new) && (keeps_less || !state.compacts(old));
-    let is_stricter = retention_ms.is_some() || retention_bytes.is_some() || compacts_sooner;
+    let earlier = state.earlier_deletion(old, new);
+    let is_stricter = earlier.retention_ms.is_some()
+        || earlier.retention_bytes.is_some()
+        || earlier.compacts_sooner;
+
     is_stricter.then(|| StricterCleanup {
         topic: new.name.clone(),
-        retention_ms,
-        retention_bytes,
-        compacts_sooner,
+        retention_ms: earlier.retention_ms,
+        retention_bytes: earlier.retention_bytes,
+        compacts_sooner: earlier.compacts_sooner,
     })
 }
 

@@ -221,7 +221,7 @@ fn change_settings(
 ) -> AlterTopicRequest {
     let mut request = connection.working_admin().alter_topic(topic.name.as_str());
 
-    let resettable = own.keys().filter(|key| !is_set_by_floe(key, own));
+    let resettable = own.keys().filter(|key| !survives_omission(key, own));
     for key in BTreeSet::from_iter(resettable.chain(topic.settings.keys())) {
         let wanted = topic.settings.get(key);
         if change.compare(key, own.get(key), wanted) {
@@ -239,6 +239,11 @@ fn takes_dead_letters(settings: &Settings) -> bool {
     settings
         .get("errors.deadletterqueue.group.enable")
         .is_some_and(|value| value == "true")
+}
+
+fn survives_omission(key: &str, own: &Settings) -> bool {
+    let protects = key == floe_metadata::PROTECTION && own[key] == "true";
+    protects || is_set_by_floe(key, own)
 }
 
 /// Whether `remote.new_topics` or the creation of a queue may have set this key. A file that omits it does not reset it.

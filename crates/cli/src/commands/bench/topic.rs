@@ -7,6 +7,7 @@ use floe_process::stderr::say;
 use tokio_util::sync::CancellationToken;
 
 use super::{TopicArgs, unless_stopped};
+use crate::commands::topic::protection;
 use crate::connect::connection::{Connection, topic_name};
 
 /// A topic that is ready to be written.
@@ -59,6 +60,9 @@ impl BenchTopic {
         }
         if !is_own {
             request = request.if_not_exists();
+        }
+        if is_own && !args.keep {
+            request = Box::pin(protection::exempt(&connection.admin(), request)).await;
         }
         let made = request.send().await.map_err(|error| {
             let shown = connection.explain(&error);

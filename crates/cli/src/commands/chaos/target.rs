@@ -8,6 +8,7 @@ use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 
 use super::ChaosArgs;
+use crate::commands::topic::protection;
 use crate::connect::connection::{Connection, topic_name};
 
 const PARTITIONS: u32 = 4;
@@ -74,6 +75,7 @@ impl TestTopic {
     async fn begin(&self, run: &str, admin: &Admin) -> Result<Target, Error> {
         if self.is_scratch {
             let made = admin.create_topic(self.name.as_str());
+            let made = Box::pin(protection::exempt(admin, made)).await;
             made.partitions(PARTITIONS).send().await?;
         }
         let ends = admin.offsets(self.name.as_str(), Start::End).await?;

@@ -13,7 +13,7 @@ use floe_process::stderr::say;
 use futures::StreamExt as _;
 use serde::Serialize;
 
-use super::counted;
+use super::{counted, protection};
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, absolute_position, parse_position};
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::output::Stdout;
@@ -80,6 +80,7 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), CommandError> {
         Ok(info) => info,
         Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
     };
+    protection::refuse_record_deletion(&info)?;
     refuse_compacted(&info, &connection.here())?;
     Box::pin(refuse_hidden_settings(&connection, &info)).await?;
     connection.check_partitions(topic, &args.partition).await?;

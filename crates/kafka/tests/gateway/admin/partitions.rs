@@ -12,7 +12,7 @@ use floe_kafka_codec::messages::{
 
 use crate::cluster::{Client, Cluster, creatable};
 
-async fn delete(
+pub(super) async fn delete(
     client: &mut Client,
     topic: &str,
     partition_index: i32,

@@ -1,6 +1,7 @@
 //! DescribeConfigs, AlterConfigs, IncrementalAlterConfigs, ListConfigResources.
 
 mod defaults;
+mod protection;
 
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{

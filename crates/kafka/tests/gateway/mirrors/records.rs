@@ -172,6 +172,29 @@ async fn a_mirrored_topic_cannot_be_changed_here() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_stays_protected_while_it_follows_the_trims_of_its_source() {
+    let (old, new) = Site::pair(1, &[("deletion.protection", "true")]).await;
+    old.write(&["deleted", "kept"]).await;
+    new.add(Vec::new()).await.unwrap();
+    new.reaches_offset(2).await;
+
+    let lifting = old.admin().alter_topic(TOPIC);
+    let lifting = lifting.config("deletion.protection", "false");
+    lifting.send().await.unwrap();
+    let first = PartitionIndex(0);
+    old.admin().trim(TOPIC, first, Offset(1)).await.unwrap();
+    eventually("the trim", async || {
+        new.admin().offsets(TOPIC, Start::Start).await.unwrap()[&first] == Some(Offset(1))
+    })
+    .await;
+
+    let refusal = new.add(topics()).await.unwrap_err();
+    assert!(refusal.contains("is protected"), "{refusal}");
+    assert_eq!(new.read().await, old.read().await);
+    old.stop(new).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settings_partitions_and_new_topics_follow() {
     let (old, new) = Site::pair(1, &[("retention.ms", "123456789")]).await;
     new.add(Vec::new()).await.unwrap();

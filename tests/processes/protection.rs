@@ -1,0 +1,82 @@
+//! Protected topics on the command line.
+
+use std::process::Output;
+
+use tempfile::TempDir;
+
+use crate::process::{Node, refused, stdout};
+
+const HOW_TO_LIFT: &[&str] = &["'t' is protected", "deletion.protection=false"];
+
+fn run(node: &Node, command: &str, input: &str) -> Output {
+    node.floe(&Vec::from_iter(command.split(' ')), input.as_bytes())
+}
+
+#[track_caller]
+fn succeed(node: &Node, command: &str, input: &str) -> String {
+    let output = run(node, command, input);
+    refused(&output, 0, &[]);
+    stdout(&output)
+}
+
+#[test]
+fn a_protected_topic_keeps_its_records_until_a_separate_change_lifts_the_protection() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &[]);
+    succeed(&node, "topic create t --set deletion.protection=true", "");
+    succeed(&node, "produce t", "kept");
+    succeed(&node, "topic defaults --set retention.ms=1 --yes", "");
+
+    drop(node);
+    let node = Node::start_set(home.path(), &[]);
+    for command in [
+        "topic delete t",
+        "topic delete-records t --before end",
+        "topic delete-records t --before end --dry-run",
+        "topic alter t --unset retention.ms",
+        "topic alter t --set retention.ms=1 --dry-run",
+        "topic alter t --set retention.ms=1,deletion.protection=false",
+    ] {
+        refused(&run(&node, command, ""), 2, HOW_TO_LIFT);
+    }
+    let reset = run(&node, "topic alter t --unset deletion.protection", "");
+    refused(&reset, 2, &["set it to false"]);
+    assert_eq!(succeed(&node, "consume t --until-end", "").trim(), "kept");
+
+    succeed(&node, "topic alter t --set deletion.protection=false", "");
+    succeed(&node, "topic delete t", "");
+}
+
+#[test]
+fn a_file_that_omits_the_protection_keeps_it() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &[]);
+    let file = |settings: &str| format!("[[topic]]\nname = 't'\n{settings}\n");
+    succeed(&node, "apply -", &file("deletion.protection = true"));
+
+    succeed(&node, "apply -", &file("max.message.bytes = 1000"));
+    refused(&run(&node, "topic delete t", ""), 2, HOW_TO_LIFT);
+
+    let both = file("deletion.protection = false\nretention.ms = 1");
+    refused(&run(&node, "apply - --accept-loss", &both), 2, HOW_TO_LIFT);
+
+    succeed(&node, "apply -", &file("deletion.protection = false"));
+    succeed(&node, "topic delete t", "");
+}
+
+#[test]
+fn a_default_protects_new_topics_but_not_those_that_must_be_purged_or_removed() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &[]);
+    succeed(&node, "topic defaults --set deletion.protection=true", "");
+
+    succeed(&node, "topic create t", "");
+    refused(&run(&node, "topic delete t", ""), 2, HOW_TO_LIFT);
+
+    succeed(&node, "topic create app-repartition", "");
+    succeed(&node, "produce app-repartition", "processed");
+    succeed(&node, "topic trim app-repartition --before end", "");
+
+    succeed(&node, "bench produce --records 10", "");
+    assert!(!succeed(&node, "topic list", "").contains("floe-bench"));
+}
