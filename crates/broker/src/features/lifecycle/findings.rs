@@ -28,6 +28,6 @@ fn waiting_for_seed(
 fn waiting_for_init(node: NodeId) -> FindingReport {
     Message::new(
         format!("node {node} belongs to no cluster, and cluster.bootstrap is manual"),
-        "if the cluster already exists, start its other nodes; only if it is new, create it:  floe cluster init",
+        "if the cluster already exists, start its other nodes, or run floe restore if all its disks are lost; only if it is new, create it:  floe cluster init",
     ).error("waiting_for_init", Some(node))
 }
