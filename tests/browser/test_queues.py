@@ -100,7 +100,7 @@ class QueuesTest(unittest.TestCase):
             def letter(offset: int) -> str:
                 place = {"group": "q", "topic": "jobs", "partition": "0", "offset": str(offset)}
                 headers = [{"key": f"__dlq.errors.{name}", "value": value} for name, value in place.items()]
-                return json.dumps({"key": "k", "value": "job", "headers": [*headers, {"key": "floe.topic.id", "value": topic_id}]})
+                return json.dumps({"value": "job", "headers": [*headers, {"key": "floe.topic.id", "value": topic_id}]})
 
             dev.command("produce", "dead", "--input", "json", stdin="\n".join(map(letter, range(count))))
             page = Visitor(browser).page

@@ -52,6 +52,7 @@ mod process;
 mod profiles;
 mod protection;
 mod queues;
+mod redrive;
 mod rust_client;
 mod rust_fixture;
 mod second_cluster;

@@ -7,7 +7,7 @@ import { marks } from "./parts.js";
 const PAUSE_MS = 1000;
 
 const figures = (of) => `${count(of.reopened)} reopened, ${count(of.republished)} republished, ${count(of.skipped)} skipped.`;
-const stopAt = ({ topic, partition, offset }) => `The redrive stops at ${marks(topic)}/${partition}@${offset}, which no longer exists.`;
+const stopAt = ({ topic, partition, offset }) => `The redrive stops at ${marks(topic)}/${partition}@${offset}, which no longer exists or cannot be recognized.`;
 
 export const redriveDialog = {
   title: ({ queue }) => `Redrive ${marks(queue)}`,

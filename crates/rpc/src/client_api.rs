@@ -12,6 +12,7 @@ mod chaos;
 mod clients;
 mod detail;
 mod findings;
+mod fingerprints;
 mod group;
 mod init;
 mod latest;
@@ -43,6 +44,7 @@ pub use clients::{
 };
 pub use detail::{Excerpt, FailureDetail, RecordPlaces, WaitTarget};
 pub use findings::{FindingReport, NodeFindings, RackTolerance, Severity};
+pub use fingerprints::{LookUpRecords, RecordFingerprint, RecordLookup, record_checksum};
 pub use floe_model::ProducerIdentity;
 pub use group::{
     AssignedPartition, Assignor, CommitOffsets, CommittedOffset, FetchOffsets, GroupDescription,
@@ -410,4 +412,6 @@ pub trait ClientApi {
     async fn drain_rack(request: DrainRack) -> Result<MovePlan, Failure>;
     /// Like `restore_topic`, but it can also copy a topic or replace one, and it reports more.
     async fn restore_topic_with(request: RestoreTopicWith) -> Result<TopicRestoreDetails, Failure>;
+    /// Says what a partition has at the first offsets of the request, and at one at least.
+    async fn look_up_records(request: LookUpRecords) -> Result<Vec<RecordLookup>, Failure>;
 }

@@ -498,6 +498,12 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 replaces: false,
             },
         },
+        R::LookUpRecords {
+            request: crate::LookUpRecords {
+                key: key(),
+                offsets: vec![Offset(3)],
+            },
+        },
     ]
 }
 

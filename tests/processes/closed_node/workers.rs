@@ -1,4 +1,4 @@
-//! What a worker with few permissions makes of a missing queue.
+//! Queues and workers of users with few permissions.
 
 use super::*;
 
@@ -39,4 +39,38 @@ fn a_worker_gives_a_new_queue_the_settings_that_its_acls_allow() {
         let setting = format!(r#""share.retry.backoff.ms","value":"{backoff_ms}""#);
         assert!(described.contains(&setting), "{described}");
     }
+}
+
+#[test]
+fn a_letter_whose_content_is_withheld_has_no_checksum_and_is_still_redriven() {
+    let closed = ClosedNode::start(&[]);
+    closed.as_root("user create app --new-password-file -", b"secret");
+    closed.as_root("acl add --allow app --operation all --group q", b"");
+    closed.as_root("acl add --allow app --operation all --topic *", b"");
+    closed.as_root("topic create jobs -p 1", b"");
+
+    let ca = ca(closed.secrets.path());
+    let login = ["--user", "app", "--password-file", "-", "--ca", &ca];
+    let create = [&["queue", "create", "q", "-t", "jobs"][..], &login].concat();
+    refused(&closed.node.floe(&create, b"secret"), 0, &[]);
+    closed.as_root("acl add --deny app --operation read --topic jobs", b"");
+
+    let file = closed.secrets.path().join("password");
+    let root = ["--user", "root", "--password-file", file.to_str().unwrap()];
+    let work = |script: &str| {
+        let worker = ["queue", "work", "q", "-n", "1", "--ca", &ca];
+        let arguments = [&worker[..], &root, &["--", "sh", "-c", script]].concat();
+        let worked = closed.node.floe(&arguments, b"");
+        refused(&worked, 0, &[]);
+        stdout(&worked)
+    };
+
+    closed.as_root("produce jobs", b"job\n");
+    work("exit 65");
+    let letter = stdout(&closed.as_root("consume dlq.q --offset start -n 1 -o json", b""));
+    assert!(letter.contains("floe.record.epoch"), "{letter}");
+    assert!(!letter.contains("floe.record.checksum"), "{letter}");
+
+    closed.as_root("queue redrive q", b"");
+    assert_eq!(work("cat"), "job");
 }

@@ -12,12 +12,14 @@ use floe_metadata::State;
 use floe_model::{Offset, RaftGroupId, TopicIdPartition};
 
 use super::ResetOffset;
+use crate::features::groups::redrive_marks::has_redrive_pass;
 
 /// Adjusts the consumer groups on the surviving disk to the data that survived, and returns the committed offsets that
 /// were reset.
 ///
 /// Each group loses all its members, and its generation is advanced to the one stored in `metadata`. Committed offsets
-/// beyond the end of a log are reset to that end. Committed offsets of unknown partitions are deleted.
+/// beyond the end of a log are reset to that end. Committed offsets of unknown partitions are deleted, and the passes of
+/// redrives end.
 ///
 /// The offsets of a partition that `is_restored` from a backup lose their leader epochs. It knows none of its earlier
 /// epochs, and a consumer would take that for a truncation.
@@ -43,8 +45,17 @@ pub(super) fn reconcile(
                 continue;
             };
             let end = end_of(partition.replica_set.raft_group);
-            if committed.offset <= end && !is_restored(partition.replica_set.raft_group) {
+            let ends_pass = has_redrive_pass(committed.offset, &committed.metadata);
+            if committed.offset <= end
+                && !ends_pass
+                && !is_restored(partition.replica_set.raft_group)
+            {
                 continue;
+            }
+
+            let mut text = committed.metadata.clone();
+            if ends_pass {
+                text.clear();
             }
             reset.extend((committed.offset > end).then(|| ResetOffset {
                 group: group.clone(),
@@ -58,7 +69,7 @@ pub(super) fn reconcile(
                 committed: CommittedOffset {
                     offset: end.min(committed.offset),
                     leader_epoch: None,
-                    metadata: committed.metadata.clone(),
+                    metadata: text,
                 },
                 token: None,
             });

@@ -247,6 +247,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::QueueClaim(answer) => answer.as_ref().err(),
         R::QueueRedrive(answer) => answer.as_ref().err(),
         R::MarkRedrive(answer) => answer.as_ref().err(),
+        R::LookUpRecords(answer) => answer.as_ref().err(),
         R::QueuePurge(answer) => answer.as_ref().err(),
         R::QueueReopen(answer) => answer.as_ref().err(),
         R::RestoreTopic(answer) => answer.as_ref().err(),

@@ -550,6 +550,16 @@ impl ClientApi for ClientService {
         Ok(Box::pin(self.mark_redrive_in_group(request)).await?)
     }
 
+    async fn look_up_records(
+        self,
+        _: Context,
+        request: floe_rpc::LookUpRecords,
+    ) -> Result<Vec<floe_rpc::RecordLookup>, Failure> {
+        let topics = [request.key.topic_id];
+        let broker = self.with_topics(Operation::Read, topics).await?;
+        Ok(Box::pin(broker.look_up_records(&request)).await?)
+    }
+
     async fn queue_purge(self, _: Context, request: QueuePurge) -> Result<u64, Failure> {
         Ok(Box::pin(self.purge_in_queue(request)).await?)
     }

@@ -36,6 +36,14 @@ impl Broker {
         queues.heartbeat(group, beat).await
     }
 
+    /// Says what a partition has at the first offsets of the request.
+    pub(crate) async fn look_up_records(
+        &self,
+        request: &floe_rpc::LookUpRecords,
+    ) -> Result<Vec<floe_rpc::RecordLookup>, Error> {
+        self.features.queues.look_up_records(request).await
+    }
+
     /// The topics in which a share group has offsets, including every change acknowledged before this call.
     ///
     /// # Errors

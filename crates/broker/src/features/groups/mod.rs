@@ -20,7 +20,7 @@ pub(crate) mod offsets_view;
 mod old_assignments;
 pub(crate) mod rebalances;
 pub(crate) mod recreated_topics;
-mod redrive_marks;
+pub(crate) mod redrive_marks;
 pub(crate) mod request;
 mod timeouts;
 

@@ -20,6 +20,14 @@ fn metadata_prefix(offset: Offset) -> String {
     format!("redriven before {offset} in pass ")
 }
 
+/// Whether the metadata of a committed offset continues a pass.
+///
+/// A disaster recovery and a mirror must drop it. A leader may remember letters whose offsets are used again, or whose
+/// records are no longer open, and would ignore them.
+pub(crate) fn has_redrive_pass(offset: Offset, metadata: &str) -> bool {
+    metadata.starts_with(&metadata_prefix(offset))
+}
+
 fn mark_of(committed: &CommittedOffset) -> Option<RedriveMark> {
     let offset = committed.offset;
     let pass = committed.metadata.strip_prefix(&metadata_prefix(offset))?;

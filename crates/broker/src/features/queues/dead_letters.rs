@@ -4,6 +4,7 @@
 //! - A record is finished only after its dead letter is committed. A failover can therefore repeat a dead letter.
 //! - A record of the dead-letter topic itself gets no dead letter, so none can loop.
 //! - A record that compaction or a repair has removed still gets a dead letter, which only names it.
+//! - A letter that omits its record has a checksum of it, or only its leader epoch if the ACLs withhold the content.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,13 +12,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_metadata::{State, Topic};
-use floe_model::{Acks, Backoff, GroupName, Offset, PartitionIndex, SubscriptionId, TopicName};
+use floe_model::{
+    Acks, Backoff, GroupName, LeaderEpoch, Offset, PartitionIndex, SubscriptionId, TopicName,
+};
 use floe_queue::DeadRecords;
 use floe_record::{
     BatchBuilder, BatchRecords, Compression, Header, Record, StampedBatch, StoredRecord,
 };
 use floe_rpc::{ClusterRequest, PartitionKey, Payload};
 
+use super::fingerprints::checksum_of;
 use super::leader::LeaderState;
 use super::{Queues, reading};
 use crate::error::Error;
@@ -358,11 +362,12 @@ impl Letters {
                 Some(opened.map_err(|_| Error::StorageFailed)?)
             };
             let mut stored = stored.into_iter().flatten().peekable();
+            let epoch = batch.leader_epoch();
 
             while let Some((offset, why)) = dead.next_if(|(offset, _)| *offset < end) {
                 while stored.next_if(|record| record.offset < offset).is_some() {}
                 let record = stored.next_if(|record| record.offset == offset);
-                let letter = self.letter(offset, record, why, letter_bytes_max);
+                let letter = self.letter(offset, epoch, record, why, letter_bytes_max);
 
                 let size_bytes = builder.size_bytes() + letter.size_bytes_max();
                 if builder.record_count() > 0 && size_bytes > self.bytes_max.min(BATCH_BYTES) {
@@ -392,6 +397,7 @@ impl Letters {
     fn letter(
         &self,
         offset: Offset,
+        epoch: LeaderEpoch,
         record: Option<StoredRecord>,
         why: &DeadRecords,
         bytes_max: usize,
@@ -401,6 +407,12 @@ impl Letters {
         if let Some(record) = &record {
             own_headers.push(header(TIMESTAMP_HEADER, &record.timestamp_ms));
         }
+
+        // A checksum would let the letter's readers confirm a guess of the withheld content.
+        let identity = match &record {
+            Some(record) => header("floe.record.checksum", &checksum_of(record)),
+            None => header("floe.record.epoch", &epoch.0),
+        };
 
         record.take_if(|record| record.headers.count() > INHERITED_HEADERS_MAX);
         let is_copied = record.is_some() && self.copies_records;
@@ -421,6 +433,7 @@ impl Letters {
                 key: "floe.record.omitted".into(),
                 value: None,
             });
+            letter.headers.push(identity);
         }
         if letter.size_bytes_max() > bytes_max {
             letter.headers.drain(..inherited_count);
@@ -428,7 +441,7 @@ impl Letters {
         letter
     }
 
-    /// The headers that name a record and its failure.
+    /// The headers that name a record and its failure. A redrive trusts only the `floe.record.*` headers that follow them.
     fn describe(&self, offset: Offset, why: &DeadRecords) -> Vec<Header> {
         vec![
             header("__dlq.errors.topic", &self.source_topic),

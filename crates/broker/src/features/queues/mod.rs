@@ -12,6 +12,7 @@ pub(crate) mod assignment;
 mod dead_letters;
 mod decoded;
 pub(crate) mod fetch;
+mod fingerprints;
 mod handover;
 mod leader;
 mod progress;
@@ -55,7 +56,7 @@ use crate::report::gauges::Scrape;
 /// The limit on the open records of a share partition while the node's budget is exhausted.
 const OPEN_OVER_BUDGET_MAX: u64 = 100;
 const DEAD_MAX: u64 = 1_000;
-/// How many partitions write dead letters at a time. Each holds a few batches in memory.
+/// How many partitions write dead letters, or look up their records, at a time. Each holds a few batches in memory.
 const DEAD_LETTER_WRITERS: usize = 4;
 
 /// The share partitions that this node leads, and the consumers that fetch from them.

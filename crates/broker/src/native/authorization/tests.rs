@@ -129,6 +129,7 @@ fn expected(request: &Request) -> Answer {
         | Request::QueueClaim { .. }
         | Request::QueueRedrive { .. }
         | Request::MarkRedrive { .. }
+        | Request::LookUpRecords { .. }
         | Request::QueuePurge { .. }
         | Request::ResetQueue { .. }
         | Request::AlterQueue { .. }

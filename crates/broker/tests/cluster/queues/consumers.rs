@@ -268,6 +268,55 @@ async fn a_compacted_record_with_two_letters_is_republished_once_as_the_dry_run_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_survive_a_leader_ignores_no_letter_that_reuses_the_offset_of_a_lost_one() {
+    let mut cluster = Cluster::start(1).await;
+    let queue = with_dead_letters(&cluster, &[]).await;
+    queue.fill(1).await;
+    finish_all(&queue, 1, true).await;
+
+    // The leader remembers a letter that the surviving replica of the dead-letter topic lacks.
+    let letters_key = key_of(&queue.client.admin().describe_topic(DEAD).await.unwrap(), 0);
+    let env = floe_env::Env::real().unwrap();
+    let addr = cluster.client_addr(NodeId(1));
+    let connection = floe_rpc::connect_client(&env, &addr, None).await.unwrap();
+    let joining = floe_rpc::MarkRedrive {
+        group: GroupName::new("mailer.redrive").unwrap(),
+        key: letters_key,
+        reached: None,
+    };
+    let joined = connection.call(PATIENCE, |api, context| async move {
+        api.mark_redrive(context, joining).await
+    });
+    let request = floe_rpc::QueueRedrive {
+        group: GroupName::new(QUEUE).unwrap(),
+        key: queue.key,
+        letters_key,
+        pass: joined.await.unwrap().unwrap().pass,
+        letters: vec![floe_rpc::RedrivenLetter {
+            letter_offset: Offset(0),
+            record_offset: Offset(0),
+        }],
+    };
+    let redriven = connection.call(PATIENCE, |api, context| async move {
+        api.queue_redrive(context, request).await
+    });
+    redriven.await.unwrap().unwrap();
+    finish_all(&queue, 1, true).await;
+
+    cluster.stop_node(NodeId(1)).await;
+    crate::survival::recover(&cluster, false).await;
+    crate::survival::start(&mut cluster).await;
+    let queue = Queue::connect(&cluster, queue.key).await;
+    queue.fill(1).await;
+    finish_all(&queue, 1, false).await;
+
+    let mut redrive = queue.client.admin().redrive(QUEUE).start().await.unwrap();
+    let counts = run_until(&mut redrive, RedriveStep::Finished).await;
+    assert_eq!((counts.reopened, counts.already_reopened), (1, 0));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_redrive_position_expires_only_after_its_queue_is_deleted() {
     let cluster = Cluster::start_with(1, |config| {
         often(config);

@@ -226,14 +226,19 @@ async fn take_steps(
 }
 
 fn missing(letter: &DeadLetter, republishes: bool) -> CommandError {
+    let doubt = if letter.identifies_record() {
+        ""
+    } else {
+        ", or cannot be recognized after a restore or failover, because its dead letter has neither a copy nor a checksum"
+    };
     let error = CommandError::failed(format!(
-        "the record {}/{}@{} no longer exists in the queue's topics",
+        "the record {}/{}@{} no longer exists in the queue's topics{doubt}",
         letter.topic.escape_debug(),
         letter.partition,
         letter.offset
     ));
 
-    error.next(if republishes {
+    error.next(if republishes || !letter.identifies_record() {
         "it cannot be republished; to continue without such records, add --skip-missing"
     } else {
         "to produce the dead letter's copy for all groups, add --republish; to continue without it, add --skip-missing"

@@ -3,6 +3,7 @@
 //! The position of the last redrive is stored as the offsets of the consumer group `QUEUE.redrive`.
 
 mod letter;
+mod originals;
 mod position;
 mod redrive;
 mod reopening;

@@ -4,15 +4,21 @@
 //! - The stored position passes a dead letter only after its record has been reopened, republished or skipped.
 //! - Reopening can be repeated and republishing cannot, so a batch's copies are produced after its last wait.
 //! - A dead letter can only lead to a topic that the queue reads, because anyone with Write on the topic can forge one.
+//! - A record is reopened only after it has been compared with its letter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::{ErrorCode, Offset, PartitionIndex, TopicId, TopicName};
 use floe_rpc::{PartitionKey, QueueRedriven, RedrivenLetter};
 
+use super::letter::RecordIdentity;
+use super::originals::Candidates;
 use super::reopening::Reopening;
 use super::{DeadLetter, DeadLetterError, DeadLetters, LetterBatch, Span, position_group};
 use crate::{Admin, Error, Producer, Record, Start};
+
+/// A redrive remembers this many republished records, in about 10 MB. The letters of one record are usually neighbors.
+const REPUBLISHED_MAX: usize = 100_000;
 
 /// A request to redrive the dead letters of a queue. Returned by [`Admin::redrive`].
 #[derive(Debug)]
@@ -48,7 +54,7 @@ pub enum RedriveStep {
     Advanced,
     /// A partition is at its limit of open records. Take the next step after a pause, in which consumers make room.
     Waiting,
-    /// The redrive has stopped before this letter, whose record no longer exists.
+    /// The redrive has stopped before this letter, whose record no longer exists or cannot be recognized.
     Missing(Box<DeadLetter>),
     /// All letters that existed at the start are handled.
     Finished,
@@ -86,7 +92,7 @@ impl Work {
     }
 }
 
-/// The records that this redrive has handled, with one bit for each. A failover or a reset can give a record several letters.
+/// The records that this redrive has reopened, with one bit for each. A failover or a reset can give a record several letters.
 #[derive(Default)]
 struct HandledRecords(BTreeMap<(PartitionKey, i64), u64>);
 
@@ -109,6 +115,9 @@ pub struct Redrive {
     sources: BTreeMap<String, Source>,
     leaders_remember: bool,
     handled: HandledRecords,
+    republished: BTreeSet<RecordIdentity>,
+    /// The batch whose records are being looked up. It outlasts a step that fails or is cancelled.
+    unplanned: Option<LetterBatch>,
     work: Option<Work>,
     counts: RedriveCounts,
 }
@@ -184,6 +193,8 @@ impl RedriveRequest {
             sources,
             leaders_remember: true,
             handled: HandledRecords::default(),
+            republished: BTreeSet::new(),
+            unplanned: None,
             work: None,
             counts: RedriveCounts::default(),
         })
@@ -204,8 +215,7 @@ impl Redrive {
     /// the position was reset meanwhile.
     pub async fn step(&mut self) -> Result<RedriveStep, Error> {
         if self.work.is_none() {
-            let batch = self.letters.next_batch().await?;
-            self.work = batch.map(|it| self.plan(it));
+            self.work = Box::pin(self.next_work()).await?;
         }
 
         let mut outcome = Box::pin(self.reopen()).await;
@@ -234,7 +244,50 @@ impl Redrive {
         Ok(RedriveStep::Advanced)
     }
 
-    fn plan(&self, batch: LetterBatch) -> Work {
+    async fn next_work(&mut self) -> Result<Option<Work>, Error> {
+        if self.unplanned.is_none() {
+            self.unplanned = self.letters.next_batch().await?;
+        }
+        let Some(batch) = &self.unplanned else {
+            return Ok(None);
+        };
+
+        let mut confirmed = BTreeSet::new();
+        for candidates in self.candidates(&batch.letters) {
+            confirmed.extend(candidates.confirm(&self.request.admin).await?);
+        }
+
+        let batch = self.unplanned.take();
+        Ok(batch.map(|it| self.plan(it, &confirmed)))
+    }
+
+    /// Groups letters by the partitions of their records, and leaves out those whose records are known to be gone.
+    fn candidates<'a>(&'a self, letters: &'a [DeadLetter]) -> Vec<Candidates<'a>> {
+        let mut by_partition = BTreeMap::new();
+
+        for letter in letters {
+            let Some(source) = self.sources.get(&letter.topic) else {
+                continue;
+            };
+            let start = source.starts.get(&letter.partition);
+            if start.is_none_or(|start| *start > Some(letter.offset)) {
+                continue;
+            }
+
+            let key = source.key(letter.partition);
+            let candidates = by_partition.entry(key).or_insert_with(|| Candidates {
+                topic: &source.name,
+                key,
+                letters: Vec::new(),
+            });
+            candidates.letters.push(letter);
+        }
+
+        by_partition.into_values().collect()
+    }
+
+    /// `confirmed` has the offsets of the letters whose records may be reopened.
+    fn plan(&self, batch: LetterBatch, confirmed: &BTreeSet<Offset>) -> Work {
         let mut reopenings = BTreeMap::new();
         let mut work = Work {
             span: batch.span,
@@ -249,11 +302,9 @@ impl Redrive {
 
         for letter in batch.letters {
             let letter_offset = letter.message.offset;
-            if let Some(source) = self.source_of_original(&letter) {
-                let key = PartitionKey {
-                    topic_id: source.topic_id,
-                    partition: letter.partition,
-                };
+            if confirmed.contains(&letter_offset) {
+                let source = &self.sources[&letter.topic];
+                let key = source.key(letter.partition);
                 let request = (sends_singly.then_some(letter_offset), key);
                 let reopening = reopenings.entry(request).or_insert_with(|| Reopening {
                     topic: source.name.clone(),
@@ -277,13 +328,6 @@ impl Redrive {
 
         work.reopenings = reopenings.into_values().rev().collect();
         work
-    }
-
-    /// The record's topic, unless the record is known to be gone.
-    fn source_of_original(&self, letter: &DeadLetter) -> Option<&Source> {
-        let source = self.sources.get(&letter.topic)?;
-        let is_kept = *source.starts.get(&letter.partition)? <= Some(letter.offset);
-        (is_kept && letter.topic_id == Some(source.topic_id)).then_some(source)
     }
 
     fn can_republish(&self, letter: &DeadLetter) -> bool {
@@ -365,12 +409,8 @@ impl Redrive {
                 continue;
             }
 
-            let partition = letter.partition;
-            let key = letter.topic_id.map(|topic_id| PartitionKey {
-                topic_id,
-                partition,
-            });
-            if key.is_some_and(|it| self.handled.contains(it, letter.offset)) {
+            let identity = letter.identity();
+            if identity.is_some_and(|it| self.republished.contains(&it)) {
                 work.gone.remove(&letter.message.offset);
                 continue;
             }
@@ -382,9 +422,10 @@ impl Redrive {
                 if !self.request.is_dry_run {
                     source.produce(&self.request.admin, copy).await?;
                 }
-                if let Some(key) = key {
-                    self.handled.insert(key, letter.offset);
+                if self.republished.len() == REPUBLISHED_MAX {
+                    self.republished.clear();
                 }
+                self.republished.extend(identity);
                 self.counts.republished += 1;
                 self.counts.overwritten += u64::from(source.is_compacted);
             } else {
@@ -397,6 +438,13 @@ impl Redrive {
 }
 
 impl Source {
+    fn key(&self, partition: PartitionIndex) -> PartitionKey {
+        PartitionKey {
+            topic_id: self.topic_id,
+            partition,
+        }
+    }
+
     /// Copies are sent one at a time. If later ones passed a copy that the topic refuses, each redrive would repeat them.
     async fn produce(&mut self, admin: &Admin, copy: Record) -> Result<(), Error> {
         let producer = match &mut self.producer {

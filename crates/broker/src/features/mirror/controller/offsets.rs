@@ -9,6 +9,7 @@ use futures::stream::{self, StreamExt as _};
 use super::barrier::Positions;
 use super::view::View;
 use crate::error::Error;
+use crate::features::groups::redrive_marks::has_redrive_pass;
 use crate::features::mirror::peers::{Offsets, shortened};
 
 const CONCURRENT_GROUPS: usize = 4;
@@ -59,13 +60,17 @@ pub(super) async fn read(
             let Some(key) = view.local_key(&one.topic, one.index) else {
                 continue;
             };
-            let Some((offset, metadata)) = one.committed else {
+            let Some((offset, mut metadata)) = one.committed else {
                 let why = format!(
                     "the group {:?} has an open transaction at the source",
                     group.as_str()
                 );
                 return Err(Error::invalid_request(why));
             };
+            if has_redrive_pass(offset, &metadata) {
+                metadata.clear();
+            }
+
             offsets
                 .entry(group.clone())
                 .or_default()

@@ -93,6 +93,12 @@ pub(super) fn requests(key: PartitionKey) -> Vec<Request> {
                 reached: None,
             },
         },
+        Request::LookUpRecords {
+            request: floe_rpc::LookUpRecords {
+                key,
+                offsets: vec![Offset(0)],
+            },
+        },
         Request::ListQueues {},
         Request::SchemaRegistry {
             request: floe_rpc::SchemaQuery::Settings(None).into(),
