@@ -11,7 +11,7 @@ use floe_process::program::quoted;
 use floe_process::stderr::say;
 
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
-use crate::commands::security::user::user_name;
+use crate::commands::security::principal;
 use crate::commands::topic::counted;
 use crate::connect::connection::Connection;
 use crate::ui::output::Stdout;
@@ -200,15 +200,22 @@ async fn edit(
 /// Describes an ACL in one line.
 pub(crate) fn in_words(acl: &Acl) -> String {
     let row = AclRow::new(acl);
-    let more = if matches!(acl.name, NamePattern::Prefix(_)) {
-        "..."
-    } else {
-        ""
-    };
     format!(
-        "{} {} {} on {} {}{more} from host {}",
-        row.permission, row.user, row.operation, row.resource, row.name, row.from
+        "{} {} {} on {} {} from host {}",
+        row.permission,
+        row.user,
+        row.operation,
+        row.resource,
+        pattern_in_words(&row),
+        row.from
     )
+}
+
+fn pattern_in_words(row: &AclRow) -> String {
+    match row.pattern {
+        "prefixed" => format!("{} (prefix)", row.name),
+        _ => row.name.clone(),
+    }
 }
 
 /// Whether an ACL denies an operation that does not apply to its type of resource.
@@ -255,11 +262,7 @@ impl RuleArgs {
         };
         let mut rules = Vec::new();
         for user in users {
-            // Accept Kafka's principal syntax too.
-            let user = match user.strip_prefix("User:").unwrap_or(user) {
-                "*" => None,
-                name => Some(user_name(name)?),
-            };
+            let user = principal::of_acl(user)?;
             for (kind, name, operation) in self.subjects()? {
                 rules.push(Acl {
                     kind,
@@ -439,17 +442,12 @@ pub(crate) const ACL_COLUMNS: [&str; 6] = [
 
 /// One row of that table.
 pub(crate) fn acl_cells(row: &AclRow) -> Vec<String> {
-    let name = match row.pattern {
-        "prefixed" => format!("{}...", row.name),
-        _ => row.name.clone(),
-    };
-
     vec![
         row.user.clone(),
         row.permission.to_owned(),
         row.operation.to_owned(),
         row.resource.to_owned(),
-        name,
+        pattern_in_words(row),
         row.from.clone(),
     ]
 }

@@ -11,6 +11,7 @@ use floe_process::stderr::say;
 use serde_json::json;
 
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
+use crate::commands::security::principal;
 use crate::commands::security::user::change;
 use crate::connect::connection::Connection;
 use crate::ui::output::Stdout;
@@ -97,6 +98,11 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), CommandError> {
 
 async fn set(args: SetArgs) -> Result<(), CommandError> {
     let entity = args.entity.entity()?;
+    let former = args.entity.former(&entity);
+    if let Some(warning) = principal::quota_warning(&entity) {
+        say(format_args!("warning: {warning}"));
+    }
+
     let mut edits = Vec::new();
     let mut rows = Vec::new();
     for pair in &args.limits {
@@ -118,6 +124,11 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
             key,
             rate: Some(rate),
         });
+        edits.extend(former.clone().map(|entity| AccessEdit::SetQuota {
+            entity,
+            key,
+            rate: None,
+        }));
     }
 
     let connection = Connection::open(&args.connect).await?;
@@ -161,17 +172,46 @@ async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
             .map(|name| key_of(name))
             .collect::<Result<Vec<_>, _>>()?,
     };
-    let edit = |key| AccessEdit::SetQuota {
-        entity: entity.clone(),
-        key,
-        rate: None,
-    };
     let connection = Connection::open(&args.connect).await?;
+    let former = args.entity.former(&entity);
+
+    let mut edits = Vec::new();
+    for entity in entities_to_clear(&connection, entity, former, &keys).await {
+        edits.extend(keys.iter().map(|&key| AccessEdit::SetQuota {
+            entity: entity.clone(),
+            key,
+            rate: None,
+        }));
+    }
     connection.confirm(args.confirm, "remove quotas").await?;
-    change(&connection, keys.iter().copied().map(edit).collect()).await?;
+    change(&connection, edits).await?;
 
     let names = Vec::from_iter(keys.into_iter().map(QuotaKey::name));
     args.output.json_only(&json!({ "removed": names }))
+}
+
+/// If the name as typed has quotas, only those are removed. Cleaning them up must not lift the user's working quotas.
+async fn entities_to_clear(
+    connection: &Connection,
+    entity: QuotaEntity,
+    former: Option<QuotaEntity>,
+    keys: &[QuotaKey],
+) -> Vec<QuotaEntity> {
+    let Some(former) = former else {
+        return vec![entity];
+    };
+    let Ok(quotas) = connection.admin().quotas().await else {
+        return vec![entity, former];
+    };
+
+    let is_former = |it: &QuotaInfo| it.entity == former && keys.contains(&it.key);
+    if !quotas.iter().any(is_former) {
+        return vec![entity];
+    }
+    say(
+        "this removes only the quotas whose user is stored with the prefix 'User:'; see the others:  floe quota list",
+    );
+    vec![former]
 }
 
 async fn list(args: ListArgs) -> Result<(), CommandError> {
@@ -196,17 +236,20 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
 }
 
 impl EntityArgs {
+    /// See [`principal::former_entity`].
+    fn former(&self, entity: &QuotaEntity) -> Option<QuotaEntity> {
+        principal::former_entity(entity, self.for_user.as_deref()?)
+    }
+
     fn entity(&self) -> Result<QuotaEntity, CommandError> {
-        let name = |name: &Option<String>| {
-            name.as_ref().map(|name| match name.as_str() {
-                "default" => QuotaName::Default,
-                name => QuotaName::Named(name.to_owned()),
-            })
-        };
+        let client_id = self.for_client_id.as_deref().map(|id| match id {
+            principal::DEFAULT => QuotaName::Default,
+            id => QuotaName::Named(id.to_owned()),
+        });
         match self.for_address.as_deref() {
             None => Ok(QuotaEntity::Client {
-                user: name(&self.for_user),
-                client_id: name(&self.for_client_id),
+                user: self.for_user.as_deref().map(principal::of_quota),
+                client_id,
             }),
             Some("default") => Ok(QuotaEntity::Address(None)),
             Some(text) => {
