@@ -1,5 +1,7 @@
 //! `floe apply` and `floe export` against real nodes.
 
+mod teams;
+
 use std::fs;
 use std::process::Output;
 

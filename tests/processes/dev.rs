@@ -166,6 +166,10 @@ fn a_file_and_settings_are_in_effect_once_the_addresses_are_printed() {
         assert!(export.contains(part), "{export}");
     }
 
+    let local = format!("--local={}", addresses["local"].as_str().unwrap());
+    let acl = b"[[acl]]\nallow = 'ann'\nproducer = true\ntopic = 't'";
+    refused(&floe("", &["apply", "-", &local], acl), 0, &[]);
+
     // One of these nodes is not the queue's coordinator.
     for node in ["data/node-1", "data/node-2"] {
         let local = format!("--local={}", home.path().join(node).display());

@@ -98,10 +98,10 @@ pub(crate) enum Command {
     /// Run the schema parsers for the parent process
     #[command(hide = true)]
     SchemaParser,
-    /// Make topics, queues, schemas, ACLs and quotas match a TOML file
+    /// Make topics, queues, schemas, ACLs and quotas match TOML files
     ///
-    /// The whole file is checked before anything is changed. Topics, queues and schemas are never deleted. docs/apply.md
-    /// describes the file.
+    /// All files are checked before anything is changed. Topics, queues and schemas are never deleted. docs/apply.md
+    /// describes the format.
     Apply(apply::ApplyArgs),
     /// Print the topics, queues, schemas, ACLs and quotas as a file for floe apply
     Export(apply::export::ExportArgs),

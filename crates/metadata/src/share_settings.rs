@@ -267,7 +267,10 @@ impl ShareSettings {
     }
 
     /// Returns the settings after the edits, in which `None` stands for the default.
-    pub(crate) fn edited(&self, edits: BTreeMap<String, Option<String>>) -> Result<Self, String> {
+    ///
+    /// # Errors
+    /// The first invalid setting, as a sentence.
+    pub fn edited(&self, edits: BTreeMap<String, Option<String>>) -> Result<Self, String> {
         let mut next = self.clone();
         for (key, value) in edits {
             let Some(value) = value else {

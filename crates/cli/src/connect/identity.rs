@@ -1,8 +1,20 @@
 //! Records how a command connects and authenticates, for messages that depend on it.
 
+use floe_access::UserName;
 use floe_client::{AccessReport, Phase};
 
 use crate::connect::target::{Login, Trust};
+
+/// The principal of a command, as far as the command knows it.
+pub(crate) enum Caller {
+    Anonymous,
+    /// The local administrator.
+    Local,
+    /// A user with a password.
+    User(UserName),
+    /// The holder of a certificate or a token, from which the nodes derive the name.
+    Unnamed,
+}
 
 /// How a command connects and authenticates. It holds no secrets.
 #[derive(Clone)]
@@ -13,6 +25,7 @@ pub(crate) struct Identity {
     user: Option<String>,
     /// Whether the command presents a client certificate or a token, either of which names the user.
     has_certificate_or_token: bool,
+    is_local: bool,
 }
 
 impl Identity {
@@ -25,6 +38,17 @@ impl Identity {
             },
             has_certificate_or_token: matches!(trust, Some(Trust::Authority { own: Some(_), .. }))
                 || matches!(login, Some(Login::Token(_))),
+            is_local: matches!(login, Some(Login::Local(_))),
+        }
+    }
+
+    pub(crate) fn caller(&self) -> Caller {
+        let user = self.user.as_deref().and_then(|it| UserName::new(it).ok());
+        match user {
+            Some(user) => Caller::User(user),
+            None if self.is_local => Caller::Local,
+            None if self.has_certificate_or_token => Caller::Unnamed,
+            None => Caller::Anonymous,
         }
     }
 

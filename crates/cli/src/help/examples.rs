@@ -98,7 +98,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     "floe mirror failover old --all --accept-loss",
     "floe mirror delete old",
     "floe apply shop.toml --dry-run",
-    "floe apply shop.toml --remove-acls --profile prod",
+    "floe apply teams/shop --remove-acls --prefix shop. --profile prod",
     "floe export > shop.toml",
     "floe export --only topics,queues",
     "floe profile create prod --server db1:9192 --ca ca.pem --user ann --password-file pw --confirm",

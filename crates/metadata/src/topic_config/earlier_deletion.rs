@@ -34,7 +34,41 @@ pub struct EarlierDeletion {
     pub discards_remote_records: bool,
 }
 
+/// The settings of a topic, and whether it is compacted under them.
+#[derive(Clone, Copy)]
+struct Cleanup<'a> {
+    config: &'a TopicConfig,
+    compacts: bool,
+}
+
 impl EarlierDeletion {
+    /// Compares settings for a client, which cannot know whether the topic predates compaction and is exempt from it.
+    #[must_use]
+    pub fn estimate(old: &TopicConfig, new: &TopicConfig) -> Self {
+        let [old, new] = [old, new].map(|config| Cleanup {
+            config,
+            compacts: config.requires_keys(),
+        });
+        Self::between(old, new)
+    }
+
+    fn between(old: Cleanup<'_>, new: Cleanup<'_>) -> Self {
+        let before = old.config.compaction();
+        let after = new.config.compaction();
+        let keeps_less = after.lag_min_ms < before.lag_min_ms
+            || after.delete_retention_ms < before.delete_retention_ms;
+        let waits_less =
+            after.lag_max_ms < before.lag_max_ms || after.dirty_ratio < before.dirty_ratio;
+
+        Self {
+            retention_ms: if_lower(old.config.retention_ms(), new.config.retention_ms()),
+            retention_bytes: if_lower(old.config.retention_bytes(), new.config.retention_bytes()),
+            compacts_sooner: new.compacts && (keeps_less || !old.compacts),
+            compacts_more_often: new.compacts && waits_less,
+            discards_remote_records: old.config.is_tiered() && new.config.discards_remote_records(),
+        }
+    }
+
     pub(super) fn is_none(&self) -> bool {
         *self == Self::default()
     }
@@ -44,20 +78,11 @@ impl State {
     /// Compares two versions of a topic.
     #[must_use]
     pub fn earlier_deletion(&self, old: &Topic, new: &Topic) -> EarlierDeletion {
-        let before = old.config.compaction();
-        let after = new.config.compaction();
-        let keeps_less = after.lag_min_ms < before.lag_min_ms
-            || after.delete_retention_ms < before.delete_retention_ms;
-        let waits_less =
-            after.lag_max_ms < before.lag_max_ms || after.dirty_ratio < before.dirty_ratio;
-
-        EarlierDeletion {
-            retention_ms: if_lower(old.config.retention_ms(), new.config.retention_ms()),
-            retention_bytes: if_lower(old.config.retention_bytes(), new.config.retention_bytes()),
-            compacts_sooner: self.compacts(new) && (keeps_less || !self.compacts(old)),
-            compacts_more_often: self.compacts(new) && waits_less,
-            discards_remote_records: old.config.is_tiered() && new.config.discards_remote_records(),
-        }
+        let [old, new] = [old, new].map(|topic| Cleanup {
+            config: &topic.config,
+            compacts: self.compacts(topic),
+        });
+        EarlierDeletion::between(old, new)
     }
 }
 

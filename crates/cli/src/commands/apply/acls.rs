@@ -7,21 +7,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_access::{Access, Resource};
-use floe_client::{Acl, AclEdit, AclHost, NamePattern, ResourceKind};
+use floe_client::{AccessQuestion, Acl, AclEdit, AclHost, NamePattern, ResourceKind};
 use floe_console::documents::{AclRow, acl_warnings};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 
+use super::Resources;
+use super::acl_effects::Effects;
 use super::entry::{Entry, Origin, SEE_FORMAT};
 use super::export::Section;
-use super::plan::{Action, Change, Plan, Step, outcome};
+use super::ownership::Ownership;
+use super::plan::{Action, Plan, Relevance, Step, is_denial, outcome};
+use super::removals::Removals;
 use crate::commands::security::acl::{RuleArgs, all_rules, effective, in_words};
+use crate::commands::security::principal::spelled;
 use crate::connect::connection::Connection;
 
 /// Each ACL with the first entry that has it.
 pub(super) type Acls = BTreeMap<Acl, Origin>;
 
-pub(super) fn read(entries: Vec<Entry>) -> Result<Acls, CommandError> {
+pub(super) fn read(
+    entries: Vec<Entry>,
+    warnings: &mut BTreeSet<String>,
+) -> Result<Acls, CommandError> {
     let mut acls = Acls::new();
 
     for mut entry in entries {
@@ -43,7 +51,16 @@ pub(super) fn read(entries: Vec<Entry>) -> Result<Acls, CommandError> {
         let origin = entry.finish()?;
 
         for acl in expand(&args, &origin)? {
-            acls.entry(acl).or_insert_with(|| origin.clone());
+            let first = acls.entry(acl).or_insert_with(|| origin.clone());
+
+            // Two teams may need the same ACL, and they cannot disagree about it.
+            if !first.is_in_file_of(&origin) {
+                warnings.insert(format!(
+                    "{}: {} has one of these ACLs too, so deleting only one entry does not revoke it",
+                    origin.place(""),
+                    first.place("")
+                ));
+            }
         }
     }
 
@@ -84,82 +101,128 @@ fn canonical(acl: &Acl) -> Acl {
     acl
 }
 
-/// The cluster's ACLs, if they matter. Listing them needs a permission that the owner of some topics may lack.
-pub(super) async fn stored(
-    connection: &Connection,
-    wanted: &Acls,
-    removes: bool,
-) -> Result<Vec<Acl>, CommandError> {
-    if wanted.is_empty() && !removes {
-        return Ok(Vec::new());
-    }
+/// The cluster's ACLs. Listing them needs a permission that the owner of some topics may lack, so files that change no ACL
+/// are applied without them.
+async fn stored(plan: &mut Plan<'_>, is_needed: bool) -> Result<Vec<Acl>, CommandError> {
+    let mut acls = match plan.connection.admin().acls().await {
+        Ok(acls) => acls,
+        Err(error) if is_needed => return Err(plan.connection.explain(&error)),
+        Err(error) => {
+            if !is_denial(&error) {
+                let warning = format!("cannot list the ACLs that remain: {error}");
+                plan.warnings.push(warning);
+            }
+            Vec::new()
+        }
+    };
 
-    let mut acls = all_rules(connection).await?;
     acls.retain(|acl| acl.check_effective().is_ok());
     Ok(acls)
 }
 
-pub(super) fn plan_additions(
+/// Plans the additions, and returns the step of the removals, which must be the last one.
+pub(super) async fn plan<'a>(
+    plan: &mut Plan<'a>,
+    resources: &Resources,
+    removals: &Removals,
+) -> Result<Option<Step<'a>>, CommandError> {
+    let connection = plan.connection;
+    let wanted = &resources.acls;
+    let mut stored = stored(plan, !wanted.is_empty() || removals.remove_acls).await?;
+    let added = additions(plan, wanted, &stored, removals)?;
+
+    stored.retain(|acl| !wanted.contains_key(&canonical(acl)));
+    let (removed, kept): (Vec<Acl>, Vec<Acl>) = stored
+        .into_iter()
+        .partition(|acl| removals.remove_acls && removals.covers_acl(acl));
+    report_kept(plan, resources, removals, &kept);
+    if added.is_empty() && removed.is_empty() {
+        return Ok(None);
+    }
+
+    let report = connection.admin().access(AccessQuestion::default()).await;
+    let report = report.map_err(|error| connection.explain(&error))?;
+    let caller = connection.identity.caller();
+    let effects = Effects::new(&report, &caller, wanted.keys().chain(&kept));
+    plan.warnings.extend(effects.warnings(&added, &removed));
+
+    let addition = step(connection, &effects, Action::Create, &added);
+    plan.steps.extend(addition);
+    Ok(step(connection, &effects, Action::Remove, &removed))
+}
+
+fn additions(
     plan: &mut Plan<'_>,
     wanted: &Acls,
     stored: &[Acl],
-) -> Result<(), CommandError> {
+    removals: &Removals,
+) -> Result<Vec<Acl>, CommandError> {
     let stored = BTreeSet::from_iter(stored.iter().map(canonical));
-    let mut edits = Vec::new();
+    let mut added = Vec::new();
+    let mut beyond_prefix = BTreeSet::new();
 
     for (acl, origin) in wanted.iter().filter(|(acl, _)| !stored.contains(acl)) {
         Access::default()
             .check_acl(acl, true)
             .map_err(|why| origin.fault("", why))?;
-        edits.push(acl.clone());
+        if !removals.covers_acl(acl) {
+            beyond_prefix.insert(origin.place(""));
+        }
+        added.push(acl.clone());
     }
 
-    for warning in acl_warnings(&edits) {
-        say(format_args!("warning: {warning}"));
+    plan.warnings.extend(acl_warnings(&added));
+    for place in beyond_prefix {
+        plan.warnings.push(format!(
+            "{place}: this ACL reaches beyond --prefix, so deleting its entry will not remove it"
+        ));
     }
-    add_step(plan, edits, Action::Create, AclEdit::Add);
-    Ok(())
+    Ok(added)
 }
 
-pub(super) fn plan_removals(
-    plan: &mut Plan<'_>,
-    wanted: &Acls,
-    mut stored: Vec<Acl>,
-    removes: bool,
-) {
-    stored.retain(|acl| !wanted.contains_key(&canonical(acl)));
+fn report_kept(plan: &mut Plan<'_>, resources: &Resources, removals: &Removals, kept: &[Acl]) {
+    let ownership = Ownership::new(resources, removals);
+    let may_list_all = !resources.acls.is_empty() && !removals.is_limited();
 
-    if removes {
-        add_step(plan, stored, Action::Remove, AclEdit::Remove);
-    } else {
-        let sentence = |acl| {
-            format!(
-                "not in the file, but kept without --remove-acls: {}",
-                in_words(acl)
-            )
+    for acl in kept {
+        let relevance = ownership.relevance(acl);
+        if relevance == Relevance::Unrelated && !may_list_all {
+            continue;
+        }
+
+        let reason = if removals.covers_acl(acl) {
+            "without --remove-acls"
+        } else {
+            "because it reaches beyond --prefix"
         };
-        plan.kept.extend(stored.iter().map(sentence));
+        let sentence = format!("not in the file, but kept {reason}: {}", in_words(acl));
+        plan.keep(relevance, sentence);
     }
 }
 
-fn add_step(plan: &mut Plan<'_>, acls: Vec<Acl>, action: Action, edit: fn(Acl) -> AclEdit) {
+fn step<'a, 'e>(
+    connection: &'a Connection,
+    effects: &Effects<'e>,
+    action: Action,
+    acls: &'e [Acl],
+) -> Option<Step<'a>> {
     if acls.is_empty() {
-        return;
+        return None;
     }
 
-    let connection = plan.connection;
-    let changes = acls
-        .iter()
-        .map(|acl| Change::new(action, "acl", in_words(acl)))
-        .collect();
-    let edits = acls.into_iter().map(edit).collect();
+    let changes = acls.iter().map(|acl| effects.change(action, acl)).collect();
+    let edit: fn(Acl) -> AclEdit = match action {
+        Action::Remove => AclEdit::Remove,
+        Action::Create | Action::Alter => AclEdit::Add,
+    };
+    let edits = acls.iter().cloned().map(edit).collect();
     let work = async move {
         outcome(
             connection,
             connection.working_admin().alter_acls(edits).await,
         )
     };
-    plan.steps.push(Step::new(None, changes, work));
+    Some(Step::new(None, changes, work))
 }
 
 pub(super) async fn export(connection: &Connection) -> Result<Vec<Section>, CommandError> {
@@ -198,13 +261,7 @@ fn section(acl: &Acl, operations: BTreeSet<&str>) -> Section {
     let row = AclRow::new(acl);
     let mut section = Section::new("acl");
 
-    // The reader drops Kafka's prefix once.
-    let prefix = if row.user.starts_with("User:") {
-        "User:"
-    } else {
-        ""
-    };
-    section.put(row.permission, format!("{prefix}{}", row.user));
+    section.put(row.permission, spelled(&row.user));
     section.put("operation", Vec::from_iter(operations));
 
     let resource = row.resource.replace('-', "_");

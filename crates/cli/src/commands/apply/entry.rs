@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::Path;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use floe_process::failure::CommandError;
 use floe_process::nearest::nearest;
@@ -24,7 +25,7 @@ pub(super) type Settings = BTreeMap<String, String>;
 /// Where an entry and its keys are written.
 #[derive(Clone, Debug)]
 pub(super) struct Origin {
-    file: String,
+    file: Arc<Path>,
     line: usize,
     key_lines: BTreeMap<String, usize>,
 }
@@ -33,7 +34,16 @@ impl Origin {
     /// The file and line of a key, or of the entry if it lacks the key.
     pub(super) fn place(&self, key: &str) -> String {
         let line = self.key_lines.get(key).unwrap_or(&self.line);
-        format!("{}:{line}", self.file)
+        format!("{}:{line}", name_of(&self.file))
+    }
+
+    /// The directory to which the entry's paths are relative.
+    pub(super) fn folder(&self) -> &Path {
+        self.file.parent().unwrap_or(Path::new(""))
+    }
+
+    pub(super) fn is_in_file_of(&self, other: &Self) -> bool {
+        self.file == other.file
     }
 
     pub(super) fn fault(&self, key: &str, what: impl Display) -> CommandError {
@@ -58,15 +68,32 @@ impl Origin {
     /// Refuses this entry if `seen` has an earlier one with the same identity.
     pub(super) fn check_unique<K: Ord>(
         &self,
-        seen: &mut BTreeMap<K, usize>,
+        seen: &mut BTreeMap<K, Self>,
         identity: K,
         noun: &str,
     ) -> Result<(), CommandError> {
-        match seen.insert(identity, self.line) {
-            Some(line) => Err(self.fault("", format!("line {line} already describes this {noun}"))),
+        match seen.insert(identity, self.clone()) {
+            Some(first) => Err(self.repeats(&first, noun)),
             None => Ok(()),
         }
     }
+
+    /// The error for an entry that describes the same resource as the `first`.
+    pub(super) fn repeats(&self, first: &Self, noun: &str) -> CommandError {
+        let place = if self.is_in_file_of(first) {
+            format!("line {}", first.line)
+        } else {
+            first.place("")
+        };
+        self.fault("", format!("{place} already describes this {noun}"))
+    }
+}
+
+fn name_of(path: &Path) -> String {
+    if path == Path::new("-") {
+        return "stdin".to_owned();
+    }
+    path.display().to_string()
 }
 
 enum Value {
@@ -201,11 +228,7 @@ fn unknown(origin: &Origin, key: &str, known: &[&str]) -> CommandError {
 
 /// Returns the entries of each kind, in the file's order.
 pub(super) fn parse(path: &Path, text: &str) -> Result<BTreeMap<String, Vec<Entry>>, CommandError> {
-    let file = if path == Path::new("-") {
-        "stdin".to_owned()
-    } else {
-        path.display().to_string()
-    };
+    let file = name_of(path);
 
     // A failed export leaves such a file, and with --remove-acls it would remove them all.
     if text.trim().is_empty() {
@@ -217,7 +240,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<BTreeMap<String, Vec<Entr
         CommandError::usage(format!("{file}:{line}: {what}")).next(SEE_FORMAT)
     })?;
     let source = Source {
-        file,
+        file: path.into(),
         line_ends: text.match_indices('\n').map(|(at, _)| at).collect(),
     };
 
@@ -241,14 +264,14 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<BTreeMap<String, Vec<Entr
 }
 
 struct Source {
-    file: String,
+    file: Arc<Path>,
     line_ends: Vec<usize>,
 }
 
 impl Source {
     fn origin(&self, offset: usize) -> Origin {
         Origin {
-            file: self.file.clone(),
+            file: Arc::clone(&self.file),
             line: 1 + self.line_ends.partition_point(|&end| end < offset),
             key_lines: BTreeMap::new(),
         }

@@ -1,4 +1,4 @@
-//! `floe apply`: makes topics, queues, schemas, ACLs and quotas match a file (ADR 101).
+//! `floe apply`: makes topics, queues, schemas, ACLs and quotas match a set of files (ADR 101).
 //!
 //! Each kind of resource has a module that reads its entries, plans their changes, and exports them.
 //!
@@ -6,19 +6,27 @@
 //! - Nothing is changed until every entry has been read and compared with the cluster.
 //! - No topic, queue or schema is deleted.
 
+mod acl_effects;
 mod acls;
 mod entry;
 pub(crate) mod export;
+mod files;
+mod ownership;
 mod plan;
+mod queue_checks;
 mod queues;
 mod quotas;
+mod removals;
+mod schema_diff;
 mod schema_history;
+mod schema_order;
 mod schemas;
 #[cfg(test)]
 mod tests;
 mod topics;
 
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use clap::Args;
 use floe_client::ErrorKind;
@@ -26,7 +34,9 @@ use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use serde_json::json;
 
+use self::entry::Entry;
 use self::plan::Plan;
+use self::removals::Removals;
 use super::schema::source::read_text;
 use super::topic::counted;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
@@ -39,9 +49,10 @@ const FILE_BYTES_MAX: usize = 128 << 20;
 /// Arguments of `floe apply`.
 #[derive(Args, Debug)]
 pub(crate) struct ApplyArgs {
-    /// The TOML file, or - for stdin
-    file: PathBuf,
-    /// Check the file and print the difference, without changing anything
+    /// TOML files, directories that contain them, or - for stdin
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Check the files and print the difference, without changing anything; read permissions are enough
     #[arg(long)]
     dry_run: bool,
     /// Allow changes after which a topic deletes records sooner or has fewer replicas, or a queue discards its dead letters
@@ -57,41 +68,41 @@ pub(crate) struct ApplyArgs {
     output: OutputArgs,
 }
 
-#[derive(Args, Clone, Copy, Debug, Default)]
-struct Removals {
-    /// Remove every ACL of the cluster that the file lacks
-    #[arg(long)]
-    remove_acls: bool,
-    /// Remove every quota of the cluster that the file lacks
-    #[arg(long)]
-    remove_quotas: bool,
-}
-
-/// The content of a file, checked as far as that is possible without a cluster.
+/// The content of the files, checked as far as that is possible without a cluster.
 #[derive(Debug)]
 pub(crate) struct Resources {
     topics: Vec<topics::Topic>,
     queues: Vec<queues::Queue>,
     schemas: Vec<schemas::Version>,
     acls: acls::Acls,
-    quotas: quotas::Quotas,
+    quotas: Vec<quotas::Quota>,
+    warnings: BTreeSet<String>,
 }
 
 impl Resources {
-    pub(crate) fn read(path: &Path) -> Result<Self, CommandError> {
-        Self::parse(path, &read_text(path, FILE_BYTES_MAX)?)
+    /// Reads files and directories.
+    pub(crate) fn read(paths: &[PathBuf]) -> Result<Self, CommandError> {
+        let mut sections = BTreeMap::<String, Vec<Entry>>::new();
+        for path in files::find(paths)? {
+            let text = read_text(&path, FILE_BYTES_MAX)?;
+            for (kind, entries) in entry::parse(&path, &text)? {
+                sections.entry(kind).or_default().extend(entries);
+            }
+        }
+        Self::of(sections)
     }
 
-    fn parse(path: &Path, text: &str) -> Result<Self, CommandError> {
-        let mut sections = entry::parse(path, text)?;
+    fn of(mut sections: BTreeMap<String, Vec<Entry>>) -> Result<Self, CommandError> {
         let mut entries = |kind: &str| sections.remove(kind).unwrap_or_default();
+        let mut warnings = BTreeSet::new();
 
         Ok(Self {
             topics: topics::read(entries("topic"))?,
             queues: queues::read(entries("queue"))?,
-            schemas: schemas::read(entries("schema"), path)?,
-            acls: acls::read(entries("acl"))?,
-            quotas: quotas::read(entries("quota"))?,
+            schemas: schemas::read(entries("schema"))?,
+            acls: acls::read(entries("acl"), &mut warnings)?,
+            quotas: quotas::read(entries("quota"), &mut warnings)?,
+            warnings,
         })
     }
 
@@ -100,23 +111,18 @@ impl Resources {
     async fn plan<'a>(
         &'a self,
         connection: &'a Connection,
-        removals: Removals,
+        removals: &Removals,
+        is_dry_run: bool,
     ) -> Result<Plan<'a>, CommandError> {
-        let mut plan = Plan::new(connection);
+        let mut plan = Plan::new(connection, is_dry_run);
+        plan.warnings.extend(self.warnings.iter().cloned());
 
-        let stored_acls =
-            Box::pin(acls::stored(connection, &self.acls, removals.remove_acls)).await?;
-        acls::plan_additions(&mut plan, &self.acls, &stored_acls)?;
-        Box::pin(quotas::plan(
-            &mut plan,
-            &self.quotas,
-            removals.remove_quotas,
-        ))
-        .await?;
+        let acl_removal = Box::pin(acls::plan(&mut plan, self, removals)).await?;
+        Box::pin(quotas::plan(&mut plan, &self.quotas, removals)).await?;
         Box::pin(schemas::plan(&mut plan, &self.schemas)).await?;
         Box::pin(topics::plan(&mut plan, &self.topics)).await?;
         Box::pin(queues::plan(&mut plan, &self.queues, &self.topics)).await?;
-        acls::plan_removals(&mut plan, &self.acls, stored_acls, removals.remove_acls);
+        plan.steps.extend(acl_removal);
 
         Ok(plan)
     }
@@ -131,7 +137,8 @@ impl Resources {
             topic.fit_to(nodes);
         }
 
-        let mut plan = self.plan(connection, Removals::default()).await?;
+        let mut plan = self.plan(connection, &Removals::default(), false).await?;
+        plan.warn_of_problems();
         if let Some(loss) = plan.losses().first() {
             return Err(CommandError::usage(loss)
                 .next("start without the file, and then run floe apply with --accept-loss"));
@@ -155,9 +162,11 @@ async fn connect_to_current_node(args: &ConnectArgs) -> Result<Connection, Comma
 
 /// Runs `floe apply`.
 pub(crate) async fn run(args: ApplyArgs) -> Result<(), CommandError> {
-    let resources = Resources::read(&args.file)?;
+    let resources = Resources::read(&args.files)?;
     let connection = connect_to_current_node(&args.connect).await?;
-    let mut plan = resources.plan(&connection, args.removals).await?;
+    let mut plan = resources
+        .plan(&connection, &args.removals, args.dry_run)
+        .await?;
 
     if args.output.output == OutputForm::Table {
         let mut out = Stdout::new();
@@ -166,6 +175,7 @@ pub(crate) async fn run(args: ApplyArgs) -> Result<(), CommandError> {
         out.flush()?;
     }
     plan.warn_of_kept();
+    plan.warn_of_problems();
 
     let losses = plan.losses();
     for loss in &losses {
@@ -181,15 +191,7 @@ pub(crate) async fn run(args: ApplyArgs) -> Result<(), CommandError> {
             connection.cluster_label().await
         ));
     } else if args.dry_run {
-        let condition = if lacks_consent {
-            ", but only with --accept-loss"
-        } else {
-            ""
-        };
-        say(format_args!(
-            "dry run: {changes} would be made in {}{condition}",
-            connection.cluster_label().await
-        ));
+        conclude_dry_run(&plan, lacks_consent).await;
     } else if lacks_consent {
         let refusal = CommandError::usage("this file can lose records; nothing was changed");
         outcome = Err(refusal.next("to apply it anyway, repeat the command with --accept-loss"));
@@ -204,7 +206,26 @@ pub(crate) async fn run(args: ApplyArgs) -> Result<(), CommandError> {
     args.output.json_only(&json!({
         "dry_run": args.dry_run,
         "changes": Vec::from_iter(plan.changes()),
-        "kept": plan.kept,
+        "kept": Vec::from_iter(plan.kept()),
+        "warnings": plan.warnings,
     }))?;
     outcome
+}
+
+async fn conclude_dry_run(plan: &Plan<'_>, lacks_consent: bool) {
+    let changes = counted(plan.changes().count(), "change");
+    let cluster = plan.connection.cluster_label().await;
+    let mut conclusion = format!("dry run: {changes} would be made in {cluster}");
+
+    if lacks_consent {
+        conclusion.push_str(", but only with --accept-loss");
+    }
+
+    let unchecked = plan.changes().filter(|it| it.unchecked.is_some()).count();
+    if unchecked > 0 {
+        conclusion.push_str(&format!(
+            "; {unchecked} could not be validated, and may still be refused"
+        ));
+    }
+    say(conclusion);
 }

@@ -2,9 +2,10 @@
 //!
 //! Invariant: a step's work is a future that only [`Plan::carry_out`] polls, so a dry run shows exactly what would be done.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
-use floe_client::Error;
+use floe_client::{AccessFault, Error};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use futures::FutureExt as _;
@@ -18,8 +19,43 @@ use crate::connect::connection::Connection;
 
 /// How many resources are read or validated concurrently.
 pub(super) const REQUESTS_AT_ONCE: usize = 16;
-/// Other teams' ACLs must not bury the difference.
-const KEPT_SHOWN_MAX: usize = 10;
+/// The remaining differences must not bury the changes. Those of the files' own resources get about a screen.
+const OWN_KEPT_SHOWN_MAX: usize = 50;
+const OTHER_KEPT_SHOWN_MAX: usize = 10;
+/// A rewritten schema must not bury the other changes either.
+const SCHEMA_LINES_SHOWN_MAX: usize = 100;
+
+/// How closely a remaining difference concerns the files, most closely first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Relevance {
+    /// An entry differs from its resource.
+    Entry,
+    /// An ACL or a quota of one of the files' resources, or within the prefix.
+    OwnResource,
+    /// A wildcard, prefixed or cluster ACL that also applies to those.
+    Wider,
+    /// Another ACL of a user whom the files name.
+    SameUser,
+    Unrelated,
+}
+
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum ConsequenceKind {
+    AccessRemains,
+    LocksOut,
+    DeliversRecords,
+}
+
+/// An effect of a change that its fields do not show.
+#[derive(Serialize)]
+pub(super) struct Consequence {
+    pub(super) kind: ConsequenceKind,
+    pub(super) message: String,
+    /// The number of records concerned, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) records: Option<u64>,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -32,12 +68,18 @@ pub(super) enum Action {
 /// The change of one resource.
 #[derive(Serialize)]
 pub(super) struct Change {
-    action: Action,
-    kind: &'static str,
-    name: String,
+    pub(super) action: Action,
+    pub(super) kind: &'static str,
+    pub(super) name: String,
     pub(super) fields: Vec<Field>,
     /// Which records the change can lose.
     pub(super) loses: Option<String>,
+    pub(super) consequences: Vec<Consequence>,
+    /// The lines in which a schema differs from the previous version.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) schema_diff: Vec<String>,
+    /// Why the change could not be validated.
+    pub(super) unchecked: Option<String>,
     applied: bool,
 }
 
@@ -57,6 +99,9 @@ impl Change {
             name: name.into(),
             fields: Vec::new(),
             loses: None,
+            consequences: Vec::new(),
+            schema_diff: Vec::new(),
+            unchecked: None,
             applied: false,
         }
     }
@@ -66,6 +111,14 @@ impl Change {
             Some(others) => Some(format!("{others}; {records}")),
             None => Some(records.to_owned()),
         };
+    }
+
+    pub(super) fn add_consequence(&mut self, kind: ConsequenceKind, message: String) {
+        self.consequences.push(Consequence {
+            kind,
+            message,
+            records: None,
+        });
     }
 
     /// Adds a field if the values differ, and returns whether they do.
@@ -94,8 +147,7 @@ impl fmt::Display for Change {
             Action::Alter => '~',
             Action::Remove => '-',
         };
-        let resource = self.name.replace(char::is_control, " ");
-        write!(f, "{sign} {} {resource}", self.kind)?;
+        write!(f, "{sign} {} {}", self.kind, printable(&self.name))?;
 
         for Field { name, from, to } in &self.fields {
             let shown = |value: &Option<String>| match value.as_deref() {
@@ -110,8 +162,27 @@ impl fmt::Display for Change {
                 }
             }
         }
+
+        for line in self.schema_diff.iter().take(SCHEMA_LINES_SHOWN_MAX) {
+            write!(f, "\n      {}", printable(line))?;
+        }
+        if self.schema_diff.len() > SCHEMA_LINES_SHOWN_MAX {
+            let count = self.schema_diff.len();
+            write!(f, "\n      -o json lists all {count} lines")?;
+        }
+
+        for consequence in &self.consequences {
+            write!(f, "\n    ! {}", printable(&consequence.message))?;
+        }
+        if let Some(reason) = &self.unchecked {
+            write!(f, "\n    ? unchecked: {}", printable(reason))?;
+        }
         Ok(())
     }
+}
+
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
 }
 
 /// Changes that are made together.
@@ -138,18 +209,36 @@ impl<'a> Step<'a> {
 
 pub(super) struct Plan<'a> {
     pub(super) connection: &'a Connection,
+    pub(super) is_dry_run: bool,
     pub(super) steps: Vec<Step<'a>>,
     /// The differences that remain, as sentences.
-    pub(super) kept: Vec<String>,
+    kept: BTreeMap<Relevance, Vec<String>>,
+    /// The problems that do not keep the files from being applied.
+    pub(super) warnings: Vec<String>,
 }
 
 impl<'a> Plan<'a> {
-    pub(super) fn new(connection: &'a Connection) -> Self {
+    pub(super) fn new(connection: &'a Connection, is_dry_run: bool) -> Self {
         Self {
             connection,
+            is_dry_run,
             steps: Vec::new(),
-            kept: Vec::new(),
+            kept: BTreeMap::new(),
+            warnings: Vec::new(),
         }
+    }
+
+    /// Whether the planning continues although a validation has failed. A dry run needs only read permissions.
+    pub(super) fn may_skip_validation(&self, error: &Error) -> bool {
+        self.is_dry_run && is_denial(error)
+    }
+
+    pub(super) fn keep(&mut self, relevance: Relevance, sentence: String) {
+        self.kept.entry(relevance).or_default().push(sentence);
+    }
+
+    pub(super) fn kept(&self) -> impl Iterator<Item = &String> {
+        self.kept.values().flatten()
     }
 
     pub(super) fn changes(&self) -> impl Iterator<Item = &Change> {
@@ -187,18 +276,30 @@ impl<'a> Plan<'a> {
     }
 
     pub(super) fn warn_of_kept(&self) {
-        for sentence in self.kept.iter().take(KEPT_SHOWN_MAX) {
-            say(format_args!(
-                "warning: {}",
-                sentence.replace(char::is_control, " ")
-            ));
+        let mut is_shortened = false;
+        for (&relevance, sentences) in &self.kept {
+            let shown_max = if relevance <= Relevance::OwnResource {
+                OWN_KEPT_SHOWN_MAX
+            } else {
+                OTHER_KEPT_SHOWN_MAX
+            };
+            for sentence in sentences.iter().take(shown_max) {
+                say(format_args!("warning: {}", printable(sentence)));
+            }
+            is_shortened |= sentences.len() > shown_max;
         }
 
-        if self.kept.len() > KEPT_SHOWN_MAX {
+        if is_shortened {
             say(format_args!(
                 "warning: {} differences remain in all; -o json lists them",
-                self.kept.len()
+                self.kept().count()
             ));
+        }
+    }
+
+    pub(super) fn warn_of_problems(&self) {
+        for warning in &self.warnings {
+            say(format_args!("warning: {}", printable(warning)));
         }
     }
 
@@ -225,6 +326,10 @@ impl<'a> Plan<'a> {
         say(format_args!("made {total}"));
         Ok(())
     }
+}
+
+pub(super) fn is_denial(error: &Error) -> bool {
+    error.access() == Some(AccessFault::Denied)
 }
 
 /// The outcome of a step whose request has returned `result`.

@@ -6,28 +6,42 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_client::{AlterQueueRequest, GroupName};
-use floe_metadata::{DEAD_LETTER_TOPIC, ShareSetting, ShareSettingKind};
+use floe_client::{AlterQueueRequest, ErrorKind, GroupName};
+use floe_metadata::{DEAD_LETTER_TOPIC, ShareSetting, ShareSettingKind, ShareSettings};
 use floe_model::units::setting_value;
 use floe_process::failure::CommandError;
+use floe_process::program::quoted;
 
 use super::entry::{Entry, Origin, Settings};
 use super::export::Section;
-use super::plan::{Action, Change, Field, Plan, Step, outcome};
-use super::topics::{Topic, name_at};
+use super::plan::{
+    Action, Change, Consequence, ConsequenceKind, Field, Plan, Relevance, Step, is_denial, outcome,
+};
+use super::queue_checks::QueueChecks;
+use super::topics::{Topic, name_at, validate_creation};
+use crate::commands::queue::check::new_jobs;
 use crate::commands::queue::dead_letter_topic::{self, Needs};
 use crate::commands::queue::explain;
 use crate::commands::queue::settings::{check_key, initial};
+use crate::commands::topic::counted;
 use crate::connect::connection::Connection;
 
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 
 #[derive(Debug)]
 pub(super) struct Queue {
-    origin: Origin,
-    name: String,
+    pub(super) origin: Origin,
+    pub(super) name: String,
     topics: BTreeSet<String>,
     pub(super) settings: Settings,
+}
+
+impl Queue {
+    /// The dead-letter topic.
+    pub(super) fn target(&self) -> Option<&str> {
+        let name = self.settings[DEAD_LETTER_TOPIC].as_str();
+        (!name.is_empty()).then_some(name)
+    }
 }
 
 /// A queue of the cluster.
@@ -118,10 +132,11 @@ pub(super) async fn plan<'a>(
     queues: &'a [Queue],
     topics: &[Topic],
 ) -> Result<(), CommandError> {
-    if queues.is_empty() {
-        return Ok(());
+    let mut checks = QueueChecks::new(plan, !queues.is_empty()).await?;
+    let mut existing = BTreeSet::new();
+    if !queues.is_empty() {
+        existing = names(plan.connection).await?;
     }
-    let existing = names(plan.connection).await?;
 
     for queue in queues {
         let mut stored = None;
@@ -129,13 +144,16 @@ pub(super) async fn plan<'a>(
             let described = describe(plan.connection, &queue.name).await;
             stored = Some(described.map_err(|error| queue.origin.blame(error))?);
         }
-        Box::pin(plan_one(plan, queue, stored, topics)).await?;
+        Box::pin(plan_one(plan, &mut checks, queue, stored, topics)).await?;
     }
+
+    Box::pin(checks.finish(plan, queues)).await;
     Ok(())
 }
 
 async fn plan_one<'a>(
     plan: &mut Plan<'a>,
+    checks: &mut QueueChecks,
     queue: &'a Queue,
     stored: Option<Stored>,
     topics: &[Topic],
@@ -148,12 +166,8 @@ async fn plan_one<'a>(
     };
     let stored = stored.unwrap_or_default();
     let added = Vec::from_iter(queue.topics.difference(&stored.topics).cloned());
-    for topic in stored.topics.difference(&queue.topics) {
-        plan.kept.push(format!(
-            "queue '{}' keeps reading topic '{topic}', which its entry lacks",
-            queue.name
-        ));
-    }
+    let all_topics = Vec::from_iter(stored.topics.union(&queue.topics).cloned());
+    report_dropped_topics(plan, queue, &stored);
 
     let mut change = Change::new(action, "queue", &queue.name);
     for key in BTreeSet::from_iter(stored.settings.keys().chain(queue.settings.keys())) {
@@ -164,17 +178,26 @@ async fn plan_one<'a>(
     let has_new_target = stored.settings.get(DEAD_LETTER_TOPIC) != Some(target);
     if has_new_target || plan.changes_topic(target) {
         check_target(queue, target, topics)?;
+    } else if !checks.is_listed(target) {
+        Box::pin(plan_lost_target(plan, queue, &stored)).await?;
     }
     if has_new_target && target.is_empty() && action == Action::Alter {
         change.add_loss("the records that it gives up, without a dead-letter topic");
     }
-    if change.fields.is_empty() && added.is_empty() {
+
+    let is_changed = !change.fields.is_empty() || !added.is_empty();
+    Box::pin(checks.check_entry(plan, queue, &all_topics, is_changed)).await;
+    if !is_changed {
         return Ok(());
     }
 
-    Box::pin(validate(plan, queue, action, &change.fields, &added)).await?;
+    change.unchecked = Box::pin(validate(plan, queue, action, &change.fields, &added)).await?;
+    for topic in added.iter().filter(|it| checks.is_listed(it)) {
+        let backlog = Box::pin(backlog(connection, queue, topic)).await;
+        change.consequences.extend(backlog);
+    }
+
     let request = request(connection, queue, action, change.fields.iter(), &added);
-    let all_topics = Vec::from_iter(stored.topics.union(&queue.topics).cloned());
     let former_topics = Vec::from_iter(stored.topics);
     change.compare(
         "topics",
@@ -184,17 +207,86 @@ async fn plan_one<'a>(
 
     let work = async move {
         if has_new_target && !target.is_empty() {
-            let needs = Needs::of(connection, &all_topics).await?;
-            outcome(
-                connection,
-                dead_letter_topic::prepare(connection, target, needs).await,
-            )?;
+            create_target(connection, target, &all_topics).await?;
         }
         outcome(connection, request.send().await)
     };
     plan.steps
         .push(Step::new(Some(&queue.origin), vec![change], work));
     Ok(())
+}
+
+fn report_dropped_topics(plan: &mut Plan<'_>, queue: &Queue, stored: &Stored) {
+    for topic in stored.topics.difference(&queue.topics) {
+        let sentence = format!(
+            "queue '{}' keeps reading topic '{topic}', which its entry lacks; to remove it:  \
+             floe queue alter {} --remove-topic {topic}{}",
+            queue.name,
+            quoted(&queue.name),
+            plan.connection.here()
+        );
+        plan.keep(Relevance::Entry, sentence);
+    }
+}
+
+/// The existing records that a queue delivers when it gains a topic. A renamed queue repeats all its jobs in this way.
+async fn backlog(connection: &Connection, queue: &Queue, topic: &str) -> Option<Consequence> {
+    let settings = ShareSettings::from(queue.settings.clone());
+    let records = new_jobs(connection, topic, &settings).await;
+
+    let amount = match records {
+        Some(0) => return None,
+        Some(count) => counted(count as usize, "existing record"),
+        None => "an unknown number of existing records".to_owned(),
+    };
+    Some(Consequence {
+        kind: ConsequenceKind::DeliversRecords,
+        message: format!(
+            "delivers {amount} of topic '{topic}', even those that another queue has finished"
+        ),
+        records,
+    })
+}
+
+/// Creates the dead-letter topic of an existing queue again if it was deleted.
+async fn plan_lost_target<'a>(
+    plan: &mut Plan<'a>,
+    queue: &'a Queue,
+    stored: &Stored,
+) -> Result<(), CommandError> {
+    let connection = plan.connection;
+    let Some(target) = queue.target() else {
+        return Ok(());
+    };
+    match connection.admin().describe_topic(target).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) if !is_denial(&error) => return Err(connection.explain(&error)),
+        // A user who may not describe the topic cannot tell whether it exists.
+        Ok(_) | Err(_) => return Ok(()),
+    }
+
+    let mut change = Change::new(Action::Create, "topic", target);
+    change.compare("dead_letters_of", None, Some(&queue.name));
+    let request = connection.working_admin().create_topic(target);
+    let validated = validate_creation(plan, &request).await;
+    change.unchecked = validated.map_err(|error| error.located(queue.origin.place("")))?;
+
+    let topics = Vec::from_iter(stored.topics.iter().cloned());
+    let work = async move { create_target(connection, target, &topics).await };
+    plan.steps
+        .push(Step::new(Some(&queue.origin), vec![change], work));
+    Ok(())
+}
+
+/// Creates the dead-letter topic of a queue that reads `topics`, unless it exists.
+async fn create_target(
+    connection: &Connection,
+    target: &str,
+    topics: &[String],
+) -> Result<(), CommandError> {
+    let needs = Needs::of(connection, topics).await?;
+    let prepared = dead_letter_topic::prepare(connection, target, needs).await;
+    outcome(connection, prepared)
 }
 
 /// Refuses an entry for the dead-letter topic that would keep the queue from writing to it.
@@ -214,14 +306,14 @@ fn check_target(queue: &Queue, target: &str, topics: &[Topic]) -> Result<(), Com
     })
 }
 
-/// Lets the cluster check all that does not depend on the planned changes of topics.
+/// Lets the cluster check all that does not depend on the planned changes of topics. Returns the reason if it has not.
 async fn validate(
     plan: &Plan<'_>,
     queue: &Queue,
     action: Action,
     fields: &[Field],
     added: &[String],
-) -> Result<(), CommandError> {
+) -> Result<Option<String>, CommandError> {
     let connection = plan.connection;
     let settled = Vec::from_iter(added.iter().filter(|it| !plan.changes_topic(it)).cloned());
     Needs::of(connection, &settled)
@@ -236,7 +328,35 @@ async fn validate(
         .validate_only()
         .send()
         .await;
-    validated.map_err(|error| queue.origin.blame(explain(connection, &error, &queue.name)))
+    match validated {
+        Ok(()) => Ok(None),
+        Err(error) if plan.may_skip_validation(&error) => {
+            let checked = check_alone(connection, queue, action).await;
+            checked.map_err(|error| queue.origin.blame(error))?;
+            Ok(Some(error.to_string()))
+        }
+        Err(error) => Err(queue.origin.blame(explain(connection, &error, &queue.name))),
+    }
+}
+
+/// Checks what it can of a change that the cluster has not validated.
+async fn check_alone(
+    connection: &Connection,
+    queue: &Queue,
+    action: Action,
+) -> Result<(), CommandError> {
+    // A queue that the user may not describe only seems to be new.
+    if action == Action::Create
+        && let Err(error) = connection.admin().describe_queue(&queue.name).await
+        && is_denial(&error)
+    {
+        return Err(connection.explain(&error));
+    }
+
+    let values = queue.settings.clone().into_iter();
+    let edits = values.map(|(key, value)| (key, Some(value))).collect();
+    let edited = ShareSettings::default().edited(edits);
+    edited.map(drop).map_err(CommandError::usage)
 }
 
 fn request<'a>(

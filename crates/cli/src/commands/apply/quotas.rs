@@ -1,8 +1,8 @@
 //! The `[[quota]]` entries of `floe apply`.
 //!
-//! Invariant: `user = "default"` is the default of all users, as in `floe quota`. The user with that name is `user.named`.
+//! Invariant: `user` is read as in `floe quota`, so `default` stands for all users. `user.named` is taken literally.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use floe_access::Access;
@@ -11,21 +11,34 @@ use floe_process::failure::CommandError;
 
 use super::entry::Entry;
 use super::export::Section;
-use super::plan::{Action, Change, Plan, Step};
+use super::plan::{Action, Change, Plan, Relevance, Step};
+use super::removals::Removals;
+use crate::commands::security::principal::{self, DEFAULT};
 use crate::commands::security::quota::parse_rate;
 use crate::commands::security::user;
 use crate::connect::connection::Connection;
 
-const DEFAULT: &str = "default";
+type Limits = BTreeMap<QuotaKey, QuotaRate>;
+pub(super) type Quotas = BTreeMap<QuotaEntity, Limits>;
 
-pub(super) type Quotas = BTreeMap<QuotaEntity, BTreeMap<QuotaKey, QuotaRate>>;
+#[derive(Debug)]
+pub(super) struct Quota {
+    pub(super) entity: QuotaEntity,
+    pub(super) limits: Limits,
+    /// The entity under which earlier releases stored this entry, if that is another one.
+    former: Option<QuotaEntity>,
+}
 
-pub(super) fn read(entries: Vec<Entry>) -> Result<Quotas, CommandError> {
-    let mut quotas = Quotas::new();
+pub(super) fn read(
+    entries: Vec<Entry>,
+    warnings: &mut BTreeSet<String>,
+) -> Result<Vec<Quota>, CommandError> {
+    let mut quotas = Vec::new();
     let mut seen = BTreeMap::new();
 
     for mut entry in entries {
-        let entity = read_entity(&mut entry)?;
+        let user = entry.optional::<String>("user")?;
+        let entity = read_entity(&mut entry, user.as_deref())?;
         let mut limits = BTreeMap::new();
         for key in QuotaKey::ALL {
             if let Some(text) = entry.optional::<String>(key.name())? {
@@ -48,15 +61,30 @@ pub(super) fn read(entries: Vec<Entry>) -> Result<Quotas, CommandError> {
                 .edited(edits, [0; 32])
                 .map_err(|why| origin.fault(key.name(), why))?;
         }
-        quotas.insert(entity, limits);
+
+        if let Some(warning) = principal::quota_warning(&entity) {
+            warnings.insert(format!("{}: {warning}", origin.place("")));
+        }
+        quotas.push(Quota {
+            former: user.and_then(|text| principal::former_entity(&entity, &text)),
+            entity,
+            limits,
+        });
     }
 
     Ok(quotas)
 }
 
-fn read_entity(entry: &mut Entry) -> Result<QuotaEntity, CommandError> {
-    let user = read_name(entry, "user", "user.named")?;
-    let client_id = read_name(entry, "client_id", "client_id.named")?;
+fn read_entity(entry: &mut Entry, user: Option<&str>) -> Result<QuotaEntity, CommandError> {
+    let user = match user {
+        Some(text) => Some(principal::of_quota(text)),
+        None => entry.optional("user.named")?.map(QuotaName::Named),
+    };
+    let client_id = match entry.optional::<String>("client_id")? {
+        Some(id) if id == DEFAULT => Some(QuotaName::Default),
+        Some(id) => Some(QuotaName::Named(id)),
+        None => entry.optional("client_id.named")?.map(QuotaName::Named),
+    };
     let Some(address) = entry.optional::<String>("address")? else {
         return Ok(QuotaEntity::Client { user, client_id });
     };
@@ -77,24 +105,12 @@ fn read_entity(entry: &mut Entry) -> Result<QuotaEntity, CommandError> {
     }
 }
 
-fn read_name(
-    entry: &mut Entry,
-    key: &'static str,
-    literal_key: &'static str,
-) -> Result<Option<QuotaName>, CommandError> {
-    Ok(match entry.optional::<String>(key)? {
-        Some(name) if name == DEFAULT => Some(QuotaName::Default),
-        Some(name) => Some(QuotaName::Named(name)),
-        None => entry.optional(literal_key)?.map(QuotaName::Named),
-    })
-}
-
 /// The keys and values that name an entity in a file.
 fn names_of(entity: &QuotaEntity) -> Vec<(String, String)> {
     let named = |key: &str, name: &Option<QuotaName>| {
         Some(match name.clone()? {
             QuotaName::Default => (key.to_owned(), DEFAULT.to_owned()),
-            QuotaName::Named(name) if name == DEFAULT => (format!("{key}.named"), name),
+            QuotaName::Named(name) if is_special(key, &name) => (format!("{key}.named"), name),
             QuotaName::Named(name) => (key.to_owned(), name),
         })
     };
@@ -109,6 +125,11 @@ fn names_of(entity: &QuotaEntity) -> Vec<(String, String)> {
             address.map_or_else(|| DEFAULT.to_owned(), |it| it.to_string()),
         )],
     }
+}
+
+/// Whether `key` would read a name as something else.
+fn is_special(key: &str, name: &str) -> bool {
+    name == DEFAULT || (key == "user" && principal::spelled(name) != name)
 }
 
 fn in_words(entity: &QuotaEntity) -> String {
@@ -141,16 +162,37 @@ async fn stored(connection: &Connection) -> Result<Quotas, CommandError> {
     Ok(quotas)
 }
 
+/// The limits that the files ask for. An entry also clears the quota that an earlier release has stored for it.
+fn wanted(quotas: &[Quota], stored: &Quotas) -> Quotas {
+    let mut wanted = Quotas::new();
+    for former in quotas.iter().filter_map(|it| it.former.as_ref()) {
+        if stored.contains_key(former) {
+            wanted.insert(former.clone(), Limits::new());
+        }
+    }
+
+    for quota in quotas {
+        wanted.insert(quota.entity.clone(), quota.limits.clone());
+    }
+    wanted
+}
+
 pub(super) async fn plan(
     plan: &mut Plan<'_>,
-    wanted: &Quotas,
-    removes: bool,
+    quotas: &[Quota],
+    removals: &Removals,
 ) -> Result<(), CommandError> {
-    if wanted.is_empty() && !removes {
+    if quotas.is_empty() && !removals.remove_quotas {
         return Ok(());
     }
     let connection = plan.connection;
     let stored = stored(connection).await?;
+    let wanted = wanted(quotas, &stored);
+    let relevance = if removals.is_limited() {
+        Relevance::OwnResource
+    } else {
+        Relevance::Unrelated
+    };
 
     let mut changes = Vec::new();
     let mut edits = Vec::new();
@@ -162,12 +204,14 @@ pub(super) async fn plan(
             (from, to) if from == to => continue,
             (None, _) => Action::Create,
             (_, Some(_)) => Action::Alter,
-            (_, None) if removes => Action::Remove,
+            (_, None) if !removals.covers_quota(entity) => continue,
+            (_, None) if removals.remove_quotas => Action::Remove,
             (_, None) => {
-                plan.kept.push(format!(
+                let sentence = format!(
                     "not in the file, but kept without --remove-quotas: {}",
                     in_words(entity)
-                ));
+                );
+                plan.keep(relevance, sentence);
                 continue;
             }
         };
@@ -178,9 +222,9 @@ pub(super) async fn plan(
             if change.compare(
                 key.name(),
                 rate(&stored).map(QuotaRate::get),
-                rate(wanted).map(QuotaRate::get),
+                rate(&wanted).map(QuotaRate::get),
             ) {
-                edits.push(edit(entity, key, rate(wanted)));
+                edits.push(edit(entity, key, rate(&wanted)));
             }
         }
         changes.push(change);

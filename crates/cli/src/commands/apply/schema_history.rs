@@ -132,7 +132,8 @@ impl History {
         resolved.map_err(|why| CommandError::usage(why.to_string()))
     }
 
-    /// The latest version of each subject and all that those import. A version follows its imports and its predecessors.
+    /// The latest version of each subject, all that those import, and the versions in between, because a version may be
+    /// compatible only with its predecessor. A version follows its imports and its predecessors.
     pub(super) fn in_use(&self) -> Vec<&VersionKey> {
         let mut pending = Vec::from_iter(
             self.live
@@ -143,6 +144,7 @@ impl History {
         while let Some(key) = pending.pop() {
             if unvisited.insert(key) {
                 pending.extend(self.imports(key));
+                pending.extend(self.successor(key));
             }
         }
 
@@ -165,6 +167,11 @@ impl History {
             }
         }
         ordered
+    }
+
+    fn successor(&self, key: &VersionKey) -> Option<&VersionKey> {
+        let (next, _) = self.live.range::<VersionKey, _>(key..).nth(1)?;
+        (next.subject == key.subject).then_some(next)
     }
 
     /// The live versions that a live version references.

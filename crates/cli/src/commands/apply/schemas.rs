@@ -4,7 +4,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -17,34 +17,45 @@ use floe_client::schema::{
 use floe_model::schema::{REFERENCES_MAX, SCHEMA_BYTES_MAX, SUBJECT_BYTES_MAX};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::real_env;
+use floe_registry::{Registry, RegistryFault};
 use floe_server::schemas::supervision::ParserProcess;
 
 use super::entry::{Entry, Origin};
 use super::export::Section;
-use super::plan::{Action, Change, Plan, Step};
+use super::plan::{Action, Change, Plan, Relevance, Step};
 use super::schema_history::{History, VersionKey, is_provisional};
+use super::{schema_diff, schema_order};
 use crate::commands::schema::ask;
 use crate::commands::schema::source::{read_text, type_of};
 use crate::connect::connection::Connection;
+use crate::schemas::registry::explain;
 
 /// The version of a reference that names none.
 const LATEST: u32 = 0;
 
 #[derive(Debug)]
 pub(super) struct Version {
-    origin: Origin,
-    subject: Subject,
+    pub(super) origin: Origin,
+    pub(super) subject: Subject,
     /// The number by which the file's references name this entry.
-    label: Option<u32>,
-    schema: Schema,
+    pub(super) label: Option<u32>,
+    pub(super) schema: Schema,
     /// The key that provides the text.
     source_key: &'static str,
     /// It is the same in all entries of a subject.
-    compatibility: Option<Compatibility>,
+    pub(super) compatibility: Option<Compatibility>,
 }
 
 impl Version {
-    fn keys(&self) -> impl Iterator<Item = VersionKey> {
+    /// The topic whose ACLs apply to the subject.
+    pub(super) fn guarding_topic(&self) -> &str {
+        let name = self.subject.as_str();
+        let topic = name.strip_suffix("-value").or(name.strip_suffix("-key"));
+        topic.unwrap_or(name)
+    }
+
+    /// The ways in which a reference can name this entry.
+    pub(super) fn keys(&self) -> impl Iterator<Item = VersionKey> {
         self.label
             .into_iter()
             .chain([LATEST])
@@ -52,50 +63,12 @@ impl Version {
     }
 }
 
-/// `path` is the file that has the entries.
-pub(super) fn read(entries: Vec<Entry>, path: &Path) -> Result<Vec<Version>, CommandError> {
-    let folder = path.parent().unwrap_or(path);
-    let versions = entries.into_iter().map(|entry| read_version(entry, folder));
-    let versions = versions.collect::<Result<Vec<_>, _>>()?;
-
-    let all = BTreeSet::from_iter(versions.iter().flat_map(Version::keys));
-    let mut earlier = BTreeSet::new();
-    let mut labels = BTreeMap::new();
-    let mut levels = BTreeMap::new();
-    for version in &versions {
-        let Version {
-            origin, subject, ..
-        } = version;
-        origin.check_unique(&mut labels, (subject, version.label), "subject and version")?;
-        if levels
-            .insert(subject, version.compatibility)
-            .is_some_and(|it| it != version.compatibility)
-        {
-            return Err(origin.fault(
-                "compatibility",
-                format!("all entries of '{subject}' need the same compatibility"),
-            ));
-        }
-
-        for reference in &version.schema.references {
-            let key = VersionKey::new(&reference.subject, reference.version);
-            if all.contains(&key) && !earlier.contains(&key) {
-                return Err(origin.fault(
-                    "references",
-                    format!(
-                        "move the entry of '{}' above the entries that reference it",
-                        key.subject
-                    ),
-                ));
-            }
-        }
-        earlier.extend(version.keys());
-    }
-
-    Ok(versions)
+pub(super) fn read(entries: Vec<Entry>) -> Result<Vec<Version>, CommandError> {
+    let versions = entries.into_iter().map(read_version);
+    schema_order::sorted(versions.collect::<Result<_, _>>()?)
 }
 
-fn read_version(mut entry: Entry, folder: &Path) -> Result<Version, CommandError> {
+fn read_version(mut entry: Entry) -> Result<Version, CommandError> {
     let subject = entry.required("subject")?;
     let label = entry.positive("version")?;
     let compatibility = entry.optional("compatibility")?;
@@ -107,7 +80,7 @@ fn read_version(mut entry: Entry, folder: &Path) -> Result<Version, CommandError
 
     let source_key = if file.is_some() { "file" } else { "text" };
     let text = match (&file, text) {
-        (Some(file), None) => read_text(&folder.join(file), SCHEMA_BYTES_MAX)
+        (Some(file), None) => read_text(&origin.folder().join(file), SCHEMA_BYTES_MAX)
             .map_err(|error| error.located(origin.place("file")))?,
         (None, Some(text)) => text,
         _ => return Err(origin.fault("", "a schema needs either file or text")),
@@ -193,7 +166,11 @@ pub(super) async fn plan<'a>(
 
     for (key, &number) in &planner.numbers {
         if key.number == LATEST && planner.history.latest(&key.subject) != Some(number) {
-            plan.kept.push(format!("the file has version {number} of subject '{}', and a later version remains the latest", key.subject));
+            let sentence = format!(
+                "the file has version {number} of subject '{}', and a later version remains the latest",
+                key.subject
+            );
+            plan.keep(Relevance::Entry, sentence);
         }
     }
     Ok(())
@@ -242,9 +219,8 @@ impl Planner {
         let number = match self.look_up(connection, version, &schema).await? {
             Some(number) => number,
             None => {
-                self.check_new(connection, version, &schema, settings)
-                    .await?;
-                self.plan_registration(plan, version, schema)
+                let unchecked = self.check_new(plan, version, &schema, settings).await?;
+                self.plan_registration(plan, version, schema, unchecked)
             }
         };
 
@@ -283,7 +259,7 @@ impl Planner {
         let equal = self
             .history
             .versions(&version.subject)
-            .filter(|(_, it)| *it == schema);
+            .filter(|(_, it)| has_same_lines(it, schema));
         let found = equal
             .map(|(key, _)| key.number)
             .max_by_key(|&it| (Some(it) == version.label, it));
@@ -308,13 +284,14 @@ impl Planner {
         }
     }
 
+    /// Refuses a version that the registry would refuse. Returns the reason if its compatibility is unknown.
     async fn check_new(
         &self,
-        connection: &Connection,
+        plan: &Plan<'_>,
         version: &Version,
         schema: &Schema,
         settings: SubjectSettings,
-    ) -> Result<(), CommandError> {
+    ) -> Result<Option<String>, CommandError> {
         if settings.mode != RegistryMode::ReadWrite {
             return Err(CommandError::failed(format!(
                 "subject '{}' accepts no new version in the mode {}",
@@ -336,14 +313,28 @@ impl Planner {
             }
         }
 
+        let mut unchecked = None;
         let level = match (version.compatibility, settings.own.compatibility) {
             (Some(level), _) => level,
             (None, None) => settings.compatibility,
-            (None, Some(_)) => settings_of(connection, None).await?.compatibility,
+            (None, Some(_)) => {
+                let admin = plan.connection.admin();
+                let query = SchemaQuery::Settings(None);
+                match Registry::ask(&admin, query, SchemaReply::into_settings).await {
+                    Ok(global) => global.compatibility,
+                    Err(RegistryFault::Cluster(error)) if plan.may_skip_validation(&error) => {
+                        unchecked = Some(error.to_string());
+                        Compatibility::None
+                    }
+                    Err(fault) => return Err(explain(&fault, Some(plan.connection))),
+                }
+            }
         };
+
         self.history
             .check(&*self.parsers, &version.subject, schema, level)
-            .await
+            .await?;
+        Ok(unchecked)
     }
 
     /// Returns the provisional number of the new version.
@@ -352,6 +343,7 @@ impl Planner {
         plan: &mut Plan<'a>,
         version: &'a Version,
         mut schema: Schema,
+        unchecked: Option<String>,
     ) -> u32 {
         let mut change = Change::new(Action::Create, "schema", version.subject.as_str());
         change.compare("type", None, Some(schema.schema_type));
@@ -360,6 +352,10 @@ impl Planner {
             .latest(&version.subject)
             .filter(|&it| !is_provisional(it));
         change.compare("after_version", None, predecessor);
+        change.unchecked = unchecked;
+        if let Some((_, previous)) = self.history.versions(&version.subject).next() {
+            change.schema_diff = schema_diff::between(previous, &schema);
+        }
 
         let provisional = self.history.add(&version.subject, schema.clone());
         let registered = Rc::clone(&self.registered);
@@ -385,6 +381,13 @@ impl Planner {
     }
 }
 
+/// Earlier releases stored the carriage returns of a file.
+fn has_same_lines(stored: &Schema, schema: &Schema) -> bool {
+    stored.schema_type == schema.schema_type
+        && stored.references == schema.references
+        && stored.text.lines().eq(schema.text.lines())
+}
+
 fn missing(reference: &SchemaReference) -> CommandError {
     CommandError::usage(format!(
         "the reference '{}' names a version of '{}' that neither the file nor the cluster has",
@@ -402,7 +405,7 @@ pub(super) async fn export(connection: &Connection) -> Result<Vec<Section>, Comm
         let schema = &history.live[key];
         let mut section = Section::new("schema");
         section.put("subject", key.subject.as_str());
-        if referenced.contains(key) {
+        if referenced.contains(key) || history.latest(&key.subject) != Some(key.number) {
             section.put("version", key.number);
         }
 

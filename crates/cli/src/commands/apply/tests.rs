@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use floe_metadata::{SETTINGS, SHARE_SETTINGS};
+use floe_process::failure::CommandError;
 
 use super::export::{Section, render};
-use super::{Resources, acls, quotas};
+use super::{Resources, acls, entry, quotas};
 
 /// A file whose lines are separated by bars, the line of its mistake, and words of the message.
 const MISTAKES: &[(&str, usize, &str)] = &[
@@ -92,17 +93,38 @@ const MISTAKES: &[(&str, usize, &str)] = &[
         "invalid limit",
     ),
     ("[[quota]]|address = '::1'|producer_byte_rate = 1", 3, ""),
+    (
+        "[[quota]]|user = 'a'|producer_byte_rate = 1|[[quota]]|user = 'User:a'",
+        4,
+        "line 1 already",
+    ),
+    (
+        "[[schema]]|subject = 'a'|type = 'avro'|text = ''|references = [{ name = 'B', subject = 'b' }]|\
+         [[schema]]|subject = 'b'|type = 'avro'|text = ''",
+        5,
+        "move the entry of 'b'",
+    ),
 ];
 
+fn parse(text: &str) -> Result<Resources, CommandError> {
+    Resources::of(entry::parse(Path::new("f.toml"), text)?)
+}
+
 fn read(text: &str) -> Resources {
-    Resources::parse(Path::new("f.toml"), text)
-        .unwrap_or_else(|error| panic!("{error:?} in\n{text}"))
+    parse(text).unwrap_or_else(|error| panic!("{error:?} in\n{text}"))
+}
+
+fn limits(file: &Resources) -> quotas::Quotas {
+    let entries = file.quotas.iter();
+    entries
+        .map(|it| (it.entity.clone(), it.limits.clone()))
+        .collect()
 }
 
 #[test]
 fn an_error_names_its_line() {
     for (text, line, words) in MISTAKES {
-        let error = Resources::parse(Path::new("f.toml"), &text.replace('|', "\r\n")).unwrap_err();
+        let error = parse(&text.replace('|', "\r\n")).unwrap_err();
         let message = error.message().unwrap();
         assert!(
             message.contains(&format!("f.toml:{line}: ")) && message.contains(words),
@@ -160,15 +182,29 @@ fn unusual_acls_and_quotas_survive_an_export() {
         quota = [
             { user = "default", client_id.named = "default", request_percentage = 12.5 },
             { user.named = "default", producer_byte_rate = "2Gi", consumer_byte_rate = 1e30 },
+            { user = "User:User:a", client_id = "User:b", producer_byte_rate = 1 },
             { address = "default", connection_creation_rate = 1024 },
         ]
         "#,
     );
+    let quotas = limits(&file);
     let listed = Vec::from_iter(file.acls.into_keys());
-    assert_eq!((listed.len(), file.quotas.len()), (6, 3));
+    assert_eq!((listed.len(), quotas.len()), (6, 4));
 
-    let again =
-        read(&(render(&acls::sections(&listed)) + &render(&quotas::sections(&file.quotas))));
+    let again = read(&(render(&acls::sections(&listed)) + &render(&quotas::sections(&quotas))));
+    assert_eq!(limits(&again), quotas);
     assert_eq!(Vec::from_iter(again.acls.into_keys()), listed);
-    assert_eq!(again.quotas, file.quotas);
+}
+
+#[test]
+fn an_acl_in_two_files_names_both_places() {
+    let text = "[[acl]]\nallow = 'a'\ntopic = 't'\nproducer = true";
+    let mut sections = entry::parse(Path::new("a.toml"), text).unwrap();
+    let other = entry::parse(Path::new("b.toml"), text).unwrap();
+    let entries = sections.get_mut("acl").unwrap();
+    entries.extend(other.into_values().flatten());
+
+    let warnings = Vec::from_iter(Resources::of(sections).unwrap().warnings);
+    assert_eq!(warnings.len(), 1);
+    assert!(warnings[0].starts_with("b.toml:1: a.toml:1 has"));
 }

@@ -1,12 +1,15 @@
 //! The `[[topic]]` entries of `floe apply`.
 //!
-//! Invariant: a change of settings counts as a loss unless the cluster reports that it deletes nothing sooner.
+//! Invariant: a change of settings counts as a loss unless the cluster reports that it deletes nothing sooner. Only a dry
+//! run, which may lack the permission to ask, judges that itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_client::{AlterTopicRequest, ErrorKind, TopicInfo, TopicName};
+use floe_client::{
+    AlterTopicRequest, CreateTopicRequest, ErrorKind, TopicInfo, TopicName, TopicSetting,
+};
 use floe_console::documents::{TopicChangeEffect, TopicRow};
-use floe_metadata::TopicConfig;
+use floe_metadata::{EarlierDeletion, TopicConfig};
 use floe_model::Level;
 use floe_process::failure::CommandError;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -86,11 +89,12 @@ pub(super) fn read(entries: Vec<Entry>) -> Result<Vec<Topic>, CommandError> {
 
 pub(super) async fn plan<'a>(plan: &mut Plan<'a>, topics: &'a [Topic]) -> Result<(), CommandError> {
     let connection = plan.connection;
+    let so_far = &*plan;
     let planned = topics.iter().map(|topic| async move {
         let step = match connection.admin().describe_topic(topic.name.as_str()).await {
-            Ok(stored) => Box::pin(alteration(connection, topic, &stored)).await,
+            Ok(stored) => Box::pin(alteration(so_far, topic, &stored)).await,
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                Box::pin(creation(connection, topic)).await.map(Some)
+                Box::pin(creation(so_far, topic)).await.map(Some)
             }
             Err(error) => Err(connection.explain(&error)),
         };
@@ -105,10 +109,8 @@ pub(super) async fn plan<'a>(plan: &mut Plan<'a>, topics: &'a [Topic]) -> Result
     Ok(())
 }
 
-async fn creation<'a>(
-    connection: &'a Connection,
-    topic: &'a Topic,
-) -> Result<Step<'a>, CommandError> {
+async fn creation<'a>(plan: &Plan<'a>, topic: &'a Topic) -> Result<Step<'a>, CommandError> {
+    let connection = plan.connection;
     let partitions = topic.partitions.unwrap_or(1);
     let mut change = Change::new(Action::Create, "topic", topic.name.as_str());
     change.compare("partitions", None, Some(partitions));
@@ -126,29 +128,45 @@ async fn creation<'a>(
         request = request.config(key, value);
     }
 
-    match request.validate().await {
-        // An older node cannot validate a creation.
-        Err(error) if error.kind() == ErrorKind::Incompatible => {
-            check_nodes(connection, topic.replication).await?
-        }
-        validated => validated.map_err(|error| connection.explain(&error))?,
+    change.unchecked = validate_creation(plan, &request).await?;
+    if change.unchecked.is_some() {
+        check_nodes(connection, topic.replication).await?;
     }
 
     let work = async move { outcome(connection, request.send().await) };
     Ok(Step::new(Some(&topic.origin), vec![change], work))
 }
 
+/// Lets the cluster validate a creation. Returns the reason if it has not.
+pub(super) async fn validate_creation(
+    plan: &Plan<'_>,
+    request: &CreateTopicRequest,
+) -> Result<Option<String>, CommandError> {
+    match request.validate().await {
+        Ok(()) => Ok(None),
+        // An older node cannot validate a creation.
+        Err(error)
+            if error.kind() == ErrorKind::Incompatible || plan.may_skip_validation(&error) =>
+        {
+            Ok(Some(error.to_string()))
+        }
+        Err(error) => Err(plan.connection.explain(&error)),
+    }
+}
+
 /// Plans the step that makes an existing topic match the file. Returns `None` if it already does.
 async fn alteration<'a>(
-    connection: &'a Connection,
+    plan: &Plan<'a>,
     topic: &'a Topic,
     stored: &TopicInfo,
 ) -> Result<Option<Step<'a>>, CommandError> {
+    let connection = plan.connection;
     let name = topic.name.as_str();
     let layout = TopicRow::new(stored);
     let mut change = Change::new(Action::Alter, "topic", name);
 
-    let own = own_settings(connection, stored).await?;
+    let settings = all_settings(connection, stored).await?;
+    let own = own_settings(&settings);
     let mut request = change_settings(connection, topic, &own, &mut change);
     let changes_settings = !change.fields.is_empty();
 
@@ -169,7 +187,7 @@ async fn alteration<'a>(
 
     let needs_request = !change.fields.is_empty();
     if needs_request {
-        change.loses = loss(connection, &request, name, changes_settings).await?;
+        Box::pin(preview(plan, &request, &settings, &mut change)).await?;
     }
     if changes_settings && takes_dead_letters(&own) && topic.config()?.check_dead_letters().is_err()
     {
@@ -251,24 +269,57 @@ fn is_set_by_floe(key: &str, own: &Settings) -> bool {
     key == "remote.storage.enable" || (key == "max.message.bytes" && takes_dead_letters(own))
 }
 
-/// Validates a change, and returns which records it can lose, now or later.
-async fn loss(
-    connection: &Connection,
+/// Validates a change of a topic that has these `settings`, and notes which records it can lose, now or later.
+async fn preview(
+    plan: &Plan<'_>,
     request: &AlterTopicRequest,
-    topic: &str,
-    changes_settings: bool,
-) -> Result<Option<String>, CommandError> {
-    match Box::pin(request.preview()).await {
-        Ok(preview) => Ok(TopicChangeEffect::new(topic, &preview).removes),
-        Err(error) if error.kind() == ErrorKind::Incompatible => {
-            if !changes_settings {
-                return Ok(None);
-            }
-
-            let loss = "records, because nodes of this older release cannot check a change";
-            Ok(Some(loss.to_owned()))
+    settings: &[TopicSetting],
+    change: &mut Change,
+) -> Result<(), CommandError> {
+    let error = match Box::pin(request.preview()).await {
+        Ok(preview) => {
+            change.loses = TopicChangeEffect::new(&change.name, &preview).removes;
+            return Ok(());
         }
-        Err(error) => Err(connection.explain(&error)),
+        Err(error) => error,
+    };
+
+    if plan.may_skip_validation(&error) {
+        change.loses = estimated_loss(settings, change).map(str::to_owned);
+    } else if error.kind() != ErrorKind::Incompatible {
+        return Err(plan.connection.explain(&error));
+    } else if change.fields.iter().any(|it| it.name != "partitions") {
+        change.add_loss("records, because nodes of this older release cannot check a change");
+    }
+
+    change.unchecked = Some(error.to_string());
+    Ok(())
+}
+
+/// Judges a change by the settings alone, so that a reviewer sees the loss although the cluster may not be asked.
+fn estimated_loss(settings: &[TopicSetting], change: &Change) -> Option<&'static str> {
+    let mut before = Settings::new();
+    let mut after = Settings::new();
+    for setting in settings {
+        let value = match change.fields.iter().find(|it| it.name == setting.name) {
+            Some(field) => field.to.as_ref().unwrap_or(&setting.default),
+            None => &setting.value,
+        };
+        before.insert(setting.name.clone(), setting.value.clone());
+        after.insert(setting.name.clone(), value.clone());
+    }
+
+    let before = TopicConfig::described(before);
+    let mut earlier = EarlierDeletion::estimate(&before, &TopicConfig::described(after));
+    // The cluster's preview does not count this either.
+    earlier.compacts_more_often = false;
+
+    if earlier == EarlierDeletion::default() {
+        None
+    } else if before.is_protected() {
+        Some("records sooner, which its deletion.protection will refuse")
+    } else {
+        Some("records, because it would delete them sooner")
     }
 }
 
@@ -291,11 +342,10 @@ async fn check_nodes(
     Ok(())
 }
 
-/// Unlike `TopicInfo::configs`, these include none of the cluster's defaults.
-async fn own_settings(
+async fn all_settings(
     connection: &Connection,
     topic: &TopicInfo,
-) -> Result<Settings, CommandError> {
+) -> Result<Vec<TopicSetting>, CommandError> {
     let settings = connection.admin().topic_settings(topic).await;
     let Some(settings) = settings.map_err(|error| connection.explain(&error))? else {
         return Err(CommandError::failed(format!(
@@ -303,9 +353,13 @@ async fn own_settings(
             topic.name
         )));
     };
+    Ok(settings)
+}
 
-    let own = settings.into_iter().filter(|setting| !setting.is_default);
-    Ok(own.map(|setting| (setting.name, setting.value)).collect())
+/// Unlike `TopicInfo::configs`, these include none of the cluster's defaults.
+fn own_settings(settings: &[TopicSetting]) -> Settings {
+    let own = settings.iter().filter(|it| !it.is_default);
+    own.map(|it| (it.name.clone(), it.value.clone())).collect()
 }
 
 pub(super) async fn export(connection: &Connection) -> Result<Vec<Section>, CommandError> {
@@ -326,7 +380,7 @@ async fn section(connection: &Connection, topic: &TopicInfo) -> Result<Section, 
     section.put("partitions", layout.partitions as i64);
     section.put("replication", layout.replication as i64);
 
-    for (key, value) in own_settings(connection, topic).await? {
+    for (key, value) in own_settings(&all_settings(connection, topic).await?) {
         section.put_setting(&key, &value);
     }
     Ok(section)

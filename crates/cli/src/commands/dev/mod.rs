@@ -45,7 +45,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Arguments of `floe dev`.
 #[derive(Args, Debug)]
 pub(crate) struct DevArgs {
-    /// A file for floe apply, whose resources exist once the cluster is ready
+    /// A file or directory for floe apply, whose resources exist once the cluster is ready
     file: Option<PathBuf>,
     /// Set one key of every node's configuration; can be repeated
     #[arg(long, value_name = "SECTION.KEY=VALUE")]
@@ -209,7 +209,8 @@ fn settings(
 
 /// Runs `floe dev`.
 pub(crate) async fn run(args: DevArgs) -> Result<(), CommandError> {
-    let resources = args.file.as_deref().map(Resources::read).transpose()?;
+    let paths = args.file.as_ref().map(std::slice::from_ref);
+    let resources = paths.map(Resources::read).transpose()?;
     args.check()?;
     logging::start(&args.log)?;
     let env = real_env()?;
@@ -298,6 +299,7 @@ async fn run_nodes(
         advertised.as_deref(),
         registry.map_or(0, |addr| addr.port()),
         apps.as_ref(),
+        &node_dir(dir, 1),
     )?;
     let failures = nodes.iter().map(|serving| Box::pin(serving.node.failed()));
     let (reason, index, _) = futures::future::select_all(failures).await;

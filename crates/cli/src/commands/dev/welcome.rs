@@ -1,5 +1,7 @@
 //! Prints the addresses of a ready `floe dev`, as text or as one line of JSON.
 
+use std::path::Path;
+
 use floe_process::failure::CommandError;
 use floe_process::program;
 use serde::Serialize;
@@ -20,6 +22,8 @@ struct Addresses<'a> {
     console: &'a str,
     /// The value for `schema.registry.url`.
     schema_registry: &'a str,
+    /// The value for `--local`.
+    local: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     apps_url: Option<&'a str>,
     /// The value for `floe apps token --config`.
@@ -33,6 +37,7 @@ pub(super) fn print(
     advertised: Option<&str>,
     registry_port: u16,
     apps: Option<&DevApps>,
+    data_dir: &Path,
 ) -> Result<(), CommandError> {
     let all = |port: fn(&Ports) -> u16| -> Vec<String> {
         let ports = plan.nodes.iter().map(port);
@@ -43,6 +48,7 @@ pub(super) fn print(
     let first = plan.nodes[0];
     let console = format!("http://127.0.0.1:{}", first.http);
     let registry = format!("http://127.0.0.1:{registry_port}");
+    let local = data_dir.to_string_lossy();
     let mut out = Stdout::new();
     if args.output.output == OutputForm::Json {
         out.json(&Addresses {
@@ -50,6 +56,7 @@ pub(super) fn print(
             server: native.join(","),
             console: &console,
             schema_registry: &registry,
+            local: &local,
             apps_url: apps.map(|apps| apps.url.as_str()),
             apps_config: apps.map(|apps| apps.config.as_str()),
         })?;
@@ -76,6 +83,10 @@ pub(super) fn print(
             program::quoted(&apps.config)
         ))?;
     }
+    out.line(&format!(
+        "to change ACLs or users, pass:  --local {}",
+        program::quoted(&local)
+    ))?;
     if args.dir.is_none() {
         out.line("the data is temporary and is deleted on exit; to keep it, start with --dir DIR")?;
     }

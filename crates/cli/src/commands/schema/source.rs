@@ -44,27 +44,35 @@ fn parse_reference(text: &str) -> Result<SchemaReference, String> {
     })
 }
 
-/// Reads a text file of at most `bytes_max`, or stdin for `-`. A byte order mark is dropped.
+/// Reads a text file of at most `bytes_max`, or stdin for `-`. A byte order mark is dropped and every line ends with a line
+/// feed, so that every checkout of a file gives the same text.
 pub(crate) fn read_text(path: &Path, bytes_max: usize) -> Result<String, CommandError> {
+    let too_long = || io::Error::other(format!("it has more than {bytes_max} bytes"));
     let read = || {
-        let (mut bytes, limit) = (Vec::new(), bytes_max as u64 + 1);
+        // Carriage returns at most double the size.
+        let limit = 2 * bytes_max as u64 + 1;
+        let mut bytes = Vec::new();
         match path == Path::new("-") {
             true => io::stdin().take(limit).read_to_end(&mut bytes)?,
             false => std::fs::File::open(path)?
                 .take(limit)
                 .read_to_end(&mut bytes)?,
         };
-        if bytes.len() > bytes_max {
-            return Err(io::Error::other(format!(
-                "it has more than {bytes_max} bytes"
-            )));
+        if bytes.len() as u64 == limit {
+            return Err(too_long());
         }
-        String::from_utf8(bytes)
-            .map_err(|_| io::Error::other("it is not UTF-8; save it with that encoding"))
+
+        let text = String::from_utf8(bytes)
+            .map_err(|_| io::Error::other("it is not UTF-8; save it with that encoding"))?;
+        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        // After a lone carriage return, a Protobuf comment would swallow the rest of the schema.
+        let text = text.replace('\r', "\n");
+        if text.len() > bytes_max {
+            return Err(too_long());
+        }
+        Ok(text)
     };
-    let text = read()
-        .map_err(|error| CommandError::usage(format!("cannot read {}: {error}", path.display())))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    read().map_err(|error| CommandError::usage(format!("cannot read {}: {error}", path.display())))
 }
 
 fn is_json_schema(text: &str) -> bool {
