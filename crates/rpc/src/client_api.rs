@@ -414,4 +414,6 @@ pub trait ClientApi {
     async fn restore_topic_with(request: RestoreTopicWith) -> Result<TopicRestoreDetails, Failure>;
     /// Says what a partition has at the first offsets of the request, and at one at least.
     async fn look_up_records(request: LookUpRecords) -> Result<Vec<RecordLookup>, Failure>;
+    /// Copies ACLs as `mirror_access` does, and also removes the allow ACLs that only this cluster has.
+    async fn reconcile_acls(name: MirrorName) -> Result<AccessComparison, Failure>;
 }

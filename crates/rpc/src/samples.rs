@@ -504,6 +504,9 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 offsets: vec![Offset(3)],
             },
         },
+        R::ReconcileAcls {
+            name: "old".parse().unwrap(),
+        },
     ]
 }
 

@@ -207,7 +207,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::Mirrors(answer) => answer.as_ref().err(),
         R::SchemaRegistry(answer) => answer.as_ref().err(),
         R::CheckSource(answer) => answer.as_ref().err(),
-        R::MirrorAccess(answer) => answer.as_ref().err(),
+        R::MirrorAccess(answer) | R::ReconcileAcls(answer) => answer.as_ref().err(),
         R::MirrorOmissions(answer) => answer.as_ref().err(),
         R::ChangeMirror(answer) => answer.as_ref().err(),
         R::NodeStates(answer) => answer.as_ref().err(),

@@ -640,6 +640,15 @@ impl ClientApi for ClientService {
         Ok(Box::pin(admin.mirror_access(&name, copies_acls)).await?)
     }
 
+    async fn reconcile_acls(
+        self,
+        _: Context,
+        name: MirrorName,
+    ) -> Result<floe_rpc::AccessComparison, Failure> {
+        let admin = self.admin(self.as_superuser("mirror_access")?);
+        Ok(Box::pin(admin.reconcile_acls(&name)).await?)
+    }
+
     async fn schema_registry(
         self,
         _: Context,

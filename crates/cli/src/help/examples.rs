@@ -93,6 +93,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     "floe mirror status",
     "floe mirror verify old --all",
     "floe mirror acls old --apply",
+    "floe mirror acls west --apply --remove-local",
     "floe mirror wait old --group billing",
     "floe mirror promote old orders",
     "floe mirror failover old --all --accept-loss",

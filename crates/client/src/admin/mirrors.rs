@@ -104,6 +104,24 @@ impl Admin {
         self.mirror_access(name, true).await
     }
 
+    /// Like [`Self::copy_source_acls`], but the allow ACLs that only this cluster has count as revoked too. A failback
+    /// needs this, because the source may have revoked them while it was the active cluster.
+    ///
+    /// # Errors
+    /// The same, and `Incompatible` if the node's release lacks this request.
+    pub async fn reconcile_source_acls(
+        &self,
+        name: &MirrorName,
+    ) -> Result<AccessComparison, Error> {
+        let ask = |call: Call| {
+            let name = name.clone();
+            async move { call.api.reconcile_acls(call.context, name).await }
+        };
+        self.client
+            .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
+            .await
+    }
+
     async fn mirror_access(
         &self,
         name: &MirrorName,

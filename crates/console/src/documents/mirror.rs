@@ -5,6 +5,9 @@ use std::ops::Range;
 use floe_client::{Admin, MirrorPhase, MirrorProgress, MirrorStatus, MirrorTopic, Offset};
 use serde::Serialize;
 
+/// How many partitions the detail of a topic names, so that it fits into a table. It counts the others.
+const PARTITIONS_SHOWN: usize = 3;
+
 /// A mirror and its topics.
 #[derive(Clone, Debug, Serialize)]
 pub struct MirrorDocument {
@@ -56,9 +59,37 @@ pub struct MirrorPartitionRow {
     pub end: Option<i64>,
     /// The source's last known high watermark.
     pub source_end: Option<i64>,
+    /// The offsets that only one cluster is known to have: the source after a cutover, and this one in a failback.
+    pub stranded: Option<Range<i64>>,
+    /// Why nothing is copied at the moment.
+    pub fault: Option<String>,
 }
 
 impl MirrorPartitionRow {
+    fn new(topic: &MirrorTopic, partition: usize, source_end: Option<Offset>) -> Self {
+        let progress = topic.partitions.get(partition).and_then(Option::as_ref);
+        let end = match &topic.cutover {
+            Some(all) => Some(all.get(partition).copied().unwrap_or_default()),
+            None if partition >= topic.partitions.len() => Some(Offset::ZERO),
+            None => progress.map(|it| it.end),
+        };
+
+        let mut row = Self {
+            partition,
+            end: end.map(|it| it.0),
+            source_end: source_end.map(|it| it.0),
+            stranded: None,
+            fault: None,
+        };
+        if topic.cutover.is_some() {
+            row.stranded = row.uncopied().filter(|it| !it.is_empty());
+        } else if let Some(progress) = progress {
+            row.stranded = stranded_here(progress);
+            row.fault.clone_from(&progress.fault);
+        }
+        row
+    }
+
     /// The offsets that only the source has. The range is empty if there are none.
     #[must_use]
     pub fn uncopied(&self) -> Option<Range<i64>> {
@@ -103,21 +134,10 @@ impl MirrorTopicRow {
     /// Summarizes a topic as of `now_ms`.
     #[must_use]
     pub fn new(topic: &MirrorTopic, now_ms: i64) -> Self {
-        let row = |(partition, source_end): (usize, &Option<Offset>)| {
-            let end = match &topic.cutover {
-                Some(all) => Some(all.get(partition).copied().unwrap_or_default()),
-                None => topic
-                    .partitions
-                    .get(partition)
-                    .map_or(Some(Offset::ZERO), |it| Some(it.as_ref()?.end)),
-            };
-            MirrorPartitionRow {
-                partition,
-                end: end.map(|it| it.0),
-                source_end: source_end.map(|it| it.0),
-            }
-        };
-        let partitions: Vec<_> = topic.source_ends.iter().enumerate().map(row).collect();
+        let ends = topic.source_ends.iter().enumerate();
+        let partitions: Vec<_> = ends
+            .map(|(partition, end)| MirrorPartitionRow::new(topic, partition, *end))
+            .collect();
         let age = |of: fn(&MirrorProgress) -> Option<i64>| {
             Some((now_ms - topic.partitions.iter().map(|it| of(it.as_ref()?)).min()??).max(0))
         };
@@ -168,10 +188,49 @@ impl MirrorTopicRow {
     }
 }
 
+/// The offsets at which a failback has stopped, because the source lacks them.
+fn stranded_here(progress: &MirrorProgress) -> Option<Range<i64>> {
+    if !progress.is_stopped || progress.reached_at_ms.is_some() {
+        return None;
+    }
+
+    let range = progress.source_end?.0..progress.end.0;
+    (!range.is_empty()).then_some(range)
+}
+
+/// Says why partitions have stopped, if any has. It counts those that it does not name, and those that may yet stop.
+fn stops(topic: &MirrorTopic) -> Option<String> {
+    let mut parts = Vec::new();
+    let mut unknown = 0;
+
+    for (index, progress) in topic.partitions.iter().enumerate() {
+        match progress {
+            Some(progress) if progress.is_stopped => {
+                let fault = progress.fault.as_deref().unwrap_or_default();
+                parts.push(format!("partition {index}: {fault}"));
+            }
+            Some(progress) if progress.has_caught_up || progress.reached_at_ms.is_some() => {}
+            Some(_) | None => unknown += 1,
+        }
+    }
+    if parts.is_empty() {
+        return None;
+    }
+
+    if parts.len() > PARTITIONS_SHOWN {
+        let more = parts.split_off(PARTITIONS_SHOWN).len();
+        parts.push(format!("and {more} more"));
+    }
+    if unknown > 0 {
+        parts.push(format!("{unknown} not compared with the source yet"));
+    }
+    Some(parts.join("; "))
+}
+
 /// The most important thing to say about a topic.
 fn detail(topic: &MirrorTopic, partitions: &[MirrorPartitionRow]) -> Option<String> {
     if topic.cutover.is_some() {
-        return MirrorTopicRow::uncopied_text(partitions, 3)
+        return MirrorTopicRow::uncopied_text(partitions, PARTITIONS_SHOWN)
             .map(|it| format!("stranded at the source: {it}"));
     }
     let first = |of: &dyn Fn(&MirrorProgress) -> Option<String>| {
@@ -179,7 +238,7 @@ fn detail(topic: &MirrorTopic, partitions: &[MirrorPartitionRow]) -> Option<Stri
         all.find_map(|(index, it)| Some(format!("partition {index}: {}", of(it.as_ref()?)?)))
     };
     let is_mirroring = topic.phase == MirrorPhase::Mirroring;
-    first(&|it| it.fault.clone().filter(|_| it.is_stopped))
+    stops(topic)
         .or_else(|| {
             first(&|it| {
                 (it.has_ended && is_mirroring)

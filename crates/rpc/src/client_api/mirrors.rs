@@ -110,7 +110,8 @@ pub struct AccessComparison {
     pub missing_acls: Vec<Acl>,
     /// The ACLs that a copy removes. They were copied from this source, and are now gone there or withheld.
     pub revoked_acls: Vec<Acl>,
-    /// The source's allow ACLs that are not copied, because a deny ACL that Floe cannot use may restrict them.
+    /// The source's allow ACLs that are not copied, because a deny ACL that Floe cannot use may restrict them, or because
+    /// they may have been revoked here since a cutover.
     pub withheld_acls: Vec<Acl>,
     /// The other ACLs that only this cluster has. A copy keeps them.
     pub local_acls: Vec<Acl>,
@@ -198,7 +199,8 @@ pub struct MirrorProgress {
     pub has_ended: bool,
     /// Whether the initial copy is complete.
     pub has_caught_up: bool,
-    /// The source's high watermark.
+    /// The source's high watermark. If a failback has stopped before it reached the source, this is the offset from which
+    /// only this cluster has the records.
     pub source_end: Option<Offset>,
     /// The first offset of the transaction at the source that holds the mirror back.
     pub open_transaction: Option<Offset>,
@@ -285,6 +287,15 @@ pub enum StandbyCall {
     },
     /// Asks the controller for a schema that records of these topics may need, and that is not copied.
     MissingSchema(MirrorName, BTreeSet<TopicName>),
+    /// Asks for a page of the committed offsets above 0. The receiver must support feature level 18.
+    ListReaders {
+        /// The offsets partition.
+        index: u32,
+        /// The topics whose offsets are listed.
+        topics: BTreeSet<TopicId>,
+        /// The last item of the previous page.
+        after: Option<(GroupName, PartitionKey)>,
+    },
 }
 
 /// The response to a [`MirrorCall`].
@@ -304,6 +315,8 @@ pub enum MirrorReply {
     Done,
     /// To `MissingSchema`: what is missing, if anything.
     MissingSchema(Option<String>),
+    /// To `ListReaders`: groups with their partitions, in ascending order. The last page is empty.
+    Readers(Vec<(GroupName, PartitionKey)>),
 }
 
 /// What the controller knows of a source.

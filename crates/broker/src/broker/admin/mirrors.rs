@@ -1,10 +1,15 @@
 //! Audited changes of mirrors.
 
+use floe_access::AclEdit;
 use floe_model::{MirrorName, TopicName};
 use floe_rpc::{AccessComparison, MirrorAction, MirrorOutcome};
 
 use super::Admin;
 use crate::error::Error;
+use crate::features::mirror::AccessPlan;
+
+/// With this many ACLs, a command fits into a control message.
+const REMOVALS_PER_COMMAND: usize = 1_000;
 
 impl Admin<'_> {
     /// Creates, changes or deletes a mirror.
@@ -47,14 +52,32 @@ impl Admin<'_> {
         name: &MirrorName,
         copies_acls: bool,
     ) -> Result<AccessComparison, Error> {
-        let features = &self.broker.features;
-        let plan = features.mirroring.compare_access(name).await?;
+        let mirroring = &self.broker.features.mirroring;
+        let plan = mirroring.compare_access(name, false).await?;
 
         if copies_acls {
-            features
-                .security
-                .copy_acls(self.principal, &plan.source_cluster, &plan.edits)
-                .await?;
+            return self.copy_acls(plan).await;
+        }
+        Ok(plan.comparison)
+    }
+
+    /// Copies a source's ACLs, and also removes the allow ACLs that only this cluster has.
+    pub async fn reconcile_acls(self, name: &MirrorName) -> Result<AccessComparison, Error> {
+        let mirroring = &self.broker.features.mirroring;
+        let plan = mirroring.compare_access(name, true).await?;
+
+        self.copy_acls(plan).await
+    }
+
+    async fn copy_acls(self, plan: AccessPlan) -> Result<AccessComparison, Error> {
+        let security = &self.broker.features.security;
+        security
+            .copy_acls(self.principal, &plan.source_cluster, &plan.edits)
+            .await?;
+
+        for part in plan.removals.chunks(REMOVALS_PER_COMMAND) {
+            let edits = part.iter().cloned().map(AclEdit::Remove).collect();
+            security.alter_acls(self.principal, edits).await?;
         }
         Ok(plan.comparison)
     }

@@ -198,6 +198,29 @@ impl Groups {
         Ok(counts)
     }
 
+    /// The groups of an offsets partition, with each partition of `topics` in which they have passed an offset.
+    ///
+    /// # Errors
+    /// This node does not lead the offsets partition.
+    pub(crate) fn readers_of(
+        &self,
+        index: u32,
+        topics: &BTreeSet<TopicId>,
+    ) -> Result<BTreeSet<(GroupName, TopicIdPartition)>, Error> {
+        let (coordinator, _) = self.coordinator_at(index)?;
+        let state = coordinator.state.lock();
+
+        let mut readers = BTreeSet::new();
+        for group in state.groups() {
+            for (key, committed) in state.committed_by(group) {
+                if topics.contains(&key.topic_id) && committed.offset.0 > 0 {
+                    readers.insert((group.clone(), *key));
+                }
+            }
+        }
+        Ok(readers)
+    }
+
     /// Deletes the copied offsets of a group in `topics`, except for those that are `kept`.
     ///
     /// # Errors

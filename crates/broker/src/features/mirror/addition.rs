@@ -1,22 +1,27 @@
 //! Creates a mirror, and adds topics to it.
 //!
-//! Invariant: nothing is created unless the source can be read, and all commands succeed on a copy of the metadata.
+//! Invariants:
+//! - Nothing is created unless the source can be read, and all commands succeed on a copy of the metadata.
+//! - A replacement keeps the local topic's replication factor, and the settings that do not follow the source.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use floe_metadata::{Command, Mirror, MirrorEdit, State};
+use floe_metadata::{Command, MIRRORED_SETTINGS, Mirror, MirrorEdit, State, Topic, TopicConfig};
 use floe_model::{Level, MirrorName, TopicId, TopicName, excluded_by, selects_topic};
 use floe_rpc::{SourceProblem, SourceReport};
 
 use super::Mirroring;
 use super::check::Patterns;
-use super::plan::{Candidate, problem};
+use super::plan::{Candidate, listed, problem};
+use crate::core::Core;
 use crate::error::Error;
+use crate::features::backup::coverage::is_covered;
 use crate::features::topics::creation::TopicPlan;
 
 /// With this many topics, a command fits into a control message.
 const TOPICS_PER_COMMAND: usize = 100;
+const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 /// The fields of [`floe_rpc::MirrorAction::Add`].
 pub(super) struct Addition {
@@ -74,6 +79,50 @@ fn still_mirrored(state: &State, name: &MirrorName, mirror: &Mirror) -> Vec<Sour
         }
     }
     problems
+}
+
+/// Warns of the mirror's topics whose records this cluster's backups leave out.
+pub(super) fn without_backups(
+    core: &Core,
+    state: &State,
+    name: &MirrorName,
+) -> Option<SourceProblem> {
+    let mut uncovered = Vec::new();
+    for (topic, _) in state.mirrored_topics(name) {
+        if !is_covered(&topic.config) {
+            uncovered.push(format!("'{}'", topic.name));
+        }
+    }
+    if uncovered.is_empty() || core.config.remote.bucket.is_none() {
+        return None;
+    }
+
+    uncovered.sort();
+    let text = format!(
+        "the backups of this cluster do not cover {}; floe remote status says why, and {REMOTE_STORAGE}=true covers a topic",
+        listed(uncovered)
+    );
+    Some(problem("topic", false, text))
+}
+
+/// The settings of a copy that replaces `former`: the source's, and the local ones that do not follow the source.
+fn replacement_settings(
+    state: &State,
+    former: &Topic,
+    candidate: &Candidate,
+) -> BTreeMap<String, String> {
+    let mut configs = former.config.overrides().clone();
+    configs.retain(|key, _| {
+        !MIRRORED_SETTINGS.contains(&key.as_str()) && !candidate.settings.resets.contains(key)
+    });
+    configs.extend(candidate.settings.configs.clone());
+
+    // The source's topic may be compacted by now. Backups cover such a topic without tiering.
+    let config = TopicConfig::new(configs.clone(), former.replication, state.level());
+    if config.is_ok_and(|config| !config.can_be_tiered()) {
+        configs.remove(REMOTE_STORAGE);
+    }
+    configs
 }
 
 /// What a local topic of the same name means for a topic of the source.
@@ -169,6 +218,11 @@ impl Mirroring {
         }
 
         self.define(&state, name, mirror, commands).await?;
+
+        let state = self.core.metadata.state();
+        report
+            .problems
+            .extend(without_backups(&self.core, &state, name));
         Ok(report)
     }
 
@@ -229,11 +283,12 @@ impl Mirroring {
         let topic = &candidate.name;
 
         Ok(match local_topic(state, name, candidate) {
-            LocalTopic::None => vec![self.creation(candidate)?],
+            LocalTopic::None => vec![self.creation(candidate, None)?],
             LocalTopic::Mirrored(id) | LocalTopic::Origin(id) | LocalTopic::Unrelated(id)
                 if replaces =>
             {
-                vec![MirrorEdit::DeleteTopic(id), self.creation(candidate)?]
+                let creation = self.creation(candidate, state.topic(&id))?;
+                vec![MirrorEdit::DeleteTopic(id), creation]
             }
             LocalTopic::Mirrored(id) => {
                 let record = state.mirrors().topic(&id);
@@ -264,13 +319,22 @@ impl Mirroring {
         })
     }
 
-    pub(super) fn creation(&self, candidate: &Candidate) -> Result<MirrorEdit, Error> {
+    /// The edit that creates the candidate's copy. `former` is the local topic that it replaces.
+    pub(super) fn creation(
+        &self,
+        candidate: &Candidate,
+        former: Option<&Topic>,
+    ) -> Result<MirrorEdit, Error> {
+        let configs = match former {
+            Some(former) => replacement_settings(&self.core.metadata.state(), former, candidate),
+            None => candidate.settings.configs.clone(),
+        };
         let plan = TopicPlan {
             name: candidate.name.clone(),
             partitions: Some(candidate.partitions),
-            replication: None,
+            replication: former.map(|topic| topic.replication),
             nodes: None,
-            configs: candidate.settings.configs.clone(),
+            configs,
         };
 
         let topic_id = TopicId(self.core.env.rng.bytes16());

@@ -11,6 +11,7 @@ mod access;
 mod addition;
 mod check;
 mod controller;
+mod failback;
 mod leader;
 mod link;
 mod peers;
@@ -20,6 +21,7 @@ mod report;
 mod requests;
 mod settings;
 mod standby;
+mod stranded;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +33,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::Semaphore;
 
+pub(crate) use self::access::AccessPlan;
 use self::leader::Job;
 use self::link::Link;
 use self::standby::StandbyProblems;

@@ -166,6 +166,15 @@ impl Mirroring {
                 let page = counts.filter(|(group, _)| Some(group) > after.as_ref());
                 return Ok(MirrorReply::Counts(page.take(GROUPS_MAX).collect()));
             }
+            StandbyCall::ListReaders {
+                index,
+                topics,
+                after,
+            } => {
+                let readers = self.groups.readers_of(index, &topics)?.into_iter();
+                let page = readers.filter(|reader| Some(reader) > after.as_ref());
+                return Ok(MirrorReply::Readers(page.take(GROUPS_MAX).collect()));
+            }
             StandbyCall::ForgetCopies {
                 group,
                 topics,

@@ -218,6 +218,17 @@ impl Link {
 
 pub(super) type SourceEnds = BTreeMap<TopicId, Vec<Option<Offset>>>;
 
+/// Updates `known` with `current`. A partition that has not responded keeps its last known end.
+pub(super) fn merge_ends(known: &mut SourceEnds, current: SourceEnds) {
+    for (id, mut ends) in current {
+        let earlier = known.remove(&id).unwrap_or_default();
+        for (end, earlier) in ends.iter_mut().zip(earlier) {
+            *end = end.or(earlier);
+        }
+        known.insert(id, ends);
+    }
+}
+
 /// Each partition with its end.
 pub(super) fn each_end(ends: &SourceEnds) -> impl Iterator<Item = (PartitionKey, Option<Offset>)> {
     ends.iter().flat_map(|(&topic_id, all)| {

@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_metadata::{State, Topic, TopicPhase};
-use floe_model::{Level, MirrorName, Offset, timeouts};
-use floe_rpc::MirrorProgress;
+use floe_model::{Level, MirrorName, Offset, TopicName, timeouts};
+use floe_rpc::{MirrorProgress, SourceProblem};
 
 use super::Mirroring;
 use super::check::groups;
 use super::controller::queues;
-use super::plan::{SourceEnds, each_end, listed, partition_name};
+use super::peers::reason;
+use super::plan::{SourceEnds, each_end, listed, partition_name, problem};
 use crate::error::Error;
 
 /// How long the mirror may take to reach the offsets that the source had at the request.
@@ -75,8 +76,8 @@ impl Mirroring {
             return Err(refusal(&[obstacle]));
         }
 
-        if state.level() >= Level::CONSISTENT_BACKUPS {
-            Box::pin(self.await_schemas(name, &topics)).await?;
+        if let Some(obstacle) = Box::pin(self.await_schemas(state, name, &topics)).await? {
+            return Err(refusal(&[obstacle]));
         }
 
         let ends = link.ends(state, &layout, |id| ids.contains(id)).await;
@@ -98,10 +99,57 @@ impl Mirroring {
         self.await_ends(&ends, timeout_ms).await
     }
 
-    /// Fails if the source's file names a registry, and a schema that the topics may need is not copied from it.
-    async fn await_schemas(&self, name: &MirrorName, topics: &[&Topic]) -> Result<(), Error> {
-        if matches!(self.source_registry(name).await, Ok(None)) {
-            return Ok(());
+    /// For a check: the obstacles of those `selected` topics that are mirrored already, unless they pass by themselves.
+    pub(super) async fn examine_copies(
+        &self,
+        state: &State,
+        name: &MirrorName,
+        selected: &[TopicName],
+    ) -> Vec<SourceProblem> {
+        let selected = BTreeSet::from_iter(selected);
+        let mut topics = Vec::new();
+        for (topic, record) in state.mirrored_topics(name) {
+            if !record.is_promoted() && selected.contains(&topic.name) {
+                topics.push(topic);
+            }
+        }
+        if topics.is_empty() {
+            return Vec::new();
+        }
+
+        let mut problems = Vec::new();
+        for (key, progress) in self.progress(state, &topics).await {
+            // A lag passes, so the copy's own end stands in for the source's.
+            if let Some(Obstacle::Lasting(why)) =
+                obstacle(Some(&progress), Some(progress.end), false)
+            {
+                let text = format!("{} {why}", partition_name(state, key));
+                problems.push(problem("topic", true, text));
+            }
+        }
+
+        match Box::pin(self.await_schemas(state, name, &topics)).await {
+            Ok(None) => {}
+            Ok(Some(why)) => problems.push(problem("schema", true, why)),
+            Err(error) => {
+                let text = format!("the copied schemas are not compared: {}", reason(&error));
+                problems.push(problem("unchecked", false, text));
+            }
+        }
+        problems
+    }
+
+    /// Returns the obstacle if the source's file names a registry, and a schema that the topics may need is not copied.
+    async fn await_schemas(
+        &self,
+        state: &State,
+        name: &MirrorName,
+        topics: &[&Topic],
+    ) -> Result<Option<String>, Error> {
+        if state.level() < Level::CONSISTENT_BACKUPS
+            || matches!(self.source_registry(name).await, Ok(None))
+        {
+            return Ok(None);
         }
 
         let clock = &self.core.env.clock;
@@ -109,13 +157,13 @@ impl Mirroring {
         while let Some(missing) = self.missing_schema(name, topics).await? {
             if clock.now() >= deadline {
                 // The advice comes first, because the protocol truncates long reasons.
-                return Err(refusal(&[format!(
+                return Ok(Some(format!(
                     "schemas are missing (see floe mirror status, or remove the registry from the source's file): {missing}"
-                )]));
+                )));
             }
             tokio::time::sleep(POLL).await;
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Waits until no partition has an obstacle, and fails at once for one that needs an operator.

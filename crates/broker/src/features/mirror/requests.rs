@@ -5,10 +5,12 @@ use std::sync::Arc;
 use floe_metadata::{Mirror, MirrorEdit, MirroredTopic, Promotion, State, Topic, TopicPhase};
 use floe_model::{MirrorName, TopicName};
 use floe_rpc::{MirrorAction, MirrorNotes, MirrorOutcome, MirrorPhase, MirrorStatus, MirrorTopic};
+use futures::future::join_all;
 
 use super::Mirroring;
 use super::addition::Addition;
 use super::peers::{Progresses, partitions_of};
+use super::plan::merge_ends;
 use crate::error::Error;
 
 impl Mirroring {
@@ -105,20 +107,23 @@ impl Mirroring {
         let confirmed = self.core.confirmed_metadata().await;
         let state = confirmed.unwrap_or_else(|_| self.core.metadata.state());
 
-        let names: Vec<_> = state.mirrors().names().collect();
         let mut statuses = Vec::new();
-        for name in names {
+        for name in state.mirrors().names() {
             if let Some(mirror) = state.mirrors().get(name) {
-                statuses.push(self.status_of(&state, name, mirror).await);
+                statuses.push(self.status_of(&state, name, mirror));
             }
         }
-        Ok(statuses)
+        Ok(join_all(statuses).await)
     }
 
     /// Combines the metadata with what the leaders and the controller report.
     async fn status_of(&self, state: &State, name: &MirrorName, mirror: &Mirror) -> MirrorStatus {
-        let (progress, notes) =
-            tokio::join!(self.progress_of(state, name), self.controller_notes(name));
+        let (progress, mut notes, stranded) = tokio::join!(
+            self.progress_of(state, name),
+            self.controller_notes(name),
+            self.stranded_ends(state, name)
+        );
+        merge_ends(&mut notes.source_ends, stranded.ends);
 
         let mut topics: Vec<_> = state
             .mirrored_topics(name)
@@ -128,6 +133,8 @@ impl Mirroring {
 
         let mut problems = notes.problems;
         problems.extend(notes.offsets_problem);
+        let unknown = stranded.problem.filter(|text| !problems.contains(text));
+        problems.extend(unknown);
 
         MirrorStatus {
             name: name.clone(),
@@ -181,7 +188,11 @@ fn describe(
         .unwrap_or_default();
     source_ends.resize(source_ends.len().max(partitions.len()), None);
     for (end, of_leader) in source_ends.iter_mut().zip(&partitions) {
-        *end = (*end).max(of_leader.as_ref().and_then(|progress| progress.source_end));
+        if let Some(progress) = of_leader
+            && progress.reached_at_ms.is_some()
+        {
+            *end = (*end).max(progress.source_end);
+        }
     }
 
     let phase = match record.phase {

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use floe_kafka_client::{Error as SourceError, Layout, SourceGroup};
 use floe_metadata::{Command, MirrorEdit, SchemaEdit, State, Topic};
-use floe_model::{GroupName, Level, MirrorName, TopicName, selects, timeouts};
+use floe_model::{GroupName, Level, MirrorName, TopicId, TopicName, selects, timeouts};
 use floe_rpc::{MirrorNotes, SourceProblem};
 
 use super::Mirroring;
 use super::controller::queue_settings;
+use super::controller::queues::has_former_members;
 use super::controller::remark::Remark;
 use super::link::Link;
 use super::peers::shortened;
@@ -26,6 +27,14 @@ const QUEUES_EXAMINED_MAX: usize = 50;
 /// A hanging registry must not make a check or an addition time out.
 const REGISTRY_PATIENCE: Duration = Duration::from_secs(4);
 const _: () = assert!(REGISTRY_PATIENCE.as_millis() < timeouts::CLIENT_MIRROR_ATTEMPT.as_millis());
+
+/// The topics that a check or an addition selects.
+#[derive(Clone, Copy)]
+pub(super) struct SelectedTopics<'a> {
+    pub(super) names: &'a [TopicName],
+    /// The local topics that a failback has resumed or would resume.
+    pub(super) resumed: &'a BTreeSet<TopicId>,
+}
 
 /// What the controller's latest passes could not copy.
 #[derive(Default)]
@@ -177,7 +186,7 @@ impl Mirroring {
         link: &Link,
         state: &State,
         layout: &Layout,
-        topics: &[TopicName],
+        topics: SelectedTopics<'_>,
         group_patterns: &[String],
     ) -> Vec<SourceProblem> {
         let mut problems =
@@ -216,7 +225,7 @@ async fn examine_queues(
     link: &Link,
     state: &State,
     layout: &Layout,
-    topics: &[TopicName],
+    topics: SelectedTopics<'_>,
     patterns: &[String],
 ) -> Vec<SourceProblem> {
     let mut all = match link.source.groups(layout).await {
@@ -244,15 +253,7 @@ async fn examine_queues(
     for queue in &all {
         let name = shortened(&queue.name);
         match examine_queue(link, state, topics, queue).await {
-            Ok(remarks) => {
-                for remark in remarks {
-                    problems.push(problem(
-                        "group",
-                        false,
-                        format!("the queue {name:?} {remark}"),
-                    ));
-                }
-            }
+            Ok(found) => problems.extend(found),
             Err(obstacle) => {
                 let text = format!("the queue {name:?} is not copied: {obstacle}");
                 problems.push(problem("group", true, text));
@@ -273,17 +274,20 @@ enum QueueObstacle {
     RequiresLevel(Level),
 }
 
-/// Returns how the copy of a queue would differ from it.
+/// Returns how the copy of a queue would differ from it. What would make a promotion refuse it is blocking.
 async fn examine_queue(
     link: &Link,
     state: &State,
-    topics: &[TopicName],
+    topics: SelectedTopics<'_>,
     queue: &SourceGroup,
-) -> Result<Vec<Remark>, QueueObstacle> {
-    let starts = link.source.queue_starts(queue).await?;
-    let is_selected = |name: &str| topics.iter().any(|topic| topic.as_str() == name);
-    if !starts.iter().any(|start| is_selected(&start.topic)) {
+) -> Result<Vec<SourceProblem>, QueueObstacle> {
+    let mut starts = link.source.queue_starts(queue).await?;
+    starts.retain(|start| topics.names.iter().any(|name| name.as_str() == start.topic));
+    if starts.is_empty() {
         return Ok(Vec::new());
+    }
+    for start in starts {
+        start.offset?;
     }
 
     let Ok(name) = GroupName::new(queue.name.clone()) else {
@@ -294,9 +298,29 @@ async fn examine_queue(
     }
 
     let mut remarks = Vec::new();
-    queue_settings::read_settings(link, state, &name, queue, &mut remarks).await;
-    if state.is_queue_used_here(&name) {
+    let is_resumed = |id: &TopicId| topics.resumed.contains(id);
+    let will_follow =
+        !state.is_queue_used_here(&name) || state.shares().origins_of(&name).keys().any(is_resumed);
+    if will_follow {
+        queue_settings::read_settings(link, state, &name, queue, &mut remarks).await;
+    }
+    if has_former_members(state, &name, topics.resumed) {
+        remarks.push(Remark::FormerMembers);
+    } else if !will_follow {
         remarks.push(Remark::FollowsOnlyInFailback);
     }
-    Ok(remarks)
+
+    let shown = shortened(&queue.name);
+    let mut problems = Vec::new();
+    for remark in remarks {
+        let obstacle = remark.obstacle(state, &name);
+        let is_blocking = obstacle.is_some();
+        let text = obstacle.unwrap_or_else(|| remark.to_string());
+        problems.push(problem(
+            "group",
+            is_blocking,
+            format!("the queue {shown:?} {text}"),
+        ));
+    }
+    Ok(problems)
 }

@@ -116,6 +116,7 @@ fn expected(request: &Request) -> Answer {
         | Request::Mirrors { .. }
         | Request::CheckSource { .. }
         | Request::MirrorAccess { .. }
+        | Request::ReconcileAcls { .. }
         | Request::MirrorOmissions { .. }
         | Request::ChangeMirror { .. }
         | Request::SchemaRegistry { .. }

@@ -136,3 +136,21 @@ async fn a_failback_copies_only_new_records_unless_some_are_stranded() {
         old.stop(new).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replacement_keeps_the_replication_factor_and_the_local_settings() {
+    let (old, new) = Site::pair(3, &[("retention.ms", "7000000")]).await;
+    let local = new.admin().create_topic(TOPIC).partitions(1).replication(1);
+    let local = local
+        .config("retention.ms", "5000000")
+        .config("min.insync.replicas", "1");
+    local.send().await.unwrap();
+
+    new.add(topics()).await.unwrap();
+
+    let copy = new.admin().describe_topic(TOPIC).await.unwrap();
+    assert_eq!(copy.partitions[0].replicas.len(), 1);
+    assert_eq!(copy.configs["retention.ms"], "7000000");
+    assert_eq!(copy.configs["min.insync.replicas"], "1");
+    old.stop(new).await;
+}

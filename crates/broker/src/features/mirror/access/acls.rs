@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - No copied ACL admits a request that the source may deny, also if only the first edits are applied.
-//! - Only an ACL that was copied from this source is removed.
+//! - Only an ACL that was copied from this source is removed, unless the operator asks to remove local grants too.
+//! - After a cutover, no edit widens the access to what has been cut over.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +13,23 @@ use floe_access::{
 use floe_kafka_client::SourceAcl;
 use floe_metadata::State;
 
+use super::authority::Authority;
+use crate::features::mirror::peers::shortened;
 use crate::features::security::changes::pattern;
 
 /// The principal of a deny ACL whose only purpose is that its resource has an ACL.
 const PLACEHOLDER: &str = "floe-mirror-placeholder";
+
+/// What a comparison depends on, besides the ACLs of both clusters.
+pub(super) struct Terms {
+    pub(super) authority: Authority,
+    /// Whether this cluster accepts tokens, which name a user's groups.
+    pub(super) has_tokens: bool,
+    /// Whether this cluster was active before its source, and so has outdated ACLs of its own.
+    pub(super) is_failback: bool,
+    /// Whether the allow ACLs that only this cluster has count as revoked.
+    pub(super) removes_local: bool,
+}
 
 /// How the ACLs of both clusters differ. See [`floe_rpc::AccessComparison`] for the lists.
 #[derive(Debug, Default)]
@@ -23,8 +37,14 @@ pub(in crate::features::mirror) struct AclDifferences {
     pub(in crate::features::mirror) missing: Vec<Acl>,
     pub(super) revoked: Vec<Acl>,
     pub(in crate::features::mirror) withheld: Vec<Acl>,
+    /// The source's allow ACLs that are not copied, because they may have been revoked here since the cutover.
+    pub(in crate::features::mirror) outdated: Vec<Acl>,
     pub(super) local: Vec<Acl>,
-    /// The missing deny ACLs, once any of the source's ACLs were copied.
+    /// The allow ACLs that are removed although they were not copied from this source.
+    pub(super) removed_local: Vec<Acl>,
+    /// Whether both clusters have any ACL in common, or any was copied.
+    pub(super) has_copies: bool,
+    /// The missing deny ACLs, once any of the source's ACLs were copied, and in a failback.
     pub(super) new_denials: Vec<Acl>,
     /// The ACLs that were copied from another source, and must now outlast a revocation there.
     shared: Vec<Acl>,
@@ -95,7 +115,7 @@ impl AclDifferences {
         state: &State,
         source_cluster: &str,
         acls: Option<&[SourceAcl]>,
-        has_tokens: bool,
+        terms: &Terms,
     ) -> Self {
         let mut found = Self::default();
         let Some(acls) = acls else {
@@ -103,58 +123,53 @@ impl AclDifferences {
             return found;
         };
 
-        let mut source = Sorted::new(state, acls, has_tokens);
+        let mut source = Sorted::new(state, acls, terms.has_tokens);
         let present: BTreeSet<_> = state.access().acls().collect();
         let copied = state.copied_acls();
-        found.warnings = source.warnings;
+        let is_own = |acl: &Acl| copied.is_from(acl, source_cluster);
+        let has_own = present.iter().any(is_own);
+        found.warnings = std::mem::take(&mut source.warnings);
         found.has_lost_denial = !source.lost_denials.is_empty();
+        found.has_copies = has_own || !present.is_disjoint(&source.usable);
 
-        let mut wanted = BTreeSet::new();
-        for acl in source.usable {
-            // An administrator who has added the ACL has decided that it is safe.
-            let is_local = present.contains(&acl) && !copied.contains(&acl);
-            if !is_local
-                && source
-                    .lost_denials
-                    .iter()
-                    .any(|denial| restricts(denial, &acl))
-            {
-                found.withheld.push(acl);
-            } else {
-                wanted.insert(acl);
-            }
-        }
+        let mut wanted = found.choose(state, &mut source, &present, &terms.authority);
+        let is_removable = |acl: &Acl| {
+            terms.removes_local
+                && acl.permission == Permission::Allow
+                && !terms.authority.is_local(acl)
+                && !is_mirrored(state, acl)
+        };
 
         // A revocation must not leave a resource without ACLs, and so open it.
         if state.access().allows_without_rules() {
-            let own = present
+            let at_risk = present
                 .iter()
-                .filter(|acl| copied.is_from(acl, source_cluster));
+                .filter(|acl| is_own(acl) || is_removable(acl));
             source
                 .resources
-                .extend(own.map(|acl| (acl.kind, acl.name.clone())));
+                .extend(at_risk.map(|acl| (acl.kind, acl.name.clone())));
         }
         found.keep_closed(source.resources, &mut wanted);
 
         for acl in present.union(&wanted) {
-            let is_own = copied.is_from(acl, source_cluster);
-            if !wanted.contains(acl) {
-                if is_own {
-                    found.revoked.push(acl.clone());
-                } else {
-                    found.local.push(acl.clone());
-                }
-            } else if !present.contains(acl) {
+            // Removing a deny ACL is a grant.
+            let is_kept = acl.permission == Permission::Deny && terms.authority.is_local(acl);
+            if !present.contains(acl) {
                 found.missing.push(acl.clone());
-            } else if !is_own && copied.contains(acl) {
-                found.shared.push(acl.clone());
+            } else if wanted.contains(acl) {
+                if !is_own(acl) && copied.contains(acl) {
+                    found.shared.push(acl.clone());
+                }
+            } else if is_own(acl) && !is_kept {
+                found.revoked.push(acl.clone());
+            } else if is_removable(acl) {
+                found.removed_local.push(acl.clone());
+            } else {
+                found.local.push(acl.clone());
             }
         }
 
-        if present
-            .iter()
-            .any(|acl| copied.is_from(acl, source_cluster))
-        {
+        if has_own || terms.is_failback {
             let placeholder = UserName::new(PLACEHOLDER).ok();
             found.new_denials.clone_from(&found.missing);
             found
@@ -162,6 +177,37 @@ impl AclDifferences {
                 .retain(|acl| acl.permission == Permission::Deny && acl.user != placeholder);
         }
         found
+    }
+
+    /// Returns the source's usable ACLs that this cluster should have, and lists the others.
+    fn choose(
+        &mut self,
+        state: &State,
+        source: &mut Sorted,
+        present: &BTreeSet<Acl>,
+        authority: &Authority,
+    ) -> BTreeSet<Acl> {
+        let mut wanted = BTreeSet::new();
+
+        for acl in std::mem::take(&mut source.usable) {
+            let is_present = present.contains(&acl);
+            // An administrator who has added the ACL has decided that it is safe.
+            let is_local = is_present && !state.copied_acls().contains(&acl);
+            let mut denials = source.lost_denials.iter();
+
+            if !is_present && acl.permission == Permission::Allow && authority.is_local(&acl) {
+                // Otherwise, every resource whose last ACL was revoked here would get a placeholder.
+                if !state.access().allows_without_rules() {
+                    source.resources.remove(&(acl.kind, acl.name.clone()));
+                }
+                self.outdated.push(acl);
+            } else if !is_local && denials.any(|denial| restricts(denial, &acl)) {
+                self.withheld.push(acl);
+            } else {
+                wanted.insert(acl);
+            }
+        }
+        wanted
     }
 
     /// Gives each resource at least one ACL, because `--without-rules allow` opens one that has none, also if it is set later.
@@ -210,6 +256,18 @@ impl AclDifferences {
         }
         edits
     }
+}
+
+/// Whether the ACL was copied from the source of an existing mirror, which decides when it is revoked.
+fn is_mirrored(state: &State, acl: &Acl) -> bool {
+    let mirrors = state.mirrors();
+    mirrors
+        .names()
+        .filter_map(|name| mirrors.get(name))
+        .any(|mirror| {
+            let source_cluster = shortened(&mirror.source_cluster);
+            state.copied_acls().is_from(acl, &source_cluster)
+        })
 }
 
 /// Whether `denial` may forbid a request that `acl` allows, from any host.

@@ -1,6 +1,7 @@
 //! Compares the ACLs, users and quotas of a source with those of this cluster.
 
 mod acls;
+mod authority;
 mod defaults;
 #[cfg(test)]
 mod tests;
@@ -11,11 +12,13 @@ use std::time::Duration;
 use floe_access::{Access, Acl, AclEdit, Permission, UserName};
 use floe_kafka_client::{Layout, SourceAcl, SourceQuota};
 use floe_metadata::State;
-use floe_model::{Level, MirrorName};
+use floe_model::{Level, MirrorName, TopicName};
 use floe_rpc::{AccessComparison, MissingQuota, SourceProblem, SourceReport};
 
-use self::acls::{AclDifferences, describe};
+use self::acls::{AclDifferences, Terms, describe};
+use self::authority::Authority;
 use super::Mirroring;
+use super::failback::is_failing_back;
 use super::link::Link;
 use super::peers::shortened;
 use super::plan::{listed, problem};
@@ -26,6 +29,8 @@ pub(crate) struct AccessPlan {
     pub(crate) comparison: AccessComparison,
     pub(crate) source_cluster: String,
     pub(crate) edits: Vec<AclEdit>,
+    /// The local ACLs to remove after those edits.
+    pub(crate) removals: Vec<Acl>,
 }
 
 /// The ACLs of a source at one time.
@@ -33,6 +38,13 @@ pub(super) struct SourceAcls {
     source_cluster: String,
     /// `None` if the source has no authorizer.
     acls: Option<Vec<SourceAcl>>,
+    topics: BTreeSet<TopicName>,
+}
+
+impl SourceAcls {
+    fn compare(&self, state: &State, terms: &Terms) -> AclDifferences {
+        AclDifferences::new(state, &self.source_cluster, self.acls.as_deref(), terms)
+    }
 }
 
 impl Link {
@@ -43,34 +55,52 @@ impl Link {
         Ok(SourceAcls {
             source_cluster: shortened(&layout.cluster_id),
             acls: self.source.acls(layout).await?,
+            topics: layout.topics.keys().cloned().collect(),
         })
     }
 }
 
 impl Mirroring {
-    pub(super) fn compare_acls(&self, state: &State, source: &SourceAcls) -> AclDifferences {
-        let has_tokens = self.core.config.tokens.is_some();
-        AclDifferences::new(
-            state,
-            &source.source_cluster,
-            source.acls.as_deref(),
-            has_tokens,
-        )
+    fn terms(&self, state: &State, name: &MirrorName, source: &SourceAcls) -> Terms {
+        Terms {
+            authority: Authority::new(state, name, source),
+            has_tokens: self.core.config.tokens.is_some(),
+            is_failback: is_failing_back(state, name),
+            removes_local: false,
+        }
     }
 
-    pub(crate) async fn compare_access(&self, name: &MirrorName) -> Result<AccessPlan, Error> {
+    pub(super) fn compare_acls(
+        &self,
+        state: &State,
+        name: &MirrorName,
+        source: &SourceAcls,
+    ) -> AclDifferences {
+        source.compare(state, &self.terms(state, name, source))
+    }
+
+    /// With `removes_local`, the allow ACLs that only this cluster has count as revoked.
+    pub(crate) async fn compare_access(
+        &self,
+        name: &MirrorName,
+        removes_local: bool,
+    ) -> Result<AccessPlan, Error> {
         let link = self.link(name)?;
         let state = self.core.confirmed_metadata().await?;
         let layout = link.layout(&state, Duration::ZERO).await?;
         let source = link.acls(&layout).await?;
 
-        let found = self.compare_acls(&state, &source);
+        let terms = Terms {
+            removes_local,
+            ..self.terms(&state, name, &source)
+        };
+        let found = source.compare(&state, &terms);
         let edits = found.edits();
         let mut comparison = AccessComparison {
             problems: found.problems(&state),
             missing_acls: found.missing,
-            revoked_acls: found.revoked,
-            withheld_acls: found.withheld,
+            revoked_acls: [found.revoked, found.removed_local.clone()].concat(),
+            withheld_acls: [found.withheld, found.outdated].concat(),
             local_acls: found.local,
             ..AccessComparison::default()
         };
@@ -81,6 +111,9 @@ impl Mirroring {
             Vec::new()
         });
         compare_users(state.access(), &users, &mut comparison);
+        comparison
+            .problems
+            .extend(stale_users(state.access(), &users));
         compare_principals(state.access(), &source, &mut comparison);
 
         let quotas = link.source.quotas(&layout).await.unwrap_or_else(|error| {
@@ -94,6 +127,7 @@ impl Mirroring {
             comparison,
             source_cluster: source.source_cluster,
             edits,
+            removals: found.removed_local,
         })
     }
 
@@ -115,9 +149,12 @@ impl Mirroring {
             }
         };
 
-        let found = self.compare_acls(state, &source);
+        let found = self.compare_acls(state, &link.name, &source);
         report.problems.extend(found.problems(state));
         for text in found.changes(&link.name, true) {
+            report.problems.push(problem("acl", false, text));
+        }
+        if let Some(text) = found.stale_grants(state, &link.name) {
             report.problems.push(problem("acl", false, text));
         }
         report.refuses_deny_acl = found.has_lost_denial;
@@ -142,6 +179,14 @@ impl AclDifferences {
             problems.push(problem("acl", true, text));
         }
 
+        // If nothing was copied before the cutover, the applications have no rights here at all.
+        if let Some(users) = allowed_users(&self.outdated) {
+            let text = format!(
+                "the source's ACLs that allow {users} are withheld, because they may have been revoked here since the cutover; add those that you need:  floe acl add"
+            );
+            problems.push(problem("acl", !self.has_copies, text));
+        }
+
         if state.level() < Level::CONSISTENT_BACKUPS && !self.missing.is_empty() {
             let text = "ACLs that are copied below feature level 17 count as local, so a revocation does not remove them";
             problems.push(problem("acl", false, text));
@@ -154,6 +199,18 @@ impl AclDifferences {
         let users = allowed_users(&self.local)?;
         Some(format!(
             "when the source's ACLs were last read, only this cluster had some that allow {users}"
+        ))
+    }
+
+    /// In a failback, names the principals whose rights the source may have revoked while it was the active cluster.
+    pub(super) fn stale_grants(&self, state: &State, name: &MirrorName) -> Option<String> {
+        if !is_failing_back(state, name) {
+            return None;
+        }
+
+        let users = allowed_users(&self.local)?;
+        Some(format!(
+            "the source lacks ACLs that allow {users} here, and may have revoked them:  floe mirror acls {name} --apply --remove-local"
         ))
     }
 
@@ -221,6 +278,39 @@ fn compare_users(access: &Access, users: &[String], comparison: &mut AccessCompa
             }
         }
     }
+}
+
+/// Reports the passwords that are valid here, and may no longer be at the source, which has the SCRAM users `users`.
+fn stale_users(access: &Access, users: &[String]) -> Vec<SourceProblem> {
+    let at_source = BTreeSet::from_iter(users.iter().map(String::as_str));
+    let mut shared = Vec::new();
+    let mut local = Vec::new();
+
+    for (name, user) in access.users() {
+        if at_source.contains(name.as_str()) {
+            shared.push(format!("'{}'", name.as_str()));
+        } else if !user.records.is_empty() {
+            local.push(format!("'{}'", name.as_str()));
+        }
+    }
+
+    let mut problems = Vec::new();
+    // A source without any does not use SCRAM, or has refused to list its users.
+    if !local.is_empty() && !at_source.is_empty() {
+        let text = format!(
+            "only this cluster has the users {}; if the source has deleted them, do the same here:  floe user delete",
+            local.join(", ")
+        );
+        problems.push(problem("user", false, text));
+    }
+    if !shared.is_empty() {
+        let text = format!(
+            "the passwords and the superuser status of {} cannot be compared; repeat the source's changes of them here",
+            listed(shared)
+        );
+        problems.push(problem("unchecked", false, text));
+    }
+    problems
 }
 
 /// Kafka lists no user who logs in with PLAIN, a certificate or a token, so only their ACLs reveal them.

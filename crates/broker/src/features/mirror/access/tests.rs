@@ -12,6 +12,15 @@ use super::*;
 
 struct Standby(State);
 
+fn terms(authority: Authority, removes_local: bool) -> Terms {
+    Terms {
+        authority,
+        has_tokens: false,
+        is_failback: false,
+        removes_local,
+    }
+}
+
 impl Standby {
     fn new() -> Self {
         let seed = NodeRegistration {
@@ -61,7 +70,12 @@ impl Standby {
     }
 
     fn compare(&self, source: &str, acls: &[SourceAcl]) -> AclDifferences {
-        AclDifferences::new(&self.0, source, Some(acls), false)
+        AclDifferences::new(
+            &self.0,
+            source,
+            Some(acls),
+            &terms(Authority::Source, false),
+        )
     }
 
     fn copy(&mut self, source: &str, acls: &[SourceAcl]) -> AclDifferences {
@@ -72,6 +86,19 @@ impl Standby {
 
         assert_eq!(self.compare(source, acls).edits(), []);
         found
+    }
+
+    /// Makes the changes of `floe mirror acls east --apply` under these terms.
+    fn copy_under(&mut self, terms: &Terms, acls: &[Acl]) {
+        let acls = Vec::from_iter(acls.iter().cloned().map(SourceAcl::Valid));
+        let found = AclDifferences::new(&self.0, "east", Some(&acls), terms);
+
+        for edit in found.edits() {
+            self.edit("east", edit);
+        }
+        for acl in found.removed_local {
+            self.alter(AclEdit::Remove(acl));
+        }
     }
 
     fn admits(&self, user: &str, topic: &str) -> bool {
@@ -126,7 +153,7 @@ fn a_revocation_removes_only_what_was_copied_from_that_source() {
     standby.copy("east", &acls);
     standby.copy("west", &acls[3..]);
     assert_eq!(
-        AclDifferences::new(&standby.0, "east", None, false).edits(),
+        AclDifferences::new(&standby.0, "east", None, &terms(Authority::Source, true)).edits(),
         []
     );
 
@@ -238,4 +265,71 @@ fn the_metadata_alone_names_the_grants_that_a_lost_source_may_have_revoked() {
         "{warning}"
     );
     assert_eq!(unconfirmed_grants(&standby.0, "west"), None);
+}
+
+#[test]
+fn after_a_cutover_a_copy_only_restricts() {
+    for is_allowed in [false, true] {
+        let mut standby = Standby::new();
+        standby.alter(AccessEdit::SetWithoutRules { is_allowed });
+        let mut acls = vec![
+            allow("ann", "pay"),
+            allow("bob", "pay"),
+            allow("*", "news"),
+            deny("eve", "news"),
+        ];
+        standby.copy_under(&terms(Authority::Source, false), &acls);
+
+        standby.alter(AclEdit::Remove(allow("ann", "pay")));
+        standby.alter(AclEdit::Add(allow("new", "pay")));
+        acls.retain(|acl| *acl != deny("eve", "news") && *acl != allow("bob", "pay"));
+        acls.push(deny("joe", "news"));
+        standby.copy_under(&terms(Authority::Local, true), &acls);
+
+        assert!(!standby.admits("ann", "pay") && !standby.admits("bob", "pay"));
+        assert!(!standby.admits("eve", "news") && !standby.admits("joe", "news"));
+        assert!(standby.admits("new", "pay") && standby.admits("ann", "news"));
+    }
+}
+
+#[test]
+fn after_a_partial_cutover_only_the_following_topics_get_new_grants() {
+    let mut standby = Standby::new();
+    let of_group = Acl {
+        kind: ResourceKind::Group,
+        ..allow("ann", "news")
+    };
+    let acls = [
+        allow("ann", "pay"),
+        allow("bob", "p*"),
+        allow("joe", "ne*"),
+        allow("eve", "news"),
+        of_group.clone(),
+    ];
+
+    let authority = Authority::Divided(["pay".to_owned()].into());
+    standby.copy_under(&terms(authority, false), &acls);
+
+    assert!(!standby.admits("ann", "pay") && !standby.admits("bob", "pay"));
+    assert!(standby.admits("joe", "news") && standby.admits("eve", "news"));
+    assert!(standby.0.access().acls().all(|acl| acl != of_group));
+}
+
+#[test]
+fn a_failback_removes_local_grants_but_keeps_denials_and_opens_no_resource() {
+    for is_allowed in [false, true] {
+        let mut first = Standby::new();
+        first.alter(AccessEdit::SetWithoutRules { is_allowed });
+        first.copy("retired", &[SourceAcl::Valid(allow("bob", "pay"))]);
+        for acl in [allow("ann", "pay"), allow("*", "news"), deny("eve", "news")] {
+            first.alter(AclEdit::Add(acl));
+        }
+
+        let acls = [allow("*", "news"), deny("joe", "news")];
+        first.copy_under(&terms(Authority::Source, true), &acls);
+
+        assert!(!first.admits("ann", "pay") && !first.admits("bob", "pay"));
+        assert!(!first.admits("eve", "news") && !first.admits("joe", "news"));
+        assert!(first.admits("ann", "news"));
+    }
 }

@@ -1,11 +1,11 @@
 //! Reads the selected groups of a source, and finds those that cannot move as they are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 
 use floe_kafka_client::{Error, Layout, SourceGroup, SourceOffset, SourcePartition};
-use floe_model::{GroupName, Offset, selects};
+use floe_model::{GroupName, Offset, PartitionIndex, TopicName, selects};
 use floe_rpc::SourceProblem;
 use futures::stream::{self, StreamExt as _};
 
@@ -25,6 +25,7 @@ pub(in crate::features::mirror) struct Groups {
     /// Why a group may not be read. Kafka lists all groups to a user who may describe the cluster.
     pub(in crate::features::mirror) denial: Option<String>,
     offsets: BTreeMap<String, Vec<SourceOffset>>,
+    queues: BTreeSet<String>,
 }
 
 pub(in crate::features::mirror) async fn read(
@@ -39,6 +40,10 @@ pub(in crate::features::mirror) async fn read(
     let mut copied = Vec::new();
     for group in all {
         let name = shortened(&group.name);
+        if group.is_queue() {
+            groups.queues.insert(group.name.clone());
+        }
+
         if let Some(kind) = &group.other_type {
             groups.problems.extend(of_other_type(&name, kind));
         } else if GroupName::new(group.name.clone()).is_err() {
@@ -78,6 +83,26 @@ pub(in crate::features::mirror) async fn read(
 }
 
 impl Groups {
+    pub(in crate::features::mirror) fn has_queue(&self, name: &GroupName) -> bool {
+        self.queues.contains(name.as_str())
+    }
+
+    /// Whether the mirror is known to have no offset of the group to copy. Unread groups are reported by [`Self::compare`].
+    pub(in crate::features::mirror) fn lacks_offset(
+        &self,
+        group: &GroupName,
+        topic: &TopicName,
+        partition: PartitionIndex,
+    ) -> bool {
+        let Some(offsets) = self.offsets.get(group.as_str()) else {
+            return !self.names.iter().any(|name| name == group.as_str());
+        };
+
+        !offsets.iter().any(|offset| {
+            offset.topic == topic.as_str() && offset.index == partition.0.cast_signed()
+        })
+    }
+
     /// Compares the offsets with the high watermarks, which must have been read later.
     pub(super) fn compare(&mut self, ends: &[(SourcePartition, Offset)]) {
         let ends = ends

@@ -16,9 +16,11 @@ use floe_rpc::{SourceProblem, SourceReport};
 use self::sample::Sample;
 use super::Mirroring;
 use super::addition::{LocalTopic, local_topic};
+use super::failback::failback_topics;
 use super::link::Link;
 use super::peers::shortened;
 use super::plan::{Candidate, listed, omissions, problem};
+use super::standby::SelectedTopics;
 use crate::error::Error;
 
 /// What a check or an addition selects.
@@ -62,6 +64,8 @@ impl Mirroring {
         report
             .problems
             .extend(examine_names(&state, &name, &candidates));
+        let obstacles = Box::pin(self.examine_copies(&state, &name, &report.topics)).await;
+        report.problems.extend(obstacles);
         Box::pin(self.examine_acls(&link, &state, &layout, &found.groups, &mut report)).await;
         if candidates.is_empty() {
             return Ok(report);
@@ -122,13 +126,21 @@ impl Mirroring {
             Vec::new()
         });
 
+        let resumed = failback_topics(state, &link.name, &candidates);
+        let former = self.examine_former_positions(state, &resumed, &groups);
+        report.problems.extend(Box::pin(former).await);
+
         groups.compare(&ends);
         report.problems.extend(groups.problems);
         report
             .problems
             .extend(groups.denial.map(|denial| problem("source", true, denial)));
 
-        let of_standby = self.examine_standby(link, state, layout, &report.topics, patterns.groups);
+        let selected = SelectedTopics {
+            names: &report.topics,
+            resumed: &resumed,
+        };
+        let of_standby = self.examine_standby(link, state, layout, selected, patterns.groups);
         report.problems.extend(Box::pin(of_standby).await);
 
         Ok(Examination {

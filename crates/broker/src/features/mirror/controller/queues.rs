@@ -104,19 +104,16 @@ impl Queue {
         )
         .await;
 
-        if let Some(refusal) = remarks.iter().find(|remark| remark.discards_failed_jobs()) {
-            let why = format!("the queue would discard failed jobs, because it {refusal}");
-            return Err(Error::invalid_request(why));
-        }
-
-        // An empty name counts too: with it, the operator has chosen to keep no dead letters.
-        let local = view.state.shares().settings(&self.name);
-        if settings.is_none() && !local.overrides().contains_key(DEAD_LETTER_TOPIC) {
-            return Err(Error::invalid_request(format!(
-                "without its settings, the queue would discard failed jobs; see floe mirror status, or set {DEAD_LETTER_TOPIC} here"
-            )));
-        }
+        self.require_no_obstacle(&view.state, &remarks)?;
         Ok(settings)
+    }
+
+    fn require_no_obstacle(&self, state: &State, remarks: &[Remark]) -> Result<(), Error> {
+        let mut remarks = remarks.iter();
+        match remarks.find_map(|remark| remark.obstacle(state, &self.name)) {
+            Some(why) => Err(Error::invalid_request(format!("the queue {why}"))),
+            None => Ok(()),
+        }
     }
 
     /// Creates the queue if necessary, subscribes it to its topics, and stores `starts` and `settings`.
@@ -202,12 +199,26 @@ async fn ends_beyond_drained(view: &View<'_>, starts: &[QueueStart]) -> Position
     beyond
 }
 
-/// Whether only its members from before a failback keep a queue from following.
-fn has_former_members(state: &State, name: &GroupName) -> bool {
+/// Whether only its members from before a failback keep a queue from following. `resumed` has the topics whose positions
+/// a failback is about to take over.
+pub(in crate::features::mirror) fn has_former_members(
+    state: &State,
+    name: &GroupName,
+    resumed: &BTreeSet<TopicId>,
+) -> bool {
     let origins = state.shares().origins_of(name);
-    let may_follow =
-        !origins.is_empty() && origins.values().all(|origin| *origin != ShareOrigin::Local);
-    may_follow && state.is_queue_used_here(name)
+    let may_follow = !origins.is_empty()
+        && origins.iter().all(|(id, origin)| {
+            let is_pending = resumed.contains(id) && !is_following(state, id);
+            *origin != ShareOrigin::Local || is_pending
+        });
+
+    may_follow && state.group(name).is_some_and(|it| !it.members.is_empty())
+}
+
+fn is_following(state: &State, topic_id: &TopicId) -> bool {
+    let record = state.mirrors().topic(topic_id);
+    record.is_some_and(|record| !record.is_promoted())
 }
 
 /// Creates the queues of `topics` with their settings. Returns why one of them could not continue after a promotion.
@@ -240,11 +251,8 @@ async fn prepare_promotion(view: &View<'_>, queue: &Queue) -> Result<(), Error> 
     if queue.starts.is_empty() {
         return Ok(());
     }
-    if has_former_members(&view.state, &queue.name) {
-        return Err(Error::invalid_request(format!(
-            "it {}",
-            Remark::FormerMembers
-        )));
+    if has_former_members(&view.state, &queue.name, &BTreeSet::new()) {
+        queue.require_no_obstacle(&view.state, &[Remark::FormerMembers])?;
     }
     if view.state.is_queue_used_here(&queue.name) {
         return Ok(());
@@ -417,7 +425,7 @@ async fn follow(
     }
     if state.is_queue_used_here(&queue.name) {
         // A queue that has moved here stays where it was at the source.
-        if has_former_members(state, &queue.name) {
+        if has_former_members(state, &queue.name, &BTreeSet::new()) {
             remarks.push(Remark::FormerMembers);
         } else if is_standby && queue.differs_from(state) {
             remarks.push(Remark::UsedHere);

@@ -1,7 +1,8 @@
-//! The ways in which the copy of a queue can differ from the queue at the source.
+//! The ways in which the copy of a queue can differ from the queue at the source, and which of them prevent a promotion.
 
 use floe_kafka_client::Error as SourceError;
-use floe_metadata::{DEAD_LETTER_CONTENT, DEAD_LETTER_TOPIC, MetadataRefusal};
+use floe_metadata::{DEAD_LETTER_CONTENT, DEAD_LETTER_TOPIC, MetadataRefusal, State};
+use floe_model::GroupName;
 
 use crate::error::Error;
 use crate::features::mirror::peers::reason;
@@ -37,8 +38,34 @@ pub(in crate::features::mirror) enum Remark {
 }
 
 impl Remark {
-    /// Whether the copy has lost the setting that keeps its failed jobs.
-    pub(super) fn discards_failed_jobs(&self) -> bool {
-        matches!(self, Self::SettingRefused { key, .. } if key == DEAD_LETTER_TOPIC)
+    /// Why the queue's workers cannot move here, in words that continue "the queue". `floe mirror check`, `wait` and
+    /// `promote` share this judgement.
+    pub(in crate::features::mirror) fn obstacle(
+        &self,
+        state: &State,
+        queue: &GroupName,
+    ) -> Option<String> {
+        match self {
+            Self::SettingsUnreadable(error) => {
+                // An empty name counts too: with it, the operator has chosen to keep no dead letters.
+                let local = state.shares().settings(queue);
+                if local.overrides().contains_key(DEAD_LETTER_TOPIC) {
+                    return None;
+                }
+                Some(format!(
+                    "would discard failed jobs without its settings; make them readable, or set {DEAD_LETTER_TOPIC} here: {error}"
+                ))
+            }
+            Self::SettingRefused { key, .. } if key == DEAD_LETTER_TOPIC => {
+                Some(format!("would discard failed jobs, because it {self}"))
+            }
+            Self::FormerMembers | Self::NotCopied(_) => Some(self.to_string()),
+            Self::SettingRefused { .. }
+            | Self::ContentDenied
+            | Self::ContentPossiblyDenied
+            | Self::DeadLetterTopicMissing(_)
+            | Self::UsedHere
+            | Self::FollowsOnlyInFailback => None,
+        }
     }
 }

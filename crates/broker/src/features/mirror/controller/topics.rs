@@ -13,10 +13,11 @@ use floe_rpc::{MirrorOutcome, SourceProblem, SourceReport};
 use crate::error::Error;
 use crate::features::mirror::Mirroring;
 use crate::features::mirror::access::{SourceAcls, unconfirmed_grants};
-use crate::features::mirror::addition::{LocalTopic, local_topic};
+use crate::features::mirror::addition::{LocalTopic, local_topic, without_backups};
 use crate::features::mirror::link::Link;
 use crate::features::mirror::peers::reason;
-use crate::features::mirror::plan::{Candidate, omissions, problem};
+use crate::features::mirror::plan::{Candidate, SourceEnds, merge_ends, omissions, problem};
+use crate::features::mirror::stranded;
 
 /// These limits keep the notes within a control message.
 const PROBLEMS_MAX: usize = 20;
@@ -31,6 +32,8 @@ struct Unfollowed {
     topics: Vec<SourceProblem>,
     /// Only a full pass finds all of these.
     settings: Vec<String>,
+    /// Names the partitions whose stranded records cannot be known.
+    unknown_ends: Option<String>,
 }
 
 /// The source's ACLs as they were last read. They outlast the source, so that a failover can name the revoked ones.
@@ -51,13 +54,21 @@ pub(super) async fn follow(mirroring: &Mirroring, name: &MirrorName) {
         let mut problems = Vec::new();
         match follow_once(mirroring, name, is_full).await {
             Ok(found) if is_full => known = found,
-            Ok(found) => known.topics = found.topics,
-            Err(error) => problems.push(reason(&error)),
+            Ok(found) => {
+                known.topics = found.topics;
+                known.unknown_ends = found.unknown_ends;
+            }
+            Err(error) => {
+                let state = mirroring.core.metadata.state();
+                problems.push(stranded::with_consequence(&state, name, &error));
+                known.unknown_ends = None;
+            }
         }
 
         let has_failed = !problems.is_empty();
         acls.update(mirroring, name, is_full || has_failed).await;
 
+        problems.extend(known.unknown_ends.clone());
         problems.extend(limited(
             known.topics.iter().map(|problem| problem.text.clone()),
         ));
@@ -105,13 +116,15 @@ impl AclWatch {
 
         self.problems.clear();
         if let Some(source) = &self.source {
-            let found = mirroring.compare_acls(&state, source);
-            let missing = found.missing.len() + found.withheld.len();
+            let found = mirroring.compare_acls(&state, name, source);
+            let missing = found.missing.len() + found.withheld.len() + found.outdated.len();
             mirroring.note(name, |notes| notes.missing_acls = missing.try_into().ok());
 
             self.problems = limited(found.changes(name, is_current));
             // Local ACLs are no fault, but a failover should name them when `floe mirror acls` no longer can.
-            if !is_current {
+            if is_current {
+                self.problems.extend(found.stale_grants(&state, name));
+            } else {
                 self.problems.extend(found.local_grants());
             }
         }
@@ -162,6 +175,7 @@ impl Mirroring {
                 problems.push(problem("topic", false, text));
             }
         }
+        problems.extend(without_backups(&self.core, &state, name));
 
         if problems.is_empty() {
             return Ok(MirrorOutcome::Done);
@@ -198,22 +212,13 @@ pub(super) async fn next_new_topic(
         .map(|candidate| candidate.name))
 }
 
-/// Notes the source's high watermarks. A partition that has not responded keeps its last known one.
-async fn note_ends(mirroring: &Mirroring, link: &Link, state: &State, layout: &Layout) {
-    let ends = link.ends(state, layout, |_| true).await;
-
-    mirroring.note(&link.name, |notes| {
+/// Notes the source's high watermarks.
+fn note_ends(mirroring: &Mirroring, name: &MirrorName, state: &State, ends: SourceEnds) {
+    mirroring.note(name, |notes| {
         notes
             .source_ends
             .retain(|id, _| state.mirrors().topic(id).is_some());
-
-        for (id, mut ends) in ends {
-            let known = notes.source_ends.remove(&id).unwrap_or_default();
-            for (end, known) in ends.iter_mut().zip(known) {
-                *end = end.or(known);
-            }
-            notes.source_ends.insert(id, ends);
-        }
+        merge_ends(&mut notes.source_ends, ends);
     });
 }
 
@@ -226,7 +231,13 @@ async fn follow_once(
     let link = mirroring.link(name)?;
     let state = mirroring.core.metadata.state();
     let layout = link.layout(&state, Duration::ZERO).await?;
-    note_ends(mirroring, &link, &state, &layout).await;
+
+    let ends = link.ends(&state, &layout, |_| true).await;
+    let mut unfollowed = Unfollowed {
+        unknown_ends: stranded::unanswered(&state, name, &layout, &ends),
+        ..Unfollowed::default()
+    };
+    note_ends(mirroring, name, &state, ends);
 
     let is_wanted = |topic: &TopicName| {
         if let Some(local) = state.topic_named(topic)
@@ -241,7 +252,6 @@ async fn follow_once(
         is_to_be_added(&state, name, topic)
     };
 
-    let mut unfollowed = Unfollowed::default();
     for candidate in link.candidates(&state, &layout, is_wanted).await? {
         if let Err(error) =
             follow_topic(mirroring, name, &candidate, &mut unfollowed.settings).await
@@ -294,7 +304,7 @@ async fn follow_topic(
             return Err(Error::invalid_request(blocker.text.clone()));
         }
         (LocalTopic::None, None) => {
-            return try_edit(mirroring, name, mirroring.creation(candidate)?).await;
+            return try_edit(mirroring, name, mirroring.creation(candidate, None)?).await;
         }
         (LocalTopic::Origin(_) | LocalTopic::Unrelated(_), _) => {
             return Err(Error::invalid_request(

@@ -324,6 +324,9 @@ impl Copier<'_> {
         }
         live.fault = Some(fault.to_string());
         live.is_stopped = fault.is_stop();
+        if let Fault::Stranded { cutover, .. } = fault {
+            live.source_end = Some(*cutover);
+        }
     }
 
     fn note_progress(&mut self, end: Offset, source: &Fetched, at_ms: i64) {

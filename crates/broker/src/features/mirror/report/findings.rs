@@ -1,4 +1,4 @@
-//! The findings of mirrors. A node reports the first of each kind.
+//! The findings of mirrors. A node reports the first of each kind, and counts the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,21 @@ const PROMOTION_DELAY_MAX_MS: i64 = 10_000;
 
 struct Found {
     node: Option<NodeId>,
-    by_kind: BTreeMap<&'static str, FindingReport>,
+    by_kind: BTreeMap<&'static str, Occurrences>,
+}
+
+struct Occurrences {
+    first: FindingReport,
+    more: usize,
+}
+
+impl Occurrences {
+    fn into_report(mut self) -> FindingReport {
+        if self.more > 0 {
+            self.first.what = format!("{} (and {} more like this)", self.first.what, self.more);
+        }
+        self.first
+    }
 }
 
 impl Found {
@@ -31,13 +45,24 @@ impl Found {
     }
 
     fn error(&mut self, kind: &'static str, name: &MirrorName, what: &str, advice: &str) {
-        let report = || Self::message(name, what, advice).error(kind, self.node);
-        self.by_kind.entry(kind).or_insert_with(report);
+        self.add(
+            kind,
+            Self::message(name, what, advice).error(kind, self.node),
+        );
     }
 
     fn warning(&mut self, kind: &'static str, name: &MirrorName, what: &str, advice: &str) {
-        let report = || Self::message(name, what, advice).warning(kind, self.node);
-        self.by_kind.entry(kind).or_insert_with(report);
+        self.add(
+            kind,
+            Self::message(name, what, advice).warning(kind, self.node),
+        );
+    }
+
+    fn add(&mut self, kind: &'static str, first: FindingReport) {
+        self.by_kind
+            .entry(kind)
+            .and_modify(|known| known.more += 1)
+            .or_insert(Occurrences { first, more: 0 });
     }
 }
 
@@ -71,7 +96,8 @@ pub(in crate::features::mirror) fn findings(
         of_offsets(&mut found, mirroring, name, notes);
     }
 
-    found.by_kind.into_values().collect()
+    let kinds = found.by_kind.into_values();
+    kinds.map(Occurrences::into_report).collect()
 }
 
 fn of_offsets(found: &mut Found, mirroring: &Mirroring, name: &MirrorName, notes: &MirrorNotes) {
@@ -157,7 +183,7 @@ fn of_missing_records(found: &mut Found, leader: &LeaderStatus<'_>, place: &str)
 }
 
 fn of_source(found: &mut Found, state: &State, name: &MirrorName, notes: &MirrorNotes) {
-    if let Some(problem) = notes.problems.first() {
+    for problem in &notes.problems {
         let what = format!("cannot follow its source: {problem}");
         let advice = "correct that, or delete the mirror if it is no longer needed";
         found.warning("mirror_incomplete", name, &what, advice);
@@ -180,7 +206,7 @@ fn of_source(found: &mut Found, state: &State, name: &MirrorName, notes: &Mirror
             let what = format!(
                 "has not copied the offsets {cutover} to {last} of {place}, which the source has beyond the cutover"
             );
-            let advice = "unless the source has copied them from here, stop its producers and move these records; then delete the mirror";
+            let advice = "unless the source has copied them from here, stop its producers, move the records in all ranges of the status, and delete the mirror";
             found.error("mirror_stranded", name, &what, advice);
         }
     }

@@ -117,6 +117,9 @@ pub(super) fn requests(key: PartitionKey) -> Vec<Request> {
             name: "old".parse().unwrap(),
             copies_acls: true,
         },
+        Request::ReconcileAcls {
+            name: "old".parse().unwrap(),
+        },
         Request::MirrorOmissions {
             name: "old".parse().unwrap(),
         },

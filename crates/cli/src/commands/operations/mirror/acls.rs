@@ -18,8 +18,13 @@ pub(crate) struct AclsArgs {
     #[command(flatten)]
     target: Target,
     /// Create the missing ACLs, and remove the copied ones that the source has revoked
+    ///
+    /// After a promotion or failover, it grants nothing that may have been revoked in this cluster.
     #[arg(long)]
     apply: bool,
+    /// Also remove the allow ACLs that only this cluster has, as a failback must
+    #[arg(long, requires = "apply")]
+    remove_local: bool,
     /// With -o json, list all differences as the table does, instead of only the missing ACLs
     #[arg(long)]
     all: bool,
@@ -41,15 +46,7 @@ pub(super) async fn run(args: AclsArgs) -> Result<(), CommandError> {
     let admin = mirror.connection.working_admin();
 
     let mut found = if args.apply {
-        let change = format!("copy and revoke the ACLs of '{}'", mirror.name);
-        mirror.connection.confirm(args.confirm, &change).await?;
-
-        let copied = Box::pin(admin.copy_source_acls(&mirror.name)).await;
-        copied.map_err(|error| {
-            mirror
-                .explain(&error)
-                .unknown_if(error.is_outcome_unknown())
-        })?
+        apply(&mirror, &args).await?
     } else {
         let compared = Box::pin(admin.compare_source_access(&mirror.name)).await;
         compared.map_err(|error| mirror.explain(&error))?
@@ -75,17 +72,38 @@ pub(super) async fn run(args: AclsArgs) -> Result<(), CommandError> {
         ));
     }
 
+    if !found.problems.iter().any(|it| it.is_blocking) {
+        return Ok(());
+    }
     match found.withheld_acls.len() {
-        0 if found.problems.iter().any(|it| it.is_blocking) => {
-            Err(CommandError::failed("the source's ACLs cannot be copied"))
-        }
-        count @ 1.. if args.apply => {
+        0 => Err(CommandError::failed("the source's ACLs cannot be copied")),
+        count if args.apply => {
             Err(CommandError::failed(format!("withheld {}", counted(count, "ACL")))
-                .at("without all of the source's deny ACLs, they could allow too much")
-                .next("correct the deny ACLs at the source, or add their equivalents and then the withheld ACLs:  floe acl add --help"))
+                .at("they could allow too much, for the reasons above")
+                .next("add those that you need, after equivalents of any unusable deny ACLs:  floe acl add --help"))
         }
         _ => Ok(()),
     }
+}
+
+async fn apply(mirror: &Mirror, args: &AclsArgs) -> Result<AccessComparison, CommandError> {
+    let admin = mirror.connection.working_admin();
+    let mut change = format!("copy and revoke the ACLs of '{}'", mirror.name);
+    if args.remove_local {
+        change.push_str(", and remove the allow ACLs that it lacks");
+    }
+    mirror.connection.confirm(args.confirm, &change).await?;
+
+    let copied = if args.remove_local {
+        Box::pin(admin.reconcile_source_acls(&mirror.name)).await
+    } else {
+        Box::pin(admin.copy_source_acls(&mirror.name)).await
+    };
+    copied.map_err(|error| {
+        mirror
+            .explain(&error)
+            .unknown_if(error.is_outcome_unknown())
+    })
 }
 
 fn print(args: &AclsArgs, found: &AccessComparison) -> Result<(), CommandError> {

@@ -7,7 +7,7 @@ use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use serde_json::json;
 
-use super::{Mirror, Target, counted, patterns_or_all, say_connected, warn};
+use super::{Mirror, Target, counted, patterns_or_all, say_connected, stranded, warn};
 use crate::arguments::{ConfirmArgs, OutputArgs};
 
 /// `floe mirror check` lists the others.
@@ -28,6 +28,8 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     rate: Option<u64>,
     /// Delete this cluster's topic of that name with its records, and copy it again; may be repeated
+    ///
+    /// The command first lists the offsets that the source may lack. The topic keeps its replication factor, its tiering and its other local settings.
     #[arg(long, value_name = "TOPIC", value_parser = |it: &str| TopicName::new(it))]
     replace: Vec<TopicName>,
     #[command(flatten)]
@@ -38,11 +40,17 @@ pub(crate) struct AddArgs {
 
 pub(super) async fn run(args: AddArgs) -> Result<(), CommandError> {
     let mirror = Mirror::open(&args.target).await?;
+
+    let mut deleted = Vec::new();
     if !args.replace.is_empty() {
-        let change = format!(
-            "replace {} with a copy",
-            counted(args.replace.len(), "topic")
-        );
+        deleted = Box::pin(stranded::in_local_topics(&mirror, &args.replace)).await?;
+
+        let topics = counted(args.replace.len(), "topic");
+        let mut change = format!("replace {topics} with a copy");
+        if !deleted.is_empty() {
+            let loss = stranded::summary(&deleted);
+            change = format!("{change}, and delete what the source lacks: {loss}");
+        }
         mirror.connection.confirm(args.confirm, &change).await?;
     }
 
@@ -77,6 +85,7 @@ pub(super) async fn run(args: AddArgs) -> Result<(), CommandError> {
             "topics": report.topics,
             "groups": report.groups,
             "problems": report.problems,
+            "stranded": deleted,
         }))?;
     }
 

@@ -6,6 +6,7 @@ mod check;
 mod cutover;
 mod failover;
 mod status;
+mod stranded;
 mod verify;
 
 use std::time::Duration;
@@ -15,10 +16,10 @@ use floe_client::{
     ErrorKind, FailureDetail, MirrorAction, MirrorName, MirrorOutcome, MirrorStatus, MirrorTopic,
     SourceProblem, SourceReport, TopicName,
 };
-use floe_console::documents::MirrorTopicRow;
 use floe_model::excluded_by;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
+use serde_json::json;
 
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
@@ -230,45 +231,43 @@ fn say_connected(mirror: &Mirror, report: &SourceReport, verb: &str) {
     ));
 }
 
-/// Nothing reports them once the mirror is deleted.
-fn warn_of_stranded_records(status: &MirrorStatus) {
-    for topic in status.topics.iter().filter(|it| it.cutover.is_some()) {
-        let row = MirrorTopicRow::new(topic, status.at_ms);
-        if let Some(offsets) = MirrorTopicRow::uncopied_text(&row.partitions, usize::MAX) {
-            warn(&format!(
-                "the source has offsets of '{}' beyond the cutover: {offsets}",
-                topic.name
-            ));
-        }
-    }
-}
-
 async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
     let mirror = Mirror::open(&args.target).await?;
     let name = &mirror.name;
-    let exists = match mirror.status().await {
-        Ok(status) => {
-            warn_of_stranded_records(&status);
-            true
+    let status = match mirror.status().await {
+        Ok(status) => status,
+        Err(error) if args.if_exists && error.status() == ExitStatus::NotFound => {
+            say(format_args!("there is no mirror '{name}'"));
+            return args
+                .output
+                .json_only(&json!({ "mirror": name, "deleted": false }));
         }
-        Err(error) if args.if_exists && error.status() == ExitStatus::NotFound => false,
         Err(error) => return Err(error),
     };
 
-    if exists {
-        mirror
-            .connection
-            .confirm(args.confirm, &format!("delete mirror '{name}'"))
-            .await?;
-        mirror.change(MirrorAction::Delete).await?;
-        say(format_args!(
-            "deleted the mirror '{name}'; its topics remain"
-        ));
-    } else {
-        say(format_args!("there is no mirror '{name}'"));
+    // Nothing reports these once the mirror is deleted. The problems say if the ranges may be incomplete.
+    let ranges = stranded::at_source(&status);
+    status.problems.iter().for_each(|it| warn(it));
+
+    let mut change = format!("delete mirror '{name}'");
+    if !ranges.is_empty() {
+        change = format!(
+            "{change}, although only the source has {}",
+            stranded::summary(&ranges)
+        );
     }
-    args.output
-        .json_only(&serde_json::json!({ "mirror": name, "deleted": exists }))
+    mirror.connection.confirm(args.confirm, &change).await?;
+    mirror.change(MirrorAction::Delete).await?;
+
+    say(format_args!(
+        "deleted the mirror '{name}'; its topics remain"
+    ));
+    args.output.json_only(&json!({
+        "mirror": name,
+        "deleted": true,
+        "stranded": ranges,
+        "problems": status.problems,
+    }))
 }
 
 /// Runs `floe mirror`.

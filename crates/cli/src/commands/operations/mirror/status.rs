@@ -6,7 +6,7 @@ use floe_console::documents::MirrorDocument;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 
-use super::{counted, unknown};
+use super::{counted, stranded, unknown};
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
 use crate::ui::output::Stdout;
@@ -83,6 +83,18 @@ pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
 
 fn say_notes(mirror: &MirrorDocument) {
     let name = &mirror.mirror;
+
+    // The table has room for only a few partitions of each topic.
+    for topic in &mirror.topics {
+        let ranges = stranded::known(topic);
+        if !ranges.is_empty() {
+            say(format_args!(
+                "warning: {name}: stranded offsets of '{}': {}",
+                topic.topic,
+                stranded::listed(&ranges)
+            ));
+        }
+    }
 
     for problem in &mirror.problems {
         say(format_args!("warning: {name}: {problem}"));
