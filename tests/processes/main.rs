@@ -32,6 +32,7 @@ mod deleted_files;
 mod demo;
 mod dev;
 mod everyday;
+mod failback;
 mod founders;
 mod groups;
 mod habits;
