@@ -54,6 +54,7 @@ mod profiles;
 mod protection;
 mod queues;
 mod redrive;
+mod replaced_offsets;
 mod rust_client;
 mod rust_fixture;
 mod second_cluster;

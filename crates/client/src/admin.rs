@@ -61,6 +61,7 @@ pub use floe_rpc::{
     TopicSetting, TrafficSample, TransactionInfo, TransactionPhase, UnreadQuery, UnreadRecord,
     UpgradeCluster, UserInfo,
 };
+pub use floe_rpc::{GroupOffset, OffsetsSummary, SavedOffsets, SavedTopic};
 
 use std::time::Duration;
 

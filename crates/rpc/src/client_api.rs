@@ -23,6 +23,7 @@ mod positions;
 mod queues;
 mod records;
 mod remote;
+mod saved_offsets;
 mod schemas;
 mod topic_defaults;
 mod topic_details;
@@ -78,6 +79,9 @@ pub use records::{
     SessionRecords, Trim, WireBatch,
 };
 pub use remote::{BackupMethod, BackupState, BackupSummary, RemoteStatus, TopicBackup};
+pub use saved_offsets::{
+    FindSavedOffsets, GroupOffset, OffsetsSummary, ReplaceOffsets, SavedOffsets, SavedTopic,
+};
 pub use schemas::{
     CheckedVersions, Liveness, RegisteredSchema, SchemaChange, SchemaImport, SchemaKey,
     SchemaQuery, SchemaReply, SchemaRequest, SchemaVersion, SubjectSettings, SubjectSummary,
@@ -416,4 +420,8 @@ pub trait ClientApi {
     async fn look_up_records(request: LookUpRecords) -> Result<Vec<RecordLookup>, Failure>;
     /// Copies ACLs as `mirror_access` does, and also removes the allow ACLs that only this cluster has.
     async fn reconcile_acls(name: MirrorName) -> Result<AccessComparison, Failure>;
+    /// The offsets from the newest backup that has some of a group. It changes nothing.
+    async fn saved_offsets(request: FindSavedOffsets) -> Result<Option<SavedOffsets>, Failure>;
+    /// Removes the members of a group, and commits offsets before they join again.
+    async fn replace_offsets(request: ReplaceOffsets) -> Result<(), Failure>;
 }

@@ -507,6 +507,23 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::ReconcileAcls {
             name: "old".parse().unwrap(),
         },
+        R::SavedOffsets {
+            request: crate::FindSavedOffsets {
+                group: queue_member().group,
+                at_ms: Some(5),
+                topic: None,
+            },
+        },
+        R::ReplaceOffsets {
+            request: crate::ReplaceOffsets {
+                group: queue_member().group,
+                offsets: vec![crate::GroupOffset {
+                    key: key(),
+                    offset: Offset(9),
+                    metadata: "note".to_owned(),
+                }],
+            },
+        },
     ]
 }
 

@@ -1,7 +1,11 @@
 //! The Raft terms that the metadata knows of.
 
 use floe_metadata::{RaftGroupOwner, State};
-use floe_model::{RaftGroupId, Term};
+use floe_model::{LeaderEpoch, RaftGroupId, Term, TopicIdPartition, TopicName};
+use floe_raft::survivor::{TERMS_AHEAD, history_of};
+
+/// The allowance for elections that a backup does not know. A re-created topic starts above the same allowance.
+const UNREPORTED_TERMS: u64 = 16;
 
 /// The newest term of a Raft group that was reported to the metadata, and at least the group's base term.
 pub(crate) fn newest_term(state: &State, group: RaftGroupId) -> Term {
@@ -17,4 +21,32 @@ pub(crate) fn newest_term(state: &State, group: RaftGroupId) -> Term {
         .max(changed.map(|report| report.epoch))
         .max(coordinated.map(|partition| partition.coordinator_epoch));
     Term(newest.map_or(0, |epoch| epoch.0.unsigned_abs().into())).max(base)
+}
+
+/// The base term of a restored topic whose backup has `newest` as its newest term (ADR 80).
+///
+/// The restored logs continue [`TERMS_AHEAD`] later, which leaves room for the epochs of the topics that have had the name
+/// since. If one of those was itself restored or repaired, the base term has to lie above it.
+pub(crate) fn base_term_of_restore(state: &State, name: &TopicName, newest: Term) -> Term {
+    let own = Term(newest.0 + UNREPORTED_TERMS);
+    let of_name = state.next_base_term(name);
+
+    if history_of(of_name) > history_of(own) {
+        of_name
+    } else {
+        own
+    }
+}
+
+/// Whether the partition was restored, and the epoch belongs to a topic that had its name between the deletion and the restore.
+pub(crate) fn is_of_namesake(state: &State, key: &TopicIdPartition, epoch: LeaderEpoch) -> bool {
+    if epoch.0 < 0 || !state.restores().is_restored(&key.topic_id) {
+        return false;
+    }
+
+    // A partition that was added after the restore has founders, and uses these terms itself.
+    let partition = state.partition(key);
+    let is_restored = partition.is_some_and(|it| it.replica_set.founding.is_empty());
+    let base = state.base_term(&key.topic_id);
+    is_restored && (base.0 + 1..base.0 + TERMS_AHEAD).contains(&epoch.term().0)
 }

@@ -1,10 +1,10 @@
 //! Authorizes the native requests about consumer groups, and hides what the client may not see.
 
 use floe_access::{Operation, RequiredPermission, Resource};
-use floe_model::GroupName;
+use floe_model::{GroupName, TopicName};
 use floe_rpc::{
-    CommitOffsets, CommittedOffset, Failure, FetchOffsets, GroupDescription, JoinGroup,
-    JoinGroupReply, PositionsPage, PositionsRequest,
+    CommitOffsets, CommittedOffset, Failure, FetchOffsets, FindSavedOffsets, GroupDescription,
+    JoinGroup, JoinGroupReply, PositionsPage, PositionsRequest, ReplaceOffsets, SavedOffsets,
 };
 
 use crate::native::authorization::ClientService;
@@ -31,6 +31,28 @@ impl ClientService {
             return Ok(broker.commit_offsets(request).await?);
         }
         Ok(self.admin(broker).reset_native_offsets(request).await?)
+    }
+
+    /// Whoever may read as the group may also commit its offsets and remove its members.
+    pub(super) async fn expel_and_reset(&self, request: ReplaceOffsets) -> Result<(), Failure> {
+        let group = Resource::Group(request.group.as_str());
+        self.with(Operation::Read, group).await?;
+
+        let topics: Vec<_> = request.offsets.iter().map(|it| it.key.topic_id).collect();
+        let broker = self.with_topics(Operation::Read, topics).await?;
+        Ok(self.admin(broker).replace_offsets(request).await?)
+    }
+
+    pub(super) async fn visible_saved_offsets(
+        &self,
+        request: FindSavedOffsets,
+    ) -> Result<Option<SavedOffsets>, Failure> {
+        self.with(Operation::Describe, Resource::Cluster).await?;
+        let group = Resource::Group(request.group.as_str());
+        let broker = self.with(Operation::Describe, group).await?;
+
+        let is_visible = |name: &TopicName| self.sees_topic(name);
+        Ok(broker.saved_offsets(&request, &is_visible).await?)
     }
 
     pub(super) async fn visible_offsets(

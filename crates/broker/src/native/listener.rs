@@ -230,6 +230,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::StopTurn(answer) => answer.as_ref().err(),
         R::Readiness(answer) => answer.as_ref().err(),
         R::NodeSettings(answer) => answer.as_ref().err(),
+        R::SavedOffsets(answer) => answer.as_ref().err(),
         R::MemberHosts(answer) => answer.as_ref().err(),
         R::ClientReport(answer) => answer.as_ref().err(),
         R::UnreadRecords(answer) => answer.as_ref().err(),
@@ -264,6 +265,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         | R::AlterAcls(answer)
         | R::LeaveGroup(answer)
         | R::CommitOffsets(answer)
+        | R::ReplaceOffsets(answer)
         | R::DeleteGroup(answer)
         | R::AlterAccess(answer) => answer.as_ref().err(),
     }

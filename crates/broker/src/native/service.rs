@@ -184,6 +184,22 @@ impl ClientApi for ClientService {
         Ok(self.admin(broker).delete_group(group).await?)
     }
 
+    async fn saved_offsets(
+        self,
+        _: Context,
+        request: floe_rpc::FindSavedOffsets,
+    ) -> Result<Option<floe_rpc::SavedOffsets>, Failure> {
+        Box::pin(self.visible_saved_offsets(request)).await
+    }
+
+    async fn replace_offsets(
+        self,
+        _: Context,
+        request: floe_rpc::ReplaceOffsets,
+    ) -> Result<(), Failure> {
+        Box::pin(self.expel_and_reset(request)).await
+    }
+
     async fn node_stats(self, _: Context) -> Result<NodeStats, Failure> {
         let broker = self.with(Operation::Describe, CLUSTER).await?;
         Ok(broker.node_stats().await?)

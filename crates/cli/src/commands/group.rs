@@ -1,7 +1,10 @@
-//! `floe group`: lists, describes and deletes consumer groups, and resets their offsets.
+//! `floe group`: lists, describes and deletes consumer groups, and resets or restores their offsets.
 
 mod lag;
+mod moves;
+mod offsets_file;
 mod reset;
+mod restore;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,11 +28,18 @@ pub(crate) enum GroupCommand {
     List(ListArgs),
     /// Show the members, committed offsets and lag of a group
     Describe(lag::DescribeArgs),
-    /// Reset the committed offsets of a group that has no active members
+    /// Reset the committed offsets of a group
     ///
-    /// An offset outside a partition's log is replaced by the nearest valid offset, with a warning. If the
-    /// group does not exist, it is created, and its first member starts at these offsets.
+    /// The group must have no active members, unless you pass --remove-members. An offset outside a partition's log
+    /// is replaced by the nearest valid offset, with a warning. If the group does not exist, it is created, and its
+    /// first member starts at these offsets.
     Reset(reset::ResetArgs),
+    /// Restore the committed offsets of a group from a backup
+    ///
+    /// This undoes a reset or a deletion of the group. Its consumers can keep running: they are removed from the
+    /// group, join again, and continue at the restored offsets. A backup from after the mistake contains the mistake,
+    /// so compare the listed backups with --dry-run, and choose an earlier one with --at.
+    Restore(restore::RestoreArgs),
     /// Delete a group that has no active members
     Delete(DeleteArgs),
 }
@@ -73,6 +83,7 @@ pub(crate) async fn run(command: GroupCommand) -> Result<(), CommandError> {
         GroupCommand::List(args) => list(args).await,
         GroupCommand::Describe(args) => lag::describe(args).await,
         GroupCommand::Reset(args) => reset::run(args).await,
+        GroupCommand::Restore(args) => Box::pin(restore::run(args)).await,
         GroupCommand::Delete(args) => delete(args).await,
     }
 }

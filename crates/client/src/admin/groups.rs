@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use floe_model::ordering::CollectMap as _;
 use floe_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
-use floe_rpc::{CommitOffsets, CommittedOffset, GroupDescription, GroupListing};
+use floe_rpc::{
+    CommitOffsets, CommittedOffset, FindSavedOffsets, GroupDescription, GroupListing, GroupOffset,
+    ReplaceOffsets, SavedOffsets,
+};
 
 use super::Admin;
-use crate::routing::{Call, Coordinator, stored_group};
+use crate::routing::{Call, Coordinator, stored_group, topic_name};
 use crate::{Error, ErrorKind};
 
 /// How long to wait for an unreachable coordinator. An election finishes within this time.
@@ -195,6 +198,57 @@ impl Admin {
         };
         self.client
             .ask_coordinator(&Coordinator::new(group.clone()), self.timeout, ask)
+            .await
+    }
+
+    /// Commits offsets for a group whose consumers may be running. Its members are removed, so that they join again and
+    /// continue at these offsets. What they have not committed in other partitions is processed again.
+    ///
+    /// # Errors
+    /// `InvalidInput` for a queue or a deleted partition, `Incompatible` if the node runs an older release, `Unavailable`.
+    /// After a failure, some of the offsets may be stored.
+    pub async fn replace_group_offsets(
+        &self,
+        group: impl Into<String>,
+        offsets: Vec<GroupOffset>,
+    ) -> Result<(), Error> {
+        let group = stored_group(group)?;
+        let coordinator = Coordinator::new(group.clone());
+        let request = ReplaceOffsets { group, offsets };
+
+        let ask = |call: Call| {
+            let request = request.clone();
+            async move { call.api.replace_offsets(call.context, request).await }
+        };
+        self.client
+            .ask_coordinator(&coordinator, self.timeout, ask)
+            .await
+    }
+
+    /// Returns a group's offsets from the newest backup that has some, optionally only for one topic and until a time in
+    /// milliseconds since the Unix epoch. [`Self::replace_group_offsets`] puts them back.
+    ///
+    /// # Errors
+    /// `InvalidInput` if the cluster has no bucket or a backup cannot be read, `Incompatible` if the node runs an older
+    /// release, `Unavailable`, `TimedOut`.
+    pub async fn saved_group_offsets(
+        &self,
+        group: impl Into<String>,
+        topic: Option<&str>,
+        at_ms: Option<i64>,
+    ) -> Result<Option<SavedOffsets>, Error> {
+        let request = FindSavedOffsets {
+            group: stored_group(group)?,
+            at_ms,
+            topic: topic.map(topic_name).transpose()?,
+        };
+
+        let ask = |call: Call| {
+            let request = request.clone();
+            async move { call.api.saved_offsets(call.context, request).await }
+        };
+        self.client
+            .ask_any_within(self.timeout, self.timeout, ask)
             .await
     }
 }

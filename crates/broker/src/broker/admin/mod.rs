@@ -14,6 +14,7 @@ mod lifecycle;
 mod mirrors;
 pub(crate) mod offset_deletion;
 mod queues;
+mod replaced_offsets;
 mod topics;
 mod transactions;
 

@@ -73,6 +73,8 @@ impl Admin<'_> {
             let change = audit()
                 .with("topics", names)
                 .with("partition_count", keys.len());
+            let is_deleted = |key: &PartitionKey| keys.contains(key);
+            let change = self.with_replaced(change, &group, &is_deleted).await;
             change.record(self.broker.delete_offsets(group, &readership, keys).await)?;
         }
         Ok(results)

@@ -54,15 +54,16 @@ impl Admin<'_> {
                     })
                 }
                 ShareEdit::Reset(offsets) => {
-                    offsets.iter().fold(change, |change, (key, offset)| {
-                        change.with(
-                            &format!("{}/{}", self.topic_resource(key.topic_id), key.partition),
-                            offset.0,
-                        )
-                    })
+                    let new = offsets.iter().map(|(key, to)| (*key, *to)).collect();
+                    self.with_reset(change, &group, &new).await
                 }
-                ShareEdit::Subscribe { topic_id, .. } | ShareEdit::Unsubscribe(topic_id) => {
+                ShareEdit::Subscribe { topic_id, .. } => {
                     change.with("topic", self.topic_resource(*topic_id))
+                }
+                ShareEdit::Unsubscribe(topic_id) => {
+                    let change = change.with("topic", self.topic_resource(*topic_id));
+                    let is_removed = |key: &PartitionKey| key.topic_id == *topic_id;
+                    self.with_replaced(change, &group, &is_removed).await
                 }
                 ShareEdit::Create
                 | ShareEdit::RequireMembers
@@ -161,6 +162,8 @@ impl Admin<'_> {
         let change = self
             .audit("purge_queue", Resource::Group(request.group.as_str()))
             .with(&partition, request.before.0);
+        let is_purged = |other: &PartitionKey| *other == key;
+        let change = self.with_replaced(change, &request.group, &is_purged).await;
 
         change.record(self.broker.features.queues.purge(request).await)
     }

@@ -80,4 +80,14 @@ impl Broker {
     pub async fn await_topic_restore(&self, topic_id: floe_model::TopicId) -> Result<bool, Error> {
         Box::pin(self.features.topic_restores.wait(topic_id)).await
     }
+
+    /// Finds a group's offsets in the backups, for the topics that are visible.
+    pub(crate) async fn saved_offsets(
+        &self,
+        request: &floe_rpc::FindSavedOffsets,
+        is_visible: &(dyn Fn(&floe_model::TopicName) -> bool + Sync),
+    ) -> Result<Option<floe_rpc::SavedOffsets>, Error> {
+        let restores = &self.features.topic_restores;
+        Box::pin(restores.saved_offsets(request, is_visible)).await
+    }
 }

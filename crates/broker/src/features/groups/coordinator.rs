@@ -14,6 +14,7 @@ mod loaded_groups;
 mod members;
 mod proposal;
 mod report;
+mod restores;
 mod silence;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,7 @@ use floe_metadata::{
 use floe_model::{GroupName, LeaderEpoch, MembershipKind, TopicId, TopicName};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use self::loaded_groups::LoadedGroups;
@@ -62,6 +64,7 @@ pub(crate) fn start(
         silent: Arc::clone(&state.silent),
         groups_bytes: AtomicU64::new(0),
         offsets_budget: budget,
+        vacancies: Mutex::default(),
         mailbox,
     });
 
@@ -417,6 +420,9 @@ impl ActiveCoordinator {
                 topics,
                 reply,
             } => drop(reply.send(self.readership(&group, &topics))),
+            CoordinatorRequest::Readers { topic, reply } => {
+                drop(reply.send(Ok(self.readers(&topic))));
+            }
             CoordinatorRequest::List { reply } => drop(reply.send(Ok(self.list()))),
             CoordinatorRequest::Rejoin { group, generation } => {
                 self.dispatch(&group, Event::Rejoin(generation));

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Groups;
+use super::expulsion::Vacancies;
 use super::request::{CoordinatorRequest, ListedGroup, Readership};
 use crate::core::Core;
 use crate::error::Error;
@@ -35,6 +36,7 @@ pub(crate) struct Coordinator {
     /// The estimated memory of the groups, as the coordinator's task last measured it while it was active.
     pub(crate) groups_bytes: AtomicU64,
     pub(super) offsets_budget: Budget,
+    pub(super) vacancies: Mutex<Vacancies>,
     pub(super) mailbox: mpsc::Sender<CoordinatorRequest>,
 }
 

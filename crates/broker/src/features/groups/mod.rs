@@ -8,6 +8,7 @@ mod beyond_end;
 mod budgets;
 mod coordinator;
 mod expiry;
+mod expulsion;
 mod findings;
 pub(crate) mod handle;
 mod lag;

@@ -29,6 +29,8 @@ use crate::features::groups::request::Readership;
 const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
 /// How many times a commit is tried while its group is rebalancing.
 pub(crate) const COMMIT_TRIES: u32 = 3;
+/// This many offsets fit into one entry, whatever their metadata.
+pub(crate) const COMMAND_OFFSETS_MAX: usize = 512;
 
 /// The sender of an offset commit to a classic or KIP-848 group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -255,7 +257,7 @@ impl Groups {
     ) -> Result<(), Error> {
         let (coordinator, epoch) = self.coordinator_for(&group)?;
         match coordinator.standalone(group.clone()).await {
-            // No member can be reading the topic yet.
+            // The restore expels the members that read the topic before it creates that.
             Ok(()) | Err(Error::GroupNotEmpty) => {}
             Err(error) => return Err(error),
         }

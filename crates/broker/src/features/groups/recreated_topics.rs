@@ -5,12 +5,14 @@
 //! Invariants:
 //! - An offset is replaced only if its epoch or the member's assignment belongs to the deleted topic, or if it lies
 //!   beyond the end of the log.
+//! - A restored topic keeps the group's stored offset instead, because it has records that the group has processed.
 //! - Other nodes are asked only until the group has a position in the new partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_group::offsets::CommittedOffset;
+use floe_metadata::State;
 use floe_model::ordering::CollectMap as _;
 use floe_model::{GroupName, LeaderEpoch, NodeId, Offset, RaftGroupId, Term, TopicIdPartition};
 use floe_rpc::{ClusterReply, ClusterRequest};
@@ -22,6 +24,7 @@ use super::request::CoordinatorRequest;
 use crate::core::Core;
 use crate::error::Error;
 use crate::features::groups::handle::Coordinator;
+use crate::metadata::terms::is_of_namesake;
 
 /// How long a replica's node may take to report the ends of its logs.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
@@ -78,6 +81,8 @@ pub(crate) async fn rewind_old_positions(
     offsets: &mut [(TopicIdPartition, CommittedOffset)],
 ) -> Result<(), Error> {
     let state = core.metadata.state();
+    keep_restored_offsets(&state, coordinator, group, offsets);
+
     let mut doubtful = Vec::new();
     let mut wanted: BTreeMap<NodeId, BTreeSet<RaftGroupId>> = BTreeMap::new();
     for (key, committed) in offsets {
@@ -140,6 +145,26 @@ pub(crate) async fn rewind_old_positions(
         rewind(committed);
     }
     Ok(())
+}
+
+/// Ignores the positions that belong to a topic which had the name of a restored topic in the meantime.
+fn keep_restored_offsets(
+    state: &State,
+    coordinator: &Coordinator,
+    group: &GroupName,
+    offsets: &mut [(TopicIdPartition, CommittedOffset)],
+) {
+    for (key, committed) in offsets {
+        let epoch = committed.leader_epoch;
+        if !epoch.is_some_and(|epoch| is_of_namesake(state, key, epoch)) {
+            continue;
+        }
+
+        match coordinator.state.lock().committed(group, key) {
+            Some(stored) => committed.clone_from(stored),
+            None => rewind(committed),
+        }
+    }
 }
 
 fn rewind(committed: &mut CommittedOffset) {

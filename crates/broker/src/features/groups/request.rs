@@ -1,7 +1,9 @@
 //! The messages in the mailbox of a group coordinator, and the results that are not specific to one protocol.
 
+use std::collections::BTreeSet;
+
 use floe_group::{Answer, Description, GroupState, MemberRequest};
-use floe_model::{Generation, GroupName, MembershipKind};
+use floe_model::{Generation, GroupName, MembershipKind, TopicName};
 
 use crate::error::Error;
 use crate::offsets_partition::Reply;
@@ -31,6 +33,11 @@ pub(crate) enum CoordinatorRequest {
         topics: Vec<String>,
         reply: Reply<Readership>,
     },
+    /// Finds the groups whose members may have a position in a topic of this name.
+    Readers {
+        topic: TopicName,
+        reply: Reply<Readers>,
+    },
     /// Lists all groups of this coordinator.
     List { reply: Reply<Vec<ListedGroup>> },
     /// Makes the members of a classic group rejoin, if it still has this generation.
@@ -48,6 +55,14 @@ pub struct Readership {
     pub(crate) generation: Option<Generation>,
     /// Whether a member subscribes to the topic, for each requested topic in the order of the request.
     pub is_read: Vec<bool>,
+}
+
+/// The groups of Kafka consumers that read a topic.
+#[derive(Default)]
+pub(crate) struct Readers {
+    pub(super) groups: Vec<GroupName>,
+    /// The other groups that are replicating a change, and may have queued the join of a reader.
+    pub(super) busy: BTreeSet<GroupName>,
 }
 
 /// One entry in a list of consumer groups.
@@ -73,6 +88,7 @@ impl CoordinatorRequest {
             Self::Standalone { reply, .. } => drop(reply.send(Err(error))),
             Self::Describe { reply, .. } => drop(reply.send(Err(error))),
             Self::Readership { reply, .. } => drop(reply.send(Err(error))),
+            Self::Readers { reply, .. } => drop(reply.send(Err(error))),
             Self::List { reply } => drop(reply.send(Err(error))),
             Self::Rejoin { .. } | Self::Forget { .. } => {}
         }

@@ -10,6 +10,8 @@ use floe_rpc::PartitionKey;
 
 use super::OffsetLookup;
 use crate::error::{Error, out_of_range};
+use crate::metadata::terms::is_of_namesake;
+use crate::partition::Partition;
 
 /// Where a leader epoch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,8 +38,26 @@ impl OffsetLookup {
     ) -> Result<Option<EpochEnd>, Error> {
         self.core.check_serving()?;
         let (partition, epoch) = self.core.confirmed_leader_replica(key, current).await?;
+        Ok(self.end_in(key, &partition, epoch, asked))
+    }
+
+    /// No record of a restored partition has the epoch of a namesake, so a consumer with one must start again.
+    fn end_in(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+        current: LeaderEpoch,
+        asked: LeaderEpoch,
+    ) -> Option<EpochEnd> {
+        if is_of_namesake(&self.core.metadata.state(), &key, asked) {
+            return Some(EpochEnd {
+                epoch: asked,
+                end_offset: partition.log_start_offset(),
+            });
+        }
+
         let end = partition.log().high_watermark();
-        Ok(end_of_epoch(&partition.epochs(), epoch, end, asked))
+        end_of_epoch(&partition.epochs(), current, end, asked)
     }
 
     /// Returns the point at which the records that a consumer has read diverge from the leader's log. `last` is the
@@ -56,10 +76,7 @@ impl OffsetLookup {
     ) -> Result<Option<EpochEnd>, Error> {
         self.core.check_serving()?;
         let (partition, epoch) = self.core.leader_replica(key).await?;
-        let end_of_last = || {
-            let end = partition.log().high_watermark();
-            end_of_epoch(&partition.epochs(), epoch, end, last)
-        };
+        let end_of_last = || self.end_in(key, &partition, epoch, last);
         let agrees = |end: &EpochEnd| end.epoch == last && offset <= end.end_offset;
         if end_of_last().as_ref().is_some_and(agrees) {
             return Ok(None);
@@ -88,8 +105,8 @@ impl OffsetLookup {
         let Some(partition) = self.core.partitions.get(&key) else {
             return false;
         };
-        let (role, end) = (partition.role(), partition.log().high_watermark());
-        let found = end_of_epoch(&partition.epochs(), role.epoch, end, last);
+        let role = partition.role();
+        let found = self.end_in(key, &partition, role.epoch, last);
         // The current epoch has not ended, so the consumer may be ahead of the follower in it.
         let agrees =
             |end: EpochEnd| end.epoch == last && (offset <= end.end_offset || last == role.epoch);

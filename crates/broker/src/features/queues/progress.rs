@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_metadata::{SHARE_SETTINGS, ShareSettings, State, Subscription, Topic};
-use floe_model::{GroupName, NodeId, RaftGroupId, SubscriptionId};
+use floe_model::{GroupName, NodeId, Offset, RaftGroupId, SubscriptionId};
 use floe_rpc::{
-    ClusterReply, ClusterRequest, QueueDescription, QueueProgress, QueueSetting, QueueTopic,
+    ClusterReply, ClusterRequest, PartitionKey, QueueDescription, QueueProgress, QueueSetting,
+    QueueTopic,
 };
 use futures::future::join_all;
 
@@ -132,6 +133,47 @@ impl Queues {
         found
     }
 
+    /// The first unfinished offset of a share group in the wanted partitions, or `None` where the leader does not answer.
+    pub(crate) async fn start_offsets(
+        &self,
+        group: &GroupName,
+        is_wanted: &(dyn Fn(&PartitionKey) -> bool + Sync),
+    ) -> Vec<(PartitionKey, Option<Offset>)> {
+        let state = self.core.metadata.state();
+        let shares = state.shares();
+
+        let mut wanted = Vec::new();
+        let mut awaited_numbers = BTreeMap::new();
+        for topic_id in shares.topics_of(group) {
+            let subscribed = state
+                .topic(&topic_id)
+                .zip(shares.subscription(group, &topic_id));
+            let Some((topic, subscription)) = subscribed else {
+                continue;
+            };
+
+            for one in &topic.partitions {
+                let partition = one.index;
+                let key = PartitionKey {
+                    topic_id,
+                    partition,
+                };
+                if is_wanted(&key) {
+                    let share = SharePartitionKey::new(one.replica_set.raft_group, subscription.id);
+                    awaited_numbers.insert(share, subscription.start_of(partition).0);
+                    wanted.push((key, share));
+                }
+            }
+        }
+
+        let progress = self.await_progress(&state, awaited_numbers).await;
+        let start_of = |share: SharePartitionKey| progress.get(&share).map(|it| it.start_offset);
+        let starts = wanted
+            .into_iter()
+            .map(|(key, share)| (key, start_of(share)));
+        starts.collect()
+    }
+
     /// Describes a share group. The progress of a partition is missing if its leader does not answer.
     pub(crate) async fn describe(&self, group: GroupName) -> Result<QueueDescription, Error> {
         self.core.check_serving_metadata()?;
@@ -185,6 +227,15 @@ impl Queues {
             }
         }
 
+        self.await_progress(state, awaited_numbers).await
+    }
+
+    /// Returns the progress of the share partitions that have begun with at least these numbers in time.
+    async fn await_progress(
+        &self,
+        state: &State,
+        mut awaited_numbers: BTreeMap<SharePartitionKey, u64>,
+    ) -> BTreeMap<SharePartitionKey, QueueProgress> {
         let mut found = BTreeMap::new();
         let deadline = self.core.env.clock.now() + BEGIN_TIMEOUT;
         loop {

@@ -11,7 +11,10 @@ use floe_access::{Principal, Protocol};
 
 use super::Security;
 use crate::error::Error;
-use crate::features::security::audit_log::{AuditLine, Origin, Rejection};
+use crate::features::security::audit_log::{AuditLine, FIELD_BYTES_MAX, Origin, Rejection};
+
+/// The outcome of a change that was refused.
+const FAILURE: &str = "failure";
 
 /// Periodically logs how many audit lines were suppressed by rate limits. Runs until the future is dropped.
 pub(crate) async fn run(security: Arc<Security>) {
@@ -26,6 +29,10 @@ pub struct AuditedChange {
     action: &'static str,
     resource: String,
     details: String,
+    /// The offsets that the change replaces or deletes, as `TOPIC,PARTITION,OFFSET`.
+    replaced_offsets: Vec<String>,
+    /// The offsets that it sets, in the same form. They are listed only if `details` has no room for them.
+    new_offsets: Vec<String>,
     outcome: &'static str,
     reason: String,
 }
@@ -38,6 +45,8 @@ impl AuditedChange {
             action,
             resource: resource.to_string(),
             details: String::new(),
+            replaced_offsets: Vec::new(),
+            new_offsets: Vec::new(),
             outcome: "unknown",
             reason: "the request ended before its result was known".to_owned(),
         }
@@ -71,6 +80,18 @@ impl AuditedChange {
                 None => change.with("unknown_setting", name),
             }
         })
+    }
+
+    /// Adds the offsets with which the change can be undone. They are logged unless it fails.
+    pub(crate) fn with_replaced_offsets(mut self, entries: Vec<String>) -> Self {
+        self.replaced_offsets.extend(entries);
+        self
+    }
+
+    /// Adds a complete list of the offsets that are among the parameters, in case those are cut off.
+    pub(crate) fn with_new_offsets(mut self, entries: Vec<String>) -> Self {
+        self.new_offsets.extend(entries);
+        self
     }
 
     /// Suppresses the audit line if the request changes nothing, as in a dry run.
@@ -107,7 +128,7 @@ impl AuditedChange {
 
     /// Logs that the change was refused.
     pub fn failed(self, reason: impl Display) {
-        self.finish("failure", reason);
+        self.finish(FAILURE, reason);
     }
 
     /// Logs that the change may or may not take effect.
@@ -132,6 +153,14 @@ impl Drop for AuditedChange {
                 reason: &self.reason,
             };
             line.write_change();
+
+            if self.outcome == FAILURE {
+                return;
+            }
+            line.write_list("replaced_offsets", &self.replaced_offsets);
+            if self.details.len() > FIELD_BYTES_MAX {
+                line.write_list("new_offsets", &self.new_offsets);
+            }
         }
     }
 }

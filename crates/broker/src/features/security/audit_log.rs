@@ -19,7 +19,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// The maximum number of audit lines of one kind that are written per `WINDOW`, for all clients together.
 const LINES_MAX: u32 = 1000;
 /// The longest field, in bytes.
-const FIELD_BYTES_MAX: usize = 4096;
+pub(super) const FIELD_BYTES_MAX: usize = 4096;
 
 /// Who caused an event.
 #[derive(Clone, Debug)]
@@ -54,7 +54,7 @@ pub(crate) struct AuditLine<'a> {
 
 /// Writes a line. A macro is needed because the level of a tracing event must be a constant.
 macro_rules! write_line {
-    ($level:ident, $event:expr, $line:expr) => {
+    ($level:ident, $event:expr, $line:expr $(, $name:ident = $value:expr)?) => {
         tracing::$level!(
             target: "audit",
             event = $event,
@@ -65,6 +65,7 @@ macro_rules! write_line {
             action = field($line.action),
             resource = field($line.resource),
             details = field($line.details),
+            $($name = $value,)?
             outcome = $line.outcome,
             reason = field($line.reason),
             "audit"
@@ -76,6 +77,34 @@ impl AuditLine<'_> {
     pub(crate) fn write_change(&self) {
         write_line!(info, "change", self);
     }
+
+    /// Writes a list that belongs to a change. It takes as many lines as it needs, and no entry spans two.
+    pub(crate) fn write_list(&self, event: &'static str, entries: &[String]) {
+        let parts = join_in_parts(entries);
+
+        for (number, details) in (1..).zip(&parts) {
+            let part = format!("{number}/{}", parts.len());
+            let line = AuditLine { details, ..*self };
+            write_line!(info, event, line, part = part.as_str());
+        }
+    }
+}
+
+/// Joins entries with spaces, into texts that each fit into a field.
+fn join_in_parts(entries: &[String]) -> Vec<String> {
+    let mut parts: Vec<String> = Vec::new();
+
+    for entry in entries {
+        debug_assert!(entry.len() <= FIELD_BYTES_MAX);
+        match parts.last_mut() {
+            Some(part) if part.len() + 1 + entry.len() <= FIELD_BYTES_MAX => {
+                part.push(' ');
+                part.push_str(entry);
+            }
+            Some(_) | None => parts.push(entry.clone()),
+        }
+    }
+    parts
 }
 
 /// Truncates a field. An empty field is omitted.
@@ -238,5 +267,15 @@ mod tests {
         let long = "€".repeat(FIELD_BYTES_MAX);
         assert_eq!(field(&long).map(str::len), Some(FIELD_BYTES_MAX / 3 * 3));
         assert_eq!(field(""), None);
+    }
+
+    #[test]
+    fn a_long_list_is_split_between_its_entries_and_loses_none() {
+        let entries: Vec<_> = (0..5000).map(|n| format!("orders,{n},17")).collect();
+        let parts = join_in_parts(&entries);
+
+        assert!(parts.len() > 1 && parts.iter().all(|it| field(it) == Some(it.as_str())));
+        assert_eq!(parts.join(" "), entries.join(" "));
+        assert!(join_in_parts(&[]).is_empty());
     }
 }

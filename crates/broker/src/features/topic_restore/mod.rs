@@ -7,6 +7,7 @@
 //! - Clients and backups see the topic only when it is complete.
 //! - Every part can be repeated.
 
+mod group_backups;
 mod loading;
 mod offsets;
 pub(crate) mod plan;

@@ -1,55 +1,74 @@
-//! Stores the committed offsets of a topic that is being restored, for the groups that this node coordinates.
+//! Prepares the groups that this node coordinates for a topic that is being restored: stores their committed offsets,
+//! and expels the members that have positions of their own.
 //!
-//! Invariant: offsets are stored after the records, so that a failed download leaves none behind.
+//! Invariants:
+//! - This happens after the records are stored, so that a failed download leaves no offset behind and disturbs no group.
+//! - When the topic is created, no Kafka consumer that subscribes to its name is a member of a group.
 
 use std::sync::Arc;
 
 use floe_metadata::{RestoreStep, RunningRestore, offsets_partition_of};
+use futures::future::join_all;
 
 use super::plan::Plan;
 use super::{TopicRestores, final_error};
 use crate::error::Error;
-
-/// This many offsets fit into one entry, whatever their metadata.
-const COMMAND_OFFSETS_MAX: usize = 512;
+use crate::features::groups::offsets::COMMAND_OFFSETS_MAX;
 
 /// Runs until it is dropped.
 pub(super) async fn run(restores: Arc<TopicRestores>) {
     loop {
         for restore in restores.next_check().await {
-            if !restore.is_loaded() {
-                continue;
-            }
-
-            for &index in &restore.pending_offsets {
-                if restores.groups.coordinator_at(index).is_ok() {
-                    let outcome = Box::pin(store(&restores, &restore, index)).await;
-                    restores.report(&restore, outcome).await;
-                }
+            if restore.is_loaded() {
+                Box::pin(prepare_all(&restores, &restore)).await;
             }
         }
     }
 }
 
-async fn store(
+/// The coordinators work at the same time, because each may wait for the members that it has expelled.
+async fn prepare_all(restores: &TopicRestores, restore: &RunningRestore) {
+    let mut indexes = restore.pending_offsets.clone();
+    indexes.retain(|&index| restores.groups.coordinator_at(index).is_ok());
+    if indexes.is_empty() {
+        return;
+    }
+
+    let plan = match read_plan(restores, restore).await {
+        Ok(plan) => plan,
+        Err(error) => return restores.report(restore, Err(error)).await,
+    };
+
+    let plan = &plan;
+    let prepared = indexes.into_iter().map(|index| async move {
+        let outcome = Box::pin(prepare(restores, restore, plan, index)).await;
+        restores.report(restore, outcome).await;
+    });
+    join_all(prepared).await;
+}
+
+async fn read_plan(restores: &TopicRestores, restore: &RunningRestore) -> Result<Plan, Error> {
+    let plan = Plan::read(restores.store()?, &restore.plan).await;
+    plan.map_err(final_error)
+}
+
+async fn prepare(
     restores: &TopicRestores,
     restore: &RunningRestore,
+    plan: &Plan,
     index: u32,
 ) -> Result<RestoreStep, Error> {
-    let plan = Plan::read(restores.store()?, &restore.plan)
-        .await
-        .map_err(final_error)?;
+    let groups = &restores.groups;
 
     for (group, offsets) in &plan.offsets {
         if offsets_partition_of(group) != index {
             continue;
         }
         for part in offsets.chunks(COMMAND_OFFSETS_MAX) {
-            restores
-                .groups
-                .restore_offsets(group.clone(), part.to_vec())
-                .await?;
+            groups.restore_offsets(group.clone(), part.to_vec()).await?;
         }
     }
+
+    groups.expel_readers(index, &restore.topic.name).await?;
     Ok(RestoreStep::OffsetsStored(index))
 }

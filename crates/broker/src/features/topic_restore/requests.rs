@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_metadata::{
-    Command, MetadataRefusal, NewRestore, NewTopic, RestoreStep, State, apply,
-    offsets_partition_of, place_on_live_nodes,
+    Command, MetadataRefusal, NewRestore, NewTopic, RestoreStep, State, apply, place_on_live_nodes,
 };
+use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_model::{LeaderEpoch, Level, NodeId, Term, TopicId, timeouts};
 use floe_raft::survivor::TERMS_AHEAD;
 use floe_rpc::{RestoreTopicWith, TopicRestore, TopicRestoreDetails, WaitTarget};
@@ -18,6 +18,7 @@ use super::planning::{Draft, draft};
 use super::{TopicRestores, final_error};
 use crate::error::{Error, timed_out};
 use crate::metadata::METADATA_TIMEOUT;
+use crate::metadata::terms::base_term_of_restore;
 
 /// How long one request waits for the end of a restore, and then for the leaders.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -119,9 +120,7 @@ impl TopicRestores {
 
     fn new_restore(&self, state: &State, draft: &mut Draft) -> Result<NewRestore, Error> {
         let nodes = self.place(state, draft)?;
-        let base_term = state
-            .next_base_term(&draft.topic.name)
-            .max(draft.newest_term);
+        let base_term = base_term_of_restore(state, &draft.topic.name, draft.newest_term);
         let epoch = LeaderEpoch::from_term(Term(base_term.0 + TERMS_AHEAD))
             .ok_or(MetadataRefusal::Exhausted)?;
 
@@ -134,12 +133,8 @@ impl TopicRestores {
             epoch,
             backup_at_ms: draft.plan.report.backup_at_ms,
             plan: Vec::new(),
-            offsets_partitions: draft
-                .plan
-                .offsets
-                .keys()
-                .map(offsets_partition_of)
-                .collect(),
+            // Any coordinator may have members that read the topic's name.
+            offsets_partitions: (0..OFFSETS_PARTITIONS).collect(),
             queues: std::mem::take(&mut draft.queues),
             unreadable: std::mem::take(&mut draft.unreadable),
         })

@@ -75,6 +75,8 @@ fn expected(request: &Request) -> Answer {
         | Request::FetchOffsets { .. }
         | Request::DescribeGroup { .. }
         | Request::MemberHosts { .. }
+        | Request::SavedOffsets { .. }
+        | Request::ReplaceOffsets { .. }
         | Request::DeleteGroup { .. }
         | Request::NodeStats { .. }
         | Request::Chaos { .. }
@@ -293,6 +295,19 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         Request::ListGroups {},
         Request::DescribeGroup {
             group: group.clone(),
+        },
+        Request::SavedOffsets {
+            request: floe_rpc::FindSavedOffsets {
+                group: group.clone(),
+                at_ms: None,
+                topic: None,
+            },
+        },
+        Request::ReplaceOffsets {
+            request: floe_rpc::ReplaceOffsets {
+                group: group.clone(),
+                offsets: Vec::new(),
+            },
         },
         Request::MemberHosts {
             group: group.clone(),

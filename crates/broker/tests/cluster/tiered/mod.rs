@@ -5,6 +5,7 @@ mod failures;
 mod reads;
 pub(crate) mod recovery;
 mod rejoining;
+mod restored_offsets;
 mod stores;
 mod topic_restore;
 

@@ -1,27 +1,25 @@
-//! `floe group reset`: replaces the committed offsets of a consumer group in one topic.
+//! `floe group reset`: replaces the committed offsets of a consumer group in one topic, or with those of a file.
 //!
 //! Invariant: the old offsets are printed next to the new ones, so that a wrong reset can be undone.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use clap::Args;
-use floe_client::{
-    Admin, ErrorKind, GroupDescription, GroupPhase, Offset, PartitionIndex, TopicInfo,
-    TopicPartition,
-};
-use floe_console::documents::SeekRow;
-use floe_console::{LogPosition, find_group_offsets, find_offsets};
-use floe_model::ordering::CollectMap as _;
+use floe_client::{ErrorKind, GroupDescription, GroupPhase, TopicInfo, TopicName, TopicPartition};
+use floe_console::{LogPosition, find_group_offsets};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::real_env;
 use floe_process::stderr::say;
-use serde::Serialize;
 
+use super::moves::{
+    HEADER, MoveRow, Offsets, Target, committed_offsets, describe_if_exists, describe_topic,
+    note_members, replace, rows,
+};
+use super::offsets_file;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, absolute_position};
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::output::Stdout;
-
-type Offsets = BTreeMap<PartitionIndex, Offset>;
 
 /// Arguments of `floe group reset`.
 #[derive(Args, Debug)]
@@ -29,8 +27,8 @@ pub(crate) struct ResetArgs {
     /// Name of the consumer group
     group: String,
     /// Topic whose offsets are reset
-    #[arg(long)]
-    topic: String,
+    #[arg(long, required_unless_present = "from_file")]
+    topic: Option<String>,
     /// Reset only this partition [default: all partitions]
     #[arg(short = 'p', long, value_name = "N")]
     partition: Option<u32>,
@@ -40,7 +38,7 @@ pub(crate) struct ResetArgs {
         long,
         value_name = "POSITION",
         allow_hyphen_values = true,
-        required_unless_present = "shift_by"
+        required_unless_present_any = ["shift_by", "from_file"]
     )]
     to: Option<LogPosition>,
     /// Move each committed offset forward by N, or back if N is negative. Partitions without one are left alone
@@ -51,6 +49,13 @@ pub(crate) struct ResetArgs {
         conflicts_with = "to"
     )]
     shift_by: Option<i64>,
+    /// Read the new offsets from this file, or from stdin for -. It lists TOPIC,PARTITION,OFFSET entries, separated by
+    /// spaces or lines, like the audit log and like kafka-consumer-groups.sh --export
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["topic", "partition", "to", "shift_by"])]
+    from_file: Option<PathBuf>,
+    /// Remove active members from the group, so that they join again and continue at the new offsets
+    #[arg(long)]
+    remove_members: bool,
     /// Show the old and new offsets without changing them
     #[arg(long)]
     dry_run: bool,
@@ -62,64 +67,44 @@ pub(crate) struct ResetArgs {
     confirm: ConfirmArgs,
 }
 
-/// The change of one partition.
-#[derive(Serialize)]
-struct ResetRow {
-    #[serde(flatten)]
-    new: SeekRow,
-    /// `None` if the group had no committed offset.
-    previous_offset: Option<i64>,
-}
-
-impl ResetRow {
-    fn cells(&self) -> Vec<String> {
-        let previous = self.previous_offset;
-        vec![
-            self.new.topic.clone(),
-            self.new.partition.to_string(),
-            self.new.offset.to_string(),
-            previous.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
-        ]
-    }
-}
-
 /// Runs `floe group reset`.
 pub(super) async fn run(args: ResetArgs) -> Result<(), CommandError> {
-    let (group, topic) = (args.group.as_str(), args.topic.as_str());
-    topic_name(topic, &args.connect.server)?;
+    let group = args.group.as_str();
+    if let Some(topic) = &args.topic {
+        topic_name(topic, &args.connect.server)?;
+    }
+    let listed = args.from_file.as_deref().map(offsets_file::read);
+    let listed = listed.transpose()?;
+
     let connection = Connection::open(&args.connect).await?;
-    connection
-        .check_partitions(topic, args.partition.as_slice())
-        .await?;
-
-    let info = match connection.admin().describe_topic(topic).await {
-        Ok(info) => info,
-        Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
-    };
-    let before = match connection.admin().describe_group(group).await {
-        Ok(description) => Some(description),
-        Err(error) if error.kind() == ErrorKind::NotFound => None,
-        Err(error) => return Err(connection.explain_group(&error, group).await),
-    };
-
-    let offsets = match args.to {
-        Some(to) => Box::pin(offsets_at(&connection, &args, to)).await?,
-        None => {
-            let committed = committed_offsets(&info, before.as_ref());
-            Box::pin(shifted(&connection, &args, committed)).await?
+    let before = describe_if_exists(&connection, group).await?;
+    let targets = match (listed, &args.topic) {
+        (Some(listed), _) => Box::pin(listed_targets(&connection, listed)).await?,
+        (None, Some(topic)) => {
+            vec![Box::pin(target_in(&connection, &args, topic, before.as_ref())).await?]
         }
+        (None, None) => return Err(CommandError::usage("pass --topic or --from-file")),
     };
+
     if !args.dry_run {
-        connection
-            .confirm(
-                args.confirm,
-                &format!("reset the offsets of group '{group}'"),
-            )
-            .await?;
-        Box::pin(commit(&connection, group, &info, &offsets)).await?;
+        let action = format!("reset the offsets of group '{group}'");
+        connection.confirm(args.confirm, &action).await?;
+        if args.remove_members {
+            Box::pin(replace(&connection, group, &targets)).await?;
+        } else {
+            Box::pin(commit(&connection, group, &targets)).await?;
+        }
     }
 
-    match &before {
+    summarize(&connection, &args, before.as_ref()).await;
+    let rows = rows(&targets, before.as_ref());
+    Stdout::new().rows(args.output.output, &rows, &HEADER, MoveRow::cells)
+}
+
+async fn summarize(connection: &Connection, args: &ResetArgs, before: Option<&GroupDescription>) {
+    let group = args.group.as_str();
+
+    match before {
         None => {
             let verb = if args.dry_run {
                 "would create"
@@ -131,91 +116,120 @@ pub(super) async fn run(args: ResetArgs) -> Result<(), CommandError> {
             let hint = hint.unwrap_or_default();
             say(format_args!("{verb} the new group '{group}'{hint}"));
         }
+        Some(before) if args.remove_members => note_members(before, args.dry_run),
         Some(before) if args.dry_run && before.phase != GroupPhase::Empty => say(format_args!(
-            "warning: group '{group}' has active members; the reset fails unless they are stopped first"
+            "warning: group '{group}' has active members; the reset fails unless they are stopped first, or you pass --remove-members"
         )),
         Some(_) => {}
     }
+
     if args.dry_run {
         say("dry run: no offset was changed");
     }
-    let rows = rows(&info, &offsets, before.as_ref());
-    let header = ["TOPIC", "PARTITION", "NEW OFFSET", "OLD OFFSET"];
-    Stdout::new().rows(args.output.output, &rows, &header, ResetRow::cells)
 }
 
 async fn commit(
     connection: &Connection,
     group: &str,
-    topic: &TopicInfo,
-    offsets: &Offsets,
+    targets: &[Target],
 ) -> Result<(), CommandError> {
-    let named = offsets.iter().map(|(&partition, &offset)| {
-        let topic = topic.name.clone();
-        (TopicPartition { topic, partition }, offset)
-    });
-    let named: Vec<_> = named.collect();
+    let mut named = Vec::new();
+    for target in targets {
+        for (&partition, &offset) in &target.offsets {
+            let topic = target.topic.name.clone();
+            named.push((TopicPartition { topic, partition }, offset));
+        }
+    }
+
     if let Err(error) = connection.working_admin().seek_group(group, &named).await {
-        let shown = connection.explain_group(&error, group).await;
+        let mut shown = connection.explain_group(&error, group).await;
+        if matches!(error.kind(), ErrorKind::GroupNotEmpty | ErrorKind::Fenced) {
+            shown = shown.also("or make them join again at the new offsets:  --remove-members");
+        }
         return Err(shown.unknown_if(error.is_outcome_unknown()));
     }
     Ok(())
 }
 
-fn rows(topic: &TopicInfo, offsets: &Offsets, before: Option<&GroupDescription>) -> Vec<ResetRow> {
-    let committed = committed_offsets(topic, before);
-    let rows = offsets.iter().map(|(partition, offset)| ResetRow {
-        new: SeekRow {
-            topic: topic.name.to_string(),
-            partition: partition.0,
-            offset: offset.0,
-        },
-        previous_offset: committed.get(partition).map(|offset| offset.0),
-    });
-    rows.collect()
+/// The offsets of `--from-file`.
+async fn listed_targets(
+    connection: &Connection,
+    listed: BTreeMap<TopicName, Offsets>,
+) -> Result<Vec<Target>, CommandError> {
+    let mut targets = Vec::new();
+
+    for (name, offsets) in listed {
+        let partitions: Vec<_> = offsets.keys().map(|index| index.0).collect();
+        connection
+            .check_partitions(name.as_str(), &partitions)
+            .await?;
+
+        let topic = describe_topic(connection, name.as_str()).await?;
+        let mut target = Target::new(topic, offsets);
+        target.keep_in_log(connection).await?;
+        targets.push(target);
+    }
+    Ok(targets)
 }
 
-fn committed_offsets(topic: &TopicInfo, group: Option<&GroupDescription>) -> Offsets {
-    let all = group.into_iter().flat_map(|group| &group.offsets);
-    all.filter(|one| one.key.topic_id == topic.topic_id)
-        .map(|one| (one.key.partition, one.offset))
-        .collect_map()
+/// The offsets of `--to` or `--shift-by`.
+async fn target_in(
+    connection: &Connection,
+    args: &ResetArgs,
+    topic: &str,
+    before: Option<&GroupDescription>,
+) -> Result<Target, CommandError> {
+    connection
+        .check_partitions(topic, args.partition.as_slice())
+        .await?;
+    let topic = describe_topic(connection, topic).await?;
+
+    match args.to {
+        Some(to) => offsets_at(connection, args, topic, to).await,
+        None => {
+            let committed = committed_offsets(&topic, before);
+            shifted(connection, args, Target::new(topic, committed)).await
+        }
+    }
 }
 
 /// The offset of a position in each selected partition.
 async fn offsets_at(
     connection: &Connection,
     args: &ResetArgs,
+    topic: TopicInfo,
     to: LogPosition,
-) -> Result<Offsets, CommandError> {
-    let topic = args.topic.as_str();
+) -> Result<Target, CommandError> {
+    let name = topic.name.as_str();
     let place = absolute_position(to, real_env()?.clock.wall_ms());
     let admin = connection
         .admin()
         .select_partitions(args.partition.as_slice());
 
-    let mut offsets = match find_group_offsets(&admin, topic, place).await {
+    let offsets = match find_group_offsets(&admin, name, place).await {
         Ok(offsets) => offsets,
-        Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
+        Err(error) => return Err(connection.explain_existing_topic(&error, name).await),
     };
+
+    let mut target = Target::new(topic, offsets);
     if let LogPosition::Offset(_) = place {
-        let kept = keep_in_log(&admin, topic, &mut offsets).await;
-        kept.map_err(|error| connection.explain(&error))?;
+        target.keep_in_log(connection).await?;
     }
-    Ok(offsets)
+    Ok(target)
 }
 
 /// Applies `--shift-by` to the committed offsets of the selected partitions.
 async fn shifted(
     connection: &Connection,
     args: &ResetArgs,
-    mut offsets: Offsets,
-) -> Result<Offsets, CommandError> {
+    mut target: Target,
+) -> Result<Target, CommandError> {
+    let offsets = &mut target.offsets;
     offsets.retain(|index, _| args.partition.is_none_or(|only| only == index.0));
     if offsets.is_empty() {
         let what = format!(
             "group '{}' has no committed offset to shift in the selected partitions of '{}'",
-            args.group, args.topic
+            args.group, target.topic.name
         );
         return Err(CommandError::new(ExitStatus::NotFound, what).next("set one:  --to POSITION"));
     }
@@ -224,35 +238,6 @@ async fn shifted(
         offset.0 = offset.0.saturating_add(args.shift_by.unwrap_or(0));
     }
 
-    let admin = connection
-        .admin()
-        .select_partitions(args.partition.as_slice());
-    let kept = keep_in_log(&admin, &args.topic, &mut offsets).await;
-    kept.map_err(|error| connection.explain(&error))?;
-    Ok(offsets)
-}
-
-/// Clamps each offset to the range of its partition's log, and warns the user if an offset changes. A consumer would
-/// treat an out-of-range committed offset as if nothing were committed.
-async fn keep_in_log(
-    admin: &Admin,
-    topic: &str,
-    offsets: &mut Offsets,
-) -> Result<(), floe_client::Error> {
-    let starts = find_offsets(admin, topic, LogPosition::Start).await?;
-    let ends = find_group_offsets(admin, topic, LogPosition::End).await?;
-    for (index, offset) in offsets {
-        let start = starts.get(index).copied().unwrap_or(Offset::ZERO);
-        let end = ends.get(index).copied().unwrap_or(start).max(start);
-        let nearest = (*offset).clamp(start, end);
-        if nearest != *offset {
-            say(format_args!(
-                "warning: partition {} has offsets {} to {}; the group's new offset is {} \
-                 instead of {}",
-                index.0, start.0, end.0, nearest.0, offset.0
-            ));
-            *offset = nearest;
-        }
-    }
-    Ok(())
+    target.keep_in_log(connection).await?;
+    Ok(target)
 }

@@ -42,6 +42,11 @@ impl ActiveCoordinator {
             self.follow_topics(&state);
         }
 
+        self.note_expelled(name, &request);
+        if self.must_wait(&state, name, &request) {
+            return drop(reply.send(Err(MemberRefusal::Loading.into())));
+        }
+
         if let Err(refusal) = self.find_for(name, &request) {
             if request.is_join()
                 && matches!(
@@ -198,6 +203,6 @@ impl ActiveCoordinator {
     }
 }
 
-fn is_kafka(kind: MembershipKind) -> bool {
+pub(super) fn is_kafka(kind: MembershipKind) -> bool {
     matches!(kind, MembershipKind::Classic | MembershipKind::Consumer)
 }

@@ -12,9 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use floe_group::{
-    Action, Answer, Departure, Event, MemberRefusal, MemberRequest, Ticket, consumer,
-};
+use floe_group::{Action, Answer, Event, MemberRefusal, Ticket, consumer};
 use floe_metadata::State;
 use floe_model::ordering::{CollectMap as _, OrderBy as _};
 use floe_model::{GroupName, Level, MemberId, MembershipKind};
@@ -22,6 +20,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 
 use super::{ActiveCoordinator, now_ms};
+use crate::features::groups::expulsion::departures;
 use crate::offsets_partition::{SilentMembers, silence_entry};
 
 /// The interval between two lists. A failover loses at most this much of the time waited.
@@ -178,7 +177,9 @@ impl ActiveCoordinator {
                 _ => member.session_timeout_ms,
             };
             if *earlier_ms + own_ms >= u64::from(session_ms) {
-                expired.push((name.clone(), departure(kind, id.clone())));
+                for request in departures(kind, std::slice::from_ref(id)) {
+                    expired.push((name.clone(), request));
+                }
             }
             true
         });
@@ -206,18 +207,6 @@ impl ActiveCoordinator {
         let Some(list) = written else { return };
         for (name, answer) in self.silence.committed(list) {
             self.execute(&name, vec![answer]);
-        }
-    }
-}
-
-fn departure(kind: MembershipKind, member_id: MemberId) -> MemberRequest {
-    match kind {
-        MembershipKind::Native | MembershipKind::Share => MemberRequest::NativeLeave(member_id),
-        MembershipKind::Classic | MembershipKind::Consumer => {
-            MemberRequest::Leave(vec![Departure {
-                member_id: Some(member_id),
-                instance_id: None,
-            }])
         }
     }
 }
