@@ -3,7 +3,7 @@
 //! Other binary data can look like a schema prefix, so a part counts as decoded only if its schema exists and consumes
 //! all of it.
 //!
-//! Invariant: the cached schemas are bounded, and so is the rate of lookups that find nothing.
+//! Invariant: the cached schemas are bounded. So is the rate of lookups that find nothing, except with [`Effort::Strict`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use floe_broker::api::SchemaParsers;
 use floe_client::Message;
-use floe_client::schema::{SchemaGuid, SchemaId, SchemaKey};
+use floe_client::schema::{RegistryErrorKind as Kind, SchemaGuid, SchemaId, SchemaKey};
 use floe_env::Clock;
 use floe_model::schema::{DecodedJson, JobError, JobOutput, ResolvedSchema, SchemaJob, unframe};
 use futures::future::BoxFuture;
@@ -36,6 +36,8 @@ pub enum Effort {
     Bounded,
     /// For a command: the records of a failed job are tried alone, and an unavailable registry fails the call.
     Thorough,
+    /// For a worker, which gives up what it cannot decode: whatever is not the fault of the record fails the call.
+    Strict,
 }
 
 /// A key or value that has the prefix of a schema.
@@ -135,7 +137,8 @@ impl Decoder {
     /// Decodes records. The result has one entry for each.
     ///
     /// # Errors
-    /// Only with [`Effort::Thorough`]: the registry is unavailable.
+    /// The registry is unavailable, except with [`Effort::Bounded`]. With [`Effort::Strict`], also if the parsers are, or if
+    /// the schema of a value may not be read.
     pub fn decode<'a>(
         &'a mut self,
         messages: &'a [Message],
@@ -144,7 +147,7 @@ impl Decoder {
             let mut records = vec![DecodedRecord::default(); messages.len()];
             let mut room_bytes = match self.effort {
                 Effort::Bounded => BOUNDED_BYTES_MAX,
-                Effort::Thorough => usize::MAX,
+                Effort::Thorough | Effort::Strict => usize::MAX,
             };
             for part in [Part::Value, Part::Key] {
                 let mut by_schema = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
@@ -155,9 +158,10 @@ impl Decoder {
                 }
                 for (key, (indexes, payloads)) in by_schema {
                     let (id, texts) = match (self.find(key, part).await?, key) {
-                        (Ok((id, schema)), _) => {
-                            (Some(id), self.run(&schema, payloads, &mut room_bytes).await)
-                        }
+                        (Ok((id, schema)), _) => (
+                            Some(id),
+                            self.run(&schema, payloads, &mut room_bytes).await?,
+                        ),
                         (Err(why), SchemaKey::Id(id)) => (Some(id), vec![Err(why); indexes.len()]),
                         (Err(why), SchemaKey::Guid(_)) => (None, vec![Err(why); indexes.len()]),
                     };
@@ -196,7 +200,9 @@ impl Decoder {
         {
             return Ok(Err(why.clone()));
         }
-        if misses.len() >= MISSES_MAX {
+        let is_strict = self.effort == Effort::Strict;
+        let has_room = misses.len() < MISSES_MAX;
+        if !has_room && !is_strict {
             return Ok(Err(
                 "the schema was not looked up, because many others were unknown".to_owned(),
             ));
@@ -213,17 +219,22 @@ impl Decoder {
             Err(fault) => fault,
         };
         let is_about_schema = match &fault {
-            RegistryFault::Refused(_) => true,
+            RegistryFault::Refused(error) => {
+                !is_strict || !matches!(error.kind, Kind::Outdated | Kind::ParsersUnavailable)
+            }
+            // An integer key can name anyone's schema by chance.
             RegistryFault::Cluster(error) => {
                 error.access() == Some(floe_client::AccessFault::Denied)
+                    && (!is_strict || part == Part::Key)
             }
             RegistryFault::External(_) => false,
         };
         let miss = (self.clock.now(), fault.to_string());
         match (is_about_schema, self.effort) {
-            (true, _) => drop(misses.insert(key, miss.clone())),
+            (true, _) if has_room => drop(misses.insert(key, miss.clone())),
+            (true, _) => {}
             (false, Effort::Bounded) => self.outage = Some(miss.clone()),
-            (false, Effort::Thorough) => return Err(fault),
+            (false, Effort::Thorough | Effort::Strict) => return Err(fault),
         }
         Ok(Err(miss.1))
     }
@@ -247,7 +258,7 @@ impl Decoder {
         schema: &ResolvedSchema,
         payloads: Vec<Vec<u8>>,
         room_bytes: &mut usize,
-    ) -> Vec<Result<DecodedJson, String>> {
+    ) -> Result<Vec<Result<DecodedJson, String>>, RegistryFault> {
         let (mut texts, mut rest) = (Vec::new(), payloads.as_slice());
         // The payloads that are tried alone, since a job with all of them has failed.
         let mut alone = 0;
@@ -264,7 +275,12 @@ impl Decoder {
             };
             let results = match self.parsers.run(job).await {
                 Ok(JobOutput::Decoded(results)) if results.len() == chunk.len() => results,
-                Err(JobError::Aborted(_)) if self.effort == Effort::Thorough && chunk.len() > 1 => {
+                Err(JobError::Unavailable(why)) if self.effort == Effort::Strict => {
+                    return Err(RegistryFault::Refused(
+                        Kind::ParsersUnavailable.because(why),
+                    ));
+                }
+                Err(JobError::Aborted(_)) if self.effort != Effort::Bounded && chunk.len() > 1 => {
                     alone = chunk.len();
                     continue;
                 }
@@ -289,6 +305,6 @@ impl Decoder {
             payloads.len(),
             Err("other records have used up the limits of decoding".to_owned()),
         );
-        texts
+        Ok(texts)
     }
 }

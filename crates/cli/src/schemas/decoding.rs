@@ -1,4 +1,4 @@
-//! Decodes the records that `floe consume`, `floe get` and `floe watch` print, if the user asks for it.
+//! Decodes the records that commands print or pass to a worker's command, if the user asks for it.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +29,24 @@ pub(crate) struct DecodeArgs {
     registry: RegistryArgs,
 }
 
+impl DecodeArgs {
+    /// Returns a decoder if the options ask for one.
+    pub(crate) fn decoder(
+        &self,
+        connection: &Connection,
+        effort: Effort,
+    ) -> Result<Option<Decoder>, CommandError> {
+        if !self.decode && !self.registry.is_external() {
+            return Ok(None);
+        }
+
+        let env = real_env()?;
+        let registry = self.registry.open(connection)?;
+        let parsers = ParserProcess::start(&env, MemoryBound::default());
+        Ok(Some(Decoder::new(registry, parsers, env.clock, effort)))
+    }
+}
+
 /// The schemas that have had a warning.
 #[derive(Default)]
 struct Warned {
@@ -51,19 +69,11 @@ pub(crate) struct Decoding {
 
 impl Decoding {
     pub(crate) fn start(args: &DecodeArgs, connection: &Connection) -> Result<Self, CommandError> {
-        let mut decoding = Self {
-            decoder: None,
+        Ok(Self {
+            decoder: args.decoder(connection, Effort::Thorough)?,
             undecoded: Warned::default(),
             ambiguous: Warned::default(),
-        };
-
-        if args.decode || args.registry.is_external() {
-            let env = real_env()?;
-            let registry = args.registry.open(connection)?;
-            let parsers = ParserProcess::start(&env, MemoryBound::default());
-            decoding.decoder = Some(Decoder::new(registry, parsers, env.clock, Effort::Thorough));
-        }
-        Ok(decoding)
+        })
     }
 
     pub(crate) fn is_on(&self) -> bool {

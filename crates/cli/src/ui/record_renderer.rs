@@ -30,10 +30,7 @@ impl RecordRenderer {
     pub(crate) fn render(&mut self, message: &Message, decoded: &DecodedRecord) -> &[u8] {
         if self.form == OutputForm::Json {
             self.line.clear();
-            serde_json::to_writer(&mut self.line, &RecordRow::new(message))
-                .expect("rows are written to memory and have string keys");
-            self.add_decoded("key", decoded.key.as_ref());
-            self.add_decoded("value", decoded.value.as_ref());
+            record_json(message, decoded, &mut self.line);
             self.line.push(b'\n');
             return &self.line;
         }
@@ -58,24 +55,28 @@ impl RecordRenderer {
         })
     }
 
-    /// Adds fields to the JSON object in the line. The text is copied, because parsing would reorder its fields.
-    fn add_decoded(&mut self, part: &str, decoded: Option<&Decoded>) {
-        if let Some(Decoded {
-            id, json: Ok(json), ..
-        }) = decoded
-        {
-            let id = id.map_or_else(|| "null".to_owned(), |id| id.to_string());
-            self.line.pop();
-            self.line
-                .extend(format!(r#","{part}_schema_id":{id},"{part}_decoded":{json}}}"#).bytes());
-        }
-    }
-
     /// Renders a record with `--format`, whatever the output form is.
     pub(crate) fn render_text(&mut self, record: View<'_>) -> &[u8] {
         self.line.clear();
         self.format.write(record, &self.null, &mut self.line);
         &self.line
+    }
+}
+
+/// Appends a record as a JSON object. Decoded text is copied, because parsing would reorder its fields.
+pub(crate) fn record_json(message: &Message, decoded: &DecodedRecord, line: &mut Vec<u8>) {
+    serde_json::to_writer(&mut *line, &RecordRow::new(message))
+        .expect("rows are written to memory and have string keys");
+
+    for (part, decoded) in [("key", &decoded.key), ("value", &decoded.value)] {
+        if let Some(Decoded {
+            id, json: Ok(json), ..
+        }) = decoded
+        {
+            let id = id.map_or_else(|| "null".to_owned(), |id| id.to_string());
+            line.pop();
+            line.extend(format!(r#","{part}_schema_id":{id},"{part}_decoded":{json}}}"#).bytes());
+        }
     }
 }
 

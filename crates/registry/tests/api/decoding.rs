@@ -97,6 +97,12 @@ async fn only_a_complete_record_of_a_known_schema_is_decoded() {
             .await
             .is_err()
     );
+    assert!(
+        decoder(&external, Effort::Strict)
+            .decode(&messages)
+            .await
+            .is_err()
+    );
     let shown = decoder(&external, Effort::Bounded)
         .decode(&messages)
         .await

@@ -7,17 +7,19 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_client::{DeadLetter, DeadLetterError, Redrive, RedriveCounts, RedriveStep};
-use floe_console::documents::RecordRow;
 use floe_process::Signals;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
+use floe_registry::DecodedRecord;
 use serde_json::json;
 
 use super::dead_letter_topic::is_compacted;
 use super::{QueueArgs, explain, or_dash};
 use crate::arguments::OutputForm;
 use crate::connect::connection::Connection;
+use crate::schemas::decoding::{DecodeArgs, Decoding};
 use crate::ui::output::Stdout;
+use crate::ui::record_renderer::record_json;
 
 /// The pause before a full queue is asked again.
 const FULL_PAUSE: Duration = Duration::from_millis(250);
@@ -34,6 +36,8 @@ pub(crate) struct DeadArgs {
     /// List at most this many
     #[arg(long, short = 'n', value_name = "COUNT", default_value_t = 1000)]
     count: usize,
+    #[command(flatten)]
+    decode: DecodeArgs,
 }
 
 /// Arguments of `floe queue redrive`.
@@ -73,6 +77,32 @@ fn cells(letter: &DeadLetter) -> Vec<String> {
     ]
 }
 
+/// The value of a letter as JSON, or else as text.
+fn value_cell(letter: &DeadLetter, decoded: &DecodedRecord) -> String {
+    let bytes = decoded.value_json().map(str::as_bytes);
+    let bytes = bytes.or(letter.message.value.as_deref());
+    or_dash(bytes.map(|it| String::from_utf8_lossy(it).replace(char::is_control, " ")))
+}
+
+/// The letter is appended as text, because parsing would reorder the fields of its decoded value.
+fn json_line(letter: &DeadLetter, decoded: &DecodedRecord) -> Vec<u8> {
+    let about = json!({
+        "topic": letter.topic,
+        "partition": letter.partition.0,
+        "offset": letter.offset.0,
+        "timestamp_ms": letter.record_timestamp_ms(),
+        "deliveries": letter.deliveries(),
+        "reason": letter.reason(),
+    });
+
+    let mut line = about.to_string().into_bytes();
+    line.pop();
+    line.extend(br#","letter":"#);
+    record_json(&letter.message, decoded, &mut line);
+    line.extend(b"}\n");
+    line
+}
+
 pub(super) async fn list(args: DeadArgs) -> Result<(), CommandError> {
     let QueueArgs {
         queue,
@@ -80,6 +110,7 @@ pub(super) async fn list(args: DeadArgs) -> Result<(), CommandError> {
         output,
     } = &args.common;
     let connection = Connection::open(connect).await?;
+    let mut decoding = Decoding::start(&args.decode, &connection)?;
 
     let mut request = connection.working_admin().dead_letters(queue);
     if args.all {
@@ -104,32 +135,28 @@ pub(super) async fn list(args: DeadArgs) -> Result<(), CommandError> {
         }
         count += 1;
 
+        let decoded = decoding.one(&letter.message).await?;
         match output.output {
-            OutputForm::Table => rows.push(cells(&letter)),
-            OutputForm::Json => out.json(&json!({
-                "topic": letter.topic,
-                "partition": letter.partition.0,
-                "offset": letter.offset.0,
-                "timestamp_ms": letter.record_timestamp_ms(),
-                "deliveries": letter.deliveries(),
-                "reason": letter.reason(),
-                "letter": RecordRow::new(&letter.message),
-            }))?,
+            OutputForm::Table => {
+                let mut row = cells(&letter);
+                row.extend(decoding.is_on().then(|| value_cell(&letter, &decoded)));
+                rows.push(row);
+            }
+            OutputForm::Json => out.bytes(&json_line(&letter, &decoded))?,
         }
     }
 
     if output.output == OutputForm::Table {
-        out.table(
-            &[
-                "TOPIC",
-                "PARTITION",
-                "OFFSET",
-                "DELIVERIES",
-                "TIME",
-                "REASON",
-            ],
-            rows,
-        )?;
+        let mut header = vec![
+            "TOPIC",
+            "PARTITION",
+            "OFFSET",
+            "DELIVERIES",
+            "TIME",
+            "REASON",
+        ];
+        header.extend(decoding.is_on().then_some("VALUE"));
+        out.table(&header, rows)?;
     }
     out.flush()
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use floe_client::Message;
 use floe_console::documents::RecordRow;
+use floe_registry::DecodedRecord;
 
 /// The names of all these variables begin with this.
 pub(super) const PREFIX: &str = "FLOE_RECORD_";
@@ -14,7 +15,11 @@ const KEY_BYTES_MAX: usize = 32 << 10;
 const HEADERS_BYTES_MAX: usize = 96 << 10;
 
 /// The variables by their names without [`PREFIX`].
-pub(super) fn variables(message: &Message, delivery: u16) -> BTreeMap<String, String> {
+pub(super) fn variables(
+    message: &Message,
+    decoded: &DecodedRecord,
+    delivery: u16,
+) -> BTreeMap<String, String> {
     let record = RecordRow::new(message);
     let fixed = [
         ("TOPIC", record.topic.to_owned()),
@@ -25,7 +30,10 @@ pub(super) fn variables(message: &Message, delivery: u16) -> BTreeMap<String, St
     ];
     let mut variables = BTreeMap::from(fixed.map(|(name, value)| (name.to_owned(), value)));
 
-    if let Some(key) = record.key
+    if let Some(id) = decoded.value.as_ref().and_then(|value| value.id) {
+        variables.insert("SCHEMA_ID".to_owned(), id.to_string());
+    }
+    if let Some(key) = decoded.key_json().or(record.key)
         && key.len() <= KEY_BYTES_MAX
         && !key.contains('\0')
     {
@@ -88,7 +96,7 @@ mod tests {
             value: record.value,
             headers: record.headers,
         };
-        variables(&message, 1)
+        variables(&message, &DecodedRecord::default(), 1)
     }
 
     #[test]

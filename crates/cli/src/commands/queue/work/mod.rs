@@ -4,6 +4,7 @@
 //! - No shell is involved, and no part of a record becomes an argument.
 //! - A command that cannot be started does not count as a delivery.
 
+mod decoding;
 mod environment;
 pub(super) mod guard;
 mod missing_queue;
@@ -14,26 +15,32 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
-use floe_client::{ErrorCode, Job, QueueConsumer};
+use floe_client::{Error, ErrorCode, Job, QueueConsumer};
 use floe_model::units::parse_duration;
 use floe_process::Signals;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
+use floe_registry::Effort;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
+use self::decoding::{JobDecoder, Prepared};
 use self::guard::SharedGuard;
 use self::running::Running;
 use super::{explain, similar_queue};
 use crate::arguments::ConnectArgs;
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::Connection;
+use crate::schemas::decoding::DecodeArgs;
 
 /// `EX_DATAERR` of sysexits.h.
 const REJECT_CODE: i32 = 65;
+const DECODE_HELP: &str = "Pass keys and values that have an Avro, Protobuf or JSON schema as JSON. A value that cannot be \
+                           decoded is rejected. While the registry is unavailable, jobs wait";
 
 /// Arguments of `floe queue work`.
 #[derive(Args, Debug)]
+#[command(mut_arg("decode", |arg| arg.help(DECODE_HELP)))]
 pub(crate) struct WorkArgs {
     /// The queue
     queue: String,
@@ -49,6 +56,8 @@ pub(crate) struct WorkArgs {
     /// Kill a command that runs longer, with its children, and retry its record
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
     time_limit: Duration,
+    #[command(flatten)]
+    decode: DecodeArgs,
     #[command(flatten)]
     connect: ConnectArgs,
     /// The command and its arguments
@@ -70,8 +79,13 @@ pub(super) async fn run(args: WorkArgs) -> Result<(), CommandError> {
     };
     let connection = connection.needing(NeededAcls::to_consume(topics, Some(&args.queue)));
 
+    let decoder = JobDecoder::new(
+        &connection,
+        args.decode.decoder(&connection, Effort::Strict)?,
+    );
+
     let mut jobs = Box::pin(join(&connection, &args)).await?;
-    let outcome = work(&mut jobs, &connection, &args).await;
+    let outcome = Box::pin(work(&mut jobs, &decoder, &connection, &args)).await;
     jobs.close().await;
     outcome
 }
@@ -108,12 +122,15 @@ async fn join(connection: &Connection, args: &WorkArgs) -> Result<QueueConsumer,
 /// A second signal kills them.
 async fn work(
     jobs: &mut QueueConsumer,
+    decoder: &JobDecoder<'_>,
     connection: &Connection,
     args: &WorkArgs,
 ) -> Result<(), CommandError> {
     let mut signals = Signals::install()?;
     let guard = RefCell::new(SharedGuard::start());
     let mut running = FuturesUnordered::new();
+    // It holds at most one job, whose decoding must not hold up the outcomes of the running ones.
+    let mut preparing = FuturesUnordered::new();
 
     let mut left = args.count.unwrap_or(u64::MAX);
     let mut outcome = Ok(());
@@ -122,13 +139,13 @@ async fn work(
 
     loop {
         let wants_job = left > 0 && outcome.is_ok() && !is_signalled;
-        if !wants_job && running.is_empty() {
+        if !wants_job && running.is_empty() && preparing.is_empty() {
             return outcome;
         }
 
         // A request outlasts a signal. Its job must go back, or it would stay locked until the last command ends.
-        is_asking |= wants_job;
-        let next = tokio::select! {
+        is_asking |= wants_job && preparing.is_empty();
+        let prepared = tokio::select! {
             biased;
             () = signals.next() => {
                 if is_signalled {
@@ -136,43 +153,71 @@ async fn work(
                     return Err(CommandError::failed(what));
                 }
                 is_signalled = true;
+                decoder.stop();
                 continue;
             }
             Some(()) = running.next() => continue,
-            next = jobs.try_next(), if is_asking => next,
+            Some(prepared) = preparing.next() => prepared,
+            next = jobs.try_next(), if is_asking => {
+                is_asking = false;
+                match next {
+                    Ok(Some(job)) => preparing.push(decoder.prepare(job)),
+                    Ok(None) => left = 0,
+                    Err(error) => outcome = Err(explain(connection, &error, &args.queue)),
+                }
+                continue;
+            }
         };
-        is_asking = false;
 
-        match next {
-            Ok(Some(job)) if is_signalled => drop(job.give_back().await),
-            Ok(Some(job)) => match Running::start(&args.command, &job, &guard) {
-                Ok(command) => {
-                    left -= 1;
-                    running.push(supervise(job, command, args.time_limit));
+        match prepared {
+            Prepared::Ready(job, _) if is_signalled => drop(job.give_back().await),
+            Prepared::Ready(job, decoded) => {
+                match Running::start(&args.command, &job, &decoded, &guard) {
+                    Ok(command) => {
+                        left -= 1;
+                        running.push(supervise(*job, command, args.time_limit));
+                    }
+                    Err(error) => {
+                        drop(job.give_back().await);
+                        outcome = Err(cannot_run(args, &error));
+                    }
                 }
-                Err(error) => {
-                    drop(job.give_back().await);
-                    let what = format!("cannot run '{}': {error}", args.command[0].display());
-                    outcome =
-                        Err(CommandError::failed(what).next("to use a shell:  -- sh -c 'COMMAND'"));
-                }
-            },
-            Ok(None) => left = 0,
-            Err(error) => outcome = Err(explain(connection, &error, &args.queue)),
+            }
+            Prepared::Rejected => left -= 1,
+            Prepared::Postponed => {}
+            Prepared::Failed(error) => outcome = Err(error),
         }
     }
 }
 
-/// Waits for a job's command, and acknowledges the record according to its exit status.
-async fn supervise(job: Job, mut command: Running<'_>, time_limit: Duration) {
+fn cannot_run(args: &WorkArgs, error: &std::io::Error) -> CommandError {
+    let what = format!("cannot run '{}': {error}", args.command[0].display());
+    CommandError::failed(what).next("to use a shell:  -- sh -c 'COMMAND'")
+}
+
+/// Names a delivery in messages.
+fn name_of(job: &Job) -> String {
     let record = job.message();
-    let name = format!(
+    format!(
         "{}/{}@{}, delivery {}",
         record.topic,
         record.partition,
         record.offset,
         job.deliveries()
-    );
+    )
+}
+
+fn report_outcome(name: &str, stored: Result<(), Error>) {
+    if let Err(error) = stored {
+        say(format_args!(
+            "{name}: the outcome may not have been stored: {error}"
+        ));
+    }
+}
+
+/// Waits for a job's command, and acknowledges the record according to its exit status.
+async fn supervise(job: Job, mut command: Running<'_>, time_limit: Duration) {
+    let name = name_of(&job);
 
     let status = tokio::select! {
         biased;
@@ -208,9 +253,5 @@ async fn supervise(job: Job, mut command: Running<'_>, time_limit: Duration) {
         }
     };
 
-    if let Err(error) = finished {
-        say(format_args!(
-            "{name}: the outcome may not have been stored: {error}"
-        ));
-    }
+    report_outcome(&name, finished);
 }

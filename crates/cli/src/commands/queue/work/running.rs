@@ -13,6 +13,7 @@ use std::process::ExitStatus;
 
 use bytes::Bytes;
 use floe_client::Job;
+use floe_registry::DecodedRecord;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe::{self, Sender};
 use tokio::process::{Child, Command};
@@ -36,7 +37,7 @@ pub(super) struct Running<'a> {
     has_succeeded: bool,
 }
 
-fn command_for(words: &[OsString], job: &Job) -> Command {
+fn command_for(words: &[OsString], job: &Job, decoded: &DecodedRecord) -> Command {
     let mut command = Command::new(&words[0]);
     // With its own process group, Ctrl-C does not reach the command.
     command.args(&words[1..]).process_group(0);
@@ -48,7 +49,7 @@ fn command_for(words: &[OsString], job: &Job) -> Command {
             command.env_remove(name);
         }
     }
-    for (name, value) in variables(job.message(), job.deliveries()) {
+    for (name, value) in variables(job.message(), decoded, job.deliveries()) {
         command.env(format!("{PREFIX}{name}"), value);
     }
 
@@ -76,13 +77,17 @@ impl<'a> Running<'a> {
     pub(super) fn start(
         words: &[OsString],
         job: &Job,
+        decoded: &DecodedRecord,
         shared_guard: &'a RefCell<SharedGuard>,
     ) -> io::Result<Self> {
         let (sender, receiver) = pipe::pipe()?;
-        let value = job.message().value.clone().unwrap_or_default();
+        let value = match decoded.value_json() {
+            Some(json) => Bytes::copy_from_slice(json.as_bytes()),
+            None => job.message().value.clone().unwrap_or_default(),
+        };
         let mut input = Input::begin(sender, &value)?;
 
-        let mut command = command_for(words, job);
+        let mut command = command_for(words, job, decoded);
         let child = command.stdin(receiver.into_blocking_fd()?).spawn()?;
         let id = child.id().ok_or(io::ErrorKind::NotFound)?;
 
