@@ -87,6 +87,19 @@ class QueuesTest(unittest.TestCase):
             visitor.page.get_by_role("link", name="Settings").click()
             visitor.page.get_by_role("button", name="Delete the topic").click()
             self.assertIn("thumbnailer reads it. Unfinished records: 50", visitor.text("dialog"))
+
+            dialog = visitor.page.locator("dialog")
+            dialog.get_by_role("button", name="Cancel").click()
+            visitor.page.get_by_role("button", name="Delete old records").click()
+            dialog.locator("select[name=place]").select_option("end")
+            dialog.get_by_role("button", name="Preview").click()
+            dialog.get_by_text("thumbnailer loses unfinished jobs of jobs: up to 50").wait_for()
+
+            visitor.page.goto(f"{dev.url}/topics/dlq.thumbnailer?tab=settings")
+            visitor.wait_until(lambda: re.search(r"Dead letters of\s+thumbnailer", visitor.text(".facts")), "the queue is named")
+            self.assertNotIn("Queues", visitor.text(".facts"))
+            visitor.page.get_by_role("button", name="Delete the topic").click()
+            self.assertIn("thumbnailer needs it for its dead letters", visitor.text("dialog"))
             self.assertEqual(visitor.complaints, [])
 
     def test_a_large_redrive_waits_for_room_and_leaves_the_records_that_fail_again(self) -> None:

@@ -52,6 +52,7 @@ mod ports;
 mod process;
 mod profiles;
 mod protection;
+mod queue_changes;
 mod queues;
 mod redrive;
 mod replaced_offsets;

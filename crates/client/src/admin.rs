@@ -32,7 +32,7 @@ pub use dead_letters::{
     RedriveRequest, RedriveStep,
 };
 pub use groups::GroupList;
-pub use queues::AlterQueueRequest;
+pub use queues::{AlterQueueRequest, RemoveQueueTopicsRequest};
 pub use topic_defaults::{AffectedTopic, TopicDefaultsPreview};
 pub use topic_details::TopicSizes;
 pub use topic_restore::RestoreTopicRequest;

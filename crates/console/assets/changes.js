@@ -67,6 +67,17 @@ const verb = (row) => (row.loses_records === null ? "may lose" : row.loses_recor
 const headerOf = (row, key) => row.headers.findLast((header) => header.key === key)?.value;
 const queueOf = (row) => headerOf(row, "__dlq.errors.group");
 
+function lossOf({ queue, topic, jobs, is_upper_bound, are_dead_letters }) {
+  const number = jobs === null ? "unknown" : `${is_upper_bound ? "up to " : ""}${count(jobs)}`;
+  return html`The queue <b>${name(queue)}</b> loses ${are_dead_letters ? "pending dead letters" : "unfinished jobs"} of ${topic}: ${number}`;
+}
+
+/** What a previewed change does to queues. Other previews lack these fields. */
+const QueueImpact = ({ of: { dropped_jobs = [], queue_problems = [], queues_unchecked } }) => html`
+  ${dropped_jobs.map((row) => html`<p class="warning">${lossOf(row)}</p>`)}
+  ${queue_problems.map((row) => html`<p class="warning">After this change, ${marks(row.what)}.</p>`)}
+  ${queues_unchecked && html`<p class="warning">The effect on queues is unknown: ${marks(queues_unchecked)}</p>`}`;
+
 /** Offers the topics whose names contain what the user has typed. */
 async function suggestTopics(event) {
   const mine = state.dialog;
@@ -168,6 +179,8 @@ const DIALOGS = {
       <p>${document.records === 0 ? "The topic is empty" : html`The topic’s ${known(document.records)} records will be permanently deleted`}${document.groups.length > 0 ? `. Consumer groups that read it: ${count(document.groups.length)}` : ""}.</p>
       ${document.queues === null && html`<p class="warning">The queues that read it are unknown.</p>`}
       ${document.queues?.map((row) => html`<p class="warning">The queue <b>${name(row.queue)}</b> reads it. Unfinished records: ${known(row.lag)}</p>`)}
+      ${document.dead_letter_queues?.map((row) => html`
+        <p class="warning">The queue <b>${name(row.queue)}</b> needs it for its dead letters. Not redriven: ${known(row.pending_dead_letters ?? row.dead_letters)}</p>`)}
       <label>Type the name to confirm <input name="name" required autocomplete="off" /></label>`,
     async send(fields, { topic }) {
       if (fields.name !== topic.name) throw new Error(`The name does not match: ${topic.name}`);
@@ -293,7 +306,7 @@ export function Dialog() {
       <form onSubmit=${submit} onInput=${changed}>
         <h2 id="dialog-title">${dialog.title(mine.context)}</h2>
         ${mine.done ? html`<p role="status">${mine.done}</p>` : dialog.view(mine.context)}
-        ${mine.preview && !mine.done && html`<p class="preview" role="status">${dialog.preview(mine.preview)}</p>`}
+        ${mine.preview && !mine.done && html`<p class="preview" role="status">${dialog.preview(mine.preview)}</p><${QueueImpact} of=${mine.preview} />`}
         ${mine.error && html`<${Refusal} error=${mine.error} />`}
         <p class="buttons">
           ${!mine.done && html`<button class=${dialog.isDanger && isPreviewed ? "danger strong" : "strong"} disabled=${mine.isBusy}>${isPreviewed ? dialog.button : "Preview"}</button>`}

@@ -30,6 +30,8 @@ const QUEUES = [
   { title: "Dead letters", number: true, cell: deadLetters },
 ];
 
+export const queueLinks = (rows) => rows.map((row) => html`${QUEUES[0].cell(row)} `);
+
 /** The queues on the page of a topic. */
 export const READER_COLUMNS = [QUEUES[0], QUEUES[2], ...COUNTS];
 

@@ -6,7 +6,7 @@ import { Facts, Table, bytes, known, marks, name, nodeLink, rate, size, span, to
 import { Chart, Ranges } from "./chart.js";
 import { GROUP_COLUMNS, TOPIC_COLUMNS, topicSize } from "./cluster.js";
 import { open } from "./changes.js";
-import { READER_COLUMNS } from "./queues.js";
+import { READER_COLUMNS, queueLinks } from "./queues.js";
 import { Records, closeRecords, openRecords, showRecords } from "./records.js";
 import { Latest, closeLatest, openLatest, showLatest } from "./latest.js";
 
@@ -195,6 +195,7 @@ export const topic = {
   view({ document, params }) {
     if (!document) return null;
     const { topic, groups, queues, allows } = document;
+    const hasDeadLetters = document.dead_letter_queues?.length > 0;
     const tab = tabOf();
     const estimated = document.estimated_history ?? [];
     const rates = [...document.history, ...estimated].sort(([a], [b]) => a - b);
@@ -212,7 +213,8 @@ export const topic = {
           ["Partitions", count(topic.partitions.length)],
           ["Replication factor", topic.replication],
           ["Groups", count(groups.length)],
-          ["Queues", known(queues?.length)],
+          (!hasDeadLetters || queues?.length > 0) && ["Queues", known(queues?.length)],
+          hasDeadLetters && ["Dead letters of", queueLinks(document.dead_letter_queues)],
         ]} />
         <${Chart} points=${rates} value=${rate(document.records_per_s)} label=${`Produced records per second${estimated.length > 0 ? " (earlier values estimated)" : ""}`}><${Ranges} /><//>
       </div>

@@ -13,13 +13,16 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::api::{Api, no_such_path, topic_defaults};
-use crate::documents::{TopicChangeEffect, TopicDocument};
+use crate::documents::{QueueImpact, TopicChangeEffect, TopicDocument, TopicsChange};
 use crate::error::ApiError;
 use crate::query::parameter;
 use crate::{LogPosition, find_group_offsets};
 
 /// The timeout for requests that change the cluster.
 pub(crate) const WORK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The limit of each request about queues, which only delays a change.
+const QUEUES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A topic to make.
 #[derive(Deserialize)]
@@ -78,27 +81,25 @@ impl Api {
         let answer = match (request.method(), path) {
             (&Method::POST, ["topics"]) => create(&admin, body(request)?).await?,
             (&Method::PATCH, ["topics", topic]) => {
-                Box::pin(alter(&admin, topic, body(request)?)).await?
+                Box::pin(alter(self, &admin, topic, body(request)?)).await?
             }
             (&Method::DELETE, ["topics", topic]) => {
-                let topic_id = admin.delete_topic(*topic).await?;
-                json!({ "name": topic, "deleted": true, "topic_id": topic_id.to_string() })
+                Box::pin(self.delete_topic(&admin, topic)).await?
             }
             (&Method::POST, ["topics", topic, "records"]) => {
                 Box::pin(self.produce(topic, body(request)?)).await?
             }
             (&Method::POST, ["topics", topic, "trim"]) => {
-                self.trim(&admin, topic, &body(request)?).await?
+                Box::pin(self.trim(&admin, topic, &body(request)?)).await?
             }
             (&Method::POST, ["group", "seek"]) => self.seek(&admin, &body(request)?).await?,
             (&Method::POST, ["queue", "redrive"]) => Box::pin(self.redrive(body(request)?)).await?,
             (&Method::DELETE, ["group"]) => {
                 let group = parameter(request, "name")?;
-                admin.delete_group(group.as_str()).await?;
-                json!({ "group": group, "deleted": true })
+                Box::pin(delete_group(&admin, group.as_str())).await?
             }
             (&Method::PATCH, ["topic-defaults"]) => {
-                Box::pin(topic_defaults::alter(&admin, body(request)?)).await?
+                Box::pin(topic_defaults::alter(self, &admin, body(request)?)).await?
             }
             (&Method::POST, ["leaders"]) => {
                 let everywhere = ElectLeaders {
@@ -121,10 +122,31 @@ impl Api {
         Ok(Document::json(StatusCode::OK, &answer))
     }
 
+    /// What a change of topics, which has not been made yet, does to the user's queues.
+    pub(crate) async fn queue_impact(&self, admin: &Admin, change: TopicsChange) -> QueueImpact {
+        let admin = admin.clone().timeout(QUEUES_TIMEOUT);
+        QueueImpact::of(&admin, change, self.poller.env.clock.wall_ms()).await
+    }
+
+    async fn delete_topic(&self, admin: &Admin, topic: &str) -> Result<Value, ApiError> {
+        // The deletion reports an invalid name.
+        let mut impact = QueueImpact::default();
+        if let Ok(name) = TopicName::new(topic) {
+            impact = self
+                .queue_impact(admin, TopicsChange::deletion(&name))
+                .await;
+        }
+
+        let topic_id = admin.delete_topic(topic).await?;
+        let outcome = json!({ "name": topic, "deleted": true, "topic_id": topic_id.to_string() });
+        Ok(json!(impact.beside(outcome)))
+    }
+
     async fn trim(&self, admin: &Admin, topic: &str, trim: &TrimTo) -> Result<Value, ApiError> {
         // The broker refuses this too, but a preview does not reach it.
-        let settings = admin.describe_topic(topic).await?.configs;
-        if settings
+        let info = admin.describe_topic(topic).await?;
+        if info
+            .configs
             .get("cleanup.policy")
             .is_some_and(|policy| policy == "compact")
         {
@@ -134,9 +156,15 @@ impl Api {
         }
 
         let to = LogPosition::parse_ignoring_sign(&trim.to).map_err(ApiError::invalid)?;
-        let targets = self.targets(admin, topic, trim.partition, to).await?;
+        let mut targets = self.targets(admin, topic, trim.partition, to).await?;
+        targets.retain(|one| one.start < one.to);
+        let before = targets.iter().map(|one| (one.partition, one.to)).collect();
+        let impact = self
+            .queue_impact(admin, TopicsChange::trim(&info.name, before))
+            .await;
+
         let mut rows = Vec::new();
-        for target in targets.into_iter().filter(|one| one.start < one.to) {
+        for target in targets {
             if !trim.preview {
                 admin.trim(topic, target.partition, target.to).await?;
             }
@@ -146,7 +174,8 @@ impl Api {
                 "deleted": target.to.0 - target.start.0,
             }));
         }
-        Ok(json!({ "topic": topic, "preview": trim.preview, "partitions": rows }))
+        let outcome = json!({ "topic": topic, "preview": trim.preview, "partitions": rows });
+        Ok(json!(impact.beside(outcome)))
     }
 
     async fn seek(&self, admin: &Admin, seek: &Seek) -> Result<Value, ApiError> {
@@ -277,24 +306,63 @@ async fn create(admin: &Admin, topic: NewTopic) -> Result<Value, ApiError> {
     Ok(json!(TopicDocument::new(&made)))
 }
 
-async fn alter(admin: &Admin, topic: &str, change: TopicChange) -> Result<Value, ApiError> {
+/// Deletes a consumer group, or a queue.
+async fn delete_group(admin: &Admin, group: &str) -> Result<Value, ApiError> {
+    let quick = admin.clone().timeout(QUEUES_TIMEOUT);
+    let queue = quick.describe_queue(group).await;
+    admin.delete_group(group).await?;
+
+    let outcome = json!({ "group": group, "deleted": true });
+    Ok(match queue {
+        Ok(queue) => json!(QueueImpact::of_queue_deletion(&queue).beside(outcome)),
+        Err(_) => outcome,
+    })
+}
+
+async fn alter(
+    api: &Api,
+    admin: &Admin,
+    topic: &str,
+    change: TopicChange,
+) -> Result<Value, ApiError> {
     let is_empty = change.partitions.is_none() && change.configs.is_empty();
     let mut request = admin.alter_topic(topic);
     if let Some(partitions) = change.partitions {
         request = request.partitions(partitions);
     }
-    for (key, value) in change.configs {
+    let mut edits = change.configs;
+    for (key, value) in &mut edits {
         request = match value {
             Some(value) => {
-                let value = setting_value(&key, &value).map_err(ApiError::invalid)?;
-                request.config(key, value)
+                *value = setting_value(key, value).map_err(ApiError::invalid)?;
+                request.config(key.as_str(), value.as_str())
             }
-            None => request.reset_config(key),
+            None => request.reset_config(key.as_str()),
         };
     }
 
+    let mut previewed = None;
     if change.preview {
-        let effect = match request.preview().await {
+        previewed = Some(request.preview().await);
+    } else if !edits.is_empty() {
+        previewed = tokio::time::timeout(QUEUES_TIMEOUT, request.preview())
+            .await
+            .ok();
+    }
+    let mut impact = QueueImpact::default();
+    if let Some(Ok(preview)) = &previewed
+        && let Ok(name) = TopicName::new(topic)
+    {
+        let planned = TopicsChange::alteration(&name, edits, preview);
+        impact = api.queue_impact(admin, planned).await;
+    } else if !edits.is_empty() {
+        impact.queues_unchecked = Some("the change could not be previewed".to_owned());
+    }
+
+    if change.preview
+        && let Some(previewed) = previewed
+    {
+        let effect = match previewed {
             Ok(preview) => TopicChangeEffect::new(topic, &preview),
             // The dialog requires a preview, and must keep working during a rolling upgrade.
             Err(error) if error.kind() == floe_client::ErrorKind::Incompatible => {
@@ -308,7 +376,7 @@ async fn alter(admin: &Admin, topic: &str, change: TopicChange) -> Result<Value,
             }
             Err(error) => return Err(error.into()),
         };
-        return Ok(json!(effect));
+        return Ok(json!(impact.beside(effect)));
     }
 
     if let Some(replication) = change.replication {
@@ -319,5 +387,5 @@ async fn alter(admin: &Admin, topic: &str, change: TopicChange) -> Result<Value,
     } else {
         request.send().await?
     };
-    Ok(json!(TopicDocument::new(&changed)))
+    Ok(json!(impact.beside(TopicDocument::new(&changed))))
 }

@@ -14,6 +14,7 @@ mod group;
 mod mirror;
 mod queue;
 mod queue_check;
+mod queue_impact;
 mod rack;
 mod record;
 mod remote;
@@ -36,6 +37,7 @@ pub use queue::{QueueCounts, QueueDocument, QueuePartitionRow, QueueSettingRow};
 pub use queue_check::{
     PlannedTopics, QueueChecker, QueueProblemRow, SettingEdits, count_new_jobs, queue_settings,
 };
+pub use queue_impact::{DroppedJobs, QueueImpact, Removal, TopicsChange};
 pub use rack::RackRow;
 pub use record::{HeaderRow, RecordRow};
 pub use remote::{RemoteDocument, TopicBackupRow};

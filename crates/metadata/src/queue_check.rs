@@ -254,7 +254,7 @@ impl QueueConflict {
         }
     }
 
-    /// Whether an application can rely on it. A command then mentions it once, and `floe doctor` does not.
+    /// Whether an application can rely on it. Commands mention it, but `floe doctor` does not.
     #[must_use]
     pub fn may_be_intended(self) -> bool {
         matches!(self, Self::Compacted | Self::ReadsOwnDeadLetters)

@@ -71,7 +71,7 @@ pub use queues::{
     AlterQueue, ClaimedJob, JobOutcome, MarkRedrive, QueueAcknowledge, QueueClaim, QueueClaimed,
     QueueDescription, QueueFetch, QueueHeartbeat, QueueMember, QueuePart, QueueProgress,
     QueuePurge, QueueRecords, QueueRedrive, QueueRedriven, QueueReopen, QueueSetting, QueueTopic,
-    RedriveMark, RedrivenLetter, ResetQueue,
+    RedriveMark, RedrivenLetter, RemoveQueueTopics, ResetQueue,
 };
 pub use records::{
     Fetch, FetchPart, FetchPartReply, ListOffsets, ListOffsetsPart, ListedOffset, OffsetAt,
@@ -424,4 +424,6 @@ pub trait ClientApi {
     async fn saved_offsets(request: FindSavedOffsets) -> Result<Option<SavedOffsets>, Failure>;
     /// Removes the members of a group, and commits offsets before they join again.
     async fn replace_offsets(request: ReplaceOffsets) -> Result<(), Failure>;
+    /// Removes topics from a queue, and returns those of them that it did not read.
+    async fn remove_queue_topics(request: RemoveQueueTopics) -> Result<Vec<TopicName>, Failure>;
 }

@@ -524,6 +524,13 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 }],
             },
         },
+        R::RemoveQueueTopics {
+            request: crate::RemoveQueueTopics {
+                group: queue_member().group,
+                topics: vec![TopicName::new("emails").unwrap()],
+                is_dry_run: true,
+            },
+        },
     ]
 }
 

@@ -74,3 +74,40 @@ fn a_letter_whose_content_is_withheld_has_no_checksum_and_is_still_redriven() {
     closed.as_root("queue redrive q", b"");
     assert_eq!(work("cat"), "job");
 }
+
+#[test]
+fn hidden_queues_block_no_change_and_a_denied_schema_costs_no_delivery() {
+    let closed = ClosedNode::start(&[]);
+    let file = closed.secrets.path().join("password");
+    let file = file.to_str().unwrap();
+    let ca = ca(closed.secrets.path());
+    let as_app = |line: &str, last: &[&str]| {
+        let mut arguments = Vec::from_iter(line.split(' '));
+        arguments.extend(["--ca", &ca, "--user", "app", "--password-file", file]);
+        closed.node.floe(&[&arguments[..], last].concat(), b"")
+    };
+    closed.as_root(&format!("user create app --new-password-file {file}"), b"");
+    closed.as_root(
+        "acl add --allow app --consumer --topic ledger --group mailer",
+        b"",
+    );
+    closed.as_root("acl add --allow app --operation Delete --topic hidden", b"");
+    closed.as_root("schema add secret-value - --type avro", b"\"int\"");
+    closed.as_root("produce ledger --schema secret-value", b"7\n");
+    closed.as_root("produce hidden", b"job\n");
+    closed.as_root("queue create mailer -t ledger", b"");
+    closed.as_root("queue create private -t hidden", b"");
+
+    let deleted = as_app("topic delete hidden", &[]);
+    refused(&deleted, 0, &["deleted"]);
+    let said = String::from_utf8_lossy(&deleted.stderr);
+    assert!(!said.contains("queue"), "{said}");
+
+    let removal = as_app("queue alter mailer --remove-topic ledger", &[]);
+    refused(&removal, 1, &["access denied"]);
+
+    let denied = as_app("queue work mailer -n 1 --decode", &["--", "cat"]);
+    refused(&denied, 1, &["access denied"]);
+    let delivery = ["--", "printenv", "FLOE_RECORD_DELIVERY"];
+    assert_eq!(stdout(&as_app("queue work mailer -n 1", &delivery)), "1\n");
+}

@@ -254,6 +254,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::RestoreTopic(answer) => answer.as_ref().err(),
         R::RestoreTopicWith(answer) => answer.as_ref().err(),
         R::AwaitTopicRestore(answer) => answer.as_ref().err(),
+        R::RemoveQueueTopics(answer) => answer.as_ref().err(),
         R::ListQueues(answer) => answer.as_ref().err(),
         R::DescribeQueue(answer) => answer.as_ref().err(),
         R::Trim(answer)

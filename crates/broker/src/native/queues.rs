@@ -10,12 +10,12 @@ use floe_access::{Operation, Resource};
 use floe_group::consumer::{JOIN_EPOCH, LEAVE_EPOCH};
 use floe_group::share::Heartbeat;
 use floe_metadata::{ShareEdit, ShareStart};
-use floe_model::{GroupName, LeaderEpoch, MemberId, Offset};
+use floe_model::{GroupName, LeaderEpoch, MemberId, Offset, TopicName};
 use floe_queue::{Acknowledgement, Claim, Outcome};
 use floe_rpc::{
     AlterQueue, Failure, FetchPartReply, JobOutcome, PartitionKey, QueueAcknowledge, QueueClaim,
     QueueClaimed, QueueDescription, QueueFetch, QueueHeartbeat, QueueMember, QueuePart,
-    QueueRecords, QueueRedrive, QueueRedriven, QueueReopen, WireBatch,
+    QueueRecords, QueueRedrive, QueueRedriven, QueueReopen, RemoveQueueTopics, WireBatch,
 };
 
 use crate::error::{Error, ShareError};
@@ -377,6 +377,61 @@ impl ClientService {
             Err(Error::UnknownGroup) if request.creates => Err(not_a_queue(&request.group)),
             outcome => outcome,
         }
+    }
+
+    /// Needs the same ACLs as adding the topics. Returns those that the queue did not read.
+    pub(super) async fn remove_from_queue(
+        &self,
+        request: RemoveQueueTopics,
+    ) -> Result<Vec<TopicName>, Error> {
+        let RemoveQueueTopics {
+            group,
+            mut topics,
+            is_dry_run,
+        } = request;
+        let resource = Resource::Group(group.as_str());
+        self.with(Operation::AlterConfigs, resource).await?;
+        let broker = self.with(Operation::Read, resource).await?;
+
+        // This bounds the command by the topics of the queue.
+        topics.sort_unstable();
+        topics.dedup();
+        for name in &topics {
+            self.with(Operation::Read, Resource::Topic(name.as_str()))
+                .await?;
+        }
+
+        let state = broker.core().confirmed_metadata().await?;
+        if !state.is_share_group(&group) {
+            return Err(Error::UnknownGroup);
+        }
+        let mut edits = Vec::new();
+        let mut unread = Vec::new();
+        for name in topics {
+            let topic_id = state.topic_named(&name).map(|topic| topic.topic_id);
+            match topic_id.filter(|id| state.shares().subscription(&group, id).is_some()) {
+                Some(id) => edits.push(ShareEdit::Unsubscribe(id)),
+                None if state.shares().awaits(&group, &name) => {
+                    edits.push(ShareEdit::ForgetTopic(name))
+                }
+                None => unread.push(name),
+            }
+        }
+        drop(state);
+
+        let intent = if is_dry_run {
+            Intent::Check
+        } else {
+            Intent::CarryOut {
+                limit: METADATA_TIMEOUT,
+            }
+        };
+        if !edits.is_empty() {
+            self.admin(broker)
+                .edit_share_group(group, edits, intent)
+                .await?;
+        }
+        Ok(unread)
     }
 
     pub(super) async fn visible_queues(&self) -> Result<Vec<GroupName>, Error> {

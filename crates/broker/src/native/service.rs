@@ -588,6 +588,14 @@ impl ClientApi for ClientService {
         Ok(Box::pin(self.change_queue(request)).await?)
     }
 
+    async fn remove_queue_topics(
+        self,
+        _: Context,
+        request: floe_rpc::RemoveQueueTopics,
+    ) -> Result<Vec<floe_model::TopicName>, Failure> {
+        Ok(Box::pin(self.remove_from_queue(request)).await?)
+    }
+
     async fn list_queues(self, _: Context) -> Result<Vec<GroupName>, Failure> {
         Ok(Box::pin(self.visible_queues()).await?)
     }

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use floe_client::{
-    Admin, AlterTopicRequest, Error, ErrorKind, Start, TopicId, TopicInfo, TopicSizes,
+    Admin, AlterTopicRequest, Error, ErrorKind, Start, TopicId, TopicInfo, TopicName, TopicSizes,
 };
-use floe_console::documents::{PartitionRow, TopicChangeEffect, TopicDocument, TopicRow};
+use floe_console::documents::{PartitionRow, QueueImpact, SettingEdits, TopicDocument, TopicRow};
 use floe_model::ordering::OrderBy as _;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
@@ -197,6 +197,9 @@ pub(crate) struct DeleteArgs {
     /// Succeed if the topic does not exist
     #[arg(long)]
     if_exists: bool,
+    /// Show which jobs the topic's queues would lose, without deleting anything
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -351,6 +354,7 @@ async fn describe(args: DescribeArgs) -> Result<(), CommandError> {
         &connection,
         &info,
         ShownSettings::Effective,
+        None,
         args.output.output,
     )
     .await
@@ -360,6 +364,7 @@ async fn show(
     connection: &Connection,
     info: &TopicInfo,
     shown: ShownSettings<'_>,
+    impact: Option<&QueueImpact>,
     form: OutputForm,
 ) -> Result<(), CommandError> {
     let mut document = TopicDocument::new(info);
@@ -381,9 +386,10 @@ async fn show(
         .with_sizes(info, &sizes)
         .with_settings(effective.as_deref());
     let mut out = Stdout::new();
-    match form {
-        OutputForm::Json => out.json(&document)?,
-        OutputForm::Table => row::print(&document, shown, &mut out)?,
+    match (form, impact) {
+        (OutputForm::Json, Some(impact)) => out.json(&impact.beside(&document))?,
+        (OutputForm::Json, None) => out.json(&document)?,
+        (OutputForm::Table, _) => row::print(&document, shown, &mut out)?,
     }
     out.flush()
 }
@@ -419,7 +425,7 @@ pub(crate) async fn add_offsets(connection: &Connection, rows: &mut [PartitionRo
 }
 
 async fn alter(args: AlterArgs) -> Result<(), CommandError> {
-    topic_name(&args.topic, &args.connect.server)?;
+    let topic = topic_name(&args.topic, &args.connect.server)?;
     let changes_settings =
         args.partitions.is_some() || !args.set.is_empty() || !args.unset.is_empty();
     if !changes_settings && args.replication.is_none() {
@@ -440,19 +446,24 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
 
     let connection = Connection::open(&args.connect).await?;
     if args.dry_run {
-        return Box::pin(dry_run(&connection, &args, &pairs)).await;
+        return Box::pin(dry_run(&connection, &topic, &args, &pairs)).await;
     }
 
+    let mut warning = preview::Warning::default();
     if !pairs.is_empty() || !args.unset.is_empty() {
         let admin = connection.client.admin().timeout(preview::WARNING_TIMEOUT);
         let request = alteration(&admin, &args, &pairs);
-        if Box::pin(preview::warn(
+        let edits = edits(&args, &pairs);
+        let changes_replication = args.replication.is_some();
+        warning = Box::pin(preview::warn(
+            &connection,
             request,
-            &args.topic,
-            args.replication.is_some(),
+            &topic,
+            edits,
+            changes_replication,
         ))
-        .await
-        {
+        .await;
+        if warning.may_delete_sooner {
             connection
                 .confirm(args.confirm, &format!("alter topic '{}'", args.topic))
                 .await?;
@@ -464,7 +475,7 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
         if !changes_settings {
             let info = connection.admin().describe_topic(args.topic.as_str()).await;
             let info = info.map_err(|error| connection.explain(&error))?;
-            return show_altered(&connection, &info, &args, &pairs).await;
+            return show_altered(&connection, &info, &args, &pairs, &warning.impact).await;
         }
     }
 
@@ -475,7 +486,7 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
             return Err(explain_alter(&connection, &error, &args.topic, args.partitions).await);
         }
     };
-    show_altered(&connection, &info, &args, &pairs).await
+    show_altered(&connection, &info, &args, &pairs, &warning.impact).await
 }
 
 async fn show_altered(
@@ -483,6 +494,7 @@ async fn show_altered(
     info: &TopicInfo,
     args: &AlterArgs,
     pairs: &[(String, String)],
+    impact: &QueueImpact,
 ) -> Result<(), CommandError> {
     let keys = pairs.iter().map(|(key, _)| key).chain(&args.unset);
     let keys = Vec::from_iter(keys.map(String::as_str));
@@ -491,7 +503,7 @@ async fn show_altered(
     }
 
     let shown = ShownSettings::Altered(&keys);
-    show(connection, info, shown, args.output.output).await
+    show(connection, info, shown, Some(impact), args.output.output).await
 }
 
 async fn warn_of_missing_subjects(connection: &Connection, info: &TopicInfo) {
@@ -516,8 +528,17 @@ fn alteration(admin: &Admin, args: &AlterArgs, pairs: &[(String, String)]) -> Al
     request
 }
 
+fn edits(args: &AlterArgs, pairs: &[(String, String)]) -> SettingEdits {
+    let set = pairs
+        .iter()
+        .map(|(key, value)| (key.clone(), Some(value.clone())));
+    set.chain(args.unset.iter().map(|key| (key.clone(), None)))
+        .collect()
+}
+
 async fn dry_run(
     connection: &Connection,
+    topic: &TopicName,
     args: &AlterArgs,
     pairs: &[(String, String)],
 ) -> Result<(), CommandError> {
@@ -527,10 +548,9 @@ async fn dry_run(
 
     let request = alteration(&connection.admin(), args, pairs);
     match request.preview().await {
-        Ok(found) => preview::print(
-            &TopicChangeEffect::new(&args.topic, &found),
-            args.output.output,
-        ),
+        Ok(found) => {
+            preview::print(connection, topic, edits(args, pairs), &found, args.output).await
+        }
         Err(error) => Err(explain_alter(connection, &error, &args.topic, args.partitions).await),
     }
 }
@@ -587,8 +607,13 @@ async fn explain_alter(
 }
 
 async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
-    topic_name(&args.topic, &args.connect.server)?;
+    let topic = topic_name(&args.topic, &args.connect.server)?;
     let connection = Connection::open(&args.connect).await?;
+    if args.dry_run {
+        return Box::pin(preview::print_deletion(&connection, &args)).await;
+    }
+
+    let impact = Box::pin(preview::warn_of_deletion(&connection, &topic)).await;
     connection
         .confirm(args.confirm, &format!("delete topic '{}'", args.topic))
         .await?;
@@ -611,6 +636,6 @@ async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
         "did not exist"
     };
     say(format_args!("topic '{}' {verb}", args.topic));
-    args.output
-        .json_only(&json!({ "name": args.topic, "deleted": was_there, "topic_id": topic_id }))
+    let outcome = json!({ "name": args.topic, "deleted": was_there, "topic_id": topic_id });
+    args.output.json_only(&impact.beside(outcome))
 }

@@ -38,6 +38,7 @@ pub(crate) struct Connection {
     pub(crate) identity: Identity,
     pub(super) profile: Option<UsedProfile>,
     timeout: Option<Duration>,
+    env: Env,
     /// The ACLs to suggest if a request is denied, instead of the one permission that the denial names.
     needed_acls: Option<NeededAcls>,
 }
@@ -182,6 +183,7 @@ impl Connection {
             identity: unconnected.identity,
             profile: unconnected.profile,
             timeout: args.timeout,
+            env: unconnected.env,
             needed_acls: None,
         })
     }
@@ -196,6 +198,7 @@ impl Connection {
             identity: unconnected.identity,
             profile: unconnected.profile,
             timeout: args.timeout,
+            env: unconnected.env,
             needed_acls: None,
         })
     }
@@ -221,6 +224,11 @@ impl Connection {
     /// An admin client with this timeout, unless `--timeout` names another.
     pub(crate) fn admin_with_default_timeout(&self, timeout: Duration) -> Admin {
         self.client.admin().timeout(self.timeout.unwrap_or(timeout))
+    }
+
+    /// This machine's time, in milliseconds since the epoch.
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.env.clock.wall_ms()
     }
 
     /// The connection flags to append to suggested commands.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use floe_model::{GroupName, Offset, PartitionIndex, TopicId};
-use floe_rpc::{AlterQueue, PartitionKey, QueueDescription, QueueReopen};
+use floe_model::{GroupName, Offset, PartitionIndex, TopicId, TopicName};
+use floe_rpc::{AlterQueue, PartitionKey, QueueDescription, QueueReopen, RemoveQueueTopics};
 
 use super::Admin;
 use crate::Error;
@@ -88,7 +88,63 @@ impl AlterQueueRequest {
     }
 }
 
+/// A request to make a queue stop reading topics. Returned by [`Admin::remove_queue_topics`].
+#[derive(Debug)]
+#[must_use]
+pub struct RemoveQueueTopicsRequest {
+    admin: Admin,
+    group: String,
+    topics: Vec<String>,
+    is_dry_run: bool,
+}
+
+impl RemoveQueueTopicsRequest {
+    /// Only validates the change.
+    pub fn validate_only(mut self) -> Self {
+        self.is_dry_run = true;
+        self
+    }
+
+    /// Sends the request, and returns the topics that the queue did not read. Those can include topics that an attempt
+    /// without a response has removed. If this future is dropped, the change may still take effect.
+    ///
+    /// # Errors
+    /// `GroupNotEmpty`, `NotFound` for an unknown queue, `Incompatible`, `Unavailable`, `TimedOut`.
+    pub async fn send(self) -> Result<Vec<TopicName>, Error> {
+        let topics = self.topics.into_iter().map(topic_name);
+        let request = RemoveQueueTopics {
+            group: group_name(self.group)?,
+            topics: topics.collect::<Result<_, _>>()?,
+            is_dry_run: self.is_dry_run,
+        };
+
+        let ask = |call: Call| {
+            let request = request.clone();
+            async move { call.api.remove_queue_topics(call.context, request).await }
+        };
+        let client = &self.admin.client;
+        client
+            .ask_any_with_long_timeout(self.admin.timeout, ask)
+            .await
+    }
+}
+
 impl Admin {
+    /// Returns a request that removes topics from a queue without consumers, which discards its unfinished records in them.
+    /// A deleted topic can be removed too, so that the queue does not read it when it is created again.
+    pub fn remove_queue_topics<T: Into<String>>(
+        &self,
+        group: impl Into<String>,
+        topics: impl IntoIterator<Item = T>,
+    ) -> RemoveQueueTopicsRequest {
+        RemoveQueueTopicsRequest {
+            admin: self.clone(),
+            group: group.into(),
+            topics: topics.into_iter().map(Into::into).collect(),
+            is_dry_run: false,
+        }
+    }
+
     /// Returns a request that creates or changes a queue.
     pub fn alter_queue(&self, group: impl Into<String>) -> AlterQueueRequest {
         AlterQueueRequest {

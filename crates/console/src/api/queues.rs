@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use floe_client::{Admin, Error, ErrorKind, GroupName, TopicId};
+use floe_client::{Admin, Error, ErrorKind, GroupName, TopicId, TopicName};
 use floe_web::{Document, Request};
 use futures::StreamExt as _;
 use serde_json::{Value, json};
@@ -90,6 +90,37 @@ impl Api {
             rows.push(
                 json!({ "queue": name.as_str(), "unknown": "the topic has too many queues" }),
             );
+        }
+        Some(rows)
+    }
+
+    /// The first queues that have this dead-letter topic, of those whose settings the user may describe. `None` if they
+    /// are unknown.
+    pub(super) async fn queues_with_dead_letters_in(
+        &self,
+        admin: &Admin,
+        topic: &TopicName,
+    ) -> Option<Vec<Value>> {
+        let state = self.poller.broker.metadata_state();
+        let shares = state.shares();
+        let mut names = Vec::from_iter(shares.names().cloned());
+        names.retain(|name| shares.settings(name).dead_letter_topic.as_ref() == Some(topic));
+        if !names.is_empty() {
+            let visible = admin.queues().await.ok()?;
+            names.retain(|name| visible.binary_search(name).is_ok());
+        }
+
+        let mut loads = Vec::new();
+        for name in names.iter().take(DESCRIBED_AT_ONCE) {
+            loads.push(Box::pin(QueueDocument::load(admin, name.as_str())));
+        }
+        let mut rows = Vec::new();
+        for loaded in futures::future::join_all(loads).await {
+            let queue = loaded.ok()?;
+            if queue.dead_letter_topic.is_some() {
+                let name = queue.queue.clone();
+                rows.push(row(&name, Ok(queue)));
+            }
         }
         Some(rows)
     }

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Api;
-use crate::documents::DefaultsChange;
+use crate::documents::{DefaultsChange, TopicsChange};
 use crate::error::ApiError;
 
 #[derive(Deserialize)]
@@ -27,15 +27,24 @@ impl Api {
     }
 }
 
-pub(crate) async fn alter(admin: &Admin, mut new: NewDefaults) -> Result<Value, ApiError> {
+pub(crate) async fn alter(
+    api: &Api,
+    admin: &Admin,
+    mut new: NewDefaults,
+) -> Result<Value, ApiError> {
     for (key, value) in &mut new.configs {
         if let Some(value) = value {
             *value = setting_value(key, value).map_err(ApiError::invalid)?;
         }
     }
-    let mut change = DefaultsChange::new(&admin.preview_topic_defaults(&new.configs).await?);
+
+    let preview = admin.preview_topic_defaults(&new.configs).await?;
+    let planned = TopicsChange::defaults(new.configs.clone(), &preview);
+    let impact = api.queue_impact(admin, planned).await;
+
+    let mut change = DefaultsChange::new(&preview);
     if !new.preview {
         change = change.applied(admin.alter_topic_defaults(&new.configs).await?);
     }
-    Ok(json!(change))
+    Ok(json!(impact.beside(change)))
 }

@@ -57,10 +57,11 @@ impl Api {
         let snapshot = self.snapshot().await?;
         let (admin, alive) = (admin.timeout(DETAIL_TIMEOUT), alive(&snapshot));
         complete_start_offsets(&admin, &alive, std::slice::from_mut(&mut info)).await;
-        let (ends, mut document, queues) = futures::join!(
+        let (ends, mut document, queues, dead_letter_queues) = futures::join!(
             ask_ends(&admin, &alive, std::slice::from_ref(&info)),
             describe(&admin, &info),
             Box::pin(self.queues_of_topic(&admin, info.topic_id)),
+            Box::pin(self.queues_with_dead_letters_in(&admin, &info.name)),
         );
         for row in &mut document.partitions {
             let partition = floe_client::PartitionIndex(row.partition);
@@ -94,6 +95,7 @@ impl Api {
                 "estimated_history": estimated,
                 "groups": groups,
                 "queues": queues,
+                "dead_letter_queues": dead_letter_queues,
             }),
         ))
     }

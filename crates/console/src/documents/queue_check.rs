@@ -84,13 +84,20 @@ impl PlannedTopics {
         let edits = self.edits.get(topic);
         let mut values = BTreeMap::new();
 
+        // A protected topic keeps the limits that a new default would tighten.
+        let stored = settings
+            .iter()
+            .map(|it| (it.name.clone(), it.value.clone()));
+        let is_protected = TopicConfig::described(stored.collect()).is_protected();
+
         for setting in settings {
             let own = match edits.and_then(|edits| edits.get(&setting.name)) {
                 Some(edit) => edit.clone(),
                 None => Some(setting.value).filter(|_| !setting.is_default),
             };
-            let default = self.new_default(&setting.name).unwrap_or(setting.default);
-            values.insert(setting.name, own.unwrap_or(default));
+            let follows = !is_protected || setting.name == "max.message.bytes";
+            let default = self.new_default(&setting.name).filter(|_| follows);
+            values.insert(setting.name, own.or(default).unwrap_or(setting.default));
         }
         TopicConfig::described(values)
     }

@@ -54,6 +54,10 @@ async fn a_topic_names_its_queues_with_their_lag_in_that_topic() {
     eventually("no lag", async || queues("texts").await[0]["lag"] == 0).await;
     assert_eq!(queues("texts").await[0]["queue"], "mailer");
     assert_eq!(queues("dead").await, json!([]));
+    eventually("the queue of the dead letters", async || {
+        served.get("/api/v1/topics/dead").await["dead_letter_queues"][0]["queue"] == "mailer"
+    })
+    .await;
 
     assert_eq!(
         served.ask("GET", LETTERS, "").await.1["code"],
@@ -106,5 +110,35 @@ async fn dead_letters_have_their_reasons_and_two_redrives_reopen_them_once() {
     let (first, second) = tokio::join!(redrive(false), redrive(false));
     assert_eq!(first + second, 3);
     assert_eq!(served.get(LETTERS).await["letters"], json!([]));
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_a_topic_names_the_jobs_that_it_drops_and_the_conflicts_that_it_causes() {
+    let served = serve().await;
+    fill(&served).await;
+    let ask = async |method: &str, path: &str, body: &str| {
+        let (status, outcome) = served.ask(method, &format!("/api/v1/{path}"), body).await;
+        assert_eq!(status, 200, "{outcome}");
+        outcome
+    };
+
+    let trim = r#"{"to":"2","preview":true}"#;
+    eventually("the count of a trim", async || {
+        ask("POST", "topics/emails/trim", trim).await["dropped_jobs"][0]["jobs"] == 2
+    })
+    .await;
+
+    let compact = r#"{"configs":{"cleanup.policy":"compact"},"preview":true}"#;
+    for path in ["topics/dead", "topic-defaults"] {
+        let problems = ask("PATCH", path, compact).await["queue_problems"].to_string();
+        assert!(
+            problems.contains("dead_letter_topic_unsuitable"),
+            "{problems}"
+        );
+    }
+
+    let deleted = ask("DELETE", "topics/emails", "").await;
+    assert_eq!(deleted["dropped_jobs"][0]["jobs"], 3, "{deleted}");
     served.stop().await;
 }

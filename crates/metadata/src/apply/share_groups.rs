@@ -12,7 +12,7 @@ use floe_access::StoredPrincipal;
 use floe_model::limits::TOPIC_SHARE_GROUPS_MAX;
 use floe_model::{
     GroupName, Level, MembershipKind, Offset, PartitionIndex, SubscriptionId, TopicId,
-    TopicIdPartition,
+    TopicIdPartition, TopicName,
 };
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +54,9 @@ pub enum ShareEdit {
         /// The first unfinished offsets that have changed.
         starts: Vec<(PartitionIndex, Offset)>,
     },
+    /// Keeps the group from reading a deleted topic again when it is re-created. If that has just happened, it is like
+    /// [`Self::Unsubscribe`].
+    ForgetTopic(TopicName),
 }
 
 impl ShareEdit {
@@ -61,6 +64,7 @@ impl ShareEdit {
     pub(crate) fn level(&self) -> Level {
         match self {
             Self::Follow { .. } => Level::CONSISTENT_BACKUPS,
+            Self::ForgetTopic(_) => Level::LIVE_RESTORES,
             _ => Level::QUEUES,
         }
     }
@@ -154,6 +158,10 @@ fn apply(
         ShareEdit::Unsubscribe(topic_id) => {
             check_empty(state, group)?;
             Arc::make_mut(&mut state.shares).set_subscription(group, topic_id, None);
+        }
+        ShareEdit::ForgetTopic(name) => {
+            check_empty(state, group)?;
+            state.forget_topic(group, &name);
         }
         ShareEdit::Follow { topic_id, starts } => follow(state, group, topic_id, starts, at_ms)?,
         ShareEdit::SetDeadLetterOwner(owner) => {

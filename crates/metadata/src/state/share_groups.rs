@@ -175,6 +175,14 @@ impl ShareGroups {
         id.0 <= self.last_number && self.of_topic(topic).all(|(_, it)| it.id != id)
     }
 
+    /// Whether a group reads a deleted topic again once it is re-created.
+    #[must_use]
+    pub fn awaits(&self, group: &GroupName, topic: &TopicName) -> bool {
+        self.awaited
+            .get(topic)
+            .is_some_and(|groups| groups.contains(group))
+    }
+
     pub(crate) fn size_bytes(&self) -> usize {
         self.size_bytes
     }
@@ -439,6 +447,17 @@ impl State {
                 shares.set_subscription(group, topic, None);
             }
             shares.forget_deleted_topics(group, 0);
+        }
+    }
+
+    /// Makes a group stop reading the topics of this name, now and in the future.
+    pub(crate) fn forget_topic(&mut self, group: &GroupName, name: &TopicName) {
+        let existing = self.topic_named(name).map(|topic| topic.topic_id);
+        let shares = Arc::make_mut(&mut self.shares);
+
+        shares.set_awaited(group, name, false);
+        if let Some(topic_id) = existing {
+            shares.set_subscription(group, topic_id, None);
         }
     }
 

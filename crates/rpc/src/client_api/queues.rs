@@ -228,6 +228,17 @@ pub struct AlterQueue {
     pub is_dry_run: bool,
 }
 
+/// A request to make a queue without consumers stop reading topics, which may have been deleted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoveQueueTopics {
+    /// The queue.
+    pub group: GroupName,
+    /// The topics.
+    pub topics: Vec<TopicName>,
+    /// Whether the change is only validated.
+    pub is_dry_run: bool,
+}
+
 /// A queue with its settings and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueDescription {

@@ -31,7 +31,7 @@ impl Admin<'_> {
         }
         let action = match edits.last() {
             Some(ShareEdit::Reset(_)) => "reset_offsets",
-            Some(ShareEdit::Unsubscribe(_)) => "delete_offsets",
+            Some(ShareEdit::Unsubscribe(_) | ShareEdit::ForgetTopic(_)) => "delete_offsets",
             Some(ShareEdit::Configure { values, .. })
                 if values.keys().any(|name| name.starts_with("consumer.")) =>
             {
@@ -65,6 +65,7 @@ impl Admin<'_> {
                     let is_removed = |key: &PartitionKey| key.topic_id == *topic_id;
                     self.with_replaced(change, &group, &is_removed).await
                 }
+                ShareEdit::ForgetTopic(name) => change.with("topic", name.as_str()),
                 ShareEdit::Create
                 | ShareEdit::RequireMembers
                 | ShareEdit::Follow { .. }

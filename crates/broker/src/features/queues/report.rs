@@ -1,6 +1,7 @@
 //! The metrics, budgets and findings of share groups. A node reports on the partitions that it leads.
 
 pub(super) mod backlog;
+mod conflicts;
 pub(super) mod letters;
 mod losses;
 
@@ -273,6 +274,7 @@ pub(super) fn findings(queues: &Queues) -> Vec<FindingReport> {
         .flatten()
         .chain(expiring_records(queues))
         .chain(lost_records(queues))
+        .chain(conflicts::findings(&queues.core))
         .collect()
 }
 

@@ -136,6 +136,7 @@ fn expected(request: &Request) -> Answer {
         | Request::QueuePurge { .. }
         | Request::ResetQueue { .. }
         | Request::AlterQueue { .. }
+        | Request::RemoveQueueTopics { .. }
         | Request::DescribeQueue { .. }
         | Request::NodeTraffic { .. }
         | Request::TopicDefaults { .. }

@@ -1,15 +1,18 @@
 //! `floe queue`: manages queues, which Kafka calls share groups, and processes their records.
 
+mod alter;
 pub(super) mod check;
 pub(super) mod dead_letter_topic;
 mod dead_letters;
 mod describe;
 mod offsets;
+mod review;
 pub(super) mod settings;
 mod work;
 
 use clap::{Args, Subcommand};
 use floe_client::{Error, ErrorKind};
+use floe_console::documents::QueueImpact;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::nearest::nearest;
 use floe_process::stderr::say;
@@ -26,13 +29,13 @@ pub(crate) enum QueueCommand {
     /// The queue starts at the first record of its topics, and gets only committed records. Its dead-letter topic is
     /// dlq.QUEUE, which is created if necessary. docs/queues.md lists the settings.
     Create(settings::CreateArgs),
-    /// Change the settings of a queue, or add topics to it
-    Alter(settings::AlterArgs),
+    /// Change the settings of a queue, or add or remove topics
+    Alter(alter::AlterArgs),
     /// List queues with their unfinished records
     List(describe::ListArgs),
     /// Show a queue's settings, and its progress in each partition
     Describe(QueueArgs),
-    /// Delete a queue that has no consumers; its dead-letter topic remains
+    /// Delete a queue that has no consumers, with its unfinished jobs; its dead-letter topic remains
     Delete(DeleteArgs),
     /// Run a command for each record of a queue
     ///
@@ -48,7 +51,7 @@ pub(crate) enum QueueCommand {
     Guard,
     /// List the dead letters that have not been redriven, with their reasons
     ///
-    /// With -o json, each letter is one line.
+    /// With -o json, each letter is one line. With --decode, the table has the values too.
     Dead(dead_letters::DeadArgs),
     /// Deliver the records of the dead letters again, to this queue only
     ///
@@ -61,7 +64,8 @@ pub(crate) enum QueueCommand {
     Purge(offsets::Selection),
     /// Start a queue that has no consumers again at another position
     ///
-    /// The queue then delivers all records from that position on, including finished ones, and none before it.
+    /// The queue then delivers all records from that position on, including finished ones, and none before it. The
+    /// command warns if that discards unfinished jobs, which --rewind-only keeps.
     Reset(offsets::ResetArgs),
 }
 
@@ -86,6 +90,9 @@ pub(crate) struct DeleteArgs {
     /// Succeed if the queue does not exist
     #[arg(long)]
     if_exists: bool,
+    /// Count the unfinished jobs, without deleting the queue
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -96,7 +103,7 @@ pub(crate) struct DeleteArgs {
 pub(crate) async fn run(command: QueueCommand) -> Result<(), CommandError> {
     match command {
         QueueCommand::Create(args) => Box::pin(settings::create(args)).await,
-        QueueCommand::Alter(args) => Box::pin(settings::alter(args)).await,
+        QueueCommand::Alter(args) => Box::pin(alter::run(args)).await,
         QueueCommand::List(args) => Box::pin(describe::list(args)).await,
         QueueCommand::Describe(args) => Box::pin(describe::describe(args)).await,
         QueueCommand::Delete(args) => Box::pin(delete(args)).await,
@@ -115,8 +122,8 @@ async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
     let admin = connection.working_admin();
 
     // The deletion would accept a consumer group too.
-    match admin.describe_queue(queue).await {
-        Ok(_) => {}
+    let described = match admin.describe_queue(queue).await {
+        Ok(described) => described,
         Err(error) if args.if_exists && error.kind() == ErrorKind::NotFound => {
             say(format_args!("queue '{queue}' did not exist"));
             return args
@@ -124,17 +131,23 @@ async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
                 .json_only(&json!({ "queue": queue, "deleted": false }));
         }
         Err(error) => return Err(explain(&connection, &error, queue)),
+    };
+
+    let impact = QueueImpact::of_queue_deletion(&described);
+    check::announce(&connection, &impact, args.dry_run);
+    if args.dry_run {
+        say("dry run: nothing was changed");
+    } else {
+        connection
+            .confirm(args.confirm, &format!("delete queue '{queue}'"))
+            .await?;
+        let deleted = admin.delete_group(queue).await;
+        deleted.map_err(|error| explain(&connection, &error, queue))?;
+        say(format_args!("deleted queue '{queue}'"));
     }
 
-    connection
-        .confirm(args.confirm, &format!("delete queue '{queue}'"))
-        .await?;
-    let deleted = admin.delete_group(queue).await;
-    deleted.map_err(|error| explain(&connection, &error, queue))?;
-
-    say(format_args!("deleted queue '{queue}'"));
-    args.output
-        .json_only(&json!({ "queue": queue, "deleted": true }))
+    let outcome = json!({ "queue": queue, "deleted": !args.dry_run });
+    args.output.json_only(&impact.beside(outcome))
 }
 
 pub(super) fn explain(connection: &Connection, error: &Error, queue: &str) -> CommandError {

@@ -2,10 +2,12 @@
 //!
 //! Invariant: both print each partition's previous start offset, from which a reset brings the records back.
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 
 use clap::Args;
 use floe_client::{Error, Offset, QueueDescription, QueueProgress, QueueTopic, TopicPartition};
+use floe_console::documents::{DroppedJobs, QueueImpact, Removal};
 use floe_console::{LogPosition, find_offsets};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::real_env;
@@ -13,7 +15,7 @@ use floe_process::stderr::say;
 use futures::StreamExt as _;
 use serde::Serialize;
 
-use super::{QueueArgs, explain, or_dash};
+use super::{QueueArgs, check, explain, or_dash};
 use crate::arguments::{ConfirmArgs, absolute_position};
 use crate::connect::connection::Connection;
 use crate::ui::output::Stdout;
@@ -47,6 +49,9 @@ pub(crate) struct ResetArgs {
     /// relative time such as -10m; UTC unless it has a zone)
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     to: LogPosition,
+    /// Discard no job: where an unfinished job is older than the position, start at that job instead
+    #[arg(long)]
+    rewind_only: bool,
 }
 
 /// Where the queue is in one partition, and where it goes.
@@ -64,6 +69,14 @@ struct Row {
     previous_offset: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     purged: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct ResetRow {
+    #[serde(flatten)]
+    row: Row,
+    /// The most unfinished jobs that the reset discards.
+    skipped_jobs: Option<u64>,
 }
 
 impl Move {
@@ -236,14 +249,53 @@ pub(super) async fn purge(selection: Selection) -> Result<(), CommandError> {
     })
 }
 
-pub(super) async fn reset(ResetArgs { selection, to }: ResetArgs) -> Result<(), CommandError> {
+/// Keeps each move from passing its partition's first unfinished record.
+fn keep_unfinished(moves: &mut [Move]) -> Result<(), CommandError> {
+    for one in moves {
+        let Some(progress) = one.progress else {
+            let what = format!(
+                "the leader of {}/{} has not reported its unfinished jobs; nothing was changed",
+                one.target.topic, one.target.partition
+            );
+            return Err(CommandError::new(ExitStatus::Unavailable, what));
+        };
+        one.to = one.to.min(progress.start_offset);
+    }
+    Ok(())
+}
+
+/// The unfinished jobs that the moves pass.
+fn skipped(queue: &QueueDescription, moves: &[Move]) -> QueueImpact {
+    let mut impact = QueueImpact::default();
+
+    for topic in &queue.topics {
+        let own = moves.iter().filter(|it| it.target.topic == topic.name);
+        let offsets = BTreeMap::from_iter(own.map(|it| (it.target.partition, it.to)));
+        let dropped = DroppedJobs::count(queue.group.as_str(), topic, &Removal::Before(offsets));
+        impact.dropped_jobs.extend(dropped);
+    }
+    impact
+}
+
+pub(super) async fn reset(args: ResetArgs) -> Result<(), CommandError> {
+    let ResetArgs {
+        selection,
+        to,
+        rewind_only,
+    } = args;
     let queue = &selection.common.queue;
     let connection = Connection::open(&selection.common.connect).await?;
     let described = selection.describe(&connection).await?;
 
     let to = absolute_position(to, real_env()?.clock.wall_ms());
     let moves = selection.moves(&connection, &described.topics, to).await;
-    let moves = moves.map_err(|error| connection.explain(&error))?;
+    let mut moves = moves.map_err(|error| connection.explain(&error))?;
+    if rewind_only {
+        keep_unfinished(&mut moves)?;
+    }
+
+    let impact = skipped(&described, &moves);
+    check::announce(&connection, &impact, selection.dry_run);
 
     if selection.dry_run {
         if described.members > 0 {
@@ -267,9 +319,14 @@ pub(super) async fn reset(ResetArgs { selection, to }: ResetArgs) -> Result<(), 
         }
     }
 
-    let rows: Vec<_> = moves.iter().map(|it| it.row(None)).collect();
+    let mut rows = Vec::new();
+    for one in &moves {
+        let row = one.row(None);
+        let skipped_jobs = impact.jobs_in(&row.topic, row.partition);
+        rows.push(ResetRow { row, skipped_jobs });
+    }
     let header = ["TOPIC", "PARTITION", "NEW OFFSET", "OLD OFFSET"];
     Stdout::new().rows(selection.common.output.output, &rows, &header, |it| {
-        it.cells(it.offset.to_string())
+        it.row.cells(it.row.offset.to_string())
     })
 }

@@ -1,11 +1,10 @@
-//! `floe queue create` and `floe queue alter`.
+//! `floe queue create`, and the settings that it shares with other commands.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use clap::{ArgGroup, Args};
+use clap::Args;
 use floe_client::{AlterQueueRequest, TopicName};
-use floe_console::documents::{PlannedTopics, QueueChecker, QueueProblemRow, queue_settings};
 use floe_metadata::{DEAD_LETTER_TOPIC, SHARE_SETTINGS};
 use floe_model::units::parse_duration;
 use floe_process::failure::CommandError;
@@ -15,9 +14,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::dead_letter_topic::{self, Needs};
-use super::{check, explain};
-use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
-use crate::commands::topic::counted;
+use super::explain;
+use super::review::{Planned, Review};
+use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::commands::topic::settings::checked_pairs;
 use crate::connect::connection::Connection;
 
@@ -31,7 +30,7 @@ pub(super) const INITIAL: [(&str, &str); 4] = [
 
 /// The settings that have flags of their own.
 #[derive(Args, Debug)]
-struct TimingArgs {
+pub(super) struct TimingArgs {
     /// Deliver each record only this long after it was produced, up to 24h (share.delivery.delay.ms)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     delay: Option<Duration>,
@@ -42,7 +41,10 @@ struct TimingArgs {
 
 impl TimingArgs {
     /// Returns these settings together with those given as KEY=VALUE.
-    fn joined_with(&self, pairs: &[String]) -> Result<BTreeMap<String, String>, CommandError> {
+    pub(super) fn joined_with(
+        &self,
+        pairs: &[String],
+    ) -> Result<BTreeMap<String, String>, CommandError> {
         let mut settings = BTreeMap::from_iter(checked_pairs(pairs, check_key)?);
         let flagged = [
             (
@@ -90,29 +92,12 @@ pub(crate) struct CreateArgs {
     output: OutputArgs,
 }
 
-/// Arguments of `floe queue alter`.
-#[derive(Args, Debug)]
-#[command(group = ArgGroup::new("change").required(true).multiple(true).args(["topics", "settings", "resets", "delay", "jitter"]))]
-pub(crate) struct AlterArgs {
-    /// The queue
-    queue: String,
-    /// A further topic that the queue reads; may be repeated
-    #[arg(long = "topic", short = 't', value_name = "TOPIC")]
-    topics: Vec<String>,
-    /// A new value, such as share.retry.backoff.ms=5s; may be repeated
-    #[arg(long = "set", value_name = "KEY=VALUE")]
-    settings: Vec<String>,
-    #[command(flatten)]
-    timing: TimingArgs,
-    /// A setting that returns to its default; may be repeated
-    #[arg(long = "unset", value_name = "KEY", value_delimiter = ',')]
-    resets: Vec<String>,
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    confirm: ConfirmArgs,
+#[derive(Serialize)]
+struct Created<'a> {
+    queue: &'a str,
+    created: bool,
+    #[serde(flatten)]
+    review: Review,
 }
 
 /// The settings of a new queue, including its dead-letter topic.
@@ -217,87 +202,11 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
         .map_err(explain)?;
 
     announce_creation(queue, &target);
-    let review = Box::pin(review(&connection, queue, topics)).await;
-    args.output.json_only(&json!({ "queue": queue, "created": true, "added_topics": review.added, "problems": review.problems }))
-}
-
-pub(super) async fn alter(args: AlterArgs) -> Result<(), CommandError> {
-    let settings = args.timing.joined_with(&args.settings)?;
-    args.resets.iter().try_for_each(|key| check_key(key))?;
-    let (connection, queue) = (Connection::open(&args.connect).await?, &args.queue);
-    let (admin, explain) = (connection.working_admin(), |error| {
-        explain(&connection, &error, queue)
-    });
-    // The cluster also stores settings for a name that has no queue, as Kafka does.
-    let former = admin.describe_queue(queue).await.map_err(explain)?;
-
-    if args.resets.iter().any(|it| it == DEAD_LETTER_TOPIC)
-        || settings
-            .get(DEAD_LETTER_TOPIC)
-            .is_some_and(String::is_empty)
-    {
-        let action = format!("stop keeping the dead letters of queue '{queue}'");
-        connection.confirm(args.confirm, &action).await?;
-    }
-
-    let request = args
-        .resets
-        .iter()
-        .fold(admin.alter_queue(queue), AlterQueueRequest::reset_config);
-    with(request, &args.topics, &settings)
-        .send()
-        .await
-        .map_err(explain)?;
-
-    say(format_args!("altered queue '{queue}'"));
-    let mut added = args.topics.clone();
-    added.retain(|name| former.topics.iter().all(|it| it.name.as_str() != name));
-    let review = Box::pin(review(&connection, queue, &added)).await;
-    args.output.json_only(&json!({ "queue": queue, "altered": true, "added_topics": review.added, "problems": review.problems }))
-}
-
-/// A topic that a queue has gained.
-#[derive(Serialize)]
-struct AddedTopic {
-    topic: String,
-    existing_records: Option<u64>,
-}
-
-/// The consequences of a change.
-#[derive(Default)]
-pub(super) struct Review {
-    added: Vec<AddedTopic>,
-    problems: Vec<QueueProblemRow>,
-}
-
-/// Says what a queue that was just changed delivers from its `added` topics, and how it conflicts with its topics.
-pub(super) async fn review(connection: &Connection, queue: &str, added: &[String]) -> Review {
-    let mut review = Review::default();
-    let Ok(described) = connection.admin().describe_queue(queue).await else {
-        return review;
-    };
-
-    let settings = queue_settings(&described);
-    for topic in added {
-        let existing_records = check::new_jobs(connection, topic, &settings).await;
-        if let Some(count @ 1..) = existing_records {
-            let records = counted(
-                usize::try_from(count).unwrap_or(usize::MAX),
-                "existing record",
-            );
-            say(format_args!("it will deliver {records} of topic '{topic}'"));
-        }
-
-        review.added.push(AddedTopic {
-            topic: topic.clone(),
-            existing_records,
-        });
-    }
-
-    let mut checker = QueueChecker::new(connection.admin());
-    let problems = checker
-        .check_described(&described, &PlannedTopics::default())
-        .await;
-    review.problems = check::warn(connection, queue, &problems);
-    review
+    settings.insert(DEAD_LETTER_TOPIC.to_owned(), target);
+    let created = Planned::created(&connection, queue, settings, topics).await;
+    args.output.json_only(&Created {
+        queue,
+        created: true,
+        review: Box::pin(created.review(&connection, queue)).await,
+    })
 }

@@ -4,13 +4,14 @@
 
 use clap::Args;
 use floe_client::{TopicDefault, TopicDefaultEdits};
-use floe_console::documents::DefaultsChange;
+use floe_console::documents::{DefaultsChange, TopicsChange};
 use floe_metadata::TopicDefaults;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 
 use super::settings;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
+use crate::commands::queue::check;
 use crate::connect::connection::Connection;
 use crate::ui::output::Stdout;
 
@@ -54,17 +55,23 @@ pub(super) async fn run(args: DefaultsArgs) -> Result<(), CommandError> {
     }
     let admin = connection.working_admin();
     let preview = admin.preview_topic_defaults(&edits).await;
-    let mut change = DefaultsChange::new(&preview.map_err(|error| connection.explain(&error))?);
-    if change.topics.is_empty() && change.unlisted == 0 {
-        say("no topic loses records through this change");
-    } else {
+    let preview = preview.map_err(|error| connection.explain(&error))?;
+    let mut change = DefaultsChange::new(&preview);
+    let deletes_sooner = !change.topics.is_empty() || change.unlisted > 0;
+    if deletes_sooner {
         warn(&change);
-        if !args.dry_run {
-            connection
-                .confirm_always(args.confirm, "change the topic defaults")
-                .await?;
-        }
+    } else {
+        say("no topic loses records through this change");
     }
+
+    let of_topics = TopicsChange::defaults(edits.clone(), &preview);
+    let impact = check::topics(&connection, of_topics, args.dry_run).await;
+    if deletes_sooner && !args.dry_run {
+        connection
+            .confirm_always(args.confirm, "change the topic defaults")
+            .await?;
+    }
+
     if args.dry_run {
         say("dry run: nothing was changed");
     } else {
@@ -80,7 +87,7 @@ pub(super) async fn run(args: DefaultsArgs) -> Result<(), CommandError> {
         OutputForm::Table => change.defaults.map_or(Ok(()), |all| print(all, form)),
         OutputForm::Json => {
             let mut out = Stdout::new();
-            out.json(&change)?;
+            out.json(&impact.beside(&change))?;
             out.flush()
         }
     }

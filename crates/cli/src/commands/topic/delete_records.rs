@@ -6,6 +6,7 @@
 
 use clap::Args;
 use floe_client::{Error, ErrorKind, Offset, PartitionIndex, TopicInfo};
+use floe_console::documents::TopicsChange;
 use floe_console::{LogPosition, find_group_offsets, find_offsets};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::real_env;
@@ -15,6 +16,7 @@ use serde::Serialize;
 
 use super::{counted, protection};
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, absolute_position, parse_position};
+use crate::commands::queue::check;
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::output::Stdout;
 
@@ -52,6 +54,8 @@ struct StartRow {
     previous_log_start_offset: i64,
     log_start_offset: i64,
     high_watermark: i64,
+    /// The most unfinished jobs that queues lose with the records.
+    unfinished_jobs: Option<u64>,
 }
 
 impl StartRow {
@@ -87,6 +91,7 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), CommandError> {
     let planned = Box::pin(plan(&connection, &args, before)).await;
     let mut rows = planned.map_err(|error| connection.explain(&error))?;
     refuse_beyond_end(&rows, &connection.here())?;
+    Box::pin(count_jobs(&connection, &info, &mut rows, args.dry_run)).await;
 
     if !args.dry_run && rows.iter().any(StartRow::is_change) {
         connection
@@ -114,6 +119,27 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), CommandError> {
         Stdout::new().rows(args.output.output, &rows, &header, StartRow::cells)?;
     }
     failure.map_or(Ok(()), Err)
+}
+
+/// Warns about the unfinished jobs among the records, and adds their numbers to the rows.
+async fn count_jobs(
+    connection: &Connection,
+    info: &TopicInfo,
+    rows: &mut [StartRow],
+    is_dry_run: bool,
+) {
+    if !rows.iter().any(StartRow::is_change) {
+        return;
+    }
+
+    let changed = rows.iter().filter(|row| row.is_change());
+    let before = changed.map(|row| (PartitionIndex(row.partition), Offset(row.log_start_offset)));
+    let change = TopicsChange::trim(&info.name, before.collect());
+    let impact = check::topics(connection, change, is_dry_run).await;
+
+    for row in rows {
+        row.unfinished_jobs = impact.jobs_in(&row.topic, row.partition);
+    }
 }
 
 /// Refuses a topic that is only compacted, as Kafka does. Its oldest records are still the current values of their
@@ -175,6 +201,7 @@ async fn plan(
             previous_log_start_offset: start.0,
             log_start_offset: wanted.max(start).0,
             high_watermark: end.0,
+            unfinished_jobs: Some(0),
         }
     });
     Ok(rows.collect())
@@ -242,6 +269,7 @@ mod tests {
             previous_log_start_offset: 0,
             log_start_offset: 5,
             high_watermark,
+            unfinished_jobs: None,
         };
         assert!(refuse_beyond_end(&[row(0, 9), row(1, 5)], "").is_ok());
         let refusal = refuse_beyond_end(&[row(0, 9), row(1, 4)], "").unwrap_err();

@@ -6,13 +6,22 @@ use floe_process::failure::CommandError;
 
 /// Fails as the partitions' leaders would, so that a dry run fails too and nobody is asked for confirmation.
 pub(super) fn refuse_record_deletion(topic: &TopicInfo) -> Result<(), CommandError> {
+    refuse(topic, ProtectedChange::RecordDeletion)
+}
+
+/// Fails as the controller would.
+pub(super) fn refuse_deletion(topic: &TopicInfo) -> Result<(), CommandError> {
+    refuse(topic, ProtectedChange::Deletion)
+}
+
+fn refuse(topic: &TopicInfo, change: ProtectedChange) -> Result<(), CommandError> {
     if topic.configs.get(PROTECTION).is_none_or(|it| it != "true") {
         return Ok(());
     }
 
     let refusal = MetadataRefusal::TopicProtected {
         topic: topic.name.clone(),
-        change: ProtectedChange::RecordDeletion,
+        change,
     };
     Err(CommandError::usage(refusal.to_string()))
 }

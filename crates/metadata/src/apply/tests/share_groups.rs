@@ -39,3 +39,10 @@ fn stale_metadata_does_not_take_a_new_subscription_for_a_deleted_one() {
     edit(&mut state, ShareEdit::Unsubscribe(topic));
     assert!(state.shares().is_deleted(&topic, id));
 }
+
+#[test]
+fn forgetting_a_deleted_topic_has_a_fixed_encoding_and_waits_for_its_level() {
+    let forget = ShareEdit::ForgetTopic(floe_model::TopicName::new("t").unwrap());
+    assert!(floe_model::versioned::encode(&forget).ends_with(&[8, 1, b't']));
+    assert_eq!(forget.level(), Level::LIVE_RESTORES);
+}

@@ -73,6 +73,13 @@ pub(super) fn requests(key: PartitionKey) -> Vec<Request> {
                 is_dry_run: false,
             },
         },
+        Request::RemoveQueueTopics {
+            request: floe_rpc::RemoveQueueTopics {
+                group: group(),
+                topics: Vec::new(),
+                is_dry_run: false,
+            },
+        },
         Request::QueuePurge {
             request: floe_rpc::QueuePurge {
                 group: group(),

@@ -12,6 +12,7 @@ use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 
 use crate::commands::queue::dead_letter_topic::{self, Needs};
+use crate::commands::queue::review::Planned;
 use crate::commands::queue::settings::{INITIAL, announce_creation, with};
 use crate::commands::queue::{explain, similar_queue};
 use crate::connect::connection::Connection;
@@ -33,7 +34,10 @@ pub(super) async fn create(
     let explain = |error| explain(connection, &error, queue);
 
     match admin.describe_queue(queue).await {
-        Ok(found) if !is_blank(&found) => return Ok(()),
+        Ok(found) if !is_blank(&found) => {
+            Box::pin(announce_new_topics(connection, &found, topics)).await;
+            return Ok(());
+        }
         // Joining reports which ACLs are missing, if any.
         Err(error) if error.access().is_some() => return Ok(()),
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(explain(error)),
@@ -59,6 +63,16 @@ pub(super) async fn create(
             Ok(())
         }
         Err(error) => Err(explain(error)),
+    }
+}
+
+/// A worker's first fetch adds its topics to the queue.
+async fn announce_new_topics(connection: &Connection, queue: &QueueDescription, topics: &[String]) {
+    let mut planned = Planned::unchanged(queue);
+    planned.add(topics);
+
+    if planned.topics.len() > queue.topics.len() {
+        planned.review(connection, queue.group.as_str()).await;
     }
 }
 
@@ -114,5 +128,8 @@ async fn configure(
         .get(DEAD_LETTER_TOPIC)
         .or(stored.get(DEAD_LETTER_TOPIC));
     announce_creation(queue, target.map_or("", String::as_str));
+
+    let created = Planned::created(connection, queue, settings, topics).await;
+    Box::pin(created.review(connection, queue)).await;
     Ok(())
 }
