@@ -1,14 +1,16 @@
-"""Installing, correcting and uninstalling a release, with Helm, Kubernetes' own controllers and real nodes."""
+"""Installing, correcting, restoring and uninstalling a release, with Helm, Kubernetes' own controllers and real nodes."""
 
+import json
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 from launcher.cluster import until
 
-from .chart import NAMESPACE, SMALL, Values
+from .chart import BUCKETS, IMAGE, NAMESPACE, SMALL, Values
 from .container import build_image
 from .control_plane import CORE, ControlPlaneTest
 from .kubelet import Kubelet
-from .tools import floe_binary
+from .tools import ROOT, floe_binary, run
 
 JOBS = f"/apis/batch/v1/namespaces/{NAMESPACE}/jobs"
 STATEFUL_SETS = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets"
@@ -19,9 +21,10 @@ WRONG_IMAGE: Values = {**GOOD, "image": {"repository": "floe", "tag": "missing"}
 WRONG_SETTING: Values = {**GOOD, "settings": {"topics.default_partitions": "many"}}
 REFUSED: Values = {**GOOD, "tolerations": [{"key": "dedicated", "operator": "exists"}]}
 WAIT = ("--wait", "--wait-for-jobs", "--timeout=2m")
+BACKED_UP: Values = {**GOOD, **BUCKETS["folder"], "remote": {"url": "/mnt/bucket", "newTopics": True}, "replicas": 1, "seedNodes": 1}
 
 
-class Releases(ControlPlaneTest):
+class KubeletTest(ControlPlaneTest):
     def setUp(self) -> None:
         super().setUp()
         self.start_component("kube-controller-manager", "--controllers=statefulset,job,garbagecollector,pvc-protection,disruption")
@@ -34,6 +37,8 @@ class Releases(ControlPlaneTest):
     def floe(self, *arguments: str) -> str:
         return self.kubelet.nodes["floe-0"].container.execute("floe", *arguments, "--local", "/var/lib/floe")
 
+
+class Releases(KubeletTest):
     def install_with_topic(self) -> None:
         self.install(GOOD, *WAIT)
         self.floe("topic", "create", "orders")
@@ -168,4 +173,79 @@ class Releases(ControlPlaneTest):
         until(lambda: not self.pods(), "all pods have stopped")
 
         self.install(GOOD, *WAIT)
+        self.assertIn("orders", self.floe("topic", "list"))
+
+
+class Restores(KubeletTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.assertEqual(self.request("/api/v1/namespaces", {"metadata": {"name": NAMESPACE}})[0], 201)
+        claim = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
+        self.assertEqual(self.request(CLAIMS, {"metadata": {"name": "bucket"}, "spec": claim})[0], 201)
+
+        self.values = self.directory / "values.yaml"
+        self.values.write_text(json.dumps(IMAGE | BACKED_UP))
+
+    def run_manual(self, verb: str, cluster: str = "", options: str = "") -> None:
+        """Runs the manual's command with this verb. The model of the kubelet cannot serve `kubectl logs`."""
+        section = (ROOT / "docs" / "tiered-storage.md").read_text().partition("## Restore under Helm")[2]
+        block = re.findall(r"```sh\n(.*?)\n```", section, re.DOTALL)[0]
+        [line] = [line for line in block.splitlines() if f" {verb} " in line]
+
+        line = line.replace("values.yaml", str(self.values)).replace("=ID", f"={cluster}")
+        environment = [f"KUBECONFIG={self.kubeconfig}", f"KUBECACHEDIR={self.directory / 'cache'}"]
+        run("env", "-C", ROOT, *environment, "sh", "-c", f"exec {line} {options}")
+
+    def assert_upgrade_is_refused(self, message: str) -> None:
+        [before] = self.items(JOBS)
+        with self.assertRaisesRegex(AssertionError, message):
+            self.run_manual("upgrade", options="--timeout=5s")
+
+        self.assertEqual([job["metadata"]["uid"] for job in self.items(JOBS)], [before["metadata"]["uid"]])
+        self.assertEqual(self.items(STATEFUL_SETS)[0]["spec"]["replicas"], 0)
+
+    def uninstall(self) -> None:
+        self.helm("uninstall", "floe")
+        self.request(f"{CLAIMS}/data-floe-0", method="DELETE")
+        until(lambda: not self.pods() and len(self.items(CLAIMS)) == 1, "only the bucket remains")
+
+    def back_up_and_lose_a_cluster(self) -> str:
+        self.install(BACKED_UP, *WAIT)
+        self.floe("topic", "create", "orders")
+        self.floe("remote", "backup")
+        self.uninstall()
+
+        [backups] = self.directory.glob("claim-*/*/backups")
+        return backups.parent.name
+
+    def test_an_upgrade_is_refused_while_the_job_runs(self) -> None:
+        self.run_manual("install", "ab" * 16, "--set image.tag=missing")
+        until(lambda: bool(self.pods()), "the Job has a pod")
+        self.assert_upgrade_is_refused("has not finished.*kubectl -n kafka wait job/floe-restore")
+
+    def test_an_upgrade_is_refused_after_a_failure(self) -> None:
+        self.run_manual("install", "ab" * 16)
+        self.run_manual("wait")
+        self.assert_upgrade_is_refused("has failed.*logs job/floe-restore.*uninstall floe.*delete pvc data-floe-0")
+
+    def test_an_upgrade_starts_the_nodes_after_a_restore_but_not_after_a_listing_or_a_dry_run(self) -> None:
+        cluster = self.back_up_and_lose_a_cluster()
+        for chosen, options, message in (("", "", "only listed"), (cluster, "--set restore.dryRun=true", "only a dry run")):
+            self.run_manual("install", chosen, options)
+            self.run_manual("wait")
+            self.assert_upgrade_is_refused(message)
+            self.uninstall()
+
+        for verb in ("install", "wait", "upgrade"):
+            self.run_manual(verb, cluster)
+        self.assertIn("orders", self.floe("topic", "list"))
+
+        # A rollback repeats the Job, which leaves the volume alone.
+        self.helm("rollback", "floe", "1")
+        self.run_manual("wait")
+        until(lambda: len(self.pods()) == 1, "the node has stopped")
+        self.assert_upgrade_is_refused("rollback.*delete job floe-restore")
+
+        self.request(f"{JOBS}/floe-restore", {"propagationPolicy": "Background"}, "DELETE")
+        self.run_manual("upgrade")
         self.assertIn("orders", self.floe("topic", "list"))

@@ -80,7 +80,45 @@ remote.ca: /etc/floe/remote-ca/ca.crt
 {{- end -}}
 {{- end -}}
 
+{{/* The command that waits until the restore's Job has ended. `--for=condition=complete` would not return after a failure. */}}
+{{- define "floe.awaitRestore" -}}
+kubectl -n {{ .Release.Namespace }} wait job/{{ include "floe.name" . }}-restore --for=jsonpath='{.status.conditions[0].type}' --timeout=168h
+{{- end -}}
+
+{{/*
+Refuses an upgrade unless the restore's Job has restored a cluster, because it would delete the Job and its log, and start empty nodes.
+The Job's own command tells a listing or a dry run, since the upgrade may have other values.
+*/}}
+{{- define "floe.restoreJobChecks" -}}
+{{- $job := .Release.floe.restoreJob -}}
+{{- $conditions := dict -}}
+{{- range ($job.status).conditions -}}
+{{- $_ := set $conditions .type (eq .status "True") -}}
+{{- end -}}
+{{- $command := (first $job.spec.template.spec.containers).command -}}
+
+{{- $namespace := .Release.Namespace -}}
+{{- $logs := printf "kubectl -n %s logs job/%s" $namespace $job.metadata.name -}}
+{{- $uninstall := printf "helm -n %s uninstall %s" $namespace .Release.Name -}}
+
+{{- if or $conditions.Failed $conditions.FailureTarget -}}
+{{- $deleteClaim := printf "kubectl -n %s delete pvc data-%s-0" $namespace (include "floe.name" .) -}}
+{{- $deleteJob := printf "kubectl -n %s delete job %s" $namespace $job.metadata.name -}}
+{{- fail (printf "the restore has failed, and `%s` says why. If the nodes have already run and a rollback has repeated the Job, run `%s`, and upgrade again. Otherwise, run `%s` and `%s`, and install again" $logs $deleteJob $uninstall $deleteClaim) -}}
+{{- else if not (or $conditions.Complete $conditions.SuccessCriteriaMet) -}}
+{{- fail (printf "the restore has not finished. Wait for it with `%s`, and upgrade again. To give it up, run `%s`" (include "floe.awaitRestore" .) $uninstall) -}}
+{{- else if not (contains " --cluster=" (join " " $command)) -}}
+{{- fail (printf "the restore has only listed the clusters. Choose one from `%s`, run `%s`, and install again with restore.cluster" $logs $uninstall) -}}
+{{- else if has "--dry-run" $command -}}
+{{- fail (printf "the restore was only a dry run, whose result `%s` shows. Run `%s`, and install again without restore.dryRun" $logs $uninstall) -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "floe.restoreChecks" -}}
+{{- include "floe.inspect" . -}}
+{{- if .Release.floe.restoreJob -}}
+{{- include "floe.restoreJobChecks" . -}}
+{{- end -}}
 {{- $restore := .Values.restore | default dict -}}
 {{- if and $restore.enabled .Release.IsUpgrade -}}
 {{- fail "restore.enabled applies only to helm install; set it to false to start the restored nodes. To repeat a failed restore, run helm uninstall, delete the volume claim of the first pod, and install again" -}}

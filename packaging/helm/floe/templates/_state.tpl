@@ -4,7 +4,7 @@
 Sets `.Release.floe` to what an upgrade finds. It looks only once, so that all templates agree even if a pod becomes ready meanwhile.
 
 - `nodes` is the StatefulSet, and `isDown` means that it is missing or has no ready pod. Only then are the other fields set.
-- `job` is the Job that creates the cluster.
+- `job` is the Job that creates the cluster, and `restoreJob` the one that restores it.
 - `hasFailed` means that the installation is incomplete: that Job has not succeeded, or there are neither pods nor the Job.
 - `claims` are the volume claims of such an installation.
 */}}
@@ -20,6 +20,7 @@ Sets `.Release.floe` to what an upgrade finds. It looks only once, so that all t
 {{- /* An API server returns a list even if it is empty, unlike `helm template`. */ -}}
 {{- if and (not ($nodes.status).readyReplicas) (or $nodes (lookup "apps/v1" "StatefulSet" .Release.Namespace "")) -}}
 {{- $_ = set $found "isDown" true -}}
+{{- $_ = set $found "restoreJob" (lookup "batch/v1" "Job" .Release.Namespace (printf "%s-restore" $name)) -}}
 {{- end -}}
 
 {{- if and $found.isDown (ne (toString .Values.initJob) "false") -}}

@@ -1,5 +1,5 @@
 {{- /*
-Runs `floe restore` on the volume of the first node. The next `helm upgrade` deletes the Job and starts the nodes.
+Runs `floe restore` on the volume of the first node. Once it has succeeded, `helm upgrade` deletes the Job and starts the nodes.
 
 Invariants:
 - No node runs and no cluster is created while `restore.enabled` is set.
