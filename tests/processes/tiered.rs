@@ -156,30 +156,84 @@ fn the_commands_write_and_list_backups_and_name_the_topics_that_have_none() {
 }
 
 #[test]
-fn a_deleted_topic_is_restored_once_with_an_unknown_later_loss() {
+fn a_deleted_topic_is_restored_once_with_its_newest_record() {
     let home = TempDir::new().unwrap();
     prepare(home.path());
     let node = start(home.path());
     let run = |line: &str| node.floe(&line.split(' ').collect::<Vec<_>>(), b"");
 
+    refused(&node.floe(&["produce", "t"], b"newest"), 0, &[]);
     refused(&run("topic delete t"), 0, &[]);
     refused(
         &run("topic restore t --at 2001-01-01T00:00:00Z"),
         1,
         &["no backup"],
     );
-    refused(&run("topic restore t --dry-run"), 0, &["would restore"]);
+    refused(
+        &run("topic restore t --dry-run"),
+        0,
+        &["would restore", "every record"],
+    );
 
     let report: Value = serde_json::from_slice(&run("topic restore t -o json").stdout).unwrap();
-    assert_eq!(report["partitions"][0]["end_offset"], 1);
-    assert_eq!(
-        report["partitions"][0].get("lost_offsets_since_saved"),
-        Some(&Value::Null)
-    );
+    assert_eq!(report["partitions"][0]["end_offset"], 2);
+    assert_eq!(report["partitions"][0]["lost_offsets_since_saved"], 0);
+    assert_eq!(report["complete"], true);
     assert!(run("consume t --until-end").stdout.starts_with(RECORD));
 
     refused(&run("topic restore t"), 1, &["already exists"]);
     eventually_blocking("the audit record", || node.log().contains("restore_topic"));
+}
+
+#[test]
+fn a_restore_replaces_a_topic_that_was_created_again_and_drops_its_records_only_with_consent() {
+    let home = TempDir::new().unwrap();
+    let node = start(home.path());
+    let run = |line: &str| node.floe(&line.split(' ').collect::<Vec<_>>(), b"");
+    let create_with = |settings: &str, records: &[u8]| {
+        let line = format!("topic create t --partitions=1 --set {settings}");
+        refused(&run(&line), 0, &[]);
+        refused(&node.floe(&["produce", "t"], records), 0, &[]);
+    };
+    create_with("remote.storage.enable=true", b"original\n");
+    refused(&run("topic delete t"), 0, &[]);
+    create_with("remote.storage.enable=true", b"one\ntwo\n");
+
+    refused(&run("topic restore t"), 1, &["--replace", "--as"]);
+    let dry_run = run("topic restore t --dry-run");
+    refused(&dry_run, 1, &["would restore", "2 records", "--replace"]);
+    let unaccepted = run("topic restore t --replace");
+    refused(&unaccepted, 1, &["2 records", "--accept-loss"]);
+    assert_eq!(run("consume t --until-end").stdout, b"one\ntwo\n");
+
+    let accepted = run("topic restore t --replace --accept-loss");
+    refused(&accepted, 0, &["dropped", "2 records", "final backup has"]);
+    assert_eq!(run("consume t --until-end").stdout, b"original\n");
+    eventually_blocking("the audit record", || {
+        node.log().contains("dropped_records=2")
+    });
+}
+
+#[test]
+fn a_restore_counts_the_records_that_a_failing_bucket_did_not_get() {
+    let home = TempDir::new().unwrap();
+    prepare(home.path());
+    let node = start(home.path());
+    let run = |line: &str| node.floe(&line.split(' ').collect::<Vec<_>>(), b"");
+
+    let bucket = home.path().join("bucket");
+    let away = home.path().join("away");
+    fs::rename(&bucket, &away).unwrap();
+    fs::write(&bucket, "not a folder").unwrap();
+    refused(&node.floe(&["produce", "t"], b"one\ntwo\n"), 0, &[]);
+    refused(&run("topic delete t"), 0, &[]);
+    fs::remove_file(&bucket).unwrap();
+    fs::rename(&away, &bucket).unwrap();
+
+    let restored = run("topic restore t -o json");
+    refused(&restored, 0, &["2 records are lost"]);
+    let report: Value = serde_json::from_slice(&restored.stdout).unwrap();
+    assert_eq!(report["complete"], false);
 }
 
 #[test]

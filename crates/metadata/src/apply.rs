@@ -8,6 +8,7 @@
 //!   increase.
 
 mod access;
+mod closings;
 mod damage;
 mod desired_state;
 mod groups;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 
 use floe_model::RequestId;
 
+pub use self::closings::ClosingStep;
 pub use self::mirrors::MirrorEdit;
 pub use self::restores::{NewRestore, RestoreStep};
 pub use self::schemas::{NewVersion, SchemaEdit};
@@ -104,6 +106,11 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
         Command::RegisterNode { node, at_ms } => nodes::register(state, node, at_ms),
         Command::CreateTopic(topic) => topics::create(state, topic, None),
         Command::DeleteTopic { topic_id, at_ms } => topics::delete(state, topic_id, at_ms),
+        Command::CloseTopic {
+            topic_id,
+            step,
+            at_ms,
+        } => closings::step(state, topic_id, step, at_ms),
         Command::AlterTopic {
             topic_id,
             configs,

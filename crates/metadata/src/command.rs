@@ -402,6 +402,15 @@ pub enum Command {
     },
     /// Like [`CompleteRebalance`](Self::CompleteRebalance), but names only what differs from the previous generation.
     AmendGroup(RebalanceDelta),
+    /// Begins, advances or ends the closing of a topic that is about to be deleted or replaced.
+    CloseTopic {
+        /// The topic.
+        topic_id: TopicId,
+        /// What has happened.
+        step: crate::ClosingStep,
+        /// Time of the proposal.
+        at_ms: i64,
+    },
 }
 
 impl Command {
@@ -414,6 +423,7 @@ impl Command {
                 ..
             } => Level::LARGE_CLUSTERS,
             Self::AmendGroup(_) => Level::LARGE_GROUPS,
+            Self::CloseTopic { .. } => Level::LIVE_RESTORES,
             Self::RestoreTopic { .. }
             | Self::ExpireBackups { .. }
             | Self::CopyAcls { .. }

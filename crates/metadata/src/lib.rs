@@ -21,8 +21,8 @@ mod topic_config;
 pub mod voters;
 
 pub use apply::{
-    MirrorEdit, NewRestore, NewVersion, RestoreStep, SchemaEdit, ShareEdit, apply, apply_request,
-    place_on_live_nodes,
+    ClosingStep, MirrorEdit, NewRestore, NewVersion, RestoreStep, SchemaEdit, ShareEdit, apply,
+    apply_request, place_on_live_nodes,
 };
 pub use command::{Command, NewTopic, Rebalance, RebalanceDelta, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
@@ -36,6 +36,9 @@ pub use share_settings::{
 pub use state::bucket::BACKUPS_RECORDED_MAX;
 pub use state::cluster::{ClientListener, DeadReplica, Formation, NodeRecord, NodeRegistration};
 pub use state::copied_acls::CopiedAcls;
+pub use state::deletions::{
+    Closing, ClosingPurpose, DeletedPartition, DeletedTopic, Deletions, FinalOffsets, Settlement,
+};
 pub use state::group_record::GroupRecord;
 pub use state::indexes::NodeLoad;
 pub use state::layout_log::{LayoutChanges, LayoutCursor};

@@ -14,6 +14,7 @@ pub(crate) mod bucket;
 pub(crate) mod cluster;
 mod compaction;
 pub(crate) mod copied_acls;
+pub(crate) mod deletions;
 pub(crate) mod group_record;
 pub(crate) mod indexes;
 pub(crate) mod layout_log;
@@ -124,6 +125,9 @@ pub struct State {
     /// The ACLs that came from the sources of mirrors. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) copied_acls: copied_acls::CopiedAcls,
+    /// The closed and the recently deleted topics. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) deletions: deletions::Deletions,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
@@ -146,6 +150,7 @@ floe_model::replicated_fields! {
         layout_version: Nodes,
         topics: Topics,
         tombstones: Topics,
+        deletions: TopicRestores | Bucket,
         topic_defaults: TopicDefaults,
         groups: GroupMembers,
         retired_groups: GroupMembers,
@@ -233,6 +238,7 @@ impl Default for State {
             schemas: Arc::default(),
             restores: restores::Restores::default(),
             copied_acls: copied_acls::CopiedAcls::default(),
+            deletions: deletions::Deletions::default(),
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }

@@ -148,7 +148,7 @@ kinds! {
         survive: "Keeps them",
         mirror: "Does not copy them; tiered records are fetched",
     }
-    TopicRestores = "Running restores of topics" {
+    TopicRestores = "Running restores and deletions of topics" {
         backup: "Cancels them",
         survive: "Cancels them",
         mirror: "Does not copy them",

@@ -28,6 +28,8 @@ pub struct RemoteConfig {
     pub block_bytes: usize,
     /// How many objects form one row of a manifest. Only tests change it.
     pub fold_objects: usize,
+    /// How long a requested backup waits for open transactions. Only tests change it.
+    pub transaction_wait: Duration,
 }
 
 impl Default for RemoteConfig {
@@ -43,6 +45,8 @@ impl Default for RemoteConfig {
             object_bytes: 32 << 20,
             block_bytes: 2 << 20,
             fold_objects: 256,
+            // The default of `transaction.timeout.ms` in Kafka's producers.
+            transaction_wait: Duration::from_secs(60),
         }
     }
 }

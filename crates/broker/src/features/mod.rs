@@ -109,7 +109,7 @@ impl Features {
         let queues = Queues::new(&core, &fetching, &offset_lookup, &groups, &producing);
         let registry = Registry::new(&core, &security);
         let mirroring = Mirroring::new(&core, &topics, &groups, &fetching, &queues, &registry);
-        let backups = Backups::new(&core, &remote, &queues, &retention);
+        let backups = Backups::new(&core, &remote, &queues, &retention, &transactions);
         let tables = Tables::new(&core, &transactions);
         let healing = Healing::new(&core, &tables);
         let replicas = Replicas::new(&core);

@@ -8,6 +8,7 @@
 //! - Requests reach the [`Sequencer`] in the order of their arrival, except that a request that is parked for its
 //!   transaction coordinator can be overtaken by those of other producers.
 //! - A sequence error is reported only after a majority has confirmed that this replica still leads.
+//! - Once a closing is in the log, no leader accepts a batch before its own metadata shows that the topic has reopened.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use floe_raft::RoleState;
 use tokio::sync::oneshot;
 
 use super::sequencer::{NewBatch, SequencedBatch, Sequencer, Verification};
-use super::{Partition, Verifier};
+use super::{Control, Partition, Verifier};
 use crate::error::Error;
 
 /// The batches of one request on their way into the log of a partition.
@@ -198,7 +199,7 @@ impl Partition {
         Ok(epoch)
     }
 
-    /// Like [`Partition::enter`], but also fails if a mirror has begun since the produce request was admitted.
+    /// Like [`Partition::enter`], but also fails if the topic is closed, or a mirror has begun since the request was admitted.
     fn enter_for_produce(&self, sequencer: &mut Sequencer, now: Duration) -> Result<(), Error> {
         let epoch = self.serving_epoch()?;
         sequencer.enter(epoch, now)?;
@@ -207,7 +208,37 @@ impl Partition {
         if self.state.lock().is_mirroring() {
             return Err(Error::Busy);
         }
+        self.check_open()
+    }
+
+    /// Fails while the topic is closed for its deletion. The error is retriable, because the topic may reopen.
+    pub(super) fn check_open(&self) -> Result<(), Error> {
+        let closed_at_version = self.state.lock().closed_at_version;
+        if closed_at_version == 0 {
+            return Ok(());
+        }
+
+        let metadata = self.metadata.state();
+        let topic_id = &self.key.topic_id;
+        let has_reopened = metadata.version() >= closed_at_version
+            && metadata.topic(topic_id).is_some()
+            && metadata.deletions().closing(topic_id).is_none();
+        if !has_reopened {
+            return Err(Error::Busy);
+        }
         Ok(())
+    }
+
+    /// Makes this and every later leader refuse producers during the closing that `version` of the metadata has begun.
+    /// Returns the end of the log, or fails while accepted batches are still on their way.
+    pub(crate) async fn close_to_producers(&self, version: u64) -> Result<Offset, Error> {
+        let epoch = self.serving_epoch()?;
+        let is_closed = self.state.lock().closed_at_version >= version;
+        if !is_closed {
+            self.control_in(epoch, Control::Close(version)).await?;
+        }
+
+        self.settled_end(epoch)
     }
 
     /// Checks and queues batches up to the first one that is refused, and wakes the proposer.

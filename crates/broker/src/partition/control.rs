@@ -6,6 +6,7 @@
 //! From feature level 13 on, kind 4 (upload) has `ends_fold` u8 and an object, and kind 5 (local deletion) an offset i64.
 //! Kind 6 (replacing the manifest) has the log start offset i64 and a manifest.
 //! From feature level 14 on, kind 7 has the steps of share groups, and from level 15 on, kind 8 a step of a mirror.
+//! From feature level 18 on, kind 9 (closing) has a version u64 of the metadata.
 
 use std::sync::Arc;
 
@@ -27,6 +28,7 @@ const DROP_LOCAL_BEFORE: u8 = 5;
 const REPLACE_MANIFEST: u8 = 6;
 const SHARE: u8 = 7;
 const MIRROR: u8 = 8;
+const CLOSE: u8 = 9;
 
 /// A point in the history of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +88,8 @@ pub(crate) enum Control {
     Share(Arc<[(SubscriptionId, Step)]>),
     /// Changes the state of a generation of mirroring.
     Mirror(u64, MirrorStep),
+    /// Refuses producers until the leader has this version of the metadata, and then for as long as the topic is closed.
+    Close(u64),
 }
 
 impl Control {
@@ -106,6 +110,7 @@ impl Control {
             | Self::Uploaded { .. }
             | Self::ReplaceManifest { .. }
             | Self::Mirror(_, MirrorStep::End)
+            | Self::Close(_)
             | Self::DropLocalBefore(_) => OnFullDisk::Accept,
             Self::Share(_) | Self::Mirror(..) => OnFullDisk::Refuse,
         }
@@ -113,6 +118,9 @@ impl Control {
 
     pub(crate) fn encode(&self) -> Bytes {
         match *self {
+            Self::Close(version) => [&[VERSION, CLOSE][..], &version.to_le_bytes()]
+                .concat()
+                .into(),
             Self::Mirror(generation, ref step) => [
                 vec![VERSION, MIRROR],
                 versioned::encode(&(generation, step)),
@@ -162,6 +170,9 @@ impl Control {
     /// Returns `None` if this build does not know the command.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes {
+            [VERSION, CLOSE, version @ ..] => {
+                Some(Self::Close(u64::from_le_bytes(version.try_into().ok()?)))
+            }
             [VERSION, MIRROR, step @ ..] => versioned::decode::<_, 64>(step)
                 .ok()
                 .map(|(generation, step)| Self::Mirror(generation, step)),
@@ -245,6 +256,22 @@ mod tests {
             assert_eq!(Control::decode(&bytes), Some(command));
             assert_eq!(Control::decode(&bytes[..bytes.len() - 1]), None);
         }
+    }
+
+    #[test]
+    fn a_closing_and_the_state_that_it_leaves_have_these_bytes() {
+        let bytes = Control::Close(258).encode();
+        assert_eq!(&bytes[..], [1, 9, 2, 1, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(Control::decode(&bytes), Some(Control::Close(258)));
+        assert_eq!(Control::decode(&bytes[..9]), None);
+
+        let state = crate::partition::PartitionState {
+            closed_at_version: 258,
+            ..Default::default()
+        };
+        let snapshot = crate::partition::snapshot::encode(&state);
+        assert!(snapshot.ends_with(&[9, 0, 8, 0, 0, 0, 2, 1, 0, 0, 0, 0, 0, 0]));
+        assert_eq!(crate::partition::snapshot::decode(&snapshot), Ok(state));
     }
 
     #[test]

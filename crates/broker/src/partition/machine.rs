@@ -137,6 +137,7 @@ impl StateMachine for PartitionMachine {
             Control::TrimBefore(_)
             | Control::Share(_)
             | Control::Mirror(..)
+            | Control::Close(_)
             | Control::ForgetProducers(_)
             | Control::Uploaded { .. }
             | Control::ReplaceManifest { .. } => None,

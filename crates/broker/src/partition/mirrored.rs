@@ -70,6 +70,7 @@ impl Partition {
     ) -> Result<(), Error> {
         let last = {
             let mut sequencer = self.sequencer.lock();
+            self.check_open()?;
             let end = self.end_behind(&mut sequencer, epoch)?;
             if batches.first().is_some_and(|it| it.base_offset() != end)
                 || !self.state.lock().is_mirroring()

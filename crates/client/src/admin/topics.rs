@@ -124,6 +124,8 @@ impl Admin {
 
     /// Deletes a topic and its records. Returns the id of the deleted topic.
     ///
+    /// A topic that backups cover first gets a final backup. If the bucket fails, the call can take about 25 seconds.
+    ///
     /// # Errors
     /// `NotFound`, `Unavailable`, `TimedOut`.
     pub async fn delete_topic(&self, topic: impl Into<String>) -> Result<TopicId, Error> {
@@ -139,7 +141,10 @@ impl Admin {
             asked_before |= call.is_unsure;
             async move { call.api.delete_topic(call.context, topic_id).await }
         };
-        let outcome = self.client.ask_any(self.timeout, ask).await;
+        let outcome = self
+            .client
+            .ask_any_with_long_timeout(self.timeout, ask)
+            .await;
         match outcome {
             // An earlier attempt of this call has already deleted the topic.
             Err(error) if asked_before && error.kind() == crate::ErrorKind::NotFound => {}

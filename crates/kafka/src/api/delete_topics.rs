@@ -14,8 +14,9 @@ use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, is_unknown, repeated, topic_name};
 use crate::security::permissions::denied;
 
-/// The maximum number of topics that one request deletes concurrently.
-const CONCURRENT: usize = 32;
+/// The maximum number of topics that one request deletes concurrently. Only those share a final backup, and the broker
+/// limits their proposals itself.
+const CONCURRENT: usize = 10_000;
 /// From this version on topics may be named by id.
 const IDS_FROM: i16 = 6;
 /// The value of the id field when a topic is identified by its name.

@@ -39,6 +39,8 @@ impl State {
     pub fn skip_lost_ids(&mut self) {
         // The replicas that a restore of a topic has loaded may be lost too.
         self.restores.running = rpds::RedBlackTreeMapSync::default();
+        // A cluster that is restored from the final backup of a topic must not delete that topic again.
+        self.deletions.closings = rpds::RedBlackTreeMapSync::default();
         self.next_producer.0 = self.next_producer.0.saturating_add(PRODUCER_IDS_AHEAD);
         if self.level() >= Level::QUEUES {
             Arc::make_mut(&mut self.shares).prepare_for_recovery(IDS_AHEAD);

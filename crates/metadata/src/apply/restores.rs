@@ -93,6 +93,8 @@ pub(super) fn step(state: &mut State, topic_id: TopicId, step: RestoreStep, at_m
 
 /// Closes the backups from before a time to restores, and forgets the restores that all later backups reflect.
 pub(super) fn expire_backups(state: &mut State, before_ms: i64) -> (MetadataEffect, Reach) {
+    state.deletions.forget_before(before_ms);
+
     let restores = &mut state.restores;
     restores.expired_before_ms = restores.expired_before_ms.max(before_ms);
 

@@ -4,6 +4,7 @@
 mod access;
 mod assignment;
 mod base_terms;
+mod closings;
 mod damage;
 mod desired_state;
 mod golden;

@@ -137,6 +137,12 @@ pub(super) fn alter_unchecked(
         None => {}
         Some(count) => extend(state, &mut topic, count, nodes)?,
     }
+
+    // What the controller has found in a closed topic lacks the new partitions.
+    let closing = partitions.and(state.deletions.closing(&topic_id));
+    if let Some(purpose) = closing.map(|closing| closing.purpose) {
+        state.close_topic(topic_id, purpose);
+    }
     state.store_topic(topic);
     Ok((MetadataEffect::Done, Reach::Layout))
 }
@@ -213,6 +219,7 @@ pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change
         .remove_topic(&topic_id)
         .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
     state.retire_terms(&topic);
+    state.note_deletion(&topic, at_ms);
     state.restores.restored.remove_mut(&topic_id);
     state.forget_mirrored_topic(&topic);
     state.unsubscribe_deleted_topic(topic_id, &topic.name);

@@ -61,6 +61,8 @@ const RESTORES: u16 = 21;
 const COPIED_ACLS: u16 = 22;
 /// The subscriptions of share groups that follow a mirror. It is present while there are any, which requires feature level 17.
 const SHARE_ORIGINS: u16 = 23;
+/// The closed and the recently deleted topics. It is present while there are any, which requires feature level 18.
+const DELETIONS: u16 = 26;
 
 impl State {
     /// The whole state as bytes.
@@ -123,6 +125,9 @@ impl State {
         if self.copied_acls != crate::CopiedAcls::default() {
             sections.push((COPIED_ACLS, versioned::encode(&self.copied_acls)));
         }
+        if self.deletions != crate::Deletions::default() {
+            sections.push((DELETIONS, versioned::encode(&self.deletions)));
+        }
         let lengths = sections
             .iter()
             .map(|(_, body)| SECTION_HEAD_BYTES + body.len());
@@ -184,6 +189,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let mut schemas = crate::Schemas::default();
     let mut restores = crate::Restores::default();
     let mut copied_acls = crate::CopiedAcls::default();
+    let mut deletions = crate::Deletions::default();
     let mut origins = Vec::new();
     while let Some((number, body)) = take_section(&mut bytes)? {
         match number {
@@ -202,6 +208,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             MIRRORS => mirrors = Some(versioned::decode_any_size(body)?),
             SCHEMAS => schemas = versioned::decode_any_size(body)?,
             COPIED_ACLS => copied_acls = versioned::decode_any_size(body)?,
+            DELETIONS => deletions = versioned::decode_any_size(body)?,
             RESTORES => restores = versioned::decode_any_size(body)?,
             SHARE_GROUPS => shares = versioned::decode_any_size(body)?,
             SHARE_ORIGINS => origins = versioned::decode_any_size(body)?,
@@ -239,6 +246,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             schemas: Arc::new(schemas.indexed()),
             restores,
             copied_acls,
+            deletions,
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

@@ -36,6 +36,17 @@ impl TopicConfig {
         !self.requires_keys() && !self.has_key_index()
     }
 
+    /// Whether backups wait for the topic's records. Waiting for uploads that the settings delay or disable would hold
+    /// back the offsets of all groups without a limit.
+    #[must_use]
+    pub fn is_covered_by_backups(&self) -> bool {
+        if self.is_tiered() {
+            self.uploads() && self.copy_lag().is_none()
+        } else {
+            !self.can_be_tiered()
+        }
+    }
+
     /// Whether leaders upload new records.
     #[must_use]
     pub fn uploads(&self) -> bool {

@@ -122,6 +122,8 @@ pub struct ReplacedTopic {
     pub topic_id: TopicId,
     /// The number of its offsets, or `None` if a partition could not be asked.
     pub records: Option<u64>,
+    /// Whether its final backup has all its records. A dry run writes no backup.
+    pub is_backed_up: bool,
 }
 
 /// One of the topics that have had a name.

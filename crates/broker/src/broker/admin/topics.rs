@@ -43,7 +43,13 @@ impl Admin<'_> {
             .with_some("replace", request.replaces.then_some(true))
             .with_some("accept_loss", request.accepts_loss.then_some(true))
             .unless(request.is_dry_run);
-        change.record(self.broker.restore_topic(request).await)
+        let result = self.broker.restore_topic(request).await;
+
+        let replaced = result.as_ref().ok().and_then(|it| it.replaced.as_ref());
+        let change = change
+            .with_some("replaced_id", replaced.map(|it| it.topic_id.to_string()))
+            .with_some("dropped_records", replaced.and_then(|it| it.records));
+        change.record(result)
     }
 
     fn audit_creation(self, plan: &TopicPlan, if_not_exists: bool) -> AuditedChange {

@@ -70,7 +70,12 @@ impl Broker {
         &self,
         request: &floe_rpc::RestoreTopicWith,
     ) -> Result<floe_rpc::TopicRestoreDetails, Error> {
-        Box::pin(self.features.topic_restores.begin(request)).await
+        let mut existing = None;
+        if request.replaces {
+            existing = Box::pin(self.features.backups.count_existing(&request.name)).await;
+        }
+
+        Box::pin(self.features.topic_restores.begin(request, existing)).await
     }
 
     /// Waits briefly for a restore, and returns whether its topic exists and has leaders.

@@ -31,6 +31,7 @@ const LATE_PASSES_MAX: usize = 3;
 
 /// A draft that an earlier backup could not complete. Without it, transactions that overlap each other and outlast every
 /// backup would hold the offsets back forever.
+#[derive(Clone)]
 pub(super) struct Pending {
     draft: Draft,
     pub(super) begun_at_ms: i64,
@@ -69,10 +70,14 @@ pub(super) async fn assemble(
         return Ok(finish(newest, state, None));
     }
 
-    let covered = covered_groups(&state).collect();
+    // This is the last chance for a closed partition's records, so a client's trim of it counts like retention.
+    let covered: BTreeSet<_> = covered_groups(&state).collect();
+    let mut keeps_trimmed = covered.clone();
+    keeps_trimmed.retain(|group| !collector.is_closed(*group));
+
     let waiting = pending.as_mut().map(|pending| &mut pending.draft);
     for draft in [&mut previous, &mut newest].into_iter().chain(waiting) {
-        draft.absorb(&reports, &covered);
+        draft.absorb(&reports, &keeps_trimmed);
     }
 
     let lacking = newest.lacking(&covered);
@@ -177,8 +182,12 @@ async fn read_progress(collector: &Collector<'_>, patience: Duration) -> Consume
     let backups = collector.backups;
     let mut progress = ConsumerProgress::default();
 
+    // A final backup accepts older copies of other partitions, so that frequent deletions cannot starve a long copy.
+    let mut of_offsets = *collector;
+    of_offsets.round.needs_new_copies |= collector.closed.is_some();
+
     let groups = offsets_groups(&backups.core.metadata.state());
-    for (group, report) in collector.collect(groups, patience).await {
+    for (group, report) in of_offsets.collect(groups, patience).await {
         if let Some(saved) = report.saved {
             progress.offsets.insert(group, saved);
         }

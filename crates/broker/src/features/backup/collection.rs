@@ -37,7 +37,16 @@ pub(super) async fn positions(
         .collect()
 }
 
+/// The closed partitions for which a final backup waits, however long the others may take.
+#[derive(Clone, Copy)]
+pub(super) struct FinalGroups<'a> {
+    pub(super) groups: &'a BTreeSet<RaftGroupId>,
+    /// When the wait ends, on the monotonic clock.
+    pub(super) until: Duration,
+}
+
 /// Collects the reports for one backup.
+#[derive(Clone, Copy)]
 pub(super) struct Collector<'a> {
     pub(super) backups: &'a Backups,
     pub(super) round: Round,
@@ -46,8 +55,12 @@ pub(super) struct Collector<'a> {
     pub(super) lost_copies: &'a BTreeSet<RaftGroupId>,
     /// Whether all nodes understand the requests of a consistent cut.
     pub(super) supports_cuts: bool,
-    /// How long to wait for elections and open transactions.
+    /// How long to wait for elections.
     pub(super) grace: Duration,
+    /// How long to wait for open transactions.
+    pub(super) transaction_wait: Duration,
+    /// `None` unless this is a final backup.
+    pub(super) closed: Option<FinalGroups<'a>>,
 }
 
 impl Collector<'_> {
@@ -65,24 +78,32 @@ impl Collector<'_> {
             let waited = core.env.clock.now().saturating_sub(began);
             let is_in_grace = waited < self.grace;
             let round = Round {
-                awaits_transactions: is_in_grace,
+                awaits_transactions: waited < self.transaction_wait,
                 ..self.round
             };
 
             let responses = self.ask(round, &groups, &reports).await;
             let state = core.metadata.state();
             groups.retain(|group| match responses.get(group) {
+                response if self.is_closed(*group) => !response.is_some_and(is_complete),
+                _ if waited >= patience => false,
                 Some(report) => report.is_in_progress,
                 None => is_in_grace && state.replica_set(*group).is_some(),
             });
             reports.extend(responses);
 
-            if groups.is_empty() || waited >= patience {
+            let now = core.env.clock.now();
+            if groups.is_empty() || self.closed.is_some_and(|closed| now >= closed.until) {
                 return reports;
             }
             let pause = (waited / 4).clamp(POLL_MIN, POLL_MAX);
             tokio::time::sleep(pause.min(patience / 4)).await;
         }
+    }
+
+    pub(super) fn is_closed(&self, group: RaftGroupId) -> bool {
+        self.closed
+            .is_some_and(|closed| closed.groups.contains(&group))
     }
 
     async fn ask(&self, round: Round, groups: &BTreeSet<RaftGroupId>, known: &Reports) -> Reports {
@@ -125,7 +146,13 @@ impl Collector<'_> {
     }
 }
 
-async fn ask_replicas<T: DeserializeOwned>(
+/// Whether the bucket has the partition up to its end.
+fn is_complete(report: &Report) -> bool {
+    let both = report.saved.as_ref().zip(report.end);
+    both.is_some_and(|(saved, end)| saved.saved_offset >= end)
+}
+
+pub(super) async fn ask_replicas<T: DeserializeOwned>(
     backups: &Backups,
     groups: &BTreeSet<RaftGroupId>,
     request: &(dyn Fn(&[RaftGroupId]) -> Request + Sync),

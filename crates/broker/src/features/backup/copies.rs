@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use floe_metadata::State;
 use floe_model::{LeaderEpoch, RaftGroupId};
 use floe_remote::{CHUNKS_FOLDER, Chunk, GroupBackup, Stamp};
 use parking_lot::Mutex;
@@ -51,6 +52,22 @@ impl Copies {
         self.states.lock().retain(|group, state| {
             matches!(state, CopyState::Running) || core.raft.group(*group).is_some()
         });
+    }
+
+    /// Takes the oldest job. While topics are closed, their copies and those of committed offsets come first.
+    fn take_next(&self, state: &State) -> Option<CopyJob> {
+        let deletions = state.deletions();
+        let is_urgent = |job: &CopyJob| match state.partition_of(job.group) {
+            Some((topic, _)) => deletions.closing(&topic.topic_id).is_some(),
+            None => true,
+        };
+
+        let mut waiting = self.waiting.lock();
+        if deletions.closings().next().is_none() {
+            return waiting.pop_front();
+        }
+        let index = waiting.iter().position(is_urgent).unwrap_or(0);
+        waiting.remove(index)
     }
 
     /// Reports the copy that has ended, or starts one.
@@ -109,7 +126,7 @@ pub(super) async fn run(backups: Arc<Backups>) {
     let copies = &backups.copies;
 
     loop {
-        let next = copies.waiting.lock().pop_front();
+        let next = copies.take_next(&backups.core.metadata.state());
         let Some(job) = next else {
             copies.queued.notified().await;
             continue;

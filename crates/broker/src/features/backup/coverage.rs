@@ -20,14 +20,8 @@ pub(super) fn method_of(config: &TopicConfig) -> BackupMethod {
     }
 }
 
-/// Whether backups wait for the topic's records. Waiting for uploads that the topic's settings delay or disable would hold
-/// back the offsets of all groups without a limit.
 pub(crate) fn is_covered(config: &TopicConfig) -> bool {
-    match method_of(config) {
-        BackupMethod::None => false,
-        BackupMethod::Copied => true,
-        BackupMethod::Tiered => config.uploads() && config.copy_lag().is_none(),
-    }
+    config.is_covered_by_backups()
 }
 
 pub(crate) fn groups_of(topic: &Topic) -> impl Iterator<Item = RaftGroupId> + '_ {
@@ -68,8 +62,8 @@ pub(crate) fn restored_after_offsets<'a>(
     })
 }
 
-/// Whether a topic was deleted after the offsets that a lagging backup keeps. Its readers are deleted with it, so it is
-/// unknown whether anyone would have to process it again.
+/// Whether a topic was deleted after the offsets that a lagging backup keeps, unless a restore would have had none of its
+/// records anyway. Its readers are deleted with it, so it is unknown whether anyone would have to process it again.
 pub(crate) fn has_deletion_after_offsets(backup: &Backup, state: &State) -> bool {
     let details = backup.details.as_ref();
     let is_current = details.is_some_and(|details| details.is_current);
@@ -80,7 +74,26 @@ pub(crate) fn has_deletion_after_offsets(backup: &Backup, state: &State) -> bool
     let created_since = (cut.next_group.0..backup.next_group.0).map(RaftGroupId);
     let mut groups = cut.ends.keys().copied().chain(created_since);
 
-    !is_current && groups.any(|group| state.owner_of(group).is_none())
+    let harmless = harmless_deletions(state);
+    !is_current && groups.any(|group| state.owner_of(group).is_none() && !harmless.contains(&group))
+}
+
+/// The deleted partitions that never had a record, or that backups did not cover.
+fn harmless_deletions(state: &State) -> BTreeSet<RaftGroupId> {
+    let mut harmless = BTreeSet::new();
+    let mut harmful = BTreeSet::new();
+
+    // A restored topic keeps its Raft groups, so a group can be deleted several times.
+    for topic in state.deletions().deleted() {
+        let groups = topic.partitions.iter().map(|it| it.raft_group);
+        if topic.was_covered && !topic.was_unused() {
+            harmful.extend(groups);
+        } else {
+            harmless.extend(groups);
+        }
+    }
+
+    &harmless - &harmful
 }
 
 /// Judges a backup by what it says of itself, without reading the objects that it refers to.

@@ -1,7 +1,7 @@
 //! Backs the cluster up to its bucket (ADR 76), and deletes the objects that nothing needs any longer (ADR 117).
 //!
 //! The controller (`rounds`, `assembly`) has every leader (`reports`, `copies`) store what the bucket lacks of its Raft
-//! groups, and stores their reports with a snapshot of the metadata.
+//! groups, and stores their reports with a snapshot of the metadata. A topic that is being deleted gets a final backup (`closing`).
 //!
 //! Invariants:
 //! - A backup has the output of all work that its committed offsets have passed, or shows that it does not.
@@ -10,6 +10,7 @@
 //! - A cluster writes only in its own folder, and deletes elsewhere only after a takeover.
 
 mod assembly;
+mod closing;
 mod collection;
 mod compacted;
 mod copies;
@@ -48,6 +49,7 @@ use crate::features::queues::Queues;
 use crate::features::remote::Remote;
 use crate::features::remote::uploads::UploadError;
 use crate::features::retention::Retention;
+use crate::features::transactions::Transactions;
 use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
 use crate::report::findings::{Findings, Subject};
 use crate::report::gauges::Scrape;
@@ -92,6 +94,7 @@ pub(crate) struct Backups {
     remote: Arc<Remote>,
     queues: Arc<Queues>,
     retention: Arc<Retention>,
+    transactions: Arc<Transactions>,
     offsets: Mutex<BTreeMap<RaftGroupId, HostedOffsets>>,
     copies: Copies,
     requests: Requests,
@@ -108,12 +111,14 @@ impl Backups {
         remote: &Arc<Remote>,
         queues: &Arc<Queues>,
         retention: &Arc<Retention>,
+        transactions: &Arc<Transactions>,
     ) -> Arc<Self> {
         Arc::new(Self {
             core: Arc::clone(core),
             remote: Arc::clone(remote),
             queues: Arc::clone(queues),
             retention: Arc::clone(retention),
+            transactions: Arc::clone(transactions),
             offsets: Mutex::default(),
             copies: Copies::default(),
             requests: Requests::default(),
@@ -144,11 +149,12 @@ impl Backups {
 impl Feature for Backups {
     fn on_joined(self: Arc<Self>) {
         let core = &self.core;
+        // A controller without a bucket must still settle the topics that other nodes close.
+        core.spawn_until_stop(rounds::run(Arc::clone(&self)));
         if core.config.remote.bucket.is_none() {
             return;
         }
 
-        core.spawn_until_stop(rounds::run(Arc::clone(&self)));
         core.spawn_until_stop(sweeper::run(Arc::clone(&self)));
         core.spawn_until_stop(copies::run(Arc::clone(&self)));
         core.spawn_until_stop(unreadable::mark_failed_reads(Arc::clone(&self)));

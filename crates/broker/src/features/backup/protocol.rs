@@ -1,10 +1,11 @@
 //! The messages about backups that nodes exchange.
 //!
-//! Invariant: variants are only appended, and those from `Starts` on are sent only at feature level 17.
+//! Invariant: variants are only appended. Those from `Starts` on require feature level 17, and those from `Close` on level 18.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use floe_model::{NodeId, Offset, RaftGroupId, RequestId, timeouts, versioned};
+use floe_model::{NodeId, Offset, RaftGroupId, RequestId, TopicIdPartition, timeouts, versioned};
 use floe_remote::{Chunk, GroupBackup, Stamp};
 use floe_rpc::{ClusterReply, ClusterRequest, Payload};
 use serde::de::DeserializeOwned;
@@ -37,6 +38,19 @@ pub(super) enum Request {
     Save(Round, Vec<Wanted>),
     /// Asks the controller for a backup, or for the outcome of that request.
     BackUpNow(RequestId),
+    /// Asks leaders to refuse producers during the closings with these versions. The response has a [`ClosedPartition`]
+    /// for each Raft group whose end is final.
+    Close(Vec<(RaftGroupId, u64)>),
+    /// Asks coordinators to abort the transactions that include these partitions. The response is empty.
+    AbortTransactions(Vec<TopicIdPartition>),
+}
+
+/// A partition that accepts no further records.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ClosedPartition {
+    /// Only transaction markers can follow these offsets.
+    pub(super) offsets: Range<Offset>,
+    pub(super) has_open_transaction: bool,
 }
 
 /// The backup that a request belongs to.
@@ -91,6 +105,11 @@ impl Backups {
                 return Err(Error::NotController(None));
             }
             Request::BackUpNow(id) => versioned::encode(&self.poll_request(id)),
+            Request::Close(closings) => versioned::encode(&self.close_partitions(closings).await),
+            Request::AbortTransactions(keys) => {
+                self.transactions.abort_all_in(&keys).await;
+                versioned::encode(&())
+            }
         };
 
         Ok(Payload(response.into()))
@@ -121,6 +140,20 @@ impl Backups {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_messages_of_a_closing_have_these_bytes() {
+        let closed = ClosedPartition {
+            offsets: Offset(1)..Offset(2),
+            has_open_transaction: true,
+        };
+        let close = Request::Close(vec![(RaftGroupId(7), 9)]);
+        let abort = Request::AbortTransactions(Vec::new());
+
+        assert_eq!(versioned::encode(&close), [1, 6, 1, 7, 9]);
+        assert_eq!(versioned::encode(&abort), [1, 7, 0]);
+        assert_eq!(versioned::encode(&closed), [1, 2, 4, 1]);
+    }
 
     #[test]
     fn the_requests_of_released_nodes_keep_their_bytes() {

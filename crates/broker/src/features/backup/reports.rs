@@ -15,7 +15,7 @@ use futures::stream::{self, StreamExt as _};
 
 use super::Backups;
 use super::coverage::{is_covered, method_of};
-use super::protocol::{Entries, Files, RESPONSE_TIMEOUT, Report, Round, Wanted};
+use super::protocol::{ClosedPartition, Entries, Files, RESPONSE_TIMEOUT, Report, Round, Wanted};
 use crate::core::Moment;
 use crate::partition::Partition;
 
@@ -101,6 +101,34 @@ impl Backups {
         reports.filter_map(std::future::ready).collect().await
     }
 
+    /// Closes the partitions that this node leads, and reports those whose end is final.
+    pub(super) async fn close_partitions(
+        &self,
+        closings: Vec<(RaftGroupId, u64)>,
+    ) -> Vec<(RaftGroupId, ClosedPartition)> {
+        let clock = &self.core.env.clock;
+        let deadline = clock.now() + RESPONSE_TIMEOUT / 3;
+
+        let close = |(group, version): (RaftGroupId, u64)| async move {
+            let partition = self.leader_partition(group)?;
+            let time_left = deadline.checked_sub(clock.now())?;
+            let closing = Box::pin(partition.close_to_producers(version));
+            let end = tokio::time::timeout(time_left, closing).await.ok()?.ok()?;
+
+            let state = partition.state().lock();
+            let closed = ClosedPartition {
+                offsets: state.log_start_offset.min(end)..end,
+                has_open_transaction: state.last_stable_offset(end) < end,
+            };
+            Some((group, closed))
+        };
+
+        let reports = stream::iter(closings)
+            .map(close)
+            .buffer_unordered(CONCURRENT_CONFIRMATIONS);
+        reports.filter_map(std::future::ready).collect().await
+    }
+
     /// Fixes the end that this backup needs of the partition, and starts the copy or the uploads that reach it.
     async fn save_partition(
         &self,
@@ -141,8 +169,9 @@ impl Backups {
             && saved.saved_offset < stable_end
             && self.core.config.remote.bucket.is_some()
         {
-            // A client that has trimmed the partition before may be waiting to do so again.
-            let is_urgent = saved.log_start_offset > report.expired_before;
+            // A deletion is waiting, or a client that has trimmed the partition before may be waiting to do so again.
+            let is_urgent = state.deletions().closing(&partition.key.topic_id).is_some()
+                || saved.log_start_offset > report.expired_before;
             let now = Moment::at(self.core.clock.wall_ms());
             self.remote
                 .uploads

@@ -71,15 +71,15 @@ impl Requests {
         None
     }
 
-    /// Assigns the waiting requests to the backup that begins now, and returns whether there are any.
+    /// Assigns the waiting requests to the backup that begins now, and returns whether any request lacks an outcome.
     pub(super) fn begin(&self) -> bool {
         let mut is_requested = false;
 
         for request in self.0.lock().iter_mut() {
             if matches!(request.stage, Stage::Waiting) {
                 request.stage = Stage::Running;
-                is_requested = true;
             }
+            is_requested |= matches!(request.stage, Stage::Running);
         }
 
         is_requested

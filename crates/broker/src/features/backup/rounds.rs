@@ -3,6 +3,7 @@
 //! Invariants:
 //! - A backup's name is committed before the backup is stored.
 //! - A pending draft is used only directly after the backup that left it, and long before the sweeper may delete its chunks.
+//! - One backup is written at a time. The final backup of a closed topic cancels any other, which then begins again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use floe_remote::{BACKUPS_FOLDER, Backup, Stamp};
 use floe_rpc::BackupState;
 
 use super::assembly::{Assembled, Pending, assemble};
-use super::collection::Collector;
+use super::closing;
+use super::collection::{Collector, FinalGroups};
 use super::coverage::state_of;
 use super::garbage::MissingObjects;
 use super::protocol::Round;
@@ -29,10 +31,21 @@ use crate::metadata::METADATA_TIMEOUT;
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// The longest time until the controller notices that a backup is due.
 const POLL_MAX: Duration = Duration::from_secs(1);
-/// The longest wait for elections and open transactions.
+/// The longest wait for elections, and that of a periodic backup for open transactions.
 const GRACE_MAX: Duration = Duration::from_secs(5);
 /// A backup that an operator has requested waits at least this long for uploads and copies.
 const REQUESTED_PATIENCE: Duration = Duration::from_secs(60);
+/// A deletion does without its final backup if the bucket does not respond within this time.
+const FINAL_BUCKET_WAIT: Duration = Duration::from_secs(3);
+/// The time limit of a final backup. With the closing before it, a deletion stays below the 30 seconds of admin clients.
+const FINAL_LIMIT: Duration = Duration::from_secs(14);
+/// The end of that time, which is reserved for storing the backup itself.
+const FINAL_STORE_TIME: Duration = Duration::from_secs(3);
+/// A final backup waits this long for the uploads and copies of other topics.
+const FINAL_PATIENCE: Duration = Duration::from_secs(6);
+/// It waits this long for their elections and transactions, which is enough for those of stream processors.
+const FINAL_GRACE: Duration = Duration::from_secs(1);
+const FINAL_RETRY: Duration = Duration::from_millis(200);
 /// For this many intervals, a restored cluster rather writes no backup than one that has less than its ancestor's.
 const POSTPONED_INTERVALS_MAX: u32 = 12;
 
@@ -68,12 +81,21 @@ pub(super) fn recorded(state: &State) -> impl DoubleEndedIterator<Item = Stamp> 
         .map(|&(at_ms, random)| Stamp { at_ms, random })
 }
 
-/// Writes a backup at every interval and on request while this node is the controller. Runs until the future is dropped.
+/// Writes a backup at every interval, on request and for closed topics, while this node is the controller. Runs until the
+/// future is dropped.
 pub(super) async fn run(backups: Arc<Backups>) {
+    let core = &*backups.core;
     let mut writer = Writer::new(&backups);
+    let has_bucket = core.config.remote.bucket.is_some();
 
     loop {
-        tokio::time::sleep(POLL_MAX.min(writer.interval / 4)).await;
+        tokio::select! {
+            biased;
+            () = closing::await_unsettled(core) => {
+                Box::pin(closing::settle_all(&backups, &mut writer)).await;
+            }
+            () = tokio::time::sleep(POLL_MAX.min(writer.interval / 4)), if has_bucket => {}
+        }
 
         let Some(store) = backups.store_if_controller() else {
             *backups.progress.lock() = Progress::default();
@@ -82,23 +104,51 @@ pub(super) async fn run(backups: Arc<Backups>) {
             continue;
         };
 
-        let is_requested = backups.requests.begin();
-        if !is_requested && !writer.is_due() {
+        let occasion = if backups.requests.begin() {
+            Occasion::Requested
+        } else if writer.is_due() {
+            Occasion::Periodic
+        } else {
             continue;
-        }
+        };
 
-        let outcome = Box::pin(writer.back_up(store, is_requested)).await;
-        if let Err(failure) = &outcome {
-            writer.record_failure(failure);
-        }
-        backups
-            .requests
-            .end(&outcome.map_err(|failure| BackupFailed(failure.to_string())));
+        let outcome = tokio::select! {
+            biased;
+            () = closing::await_unsettled(core) => continue,
+            outcome = Box::pin(writer.back_up(store, occasion)) => outcome,
+        };
+        let outcome = outcome.map(|stored| stored.stamp).map_err(|failure| {
+            writer.record_failure(&failure);
+            BackupFailed(failure.to_string())
+        });
+        backups.requests.end(&outcome);
     }
 }
 
+/// Why a backup is written.
+#[derive(Clone, Copy)]
+enum Occasion<'a> {
+    Periodic,
+    Requested,
+    Final(FinalGroups<'a>),
+}
+
+/// How long a backup waits.
+struct Waits {
+    /// For uploads and copies.
+    patience: Duration,
+    elections: Duration,
+    transactions: Duration,
+}
+
+/// A backup that is in the bucket, without its snapshot of the metadata.
+struct Stored {
+    stamp: Stamp,
+    backup: Backup,
+}
+
 /// What the controller carries from one backup to the next.
-struct Writer<'a> {
+pub(super) struct Writer<'a> {
     backups: &'a Backups,
     interval: Duration,
     retry_at: Option<Duration>,
@@ -135,14 +185,19 @@ impl<'a> Writer<'a> {
             return true;
         }
 
+        self.time_until_periodic(&state).is_zero()
+    }
+
+    fn time_until_periodic(&self, state: &State) -> Duration {
         let formed_at_ms = state
             .formation()
             .map_or(0, |formation| formation.formed_at_ms);
-        let last_ms = recorded(&state)
+        let last_ms = recorded(state)
             .next_back()
             .map_or(formed_at_ms, |last| last.at_ms);
 
-        last_ms.abs_diff(core.clock.wall_ms()) >= millis(self.interval).unsigned_abs()
+        let age_ms = last_ms.abs_diff(self.backups.core.clock.wall_ms());
+        self.interval.saturating_sub(Duration::from_millis(age_ms))
     }
 
     /// Whether the cluster knows of unreadable objects that a restore would not learn of from the newest backup.
@@ -152,12 +207,102 @@ impl<'a> Writer<'a> {
             .any(|(group, _)| state.owner_of(group).is_some() && !self.unreadable.contains(&group))
     }
 
-    /// Assembles and stores one backup.
+    /// Writes a backup that waits for the `closed` partitions. Returns `None` if the bucket does not allow that in time.
+    pub(super) async fn write_final_backup(
+        &mut self,
+        closed: &BTreeSet<RaftGroupId>,
+    ) -> Option<Backup> {
+        let backups = self.backups;
+        let core = &*backups.core;
+        let store = backups.store_if_controller()?;
+
+        let began_at = core.env.clock.now();
+        let periodic_at = began_at + self.time_until_periodic(&core.metadata.state());
+        let due_at = self.retry_at.unwrap_or(periodic_at);
+        let occasion = Occasion::Final(FinalGroups {
+            groups: closed,
+            until: began_at + FINAL_LIMIT - FINAL_STORE_TIME,
+        });
+
+        backups.requests.begin();
+        let attempts = Box::pin(self.insist(store, occasion));
+        let stored = tokio::time::timeout(FINAL_LIMIT, attempts).await;
+        let stored = stored.ok().flatten();
+
+        // A backup that was cut short replaces neither a requested nor the next periodic one.
+        let current = stored.as_ref().filter(|stored| {
+            let details = stored.backup.details.as_ref();
+            details.is_some_and(|details| details.is_current)
+        });
+        match current {
+            Some(stored) => backups.requests.end(&Ok(stored.stamp)),
+            None => self.retry_at = Some(due_at),
+        }
+        stored.map(|stored| stored.backup)
+    }
+
+    /// Tries a backup until it is stored, unless the bucket is unreachable. The caller must apply a timeout.
+    async fn insist(&mut self, store: BackupStore<'_>, occasion: Occasion<'_>) -> Option<Stored> {
+        let backups = self.backups;
+        let core = &*backups.core;
+        let reachable = Box::pin(async {
+            while marker::check(core, store.bucket, store.cluster)
+                .await
+                .is_err()
+            {
+                tokio::time::sleep(FINAL_RETRY).await;
+            }
+        });
+        tokio::time::timeout(FINAL_BUCKET_WAIT, reachable)
+            .await
+            .ok()?;
+
+        loop {
+            match Box::pin(self.back_up(store, occasion)).await {
+                Ok(stored) => return Some(stored),
+                Err(failure) => self.record_failure(&failure),
+            }
+            tokio::time::sleep(FINAL_RETRY).await;
+        }
+    }
+
+    fn waits(&self, occasion: Occasion<'_>) -> Waits {
+        let remote = &self.backups.core.config.remote;
+
+        match occasion {
+            Occasion::Periodic => {
+                let patience = self.interval / 2;
+                let grace = GRACE_MAX.min(patience / 2);
+                Waits {
+                    patience,
+                    elections: grace,
+                    transactions: grace,
+                }
+            }
+            Occasion::Requested => {
+                // A third of the time is left for the uploads that a transaction has held back.
+                let wanted = REQUESTED_PATIENCE.max(remote.transaction_wait * 3 / 2);
+                let patience = wanted.min(remote.delete_delay / 8).max(self.interval / 2);
+                Waits {
+                    patience,
+                    elections: GRACE_MAX.min(patience / 2),
+                    transactions: remote.transaction_wait.min(patience * 2 / 3),
+                }
+            }
+            Occasion::Final(_) => Waits {
+                patience: FINAL_PATIENCE,
+                elections: FINAL_GRACE,
+                transactions: FINAL_GRACE,
+            },
+        }
+    }
+
+    /// Assembles and stores one backup. It can be canceled at any point, as by a failure of the controller.
     async fn back_up(
         &mut self,
         store: BackupStore<'_>,
-        is_requested: bool,
-    ) -> Result<Stamp, Failure> {
+        occasion: Occasion<'_>,
+    ) -> Result<Stored, Failure> {
         let backups = self.backups;
         let core = &*backups.core;
         marker::check(core, store.bucket, store.cluster).await?;
@@ -170,49 +315,51 @@ impl<'a> Writer<'a> {
         let (previous_stamp, previous) = previous_backup(store, &state).await?.unzip();
         let previous = previous.unwrap_or_default();
 
-        let pending = self.take_pending(stamp, previous_stamp);
-
-        let mut patience = self.interval / 2;
-        if is_requested {
-            let delete_delay = core.config.remote.delete_delay;
-            patience = patience.max(REQUESTED_PATIENCE.min(delete_delay / 8));
-        }
+        let pending = self.usable_pending(stamp, previous_stamp);
+        let waits = self.waits(occasion);
 
         let lost_copies = backups.progress.lock().lost_copies.clone();
         let collector = Collector {
             backups,
             round: Round {
                 stamp,
-                needs_new_copies: is_requested,
+                needs_new_copies: matches!(occasion, Occasion::Requested),
                 ..Round::default()
             },
             previous: &previous,
             lost_copies: &lost_copies,
             supports_cuts: state.level() >= Level::CONSISTENT_BACKUPS,
-            grace: GRACE_MAX.min(patience / 2),
+            grace: waits.elections,
+            transaction_wait: waits.transactions,
+            closed: match occasion {
+                Occasion::Final(closed) => Some(closed),
+                Occasion::Periodic | Occasion::Requested => None,
+            },
         };
 
-        let mut assembled = Box::pin(assemble(&collector, store, pending, patience)).await?;
+        let mut assembled = Box::pin(assemble(&collector, store, pending, waits.patience)).await?;
         self.pending = assembled.pending.take();
         self.pending_after = previous_stamp;
 
-        if previous_stamp.is_none() && !is_requested && self.should_postpone(&assembled) {
+        let is_periodic = matches!(occasion, Occasion::Periodic);
+        if previous_stamp.is_none() && is_periodic && self.should_postpone(&assembled) {
             return Err(Failure::Postponed);
         }
         Box::pin(self.store(store, stamp, &assembled)).await?;
 
         self.record_success(stamp, &assembled, &collector);
-        Ok(stamp)
+        let backup = assembled.backup;
+        Ok(Stored { stamp, backup })
     }
 
     /// The pending draft, if it continues the `previous` backup and the sweeper cannot have deleted its chunks.
-    fn take_pending(&mut self, stamp: Stamp, previous: Option<Stamp>) -> Option<Pending> {
-        let pending = self.pending.take()?;
+    fn usable_pending(&self, stamp: Stamp, previous: Option<Stamp>) -> Option<Pending> {
+        let pending = self.pending.as_ref()?;
 
         let age_ms = stamp.at_ms - pending.begun_at_ms;
         let age_max_ms = millis(self.backups.core.config.remote.delete_delay / 3);
         let is_usable = self.pending_after == previous && (0..age_max_ms).contains(&age_ms);
-        is_usable.then_some(pending)
+        is_usable.then(|| pending.clone())
     }
 
     /// Whether the first backup of a restored cluster should wait until it can replace the one that was restored.

@@ -18,6 +18,7 @@ use crate::core::Core;
 use crate::error::Error;
 use crate::features::backup::coverage::is_covered;
 use crate::features::topics::creation::TopicPlan;
+use crate::features::topics::deletion::back_up_replaced;
 
 /// With this many topics, a command fits into a control message.
 const TOPICS_PER_COMMAND: usize = 100;
@@ -253,6 +254,14 @@ impl Mirroring {
             floe_metadata::apply(&mut copy, self.command(name, edits.clone()))?;
         }
         drop(self.core.controller.admission.admit_change(state, &copy)?);
+
+        let mut replaced = Vec::new();
+        for edit in commands.iter().flatten() {
+            if let MirrorEdit::DeleteTopic(topic_id) = edit {
+                replaced.push(*topic_id);
+            }
+        }
+        back_up_replaced(&self.core, &replaced).await?;
 
         for edits in commands {
             self.edit(name, edits).await?;

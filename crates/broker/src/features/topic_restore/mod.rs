@@ -7,11 +7,13 @@
 //! - Clients and backups see the topic only when it is complete.
 //! - Every part can be repeated.
 
+mod deletion_losses;
 mod group_backups;
 mod loading;
 mod offsets;
 pub(crate) mod plan;
 mod planning;
+mod replacement;
 mod requests;
 mod stalls;
 

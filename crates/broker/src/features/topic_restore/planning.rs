@@ -135,7 +135,7 @@ async fn check_partitions(
     request: &RestoreTopicWith,
 ) -> Result<Vec<Checked>, BackupError> {
     let listed = store.stamps(CHUNKS_FOLDER).await?.into_iter().collect();
-    let chunks = if request.is_dry_run || request.accepts_loss {
+    let chunks = if request.is_dry_run || request.accepts_loss || request.replaces {
         ChunkCheck::Downloaded
     } else {
         ChunkCheck::Listed(&listed)

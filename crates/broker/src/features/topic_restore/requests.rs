@@ -11,13 +11,14 @@ use floe_metadata::{
 use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_model::{LeaderEpoch, Level, NodeId, Term, TopicId, timeouts};
 use floe_raft::survivor::TERMS_AHEAD;
-use floe_rpc::{RestoreTopicWith, TopicRestore, TopicRestoreDetails, WaitTarget};
+use floe_rpc::{ReplacedTopic, RestoreTopicWith, TopicRestore, TopicRestoreDetails, WaitTarget};
 
+use super::deletion_losses::{explain_absence, lost_at_deletion, note_lost_successor};
 use super::plan::Plan;
 use super::planning::{Draft, draft};
+use super::replacement::check_dropped;
 use super::{TopicRestores, final_error};
 use crate::error::{Error, timed_out};
-use crate::metadata::METADATA_TIMEOUT;
 use crate::metadata::terms::base_term_of_restore;
 
 /// How long one request waits for the end of a restore, and then for the leaders.
@@ -25,13 +26,15 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 const _: () = assert!(2 * WAIT_MAX.as_millis() < timeouts::CLIENT_RESTORE_ATTEMPT.as_millis());
 
 impl TopicRestores {
-    /// Begins a restore unless it is a dry run, and returns what it brings back.
+    /// Begins a restore unless it is a dry run, and returns what it brings back. `existing` is a recent count of the
+    /// topic that the request replaces.
     pub(crate) async fn begin(
         &self,
         request: &RestoreTopicWith,
+        existing: Option<ReplacedTopic>,
     ) -> Result<TopicRestoreDetails, Error> {
         let store = self.store()?;
-        if request.for_older_node().is_none() {
+        if request.source_id.is_some() || request.new_name.is_some() {
             return Err(Error::invalid_request(
                 "this node lacks an option of the restore",
             ));
@@ -49,18 +52,21 @@ impl TopicRestores {
             } else {
                 ""
             };
+            let reason = explain_absence(&self.core.metadata.state(), &request.name);
             return Err(Error::invalid_request(format!(
-                "no backup{when} has the topic '{}'",
+                "no backup{when} has the topic '{}'{reason}",
                 request.name
             )));
         };
 
-        let state = self.core.confirmed_metadata().await?;
+        let state = self.metadata_for(request).await?;
+        note_lost_successor(&self.core.metadata.state(), request, &mut draft);
         let mut new = self.new_restore(&state, &mut draft)?;
         self.check_admission(&state, request.topic_id, &new)?;
         if request.is_dry_run {
-            return Ok(draft.plan.report.into());
+            return Ok(self.details(&draft, existing));
         }
+        check_dropped(request, existing.as_ref(), &draft.plan.report)?;
         check_losses(request, &draft.plan.report)?;
 
         new.plan = draft
@@ -68,16 +74,23 @@ impl TopicRestores {
             .write(&self.core, store)
             .await
             .map_err(final_error)?;
-        let command = self.command(request.topic_id, new);
-        match self.core.propose_once(&command, METADATA_TIMEOUT).await {
-            Ok(_) => Ok(draft.plan.report.into()),
+        let first = RestoreStep::Begin(Box::new(new));
+        match Box::pin(self.propose_beginning(request, first)).await {
+            Ok(replaced) => Ok(self.details(&draft, replaced)),
             // An earlier attempt of this request may have been faster.
             Err(error) => self
                 .check_request(request)
                 .await?
                 .map(TopicRestoreDetails::from)
-                .ok_or_else(|| error.into()),
+                .ok_or(error),
         }
+    }
+
+    fn details(&self, draft: &Draft, replaced: Option<ReplacedTopic>) -> TopicRestoreDetails {
+        let mut details = TopicRestoreDetails::from(draft.plan.report.clone());
+        details.lost_at_deletion = lost_at_deletion(&self.core.metadata.state(), draft);
+        details.replaced = replaced;
+        details
     }
 
     /// Checks that the topic can be restored. Returns a report if the requested restore has already begun.
@@ -85,7 +98,7 @@ impl TopicRestores {
         &self,
         request: &RestoreTopicWith,
     ) -> Result<Option<TopicRestore>, Error> {
-        let state = self.core.confirmed_metadata().await?;
+        let state = self.metadata_for(request).await?;
         if state.level() < Level::CONSISTENT_BACKUPS {
             return Err(MetadataRefusal::BelowLevel {
                 current: state.level(),

@@ -1,8 +1,8 @@
-//! Changes the settings of a topic, adds partitions to it, or deletes it.
+//! Changes the settings of a topic, or adds partitions to it.
 
 use std::collections::BTreeMap;
 
-use floe_metadata::{Command, ConfigEdit, MetadataRefusal};
+use floe_metadata::{Command, ConfigEdit};
 use floe_model::{NodeId, TopicId, TopicName};
 use floe_rpc::{AlterTopic, TopicInfo, TopicRemovals, WaitTarget};
 
@@ -11,7 +11,7 @@ use super::defaults::stricter;
 use super::plan::Intent;
 use super::plan::REMOTE_STORAGE;
 use crate::error::{Error, timed_out};
-use crate::metadata::{METADATA_TIMEOUT, ProposalError};
+use crate::metadata::METADATA_TIMEOUT;
 
 impl TopicCatalog {
     /// Changes settings or adds partitions, and returns once every partition has a leader.
@@ -138,38 +138,6 @@ impl TopicCatalog {
                 configs,
                 partitions,
             },
-        }
-    }
-
-    /// Deletes a topic and its records.
-    ///
-    /// # Errors
-    /// The topic does not exist, or the controller did not respond.
-    pub(crate) async fn delete_topic(&self, topic: TopicName) -> Result<TopicId, Error> {
-        self.core.check_serving_metadata()?;
-        let topic_id = self.core.current_topic(&topic).await?;
-        self.delete_topic_with_id(topic_id).await?;
-        Ok(topic_id)
-    }
-
-    /// Deletes a topic and its records, and returns its name.
-    ///
-    /// # Errors
-    /// The topic does not exist, or the controller did not respond.
-    pub(crate) async fn delete_topic_with_id(&self, topic_id: TopicId) -> Result<TopicName, Error> {
-        self.core.check_serving_metadata()?;
-        let name = self.core.known_topic_name(&topic_id).await?;
-        let at_ms = self.core.clock.wall_ms();
-        let command = Command::DeleteTopic { topic_id, at_ms };
-        match self
-            .core
-            .controller
-            .propose(&command, METADATA_TIMEOUT)
-            .await
-        {
-            // The topic existed a moment ago, so an earlier attempt or a concurrent request has deleted it.
-            Ok(_) | Err(ProposalError::Refused(MetadataRefusal::UnknownTopic { .. })) => Ok(name),
-            Err(rejected) => Err(rejected.into()),
         }
     }
 }

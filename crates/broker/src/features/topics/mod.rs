@@ -4,6 +4,7 @@ mod alteration;
 mod budgets;
 pub(crate) mod creation;
 pub(crate) mod defaults;
+pub(crate) mod deletion;
 mod description;
 pub(crate) mod plan;
 mod replication_factor;
@@ -13,6 +14,7 @@ mod settings;
 use std::sync::Arc;
 
 use floe_metadata::State;
+use tokio::sync::Semaphore;
 
 use crate::core::{Core, Feature};
 use crate::features::cluster::Cluster;
@@ -22,6 +24,8 @@ use crate::report::budget::BudgetUsage;
 pub(crate) struct TopicCatalog {
     core: Arc<Core>,
     cluster: Arc<Cluster>,
+    /// Limits the deletions that are being proposed.
+    deletions: Semaphore,
 }
 
 impl TopicCatalog {
@@ -29,11 +33,17 @@ impl TopicCatalog {
         Arc::new(Self {
             core: Arc::clone(core),
             cluster: Arc::clone(cluster),
+            deletions: Semaphore::new(deletion::CONCURRENT_PROPOSALS),
         })
     }
 }
 
 impl Feature for TopicCatalog {
+    fn on_joined(self: Arc<Self>) {
+        self.core
+            .spawn_until_stop(deletion::reopen_abandoned(Arc::clone(&self)));
+    }
+
     fn budgets(&self, state: &State) -> Vec<BudgetUsage> {
         budgets::all(&self.core, state)
     }

@@ -11,7 +11,8 @@ use floe_model::{
     GroupName, NodeAddress, Participant, ProducerIdentity, TopicIdPartition, TransactionError,
     TransactionOutcome, TransactionalId, timeouts,
 };
-use floe_transaction::{Action, Effect, Record};
+use floe_transaction::{Action, Effect, Phase, Record};
+use futures::stream::{self, StreamExt as _};
 
 use super::{Transactions, lost_records};
 use crate::config::listeners::ListenerId;
@@ -21,6 +22,9 @@ use crate::error::Error;
 /// which clients retry `CONCURRENT_TRANSACTIONS`.
 pub(super) const MARKERS_WAIT: Duration = Duration::from_secs(1);
 const _: () = assert!(MARKERS_WAIT.as_millis() < timeouts::CLIENT_ATTEMPT.as_millis());
+
+/// How many aborts for closed topics are proposed at a time. They fit into a coordinator's mailbox.
+const CONCURRENT_ABORTS: usize = 32;
 
 /// The message for every invalid transactional id. The text of `InvalidName` states the stricter rule for topics.
 pub const INVALID_TRANSACTIONAL_ID: &str =
@@ -156,6 +160,41 @@ impl Transactions {
             .change_transaction(id, Action::Abort { number })
             .await?;
         Ok(effect == Effect::Changed)
+    }
+
+    /// Aborts the open transactions that this node coordinates and that include one of the partitions.
+    pub(crate) async fn abort_all_in(&self, keys: &[TopicIdPartition]) {
+        let mut aborts = Vec::new();
+        for (id, action) in self.aborts_for(keys) {
+            aborts.push(Box::pin(async move {
+                let outcome = self.change_transaction(id.clone(), action).await;
+                tracing::info!(transactional_id = ?id.as_str(), ?outcome, "aborting a transaction, because its topic is being deleted");
+            }));
+        }
+
+        let aborting = stream::iter(aborts).buffer_unordered(CONCURRENT_ABORTS);
+        aborting.collect::<()>().await;
+    }
+
+    fn aborts_for(&self, keys: &[TopicIdPartition]) -> Vec<(TransactionalId, Action)> {
+        let affected: BTreeSet<_> = keys.iter().copied().map(Participant::Partition).collect();
+        let mut aborts = Vec::new();
+
+        for coordinator in self.coordinators.all() {
+            if coordinator.replica.serving_epoch().is_err() {
+                continue;
+            }
+
+            let state = coordinator.state.transactions.lock();
+            for (id, record) in state.unfinished() {
+                if record.phase() == Phase::Ongoing && !record.participants().is_disjoint(&affected)
+                {
+                    let number = record.number();
+                    aborts.push((id.clone(), Action::Abort { number }));
+                }
+            }
+        }
+        aborts
     }
 
     async fn add_participants(

@@ -7,8 +7,8 @@
 //! Version 2 appends numbered sections to these fields, each {number u16, length u32, body}. Section 1 holds the
 //! compaction marks, and section 2 the transactions. Section 3 holds an offset i64, below which the markers of aborted
 //! transactions are left to earlier state files. Section 4 holds the forgotten producers, section 5 the remote
-//! manifest, section 6 the share groups, section 7 the mirror, and section 8 the term u64 from which the log was
-//! restored. A section is written only once its feature is in use,
+//! manifest, section 6 the share groups, section 7 the mirror, section 8 the term u64 from which the log was
+//! restored, and section 9 the version u64 of its last closing. A section is written only once its feature is in use,
 //! and a state without sections is written as version 1. A partition that uses no newer feature
 //! therefore stays readable for older releases.
 //!
@@ -47,6 +47,8 @@ const SHARES: u16 = 6;
 const MIRROR: u16 = 7;
 /// The number of the section with the term from which the log was restored.
 const RESTORED: u16 = 8;
+/// The number of the section with the version of the metadata that last closed the topic.
+const CLOSED: u16 = 9;
 
 /// Why an encoded partition state cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -103,6 +105,9 @@ fn encode_with(state: &PartitionState, mut sections: Vec<(u16, Vec<u8>)>) -> Byt
     );
     if state.restored_from > Term(0) {
         sections.push((RESTORED, state.restored_from.0.to_le_bytes().to_vec()));
+    }
+    if state.closed_at_version > 0 {
+        sections.push((CLOSED, state.closed_at_version.to_le_bytes().to_vec()));
     }
 
     let mut out = Vec::with_capacity(64 + state.epochs.len() * 12);
@@ -183,6 +188,9 @@ fn read_section(rest: &mut &[u8], state: &mut PartitionState) -> Result<(), Snap
         RESTORED => {
             let term = u64::from_le_bytes(body.try_into().map_err(|_| unreadable)?);
             state.restored_from = Term(term);
+        }
+        CLOSED => {
+            state.closed_at_version = u64::from_le_bytes(body.try_into().map_err(|_| unreadable)?);
         }
         // Skipping an unknown section would lose its data and make the replicas diverge.
         _ => return Err(unreadable),

@@ -49,6 +49,8 @@ pub(crate) struct PartitionState {
     pub(crate) mirror: Option<Box<MirrorState>>,
     /// The newest term before its log was restored from a backup, or 0. Losses until then need no gap.
     pub(crate) restored_from: Term,
+    /// The version of the metadata that last closed its topic, or 0. A leader with older metadata accepts no producer.
+    pub(crate) closed_at_version: u64,
 }
 
 floe_model::replicated_fields! {
@@ -64,6 +66,7 @@ floe_model::replicated_fields! {
         remote: Bucket,
         shares: QueueProgress,
         mirror: Mirrors,
+        closed_at_version: TopicRestores,
     }
 }
 
@@ -108,6 +111,9 @@ impl PartitionState {
                     .mirror
                     .get_or_insert_default()
                     .apply(generation, step, entry.next_offset()),
+                Some(Control::Close(version)) => {
+                    self.closed_at_version = self.closed_at_version.max(version);
+                }
                 None => {}
             },
             EntryBody::Blank | EntryBody::Membership(_) => {}

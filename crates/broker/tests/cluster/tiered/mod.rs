@@ -1,6 +1,7 @@
 //! Tiered storage on whole nodes, with a shared folder as the bucket.
 
 pub(crate) mod backups;
+mod deletion;
 mod failures;
 mod reads;
 pub(crate) mod recovery;
@@ -35,6 +36,9 @@ const SLOW: &str = "slow";
 /// Two of every four uploads are stored, but reported as failed. The pattern is fixed, because the node doubles its
 /// backoff with each failure, so a long random run of failures would outlast a test's wait.
 const LOSSY: &str = "lossy";
+
+/// This file appears beside the bucket when a read waits because of [`held_on`].
+const HOLDING: &str = "holding";
 
 /// The fault with which one node's reads of footers and blocks wait.
 fn held_on(node: floe_model::NodeId) -> String {
@@ -92,6 +96,7 @@ impl Bucket for FaultyBucket {
         let read = self.folder.get(name, range);
         Box::pin(async move {
             while is_partial && self.faults.join(held_on(self.node)).exists() {
+                std::fs::write(self.faults.join(HOLDING), "").unwrap();
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
             self.suffer().await?;
@@ -131,6 +136,7 @@ pub(crate) fn tiered(config: &mut NodeConfig) {
     config.remote.object_bytes = 7 << 10;
     config.remote.block_bytes = 2_500;
     config.remote.fold_objects = 4;
+    config.remote.transaction_wait = Duration::from_secs(5);
 }
 
 /// The replicas keep no uploaded record, and the bucket keeps all.

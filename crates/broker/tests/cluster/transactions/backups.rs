@@ -286,8 +286,9 @@ async fn a_flipped_bit_that_a_verification_finds_is_reported_until_it_is_repaire
 
     let accepted = Box::pin(request.accept_loss().send()).await.unwrap();
     assert_eq!(accepted.partitions[0].lost_offsets, None);
+    // The first two backups are the requested and the final one.
     eventually("a backup that records the damage", async || {
-        list_backups(&bucket).await.unwrap().len() == 2
+        list_backups(&bucket).await.unwrap().len() == 3
     })
     .await;
 
@@ -401,6 +402,7 @@ async fn a_lagging_backup_reports_a_deleted_input_topic_and_a_group_without_offs
     let deleted = create(&broker, "deleted", &TIERED).await;
     let expiring = create(&broker, "in", &[TIERED[0], ("retention.ms", "1")]).await;
     let output = key_of(&create(&broker, "out", &TIERED).await, 0);
+    append(&cluster, key_of(&deleted, 0), 1).await;
     commit(&cluster, &deleted, Claimant::Standalone, 0)
         .await
         .unwrap();
@@ -476,5 +478,74 @@ async fn a_lagging_backup_reports_a_group_that_began_a_further_topic_which_has_e
         matches!(&reasons[..], [one] if one.to_string().contains(group().as_str())),
         "{reasons:?}"
     );
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleting_an_unused_or_uncovered_topic_does_not_make_a_lagging_backup_incomplete() {
+    let cluster = Cluster::start_with(1, ON_REQUEST).await;
+    let broker = cluster.broker(1);
+    let output = key_of(&create(&broker, "out", &TIERED).await, 0);
+    create(&broker, "unused", &TIERED).await;
+    back_up(&cluster).await;
+
+    let mut blocker = Producer::start(&cluster, "blocker", Version::Two).await;
+    blocker.write(&cluster, output, "open").await.unwrap();
+    append(&cluster, key_of(&create(&broker, "plain", &[]).await, 0), 1).await;
+    for name in ["unused", "plain"] {
+        admin(&cluster).await.delete_topic(name).await.unwrap();
+    }
+
+    assert_eq!(back_up(&cluster).await.1.state, BackupState::Lagging);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_requested_backup_waits_for_a_transaction_that_outlasts_an_election() {
+    let cluster = Cluster::start_with(1, |config| {
+        tiered(config);
+        config.remote.transaction_wait = PATIENCE;
+    })
+    .await;
+    let output = key_of(&create(&cluster.broker(1), "out", &TIERED).await, 0);
+    let mut producer = Producer::start(&cluster, "slow", Version::Two).await;
+    producer.write(&cluster, output, "slow").await.unwrap();
+
+    let slow_commit = async {
+        tokio::time::sleep(std::time::Duration::from_secs(7)).await;
+        let outcome = TransactionOutcome::Commit;
+        producer.end(&cluster, outcome).await.unwrap();
+    };
+    let ((_, summary), ()) = tokio::join!(Box::pin(back_up(&cluster)), Box::pin(slow_commit));
+
+    assert_eq!(summary.state, BackupState::Current);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_aborts_the_open_transaction_and_saves_the_records_behind_it() {
+    let cluster = Cluster::start_with(3, ON_REQUEST).await;
+    let key = key_of(&create(&cluster.broker(1), "out", &TIERED).await, 0);
+    let mut open = Producer::start(&cluster, "open", Version::Two).await;
+    open.write(&cluster, key, "never").await.unwrap();
+    let mut done = Producer::start(&cluster, "done", Version::Two).await;
+    done.write(&cluster, key, "committed").await.unwrap();
+    let commit = TransactionOutcome::Commit;
+    done.end(&cluster, commit).await.unwrap();
+    append(&cluster, key, 1).await;
+
+    // The deletion does not wait behind a backup that waits for the same transaction.
+    let admin = admin(&cluster).await;
+    let (_, deleted) = tokio::join!(Box::pin(back_up(&cluster)), admin.delete_topic("out"));
+    deleted.unwrap();
+    assert!(open.end(&cluster, commit).await.is_err());
+
+    let details = Box::pin(admin.restore_topic("out").send_detailed())
+        .await
+        .unwrap();
+    let topic_id = details.restore.topic_id;
+    let values = committed_values(&cluster, PartitionKey { topic_id, ..key }).await;
+    assert_eq!(values, ["committed", "value"]);
+    assert_eq!(details.lost_at_deletion[&key.partition], 0);
     cluster.stop().await;
 }

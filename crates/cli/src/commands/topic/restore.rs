@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
-use floe_client::{Error, ErrorKind, GroupName, PartitionRestore, TopicRestore};
+use floe_client::{
+    Error, ErrorKind, GroupName, PartitionRestore, RestoreTopicRequest, TopicRestoreDetails,
+};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use super::restore_losses::{is_complete, replaced_document, say_lost, say_replaced};
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::output::Stdout;
@@ -74,15 +77,14 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
         request = request.skip_verification();
     }
 
-    let details = request
-        .send_detailed()
+    let details = Box::pin(send(request, &args))
         .await
         .map_err(|error| explain(&connection, &error, &args))?;
     let report = &details.restore;
 
     let mut out = Stdout::new();
     match args.output.output {
-        OutputForm::Json => out.json(&document(&args, report))?,
+        OutputForm::Json => out.json(&document(&args, &details))?,
         OutputForm::Table => {
             let header = [
                 "PARTITION",
@@ -92,23 +94,69 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
                 "LOST UNTIL THEN",
                 "LOST SINCE",
             ];
-            out.table(&header, report.partitions.iter().map(cells))?;
+            let rows = report.partitions.iter().map(|it| cells(&details, it));
+            out.table(&header, rows)?;
         }
     }
     out.flush()?;
-    summarize(&args, report);
+    summarize(&args, &details);
 
-    if args.dry_run && !args.accept_loss && !report.losses.is_empty() {
-        return Err(CommandError::failed("the backup is incomplete")
-            .at("choose an earlier backup with --at, or restore the rest with --accept-loss"));
+    if args.dry_run {
+        check_dry_run(&args, &details)?;
     }
     Ok(())
 }
 
+/// Sends the request. If the name is taken, a dry run shows what `--replace` would do.
+async fn send(
+    request: RestoreTopicRequest,
+    args: &RestoreArgs,
+) -> Result<TopicRestoreDetails, Error> {
+    let refusal = match request.clone().send_detailed().await {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => error,
+        outcome => return outcome,
+    };
+
+    if !args.dry_run || args.new_name.is_some() {
+        return Err(refusal);
+    }
+    request.replace().send_detailed().await.map_err(|_| refusal)
+}
+
+/// Fails if the same command without `--dry-run` would be refused.
+fn check_dry_run(args: &RestoreArgs, details: &TopicRestoreDetails) -> Result<(), CommandError> {
+    let replaced = details.replaced.as_ref();
+    if replaced.is_some() && !args.replace {
+        return Err(name_is_taken(args));
+    }
+    if args.accept_loss {
+        return Ok(());
+    }
+
+    if !details.restore.losses.is_empty() {
+        return Err(CommandError::failed("the backup is incomplete")
+            .at("choose an earlier backup with --at, or restore the rest with --accept-loss"));
+    }
+    if replaced.is_some_and(|topic| topic.records != Some(0)) {
+        return Err(CommandError::failed("the existing topic is not empty")
+            .at("drop its records with --accept-loss, or restore under another name with --as"));
+    }
+    Ok(())
+}
+
+fn name_is_taken(args: &RestoreArgs) -> CommandError {
+    if let Some(new_name) = &args.new_name {
+        return CommandError::failed(format!("topic '{new_name}' already exists"))
+            .at("an earlier restore may have completed; otherwise pass another name to --as");
+    }
+
+    CommandError::failed(format!("topic '{}' already exists", args.topic))
+        .at("an earlier restore may have completed; if running clients have created the topic again, add --replace, or restore under another name with --as NEW_TOPIC")
+}
+
 fn explain(connection: &Connection, error: &Error, args: &RestoreArgs) -> CommandError {
     match error.kind() {
-        ErrorKind::AlreadyExists => CommandError::failed(format!("topic '{}' already exists", args.topic))
-            .at("an earlier restore may have completed; if a client has created an empty topic instead, delete that, and restore with --at"),
+        ErrorKind::AlreadyExists => name_is_taken(args),
         // The cause is the state of the bucket or the cluster, so this is no usage error.
         ErrorKind::InvalidInput => CommandError::failed(error.to_string()),
         ErrorKind::TimedOut | ErrorKind::Unavailable if !args.dry_run => connection
@@ -125,7 +173,9 @@ fn time_of(at_ms: i64) -> String {
         .to_string()
 }
 
-fn cells(partition: &PartitionRestore) -> Vec<String> {
+fn cells(details: &TopicRestoreDetails, partition: &PartitionRestore) -> Vec<String> {
+    let lost_since = details.lost_at_deletion.get(&partition.partition);
+
     vec![
         partition.partition.to_string(),
         partition.start_offset.to_string(),
@@ -136,7 +186,7 @@ fn cells(partition: &PartitionRestore) -> Vec<String> {
         partition
             .lost_offsets
             .map_or_else(|| "unknown".to_owned(), |count| count.to_string()),
-        "unknown".to_owned(),
+        lost_since.map_or_else(|| "unknown".to_owned(), u64::to_string),
     ]
 }
 
@@ -144,7 +194,8 @@ fn names(groups: &[GroupName]) -> Vec<&str> {
     groups.iter().map(GroupName::as_str).collect()
 }
 
-fn document(args: &RestoreArgs, report: &TopicRestore) -> Value {
+fn document(args: &RestoreArgs, details: &TopicRestoreDetails) -> Value {
+    let report = &details.restore;
     let partitions = report.partitions.iter().map(|it| {
         json!({
             "partition": it.partition.0,
@@ -152,7 +203,7 @@ fn document(args: &RestoreArgs, report: &TopicRestore) -> Value {
             "end_offset": it.end_offset.0,
             "saved_at_ms": it.saved_at_ms,
             "lost_offsets_until_saved": it.lost_offsets,
-            "lost_offsets_since_saved": null,
+            "lost_offsets_since_saved": details.lost_at_deletion.get(&it.partition),
         })
     });
 
@@ -167,10 +218,17 @@ fn document(args: &RestoreArgs, report: &TopicRestore) -> Value {
         "queues": names(&report.queues),
         "skipped_groups": names(&report.skipped_groups),
         "losses": report.losses,
+        "complete": is_complete(details),
+        "replaced": details.replaced.as_ref().map(replaced_document),
     })
 }
 
-fn summarize(args: &RestoreArgs, report: &TopicRestore) {
+fn summarize(args: &RestoreArgs, details: &TopicRestoreDetails) {
+    let report = &details.restore;
+    if let Some(replaced) = &details.replaced {
+        say_replaced(&args.topic, replaced, args.dry_run);
+    }
+
     let verb = if args.dry_run {
         "would restore"
     } else {
@@ -212,7 +270,5 @@ fn summarize(args: &RestoreArgs, report: &TopicRestore) {
             "any tiered objects were only listed, so damaged or archived ones are not counted as lost",
         );
     }
-    say(
-        "any records that were written after the backup are lost, and the jobs that wrote them are not rewound",
-    );
+    say_lost(details);
 }

@@ -1,0 +1,262 @@
+//! Settles the topics that are closed for their deletion or replacement (ADR 76).
+//!
+//! The controller has the leaders refuse producers, ends the open transactions, writes one final backup for all closed
+//! topics, and reports what each had. A new controller finds the closings in the metadata, and starts over.
+//!
+//! Invariants:
+//! - An end is reported only when no leader can acknowledge a record after it.
+//! - Every step has a time limit, so neither the bucket nor a partition can keep a topic from being deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::{Closing, ClosingPurpose, ClosingStep, FinalOffsets, State, Topic};
+use floe_model::{NodeId, Offset, RaftGroupId, TopicIdPartition, TopicName};
+use floe_remote::Backup;
+use floe_rpc::ReplacedTopic;
+use futures::future::join_all;
+use futures::stream::{self, StreamExt as _};
+
+use super::Backups;
+use super::collection::{ask_replicas, positions};
+use super::coverage::{groups_of, is_covered};
+use super::protocol::{ClosedPartition, GROUPS_MAX, Request};
+use super::rounds::Writer;
+use crate::core::Core;
+use crate::features::topics::deletion::closing_command;
+use crate::metadata::METADATA_TIMEOUT;
+
+/// Topics that are closed within this time of each other share a backup.
+const GATHER_PAUSE: Duration = Duration::from_millis(100);
+/// How often a backup is postponed for further topics.
+const GATHER_PAUSES_MAX: usize = 10;
+/// The longest wait for leaders and transactions. It outlasts an election.
+const CLOSE_LIMIT: Duration = Duration::from_secs(8);
+/// Aborting a transaction fences its producer, so one that is about to commit gets this long.
+const TRANSACTION_GRACE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const CONCURRENT_PROPOSALS: usize = 32;
+
+type ClosedPartitions = BTreeMap<RaftGroupId, ClosedPartition>;
+
+/// A topic that waits for the controller.
+struct Unsettled<'a> {
+    topic: &'a Topic,
+    closing: &'a Closing,
+}
+
+impl Unsettled<'_> {
+    fn all(state: &State) -> impl Iterator<Item = Unsettled<'_>> {
+        let closings = state.deletions().closings();
+        closings
+            .filter(|(_, closing)| closing.settled.is_none())
+            .filter_map(|(topic_id, closing)| {
+                let topic = state.topic(topic_id)?;
+                Some(Unsettled { topic, closing })
+            })
+    }
+
+    fn needs_backup(&self) -> bool {
+        self.closing.purpose != ClosingPurpose::ReplacementIfEmpty && is_covered(&self.topic.config)
+    }
+
+    fn final_offsets(&self, closed: &ClosedPartitions, backup: Option<&Backup>) -> FinalOffsets {
+        let offsets_of = |group: RaftGroupId| Some((group, closed.get(&group)?.offsets.clone()));
+        let partitions: BTreeMap<RaftGroupId, Range<Offset>> =
+            groups_of(self.topic).filter_map(offsets_of).collect();
+
+        let is_saved = |group: RaftGroupId| {
+            let saved = backup.and_then(|backup| backup.partitions.get(&group));
+            let both = saved.zip(partitions.get(&group));
+            both.is_some_and(|(saved, offsets)| saved.saved_offset >= offsets.end)
+        };
+        let is_backed_up = self.needs_backup() && groups_of(self.topic).all(is_saved);
+
+        FinalOffsets {
+            partitions,
+            is_backed_up,
+        }
+    }
+}
+
+fn has_unsettled(state: &State) -> bool {
+    Unsettled::all(state).next().is_some()
+}
+
+/// Waits until a topic is closed and not settled.
+pub(super) async fn await_unsettled(core: &Core) {
+    core.metadata
+        .wait_for(|view| has_unsettled(&view.state))
+        .await;
+}
+
+/// Settles the closed topics if this node is the controller. Otherwise it only pauses.
+pub(super) async fn settle_all(backups: &Backups, writer: &mut Writer<'_>) {
+    let core = &*backups.core;
+    let state = gather(core).await;
+    if !core.controller.is_local() {
+        return;
+    }
+    let topics: Vec<_> = Unsettled::all(&state).collect();
+
+    // The leaders that have responded within the limit count, whatever became of the others.
+    let mut closed = ClosedPartitions::new();
+    let closing = Box::pin(close_partitions(backups, &state, &topics, &mut closed));
+    let _timely = tokio::time::timeout(CLOSE_LIMIT, closing).await;
+
+    let mut backup = None;
+    if topics.iter().any(Unsettled::needs_backup) {
+        let awaited = storable_groups(&topics, &closed);
+        backup = Box::pin(writer.write_final_backup(&awaited)).await;
+    }
+
+    // A deposed controller must not deny the topics the backup that its successor is writing.
+    if core.confirmed_metadata().await.is_err() || !core.controller.is_local() {
+        return;
+    }
+    let mut proposals = Vec::new();
+    for unsettled in &topics {
+        let offsets = unsettled.final_offsets(&closed, backup.as_ref());
+        proposals.push(Box::pin(propose_settlement(core, unsettled, offsets)));
+    }
+    let proposing = stream::iter(proposals).buffer_unordered(CONCURRENT_PROPOSALS);
+    proposing.collect::<()>().await;
+}
+
+/// Returns the metadata once no further topics are being closed.
+async fn gather(core: &Core) -> Arc<State> {
+    let mut state = core.metadata.state();
+
+    for _ in 0..GATHER_PAUSES_MAX {
+        let known = Unsettled::all(&state).count();
+        tokio::time::sleep(GATHER_PAUSE).await;
+
+        state = core.metadata.state();
+        if Unsettled::all(&state).count() <= known {
+            break;
+        }
+    }
+    state
+}
+
+/// Returns when every partition is in `closed`, and those that need a backup have no open transaction.
+async fn close_partitions(
+    backups: &Backups,
+    state: &State,
+    topics: &[Unsettled<'_>],
+    closed: &mut ClosedPartitions,
+) {
+    let clock = &backups.core.env.clock;
+    let aborts_from = clock.now() + TRANSACTION_GRACE;
+
+    let mut versions = BTreeMap::<RaftGroupId, u64>::new();
+    let mut backed_up = BTreeSet::<RaftGroupId>::new();
+    for unsettled in topics {
+        let version = unsettled.closing.version;
+        versions.extend(groups_of(unsettled.topic).map(|group| (group, version)));
+        if unsettled.needs_backup() {
+            backed_up.extend(groups_of(unsettled.topic));
+        }
+    }
+    let request = |part: &[RaftGroupId]| {
+        Request::Close(part.iter().map(|group| (*group, versions[group])).collect())
+    };
+
+    let mut pending: BTreeSet<RaftGroupId> = versions.keys().copied().collect();
+    loop {
+        closed.extend(ask_replicas::<ClosedPartition>(backups, &pending, &request).await);
+        pending.retain(|group| match closed.get(group) {
+            Some(partition) => partition.has_open_transaction && backed_up.contains(group),
+            None => true,
+        });
+        if pending.is_empty() {
+            return;
+        }
+
+        if clock.now() >= aborts_from {
+            let blocked = pending.iter().filter(|group| closed.contains_key(*group));
+            let keys: Vec<_> = blocked.filter_map(|group| key_of(state, *group)).collect();
+            abort_transactions(backups, state, &keys).await;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn key_of(state: &State, group: RaftGroupId) -> Option<TopicIdPartition> {
+    let (topic, partition) = state.partition_of(group)?;
+    Some(TopicIdPartition {
+        topic_id: topic.topic_id,
+        partition: partition.index,
+    })
+}
+
+/// A transaction that stayed open could commit after the final backup, which has none of its records. A partition does
+/// not know the coordinator, so every node is asked.
+async fn abort_transactions(backups: &Backups, state: &State, keys: &[TopicIdPartition]) {
+    let nodes: Vec<NodeId> = state
+        .nodes()
+        .map(|node| node.registration.node_id)
+        .filter(|node| backups.core.is_alive(*node))
+        .collect();
+
+    for part in keys.chunks(GROUPS_MAX) {
+        let mut calls = Vec::new();
+        for &node in &nodes {
+            let request = Request::AbortTransactions(part.to_vec());
+            calls.push(backups.call::<()>(node, request));
+        }
+        join_all(calls).await;
+    }
+}
+
+/// The partitions of which a backup can have all records.
+fn storable_groups(topics: &[Unsettled<'_>], closed: &ClosedPartitions) -> BTreeSet<RaftGroupId> {
+    let is_settled = |group: &RaftGroupId| {
+        let partition = closed.get(group);
+        partition.is_some_and(|partition| !partition.has_open_transaction)
+    };
+
+    let backed_up = topics.iter().filter(|unsettled| unsettled.needs_backup());
+    backed_up
+        .flat_map(|unsettled| groups_of(unsettled.topic))
+        .filter(is_settled)
+        .collect()
+}
+
+async fn propose_settlement(core: &Core, unsettled: &Unsettled<'_>, offsets: FinalOffsets) {
+    let topic = &unsettled.topic.name;
+    if unsettled.needs_backup() && !offsets.is_backed_up {
+        tracing::warn!(%topic, "the final backup of a topic has failed, so a restore may lack its newest records");
+    }
+
+    let version = unsettled.closing.version;
+    let step = ClosingStep::Settle { version, offsets };
+    let command = closing_command(core, unsettled.topic.topic_id, step);
+    if let Err(error) = core.controller.propose(&command, METADATA_TIMEOUT).await {
+        tracing::info!(%topic, %error, "could not complete the closing of a topic; retrying");
+    }
+}
+
+impl Backups {
+    /// Counts the offsets that the topic with this name has now, without closing it.
+    pub(crate) async fn count_existing(&self, name: &TopicName) -> Option<ReplacedTopic> {
+        let state = self.core.confirmed_metadata().await.ok()?;
+        let topic = state.topic_named(name)?;
+
+        let groups = groups_of(topic).collect();
+        let reported = Box::pin(positions(self, &groups, Request::Status)).await;
+        let counts = groups_of(topic).map(|group| {
+            let position = reported.get(&group)?;
+            let count = position.high_watermark.0 - position.log_start_offset.0;
+            Some(count.max(0).unsigned_abs())
+        });
+
+        Some(ReplacedTopic {
+            topic_id: topic.topic_id,
+            records: counts.sum(),
+            is_backed_up: false,
+        })
+    }
+}
