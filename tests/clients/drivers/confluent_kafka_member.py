@@ -8,6 +8,8 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Produ
 from protocol import event
 
 POLL_S, BATCH_MAX, TRANSACTION_LIMIT_S = 0.1, 500, 60
+# librdkafka reports these while a subscribed topic is being restored, and then continues.
+MISSING_TOPIC = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError._UNKNOWN_PARTITION)
 
 
 @dataclass
@@ -96,6 +98,8 @@ class Member:
 
             if not message.error():
                 self._batch.append(message)
+            elif message.error().code() in MISSING_TOPIC:
+                self._report("topic_missing", message.error().str())
             elif message.error().code() != KafkaError.REBALANCE_IN_PROGRESS:
                 raise KafkaException(message.error())
         return self._batch

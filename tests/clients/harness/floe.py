@@ -88,10 +88,15 @@ class FloeCluster:
 
     def _topic(self, configs: dict[str, str], *arguments: str) -> None:
         settings = [word for name, value in configs.items() for word in ("--set", f"{name}={value}")]
-        command = [self.binary, "topic", *arguments, "--server", self.native, *settings]
+        self.floe("topic", *arguments, *settings)
+
+    def floe(self, *arguments: str) -> str:
+        """Runs a command against the cluster, and returns its output."""
+        command = [self.binary, *arguments, "--server", self.native]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60)
         if done.returncode != 0:
             raise RuntimeError(f"{' '.join(command)}: {done.stderr.strip()}")
+        return done.stdout
 
     def keep_logs(self, folder):
         """Copies what the nodes have logged, for whoever looks into a failure."""

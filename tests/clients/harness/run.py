@@ -205,6 +205,7 @@ def steady_checks(run: Run, only: str | None, issuer: Issuer | None) -> None:
             snippets.run(run)
         delivery.run(run, lambda cell: wanted(only, cell))
     tiered.run(run, lambda cell: wanted(only, cell))
+    switching.run_restores(run, lambda cell: wanted(only, cell))
 
 
 def failover_checks(run: Run, only: str | None) -> None:

@@ -1,4 +1,5 @@
-//! Changes that the gateway refuses before they reach the broker must still appear in the audit log.
+//! Changes that the gateway refuses before they reach the broker must still appear in the audit log, and so must the
+//! offsets that a request replaces.
 
 #![allow(
     clippy::needless_update,
@@ -7,11 +8,14 @@
 
 use std::sync::Arc;
 
+use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::*;
+use tempfile::NamedTempFile;
 use tracing::Dispatch;
-use tracing::subscriber::NoSubscriber;
+use tracing::subscriber::{DefaultGuard, NoSubscriber};
 
 use crate::access::ADMIN;
+use crate::cluster::eventually;
 use crate::server::{Client, Server};
 
 /// Builds a message from the given fields, with defaults for the others.
@@ -142,17 +146,37 @@ async fn send_other_invalid_changes(client: &mut Client) {
         .await;
 }
 
+/// The audit log of a node that runs on this thread.
+struct CapturedLog {
+    file: NamedTempFile,
+    /// While only one subscriber exists, tracing lets the thread of another test disable a log statement for all.
+    _second: Dispatch,
+    _logging: DefaultGuard,
+}
+
+impl CapturedLog {
+    fn start() -> Self {
+        let file = NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt()
+            .with_env_filter("audit=info")
+            .with_ansi(false)
+            .with_writer(Arc::new(file.reopen().unwrap()));
+
+        Self {
+            file,
+            _second: Dispatch::new(NoSubscriber::default()),
+            _logging: tracing::subscriber::set_default(subscriber.finish()),
+        }
+    }
+
+    fn text(&self) -> String {
+        std::fs::read_to_string(self.file.path()).unwrap()
+    }
+}
+
 #[tokio::test]
 async fn every_refused_change_is_audited_once_as_a_failure() {
-    let log = tempfile::NamedTempFile::new().unwrap();
-    let subscriber = tracing_subscriber::fmt().with_env_filter("audit=info");
-    let subscriber = subscriber
-        .with_ansi(false)
-        .with_writer(Arc::new(log.reopen().unwrap()));
-    // While only one subscriber exists, tracing lets the thread of another test disable a log statement for all.
-    let _second = Dispatch::new(NoSubscriber::default());
-    // The node runs on this thread, so it logs to this subscriber.
-    let _logging = tracing::subscriber::set_default(subscriber.finish());
+    let log = CapturedLog::start();
     let server = Server::start().await;
     server.close(&[]).await;
     let mut admin = server.connect_as(ADMIN).await;
@@ -161,7 +185,7 @@ async fn every_refused_change_is_audited_once_as_a_failure() {
     send_other_invalid_changes(&mut admin).await;
     server.stop().await;
 
-    let log = std::fs::read_to_string(log.path()).unwrap();
+    let log = log.text();
     let failures = log
         .lines()
         .filter(|line| line.contains("outcome=\"failure\""));
@@ -177,4 +201,68 @@ async fn every_refused_change_is_audited_once_as_a_failure() {
                     reassign_replicas delete_offsets remove_node create_acl delete_acl set_quota set_password";
     assert_eq!(actions.collect::<Vec<_>>().join(" "), expected, "{log}");
     assert!(!log.contains("hunter2"), "{log}");
+}
+
+/// Commits without being a member, as both a tool and a consumer with assigned partitions do.
+async fn commit(client: &mut Client, offset: i64) {
+    let partition = message!(OffsetCommitRequestPartition {
+        committed_offset: offset
+    });
+    let topic = message!(OffsetCommitRequestTopic {
+        name: "orders",
+        partitions: [partition]
+    });
+    let request = message!(OffsetCommitRequest {
+        group_id: "g",
+        generation_id_or_member_epoch: -1_i32,
+        topics: [topic]
+    });
+
+    eventually("the commit", async || {
+        let response = client.call(8, &request).await;
+        response.topics[0].partitions[0].error_code == KafkaError::NONE
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn resets_and_deletions_log_the_former_offsets_but_steady_commits_do_not() {
+    let log = CapturedLog::start();
+    let server = Server::start().await;
+    server.topic("orders", 1, &[]).await;
+
+    let mut consumer = server.connect().await;
+    for offset in 1..=9 {
+        commit(&mut consumer, offset).await;
+    }
+
+    let mut tool = server.connect().await;
+    commit(&mut tool, 20).await;
+    let topic = message!(OffsetDeleteRequestTopic {
+        name: "orders",
+        partitions: [OffsetDeleteRequestPartition::default()]
+    });
+    tool.call(
+        0,
+        &message!(OffsetDeleteRequest {
+            group_id: "g",
+            topics: [topic]
+        }),
+    )
+    .await;
+    commit(&mut tool, 30).await;
+    tool.call(
+        2,
+        &message!(DeleteGroupsRequest {
+            groups_names: ["g".to_owned()]
+        }),
+    )
+    .await;
+    server.stop().await;
+
+    let log = log.text();
+    let lines = log.lines().filter(|it| it.contains("replaced_offsets"));
+    let details = lines.filter_map(|line| line.split("details=\"").nth(1)?.split('"').next());
+    let expected = ["orders,0,9", "orders,0,20", "orders,0,30"];
+    assert_eq!(details.collect::<Vec<_>>(), expected, "{log}");
 }

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from ..clients import Client
 from ..wire import Ticker
+from . import restores
 from .deployment import KINDS, PARTITIONS, Deployment, Host, Kind
 
 if TYPE_CHECKING:
@@ -39,6 +40,12 @@ def run(run: "Run", wanted: Callable[[str], bool]) -> None:
     """Runs the checks whose names are `wanted`, unless they have run beside the steady checks."""
     if not _is_quick(run):
         _switch(run, wanted, kills=True)
+
+
+def run_restores(run: "Run", wanted: Callable[[str], bool]) -> None:
+    """Runs the checks in which the same kinds of members live through restores."""
+    if not _is_quick(run):
+        restores.run(run, wanted)
 
 
 def _is_quick(run: "Run") -> bool:
