@@ -17,6 +17,7 @@ use floe_model::units::parse_duration;
 use floe_process::failure::CommandError;
 use floe_process::program::quoted;
 use floe_process::stderr::say;
+use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::connect::profiles;
@@ -145,6 +146,19 @@ pub(crate) fn parse_position(text: &str) -> Result<LogPosition, String> {
     }
 
     Ok(position)
+}
+
+/// Parses the value of `--at`, which is spelled like the time of a position. The `@` is optional.
+pub(crate) fn parse_moment(text: &str) -> Result<Timestamp, String> {
+    let time = text.strip_prefix('@').unwrap_or(text);
+    let position = LogPosition::parse_ignoring_sign(&format!("@{time}"))?;
+
+    match absolute_position(position, Timestamp::now().as_millisecond()) {
+        LogPosition::Time(at_ms) => {
+            Timestamp::from_millisecond(at_ms).map_err(|_| "the time is out of range".to_owned())
+        }
+        _ => Err("expected a time".to_owned()),
+    }
 }
 
 /// Makes a relative time absolute. Warns about a time of ten digits, which other tools read as epoch seconds.

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use super::moves::{
     HEADER, MoveRow, Target, describe_if_exists, describe_topic, note_members, replace, rows,
 };
-use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm, parse_moment};
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::output::Stdout;
 
@@ -33,7 +33,7 @@ pub(crate) struct RestoreArgs {
     group: String,
     /// Ignore the backups after this time, such as 2026-03-01T12:00:00Z or @-10m [default: use the newest backup that has
     /// offsets of the group]
-    #[arg(long, value_name = "TIMESTAMP")]
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_moment)]
     at: Option<Timestamp>,
     /// Restore only the offsets in this topic [default: all topics]
     #[arg(long)]

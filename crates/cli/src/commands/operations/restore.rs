@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::backup_list::{age, caveat, exact_time};
 use super::log::survive::report_resets;
-use crate::arguments::OutputArgs;
+use crate::arguments::{OutputArgs, parse_moment};
 
 /// How often a verification reports its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -31,8 +31,8 @@ pub(crate) struct RestoreArgs {
     /// Id of the cluster to restore; without it, the clusters in the bucket are listed
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
     cluster: Option<ClusterId>,
-    /// Use the newest backup at or before this time, such as 2026-03-01T12:00:00Z
-    #[arg(long, value_name = "TIMESTAMP", requires = "cluster")]
+    /// Use the newest backup at or before this time, such as 2026-03-01T12:00:00Z or @-10m
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_moment, requires = "cluster")]
     at: Option<Timestamp>,
     /// Check the backup and show what it would bring back, without writing anything
     #[arg(long, requires = "cluster")]
@@ -144,6 +144,9 @@ pub(crate) async fn run(mut args: RestoreArgs) -> Result<(), CommandError> {
     );
     say(
         "retention deletes restored records that have expired by now; to read them first, start the nodes with --set topics.retention_check=1d",
+    );
+    say(
+        "before the clients start, repeat the administrative changes since the backup: deleted users, old passwords and revoked ACLs are valid again",
     );
     Ok(())
 }
