@@ -433,3 +433,26 @@ async fn a_native_client_above_its_quota_is_held_back_and_loses_nothing() {
     let metrics = closed.page("/metrics").await;
     assert!(metrics.contains("reason=\"quota\""), "{metrics}");
 }
+
+#[test]
+fn a_topic_is_not_copied_to_a_name_that_has_more_readers() {
+    let bucket = TempDir::new().unwrap();
+    let closed = ClosedNode::start(&[&format!("remote.url={}", bucket.path().display())]);
+    closed.as_root("topic alter hidden --set remote.storage.enable=true", b"");
+    closed.as_root("produce hidden", b"secret");
+    closed.as_root("remote backup", b"");
+    closed.as_root(
+        "acl add --allow app --operation read --topic-prefix open.",
+        b"",
+    );
+
+    let ca = ca(closed.secrets.path());
+    let file = closed.secrets.path().join("password");
+    let mut copy = vec!["topic", "restore", "hidden", "--as", "open.old"];
+    copy.extend(["--ca", &ca, "--user", "root"]);
+    copy.extend(["--password-file", file.to_str().unwrap()]);
+    refused(&closed.node.floe(&copy, b""), 1, &["User:app", "deny"]);
+
+    closed.as_root("acl add --deny app --operation read --topic open.old", b"");
+    refused(&closed.node.floe(&copy, b""), 0, &["as 'open.old'"]);
+}

@@ -265,3 +265,46 @@ fn dead_letters_are_tiered_if_backups_have_the_jobs() {
         &["would lose the dead letters"],
     );
 }
+
+#[test]
+fn a_topic_that_was_created_again_is_restored_only_by_choice() {
+    let home = TempDir::new().unwrap();
+    let node = start(home.path());
+    let run = |line: &str| node.floe(&line.split(' ').collect::<Vec<_>>(), b"");
+    let json = |line: &str| -> Value {
+        serde_json::from_slice(&run(&format!("{line} -o json")).stdout).unwrap()
+    };
+
+    for records in ["a\nb\nc\n", "d\n"] {
+        let create = "topic create t --partitions=1 --set=remote.storage.enable=true";
+        refused(&run(create), 0, &[]);
+        refused(&node.floe(&["produce", "t"], records.as_bytes()), 0, &[]);
+        refused(&run("remote backup"), 0, &[]);
+        refused(&run("topic delete t"), 0, &[]);
+    }
+
+    refused(
+        &run("topic restore t"),
+        1,
+        &["--topic-id", "with 3 records"],
+    );
+    refused(
+        &run("topic restore t --dry-run"),
+        1,
+        &["2 topics named 't'"],
+    );
+    let history = &json("topic restore t --dry-run")["history"];
+    assert_eq!([&history[0]["records"], &history[1]["records"]], [1, 3]);
+
+    refused(&run("topic restore t --at @-1h"), 1, &["no backup"]);
+    assert_eq!(
+        json("topic restore t --at @-0s")["source_topic_id"],
+        history[0]["topic_id"]
+    );
+
+    let original = history[1]["topic_id"].as_str().unwrap();
+    let copy = json(&format!("topic restore t --topic-id {original} --as old"));
+    assert_eq!(copy["name"], "old");
+    assert_eq!(run("consume old --until-end").stdout, b"a\nb\nc\n");
+    assert_eq!(run("consume t --until-end").stdout, b"d\n");
+}

@@ -107,8 +107,8 @@ pub use transaction::{Transaction, TransactionalProducer, TransactionalProducerB
 
 pub use floe_env::{CertificateFault, TlsError};
 pub use floe_model::{
-    Acks, ErrorCode, Generation, GroupName, InvalidName, LeaderEpoch, Level, NodeId, Offset,
-    PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName, TopicPartition,
+    Acks, ClusterId, ErrorCode, Generation, GroupName, InvalidName, LeaderEpoch, Level, NodeId,
+    Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName, TopicPartition,
 };
 pub use floe_record::{Compression, Header};
 pub use floe_rpc::{Assignor, FailureDetail};

@@ -20,6 +20,7 @@ pub(crate) mod manifest;
 mod output;
 mod read;
 pub(crate) mod recovery;
+pub(crate) mod relabel;
 pub(crate) mod removal;
 mod rewrite;
 mod salvage;

@@ -39,6 +39,7 @@ mod tools;
 mod wal;
 
 pub use compacted::cleaner::{CleanerPass, CleanerRequest, CleanerStep};
+pub use compacted::relabel::Relabeling;
 pub use compacted::status::{CompactionStatus, DirtyRange, FinishedPass};
 pub use compacted::store::CompactionError;
 pub use compacted::transfer::{OutgoingSegments, SegmentChunk, TransferId};

@@ -424,8 +424,8 @@ impl Command {
             } => Level::LARGE_CLUSTERS,
             Self::AmendGroup(_) => Level::LARGE_GROUPS,
             Self::CloseTopic { .. } => Level::LIVE_RESTORES,
-            Self::RestoreTopic { .. }
-            | Self::ExpireBackups { .. }
+            Self::RestoreTopic { step, .. } => step.level(),
+            Self::ExpireBackups { .. }
             | Self::CopyAcls { .. }
             | Self::MarkUnreadable { .. }
             | Self::MarkReadable { .. } => Level::CONSISTENT_BACKUPS,

@@ -5,6 +5,7 @@
 //!
 //! Invariant: every stored value was valid for the topic's replication factor when it was set.
 
+mod copies;
 mod defaults;
 mod earlier_deletion;
 mod error;

@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::{Buf as _, BufMut as _};
 use floe_model::{Offset, ProducerId, RaftGroupId};
 
-use crate::{BlockInfo, FormatError, Manifest, RemoteObject, fields};
+use crate::{BlockInfo, FormatError, Manifest, ObjectOrigin, RemoteObject, fields};
 
 const VERSION: u8 = 1;
 const TRAILER_BYTES: usize = 12;
@@ -142,6 +142,25 @@ impl Footer {
             return Err(FormatError::Misplaced);
         }
         Ok(footer)
+    }
+
+    /// Describes a new object that has the same blocks and continues `manifest`. Returns it and its encoded footer.
+    #[must_use]
+    pub fn for_copy(self, origin: ObjectOrigin, manifest: Manifest) -> (RemoteObject, Vec<u8>) {
+        let mut footer = Self {
+            group: origin.group,
+            object: RemoteObject {
+                cluster: origin.cluster,
+                random: origin.random,
+                uploaded_at_ms: origin.at_ms,
+                ..self.object
+            },
+            manifest,
+            ..self
+        };
+
+        let bytes = footer.seal();
+        (footer.object, bytes)
     }
 
     fn decode_fields(mut rest: &[u8]) -> Option<Self> {

@@ -113,7 +113,7 @@ impl Features {
         let tables = Tables::new(&core, &transactions);
         let healing = Healing::new(&core, &tables);
         let replicas = Replicas::new(&core);
-        let topic_restores = TopicRestores::new(&core, &groups, &replicas);
+        let topic_restores = TopicRestores::new(&core, &groups, &remote, &replicas);
         let leadership = Leadership::new(&core, &replicas);
         let operations = Operations::new(&core, &cluster, &security, &replicas);
         let controller = Controller::new(&core, &cluster);

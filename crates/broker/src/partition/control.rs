@@ -93,6 +93,14 @@ pub(crate) enum Control {
 }
 
 impl Control {
+    /// Forgets every producer without an open transaction, in a log that ends at `next_offset`.
+    pub(crate) fn forget_all_producers(next_offset: Offset, log_time_ms: i64) -> Self {
+        Self::ForgetProducers(LogPoint {
+            log_time_ms,
+            next_offset,
+        })
+    }
+
     /// The command in an entry, if it has a readable one.
     pub(crate) fn of(entry: &Entry) -> Option<Self> {
         match &entry.body {

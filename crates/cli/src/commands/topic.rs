@@ -5,6 +5,7 @@ mod delete_records;
 mod preview;
 pub(super) mod protection;
 mod restore;
+mod restore_history;
 mod restore_losses;
 mod row;
 pub(super) mod settings;

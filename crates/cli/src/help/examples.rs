@@ -38,6 +38,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     "floe topic delete orders",
     "floe topic restore orders --dry-run",
     "floe topic restore orders --at 2026-03-01T12:00:00Z",
+    "floe topic restore orders --as orders-old --at @-10m",
     "floe topic delete-records orders --before @-7d --dry-run",
     "floe topic delete-records orders --partition 0 --before 1000",
     "floe topic delete-records orders --before end",

@@ -100,7 +100,8 @@ impl RestoreTopicRequest {
     /// begun continues if this future is dropped, and an equal request then waits for it.
     ///
     /// # Errors
-    /// `AlreadyExists`; `InvalidInput` if no backup has the topic, a loss was not accepted, or the restore has failed;
+    /// `AlreadyExists`; `InvalidInput` if no backup has the topic, the name is
+    /// [ambiguous](TopicRestoreDetails::is_ambiguous), a loss was not accepted, or the restore has failed;
     /// `Incompatible` if the nodes run an older release; `Unavailable`, `TimedOut`.
     pub async fn send(self) -> Result<TopicRestore, Error> {
         Ok(self.send_detailed().await?.restore)

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use floe_model::{
-    GroupName, LeaderEpoch, LogIndex, NodeId, NodeUuid, Offset, PartitionIndex, RaftGroupId,
+    GroupName, LeaderEpoch, Level, LogIndex, NodeId, NodeUuid, Offset, PartitionIndex, RaftGroupId,
     SubscriptionId, Term, TopicId, TopicName,
 };
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,26 @@ pub enum RestoreStep {
     OffsetsStored(u32),
     /// Ends the restore for this reason, without a topic.
     Fail(String),
+    /// The new Raft groups of a copy have their own objects, which a second plan lists.
+    ObjectsCopied {
+        /// The location of the plan from which they were copied. Only the first such report counts.
+        former_plan: Vec<u8>,
+        /// The location of the second plan.
+        plan: Vec<u8>,
+    },
+}
+
+impl RestoreStep {
+    /// The lowest feature level at which this step may be written to the log.
+    pub(crate) fn level(&self) -> Level {
+        match self {
+            Self::Begin(new) if new.raft_groups.is_empty() => Level::LIVE_RESTORES,
+            Self::ObjectsCopied { .. } => Level::LIVE_RESTORES,
+            Self::Begin(_) | Self::Loaded(_) | Self::OffsetsStored(_) | Self::Fail(_) => {
+                Level::CONSISTENT_BACKUPS
+            }
+        }
+    }
 }
 
 /// A topic to be restored.
@@ -45,7 +65,7 @@ pub struct NewRestore {
     pub name: TopicName,
     /// Its own settings.
     pub configs: BTreeMap<String, String>,
-    /// The former Raft group of each partition, which names its folder in the bucket.
+    /// The former Raft group of each partition, which names its folder in the bucket. A copy has none, and gets new ones.
     pub raft_groups: Vec<RaftGroupId>,
     /// The nodes of each partition, preferred leader first.
     pub nodes: Vec<Vec<NodeId>>,
@@ -76,6 +96,12 @@ pub(super) fn step(state: &mut State, topic_id: TopicId, step: RestoreStep, at_m
         }
         (RestoreStep::OffsetsStored(index), Some(restore)) => {
             restore.pending_offsets.remove(&index);
+            (restore, None)
+        }
+        (RestoreStep::ObjectsCopied { former_plan, plan }, Some(restore)) => {
+            if restore.plan == former_plan {
+                restore.plan = plan;
+            }
             (restore, None)
         }
         (RestoreStep::Fail(reason), Some(restore)) => (restore, Some(reason)),
@@ -142,13 +168,21 @@ fn check(state: &State, topic_id: TopicId, new: &NewRestore) -> Result<(), Metad
     })
 }
 
-fn begin(state: &mut State, topic_id: TopicId, new: NewRestore, at_ms: i64) -> Change {
-    debug_assert!(new.raft_groups.is_sorted() && new.raft_groups.len() == new.nodes.len());
+fn begin(state: &mut State, topic_id: TopicId, mut new: NewRestore, at_ms: i64) -> Change {
     check(state, topic_id, &new)?;
+
+    let is_copy = new.raft_groups.is_empty();
+    if is_copy {
+        new.raft_groups = topics::next_raft_groups(state, new.nodes.len() as u32)?;
+    }
+    debug_assert!(new.raft_groups.is_sorted() && new.raft_groups.len() == new.nodes.len());
 
     let replication = new.nodes.first().map_or(0, Vec::len) as u32;
     let config = TopicConfig::new(new.configs, replication, state.level())?;
     let sets = topics::assign_replicas(state, new.nodes, &new.raft_groups)?;
+    if is_copy {
+        state.next_raft_group.0 += sets.len() as u64;
+    }
     let partitions = (0..).zip(sets).map(|(index, set)| {
         Arc::new(Partition {
             index: PartitionIndex(index),

@@ -351,7 +351,10 @@ pub(super) fn check_nodes(state: &State, nodes: &[NodeId]) -> Result<(), Assignm
 }
 
 /// The ids of the next `count` Raft groups. They are not allocated until [`add`] is called.
-fn next_raft_groups(state: &State, count: u32) -> Result<Vec<RaftGroupId>, MetadataRefusal> {
+pub(super) fn next_raft_groups(
+    state: &State,
+    count: u32,
+) -> Result<Vec<RaftGroupId>, MetadataRefusal> {
     let next = state.next_raft_group.0;
     let end = next
         .checked_add(u64::from(count))

@@ -45,7 +45,7 @@ pub(super) const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
 /// The key of the setting that protects a topic against deletion.
 pub const PROTECTION: &str = "deletion.protection";
 
-const FOREVER: &str = "9223372036854775807";
+pub(super) const FOREVER: &str = "9223372036854775807";
 
 const fn long(min: i64) -> SettingKind {
     SettingKind::Long { min, max: i64::MAX }

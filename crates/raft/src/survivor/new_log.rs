@@ -104,7 +104,8 @@ impl<'a> NewLog<'a> {
                 && (part.len() == ENTRY_BATCHES_MAX
                     || size_bytes + batch.size_bytes() > ENTRY_BYTES)
             {
-                self.append_entry(std::mem::take(&mut part), at_ms).await?;
+                let body = EntryBody::Data(std::mem::take(&mut part));
+                self.append_entry(body, at_ms).await?;
                 size_bytes = 0;
             }
             size_bytes += batch.size_bytes();
@@ -112,15 +113,19 @@ impl<'a> NewLog<'a> {
         }
         match part.is_empty() {
             true => Ok(()),
-            false => self.append_entry(part, at_ms).await,
+            false => self.append_entry(EntryBody::Data(part), at_ms).await,
         }
     }
 
-    async fn append_entry(
-        &mut self,
-        batches: Vec<StampedBatch>,
-        appended_at_ms: i64,
-    ) -> io::Result<()> {
+    /// Appends and applies a command of the state machine.
+    ///
+    /// # Errors
+    /// The log cannot be written.
+    pub async fn append_command(&mut self, command: Bytes, at_ms: i64) -> io::Result<()> {
+        self.append_entry(EntryBody::Control(command), at_ms).await
+    }
+
+    async fn append_entry(&mut self, body: EntryBody, appended_at_ms: i64) -> io::Result<()> {
         let (log, id) = (
             self.log,
             LogId {
@@ -133,7 +138,7 @@ impl<'a> NewLog<'a> {
             index: id.index,
             base_offset: Offset(-1),
             appended_at_ms,
-            body: EntryBody::Data(batches),
+            body,
         };
         entry.stamp_offsets(self.next_offset);
 

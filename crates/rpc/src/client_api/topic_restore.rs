@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_model::{GroupName, Offset, PartitionIndex, TopicId, TopicName};
+use floe_model::{ClusterId, GroupName, Offset, PartitionIndex, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
 /// A request to restore a deleted topic.
@@ -92,13 +92,18 @@ pub struct TopicRestoreDetails {
     pub restore: TopicRestore,
     /// The id that the topic has in the backup. An older node does not report it.
     pub source_id: Option<TopicId>,
+    /// The cluster that wrote the backup, if it is one from which this cluster was restored.
+    pub ancestor: Option<ClusterId>,
     /// The existing topic that the restore replaces.
     pub replaced: Option<ReplacedTopic>,
     /// How many offsets each partition had at the topic's deletion beyond those in the backup, where that is known.
     pub lost_at_deletion: BTreeMap<PartitionIndex, u64>,
     /// Every topic that has had the name in the kept backups, newest first.
     pub history: Vec<BackedUpTopic>,
-    /// The newest backup of the same topic that has records before the restored ones.
+    /// Whether clients may have created the chosen topic in the place of a larger one. Only a dry run accepts that
+    /// without a topic id or a time.
+    pub is_ambiguous: bool,
+    /// For a copy, the older backup that has the most records from before the copied ones.
     pub earlier_records: Option<EarlierRecords>,
 }
 
@@ -107,9 +112,11 @@ impl From<TopicRestore> for TopicRestoreDetails {
         Self {
             restore,
             source_id: None,
+            ancestor: None,
             replaced: None,
             lost_at_deletion: BTreeMap::new(),
             history: Vec::new(),
+            is_ambiguous: false,
             earlier_records: None,
         }
     }

@@ -228,19 +228,37 @@ impl BackupStore<'_> {
         group: RaftGroupId,
         object: &RemoteObject,
     ) -> Result<(), BackupError> {
-        let name = object.name(group);
         let footer = self.footer(group, object).await?;
 
-        for (number, block) in footer.blocks.iter().enumerate() {
-            let size = Size::Bytes(block.size_bytes.into());
-            let bytes = self
-                .get(&name, Some(footer.block_range(number)), size)
-                .await?;
-            block
-                .verify(&bytes)
-                .map_err(|error| damaged(name.clone(), error))?;
+        for number in 0..footer.blocks.len() {
+            self.block(&footer, number).await?;
         }
         Ok(())
+    }
+
+    /// Downloads one of the blocks that `footer` lists, and compares it with its checksum.
+    pub(crate) async fn block(&self, footer: &Footer, number: usize) -> Result<Bytes, BackupError> {
+        let name = footer.object.name(footer.group);
+        let block = &footer.blocks[number];
+        let size = Size::Bytes(block.size_bytes.into());
+        let bytes = self
+            .get(&name, Some(footer.block_range(number)), size)
+            .await?;
+
+        block.verify(&bytes).map_err(|error| damaged(name, error))?;
+        Ok(bytes)
+    }
+
+    /// Stores an object of a partition.
+    pub(crate) async fn put_object(
+        &self,
+        group: RaftGroupId,
+        object: &RemoteObject,
+        parts: &[Bytes],
+    ) -> Result<(), BackupError> {
+        let name = object.name(group);
+        let size = Size::Bytes(object.footer_range().end);
+        request(&name, size, || self.bucket.put(&name, parts.to_vec())).await
     }
 
     /// Downloads a whole object, because its name does not say where the footer begins.

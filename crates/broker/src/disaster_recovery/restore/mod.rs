@@ -456,6 +456,8 @@ impl<'a> Restore<'a> {
                 peers: Vec::new(),
                 now_ms,
                 is_mirrored: partitions::is_mirrored(&self.state, group),
+                source_group: group,
+                forgets_producers: false,
             };
 
             let is_copy = !saved.file.is_empty();

@@ -136,6 +136,8 @@ impl<'a> BackupParts<'a> {
             peers: Vec::new(),
             now_ms,
             is_mirrored: partitions::is_mirrored(state, group),
+            source_group: group,
+            forgets_producers: false,
         };
         Box::pin(partitions::restore(store, target, saved)).await?;
         Ok(true)

@@ -143,8 +143,8 @@ async fn sweep(
     drop(newest);
 
     spare_kept_backups(&mut garbage, store, &state, &stored[oldest_kept..]).await?;
-    for location in plan::expire_backups(&backups.core, &state, stored[oldest_kept]).await? {
-        let topic_restore = plan::as_backup(store, &location).await?;
+    for spared in plan::expire_backups(&backups.core, &state, stored[oldest_kept]).await? {
+        let topic_restore = plan::as_backup(store, &spared).await?;
         garbage.spare(store, &topic_restore).await?;
     }
 

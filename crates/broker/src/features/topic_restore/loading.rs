@@ -13,7 +13,7 @@ use floe_raft::Voter;
 use floe_raft::survivor::create_empty;
 use futures::future::join_all;
 
-use super::plan::Plan;
+use super::plan::{Plan, is_uncopied};
 use super::{TopicRestores, final_error};
 use crate::core::Core;
 use crate::core::remote::restore::{LoadError, partitions, unusable};
@@ -35,7 +35,7 @@ pub(super) async fn run(restores: Arc<TopicRestores>) {
     loop {
         for restore in restores.next_check().await {
             let assigned = local_assignments(&restores.core, &restore);
-            if assigned.is_empty() || restore.loaded.contains(&disk) {
+            if assigned.is_empty() || restore.loaded.contains(&disk) || is_uncopied(&restore.plan) {
                 continue;
             }
 
@@ -145,6 +145,8 @@ async fn load_replica(
         peers,
         now_ms: restore.topic.created_at_ms,
         is_mirrored: false,
+        source_group: plan.source_of(group),
+        forgets_producers: plan.origin.is_some(),
     };
-    partitions::restore(store, target, saved).await
+    partitions::restore(plan.source_store(store), target, saved).await
 }

@@ -1,4 +1,4 @@
-//! Restores a deleted topic into the running cluster (ADR 80).
+//! Restores a deleted topic into the running cluster, or copies a topic from a backup (ADR 80).
 //!
 //! The node that receives the request stores a plan in the bucket, and records the restore in the metadata. Every node
 //! then does its part and reports it, so the restore depends neither on that node nor on one controller.
@@ -7,12 +7,15 @@
 //! - Clients and backups see the topic only when it is complete.
 //! - Every part can be repeated.
 
+mod choice;
+mod copying;
 mod deletion_losses;
 mod group_backups;
 mod loading;
 mod offsets;
 pub(crate) mod plan;
 mod planning;
+mod readers;
 mod replacement;
 mod requests;
 mod stalls;
@@ -27,6 +30,7 @@ use crate::core::remote::store::BackupStore;
 use crate::core::{Core, Feature};
 use crate::error::Error;
 use crate::features::groups::Groups;
+use crate::features::remote::Remote;
 use crate::features::replicas::Replicas;
 use crate::metadata::METADATA_TIMEOUT;
 
@@ -37,6 +41,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct TopicRestores {
     core: Arc<Core>,
     groups: Arc<Groups>,
+    remote: Arc<Remote>,
     replicas: Arc<Replicas>,
     /// Held while a plan is made, so that only one backup is in memory.
     planning: tokio::sync::Mutex<()>,
@@ -46,11 +51,13 @@ impl TopicRestores {
     pub(crate) fn new(
         core: &Arc<Core>,
         groups: &Arc<Groups>,
+        remote: &Arc<Remote>,
         replicas: &Arc<Replicas>,
     ) -> Arc<Self> {
         Arc::new(Self {
             core: Arc::clone(core),
             groups: Arc::clone(groups),
+            remote: Arc::clone(remote),
             replicas: Arc::clone(replicas),
             planning: tokio::sync::Mutex::default(),
         })
@@ -120,6 +127,7 @@ fn final_error(error: impl Into<LoadError>) -> Error {
 
 impl Feature for TopicRestores {
     fn on_joined(self: Arc<Self>) {
+        self.core.spawn_until_stop(copying::run(Arc::clone(&self)));
         self.core.spawn_until_stop(loading::run(Arc::clone(&self)));
         self.core.spawn_until_stop(offsets::run(Arc::clone(&self)));
         self.core.spawn_until_stop(stalls::run(Arc::clone(&self)));

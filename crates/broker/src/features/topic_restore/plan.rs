@@ -5,10 +5,11 @@
 //! - Either a sweep spares a plan and its objects, or it has expired its backups before the restore began.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use floe_group::offsets::OffsetCommit;
 use floe_metadata::{Command, State};
-use floe_model::{GroupName, Level, RaftGroupId, versioned};
+use floe_model::{ClusterId, GroupName, Level, Offset, RaftGroupId, TopicId, TopicName, versioned};
 use floe_remote::{Backup, CHUNKS_FOLDER, Chunk, FormatError, GroupBackup, Stamp};
 use floe_rpc::TopicRestore;
 use serde::de::DeserializeOwned;
@@ -27,6 +28,51 @@ pub(super) struct Plan {
     pub(super) report: TopicRestore,
     pub(super) partitions: BTreeMap<RaftGroupId, GroupBackup>,
     pub(super) offsets: BTreeMap<GroupName, Vec<OffsetCommit>>,
+    /// From feature level 18 on, this follows as a versioned value of its own.
+    #[serde(skip)]
+    pub(super) origin: Option<Origin>,
+}
+
+/// Where the restored records come from. This is a stored format.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Origin {
+    /// The cluster that wrote the backup, and whose folder has its chunks.
+    pub(super) cluster: ClusterId,
+    pub(super) name: TopicName,
+    pub(super) topic_id: TopicId,
+    pub(super) stage: Stage,
+}
+
+/// Which Raft groups a plan lists.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Stage {
+    /// Those of the deleted topic, which the restored one keeps.
+    InPlace,
+    /// Those of the original, whose objects must still be copied.
+    Uncopied {
+        /// The offsets whose loss was accepted.
+        gaps: BTreeMap<RaftGroupId, Range<Offset>>,
+    },
+    /// Those of the copy.
+    Copied {
+        /// The original of each.
+        sources: BTreeMap<RaftGroupId, RaftGroupId>,
+    },
+}
+
+/// Follows the location of a plan whose objects must still be copied, so that the nodes need not poll the bucket.
+const UNCOPIED: &[u8] = &[1];
+
+/// Whether the plan at `location` is the first of a copy, from which no replica can be written.
+pub(super) fn is_uncopied(location: &[u8]) -> bool {
+    versioned::decode_start::<Chunk>(location).is_ok_and(|(_, rest)| rest == UNCOPIED)
+}
+
+/// A restore whose objects a sweep must spare.
+pub(crate) struct Spared {
+    location: Vec<u8>,
+    /// Its Raft groups while it is running. No backup knows those of a copy.
+    groups: Vec<RaftGroupId>,
 }
 
 impl Plan {
@@ -40,34 +86,70 @@ impl Plan {
             at_ms: core.clock.wall_ms(),
             random: core.env.rng.next_u64(),
         };
-        let bytes = versioned::encode(self);
+        let mut bytes = versioned::encode(self);
+        if let Some(origin) = &self.origin {
+            bytes.extend(versioned::encode(origin));
+        }
         let chunk = Chunk::of(stamp, &bytes);
 
         store.put(CHUNKS_FOLDER, stamp, bytes.into()).await?;
-        Ok(versioned::encode(&chunk))
+
+        let mut location = versioned::encode(&chunk);
+        if matches!(self.stage(), Stage::Uncopied { .. }) {
+            location.extend(UNCOPIED);
+        }
+        Ok(location)
     }
 
     pub(super) async fn read(store: BackupStore<'_>, location: &[u8]) -> Result<Self, BackupError> {
-        let chunk: Chunk = decode(location)?;
+        let (chunk, _) = decode::<Chunk>(location)?;
         let bytes = store.chunk(&chunk).await?;
-        decode(&bytes)
+
+        let (mut plan, rest) = decode::<Self>(&bytes)?;
+        if !rest.is_empty() {
+            let (origin, _) = decode(rest)?;
+            plan.origin = Some(origin);
+        }
+        Ok(plan)
+    }
+
+    pub(super) fn stage(&self) -> &Stage {
+        match &self.origin {
+            Some(origin) => &origin.stage,
+            None => &Stage::InPlace,
+        }
+    }
+
+    /// The folder that has the chunks of the partitions, given the cluster's `own`.
+    pub(super) fn source_store<'a>(&self, own: BackupStore<'a>) -> BackupStore<'a> {
+        let cluster = self.origin.as_ref().map_or(own.cluster, |it| it.cluster);
+        BackupStore { cluster, ..own }
+    }
+
+    /// The Raft group whose records `group` gets.
+    pub(super) fn source_of(&self, group: RaftGroupId) -> RaftGroupId {
+        match self.stage() {
+            Stage::Copied { sources } => sources.get(&group).copied().unwrap_or(group),
+            Stage::InPlace | Stage::Uncopied { .. } => group,
+        }
     }
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BackupError> {
-    versioned::decode_any_size(bytes).map_err(|_| BackupError::Format {
+/// Returns the value at the start of `bytes`, and what follows it.
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), BackupError> {
+    versioned::decode_start(bytes).map_err(|_| BackupError::Format {
         name: "the plan of a restore".to_owned(),
         source: FormatError::Malformed,
     })
 }
 
-/// Closes the backups before `oldest` to new restores, and returns the locations of the plans that a sweep must spare.
+/// Closes the backups before `oldest` to new restores, and returns the restores that a sweep must spare.
 /// `known` is the metadata from which the sweep has taken its list of backups.
 pub(crate) async fn expire_backups(
     core: &Core,
     known: &State,
     oldest: Stamp,
-) -> Result<Vec<Vec<u8>>, Error> {
+) -> Result<Vec<Spared>, Error> {
     if core.confirmer.confirm(METADATA_TIMEOUT).await?.level() < Level::CONSISTENT_BACKUPS {
         return Ok(Vec::new());
     }
@@ -84,26 +166,74 @@ pub(crate) async fn expire_backups(
         return Err(Error::NotController(None));
     }
 
-    Ok(state
-        .restores()
-        .plans()
-        .map(|(_, location)| location.to_vec())
-        .collect())
+    let restores = state.restores();
+    let spared = restores.plans().map(|(topic_id, location)| {
+        let running = restores
+            .all_running()
+            .filter(|it| it.topic.topic_id == topic_id);
+        let sets = running.flat_map(|restore| restore.replica_sets());
+        Spared {
+            location: location.to_vec(),
+            groups: sets.map(|set| set.raft_group).collect(),
+        }
+    });
+    Ok(spared.collect())
 }
 
-/// A backup that needs exactly the plan at `location` and its objects.
+/// A backup that needs exactly the plan of a restore, its objects, and those that it is still copying.
 pub(crate) async fn as_backup(
     store: BackupStore<'_>,
-    location: &[u8],
+    spared: &Spared,
 ) -> Result<Backup, BackupError> {
+    let mut plan = Plan::read(store, &spared.location).await?;
+    for &group in &spared.groups {
+        plan.partitions.entry(group).or_default();
+    }
+
+    // No backup refers to the chunks of an ancestor. If a takeover deletes them, the restore fails.
+    if plan.source_store(store).cluster != store.cluster {
+        for saved in plan.partitions.values_mut() {
+            saved.file.clear();
+        }
+    }
+
+    let (chunk, _) = decode(&spared.location)?;
     let itself = GroupBackup {
-        file: vec![decode(location)?],
+        file: vec![chunk],
         ..GroupBackup::default()
     };
     Ok(Backup {
         next_group: RaftGroupId(u64::MAX),
-        partitions: Plan::read(store, location).await?.partitions,
+        partitions: plan.partitions,
         offsets: [(RaftGroupId::OFFSETS_FIRST, itself)].into(),
         ..Backup::default()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_bytes_of_an_origin() {
+        let gaps = [(RaftGroupId(70), Offset(1)..Offset(3))].into();
+        let sources = [(RaftGroupId(80), RaftGroupId(70))].into();
+
+        for (stage, end) in [
+            (Stage::InPlace, &[0_u8][..]),
+            (Stage::Uncopied { gaps }, &[1, 1, 70, 2, 6][..]),
+            (Stage::Copied { sources }, &[2, 1, 80, 70][..]),
+        ] {
+            let origin = Origin {
+                cluster: ClusterId([3; 16]),
+                name: TopicName::new("t").unwrap(),
+                topic_id: TopicId([4; 16]),
+                stage,
+            };
+            let bytes = [&[1_u8][..], &[3; 16], &[1, b't'], &[4; 16], end].concat();
+
+            assert_eq!(versioned::encode(&origin), bytes);
+            assert_eq!(decode::<Origin>(&bytes).unwrap().0, origin);
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! Finds the backup of a deleted topic, and works out what it brings back. This only reads the bucket.
+//! Works out what the backup of a topic brings back. This only reads the bucket.
 //!
 //! Invariant: whatever the backup should have and lacks is listed as a loss, and what it does not know is never 0.
 
@@ -7,12 +7,13 @@ use std::ops::Range;
 
 use floe_group::offsets::{CommittedOffset, OffsetCommit, OffsetsState};
 use floe_metadata::{PartitionStart, State, Topic};
-use floe_model::{GroupName, Offset, RaftGroupId, Term, TopicIdPartition};
-use floe_remote::{BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, GroupBackup, Stamp};
-use floe_rpc::{PartitionRestore, RestoreTopicWith, TopicRestore};
+use floe_model::{GroupName, Level, Offset, RaftGroupId, Term, TopicIdPartition};
+use floe_remote::{CHUNKS_FOLDER, GroupBackup};
+use floe_rpc::{EarlierRecords, PartitionRestore, RestoreTopicWith, TopicRestore};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
-use super::plan::Plan;
+use super::choice::{Source, earlier_records};
+use super::plan::{Origin, Plan, Stage};
 use crate::core::Core;
 use crate::core::remote::restore::salvage::{ChunkCheck, describe_gap, evident_gaps, salvage};
 use crate::core::remote::restore::verification::verify;
@@ -27,21 +28,12 @@ const CONCURRENT_CHECKS: usize = 4;
 /// A plan, and what the metadata needs besides it.
 pub(super) struct Draft {
     pub(super) plan: Plan,
-    /// The deleted topic.
+    /// The topic in the backup.
     pub(super) topic: Topic,
     pub(super) newest_term: Term,
     pub(super) queues: BTreeMap<GroupName, Vec<Offset>>,
     pub(super) unreadable: BTreeMap<RaftGroupId, Range<Offset>>,
-}
-
-/// A backup that has the topic.
-struct Source {
-    stamp: Stamp,
-    backup: Backup,
-    state: State,
-    topic: Topic,
-    /// The newer backups that cannot be read.
-    losses: Vec<String>,
+    pub(super) earlier_records: Option<EarlierRecords>,
 }
 
 /// A partition whose objects have been checked.
@@ -53,80 +45,51 @@ struct Checked {
     losses: Vec<String>,
 }
 
-/// Returns `None` if no backup has the topic.
+/// Checks the backup that the request has chosen. `own` is the folder of this cluster.
 pub(super) async fn draft(
     core: &Core,
-    store: BackupStore<'_>,
+    own: BackupStore<'_>,
+    source: &Source,
     request: &RestoreTopicWith,
-) -> Result<Option<Draft>, LoadError> {
-    let Some(source) = find(core, store, request).await? else {
-        return Ok(None);
+) -> Result<Draft, LoadError> {
+    let store = BackupStore {
+        cluster: source.cluster,
+        ..own
+    };
+    let is_inherited = source.cluster != own.cluster;
+    // This cluster cannot keep an ancestor from deleting objects that it has not inherited.
+    let is_copy = request.new_name.is_some() || is_inherited;
+
+    // Copying reads every object anyway, and fails at one that is unreadable.
+    let must_know_losses =
+        !is_copy || request.is_dry_run || request.accepts_loss || request.replaces;
+    let checks = RestoreTopicWith {
+        verifies_records: request.verifies_records && must_know_losses,
+        ..request.clone()
     };
 
-    let mut draft = Draft::new(&source, request);
-    for checked in check_partitions(store, &source, request).await? {
+    let mut draft = Draft::new(source, request);
+    for checked in check_partitions(store, source, &checks).await? {
         draft.add_partition(&source.state, checked);
     }
 
     let live = core.metadata.state();
-    for saved in source.backup.offsets.values() {
-        draft.add_offsets(store, &source, saved, &live).await?;
+    if request.new_name.is_some() {
+        draft.earlier_records = earlier_records(store, source).await?;
+    } else {
+        for saved in source.backup.offsets.values() {
+            draft.add_offsets(store, source, saved, &live).await?;
+        }
+        draft.add_queues(&source.state, &live);
     }
-    draft.add_queues(&source.state, &live);
 
+    if is_copy || live.level() >= Level::LIVE_RESTORES {
+        draft.add_origin(source, is_copy);
+    }
     draft.plan.report.losses.dedup();
     draft.plan.report.groups = draft.plan.offsets.keys().cloned().collect();
     draft.plan.report.queues = draft.queues.keys().cloned().collect();
-    Ok(Some(draft))
-}
-
-/// The newest readable backup that has the topic, has not expired, and is not later than the requested time.
-async fn find(
-    core: &Core,
-    store: BackupStore<'_>,
-    request: &RestoreTopicWith,
-) -> Result<Option<Source>, LoadError> {
-    let usable =
-        core.metadata.state().restores().expired_before_ms()..=request.at_ms.unwrap_or(i64::MAX);
-    let mut stamps = store.stamps(BACKUPS_FOLDER).await?;
-    stamps.retain(|stamp| usable.contains(&stamp.at_ms));
-
-    let mut unreadable = Vec::new();
-    while let Some(stamp) = stamps.pop() {
-        let backup = match store.backup(stamp).await {
-            Err(error) if error.is_of_object() => {
-                unreadable.push(error);
-                continue;
-            }
-            backup => backup?,
-        };
-
-        let snapshot = backup.metadata.clone();
-        let decoded = core
-            .env
-            .spawn
-            .blocking(move || State::from_snapshot(&snapshot))
-            .await?;
-        let state = decoded.map_err(unusable)?;
-        if let Some(topic) = state.topic_named(&request.name).cloned() {
-            let losses = unreadable
-                .iter()
-                .map(|error| format!("a newer backup is unreadable: {error}"));
-            return Ok(Some(Source {
-                stamp,
-                backup,
-                state,
-                topic,
-                losses: losses.collect(),
-            }));
-        }
-    }
-
-    // An unreadable backup may be the only one with the topic.
-    match unreadable.pop() {
-        Some(error) => Err(error.into()),
-        None => Ok(None),
-    }
+    Ok(draft)
 }
 
 async fn check_partitions(
@@ -251,12 +214,31 @@ impl Draft {
                 report,
                 partitions: BTreeMap::new(),
                 offsets: BTreeMap::new(),
+                origin: None,
             },
             topic: source.topic.clone(),
             newest_term: Term(0),
             queues: BTreeMap::new(),
             unreadable: BTreeMap::new(),
+            earlier_records: None,
         }
+    }
+
+    fn add_origin(&mut self, source: &Source, is_copy: bool) {
+        // A copy has gaps instead of unreadable objects, so the metadata marks none.
+        let stage = if is_copy {
+            let gaps = std::mem::take(&mut self.unreadable);
+            Stage::Uncopied { gaps }
+        } else {
+            Stage::InPlace
+        };
+
+        self.plan.origin = Some(Origin {
+            cluster: source.cluster,
+            name: source.topic.name.clone(),
+            topic_id: source.topic.topic_id,
+            stage,
+        });
     }
 
     fn add_partition(&mut self, saved_state: &State, checked: Checked) {

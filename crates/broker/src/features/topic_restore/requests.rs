@@ -9,15 +9,16 @@ use floe_metadata::{
     Command, MetadataRefusal, NewRestore, NewTopic, RestoreStep, State, apply, place_on_live_nodes,
 };
 use floe_model::limits::OFFSETS_PARTITIONS;
-use floe_model::{LeaderEpoch, Level, NodeId, Term, TopicId, timeouts};
+use floe_model::{ClusterId, LeaderEpoch, Level, NodeId, Term, TopicId, TopicName, timeouts};
 use floe_raft::survivor::TERMS_AHEAD;
 use floe_rpc::{ReplacedTopic, RestoreTopicWith, TopicRestore, TopicRestoreDetails, WaitTarget};
 
-use super::deletion_losses::{explain_absence, lost_at_deletion, note_lost_successor};
-use super::plan::Plan;
+use super::choice::{self, Source};
+use super::deletion_losses::{lost_at_deletion, note_lost_successor};
+use super::plan::{Plan, Stage};
 use super::planning::{Draft, draft};
 use super::replacement::check_dropped;
-use super::{TopicRestores, final_error};
+use super::{TopicRestores, final_error, readers};
 use crate::error::{Error, timed_out};
 use crate::metadata::terms::base_term_of_restore;
 
@@ -34,37 +35,28 @@ impl TopicRestores {
         existing: Option<ReplacedTopic>,
     ) -> Result<TopicRestoreDetails, Error> {
         let store = self.store()?;
-        if request.source_id.is_some() || request.new_name.is_some() {
-            return Err(Error::invalid_request(
-                "this node lacks an option of the restore",
-            ));
-        }
 
         let _turn = self.planning.lock().await;
         if let Some(report) = self.check_request(request).await? {
             return Ok(report.into());
         }
 
-        let drafted = Box::pin(draft(&self.core, store, request)).await;
-        let Some(mut draft) = drafted.map_err(final_error)? else {
-            let when = if request.at_ms.is_some() {
-                " at or before that time"
-            } else {
-                ""
-            };
-            let reason = explain_absence(&self.core.metadata.state(), &request.name);
-            return Err(Error::invalid_request(format!(
-                "no backup{when} has the topic '{}'{reason}",
-                request.name
-            )));
-        };
+        let source = Box::pin(choice::find(&self.core, store, request)).await?;
+        let drafted = Box::pin(draft(&self.core, store, &source, request)).await;
+        let mut draft = drafted.map_err(final_error)?;
+        let ancestor = (source.cluster != store.cluster).then_some(source.cluster);
 
         let state = self.metadata_for(request).await?;
         note_lost_successor(&self.core.metadata.state(), request, &mut draft);
-        let mut new = self.new_restore(&state, &mut draft)?;
+        let mut new = self.new_restore(&state, request.target_name(), &mut draft)?;
+        prepare_copy(&state, request, &draft, ancestor, &mut new)?;
         self.check_admission(&state, request.topic_id, &new)?;
+
+        let mut details = self.details(source, &draft);
+        details.ancestor = ancestor;
         if request.is_dry_run {
-            return Ok(self.details(&draft, existing));
+            details.replaced = existing;
+            return Ok(details);
         }
         check_dropped(request, existing.as_ref(), &draft.plan.report)?;
         check_losses(request, &draft.plan.report)?;
@@ -76,7 +68,10 @@ impl TopicRestores {
             .map_err(final_error)?;
         let first = RestoreStep::Begin(Box::new(new));
         match Box::pin(self.propose_beginning(request, first)).await {
-            Ok(replaced) => Ok(self.details(&draft, replaced)),
+            Ok(replaced) => {
+                details.replaced = replaced;
+                Ok(details)
+            }
             // An earlier attempt of this request may have been faster.
             Err(error) => self
                 .check_request(request)
@@ -86,10 +81,13 @@ impl TopicRestores {
         }
     }
 
-    fn details(&self, draft: &Draft, replaced: Option<ReplacedTopic>) -> TopicRestoreDetails {
+    fn details(&self, source: Source, draft: &Draft) -> TopicRestoreDetails {
         let mut details = TopicRestoreDetails::from(draft.plan.report.clone());
         details.lost_at_deletion = lost_at_deletion(&self.core.metadata.state(), draft);
-        details.replaced = replaced;
+        details.source_id = Some(source.topic.topic_id);
+        details.history = source.history;
+        details.is_ambiguous = source.is_ambiguous;
+        details.earlier_records.clone_from(&draft.earlier_records);
         details
     }
 
@@ -99,23 +97,22 @@ impl TopicRestores {
         request: &RestoreTopicWith,
     ) -> Result<Option<TopicRestore>, Error> {
         let state = self.metadata_for(request).await?;
-        if state.level() < Level::CONSISTENT_BACKUPS {
-            return Err(MetadataRefusal::BelowLevel {
-                current: state.level(),
-                wanted: Level::CONSISTENT_BACKUPS,
-            }
-            .into());
+        let wanted = match request.new_name {
+            Some(_) => Level::LIVE_RESTORES,
+            None => Level::CONSISTENT_BACKUPS,
+        };
+        let current = state.level();
+        if current < wanted {
+            return Err(MetadataRefusal::BelowLevel { current, wanted }.into());
         }
 
-        let running = state.restores().running_named(&request.name);
+        let name = request.target_name();
+        let running = state.restores().running_named(name);
         let topic_id = running.map_or(request.topic_id, |restore| restore.topic.topic_id);
         let begun = state.restores().plans().find(|(id, _)| *id == topic_id);
         let Some((_, location)) = begun else {
-            return match state.topic_named(&request.name) {
-                Some(_) => Err(MetadataRefusal::TopicExists {
-                    name: request.name.clone(),
-                }
-                .into()),
+            return match state.topic_named(name) {
+                Some(_) => Err(MetadataRefusal::TopicExists { name: name.clone() }.into()),
                 None => Ok(None),
             };
         };
@@ -128,17 +125,31 @@ impl TopicRestores {
                 "the topic is already being restored to another time",
             ));
         }
+        if let Some(origin) = &plan.origin
+            && (origin.name != request.name
+                || request.source_id.is_some_and(|id| id != origin.topic_id))
+        {
+            return Err(Error::invalid_request(format!(
+                "'{name}' is already being restored from the topic '{}' with the id {}",
+                origin.name, origin.topic_id
+            )));
+        }
         Ok(Some(plan.report))
     }
 
-    fn new_restore(&self, state: &State, draft: &mut Draft) -> Result<NewRestore, Error> {
+    fn new_restore(
+        &self,
+        state: &State,
+        name: &TopicName,
+        draft: &mut Draft,
+    ) -> Result<NewRestore, Error> {
         let nodes = self.place(state, draft)?;
-        let base_term = base_term_of_restore(state, &draft.topic.name, draft.newest_term);
+        let base_term = base_term_of_restore(state, name, draft.newest_term);
         let epoch = LeaderEpoch::from_term(Term(base_term.0 + TERMS_AHEAD))
             .ok_or(MetadataRefusal::Exhausted)?;
 
         Ok(NewRestore {
-            name: draft.topic.name.clone(),
+            name: name.clone(),
             configs: draft.topic.config.overrides().clone(),
             raft_groups: draft.plan.partitions.keys().copied().collect(),
             nodes,
@@ -248,6 +259,40 @@ impl TopicRestores {
             Err(_) => Err(timed_out(WaitTarget::Leaders, WAIT_MAX)),
         }
     }
+}
+
+/// If the plan is that of a copy, makes `new` ask for Raft groups of its own, and gives it the settings for a new name.
+fn prepare_copy(
+    state: &State,
+    request: &RestoreTopicWith,
+    draft: &Draft,
+    ancestor: Option<ClusterId>,
+    new: &mut NewRestore,
+) -> Result<(), Error> {
+    if !matches!(draft.plan.stage(), Stage::Uncopied { .. }) {
+        return Ok(());
+    }
+    new.raft_groups.clear();
+
+    if let Some(ancestor) = ancestor {
+        if state.level() < Level::LIVE_RESTORES {
+            return Err(Error::invalid_request(format!(
+                "the topic is in a backup of the cluster {ancestor}, from which this one was restored; using that requires feature level {}",
+                Level::LIVE_RESTORES
+            )));
+        }
+        // Only the cluster's own backups expire.
+        new.backup_at_ms = i64::MAX;
+    }
+
+    if let Some(name) = &request.new_name {
+        readers::check(state.access(), &request.name, name)?;
+
+        let mut partitions = draft.plan.partitions.values();
+        let has_objects = partitions.any(|saved| saved.file.is_empty() && saved.has_content());
+        new.configs = draft.topic.config.for_copy(has_objects);
+    }
+    Ok(())
 }
 
 fn check_losses(request: &RestoreTopicWith, report: &TopicRestore) -> Result<(), Error> {

@@ -8,6 +8,7 @@ pub(crate) mod recovery;
 mod rejoining;
 mod restored_offsets;
 mod stores;
+mod topic_copy;
 mod topic_restore;
 
 use std::fmt;
@@ -36,6 +37,8 @@ const SLOW: &str = "slow";
 /// Two of every four uploads are stored, but reported as failed. The pattern is fixed, because the node doubles its
 /// backoff with each failure, so a long random run of failures would outlast a test's wait.
 const LOSSY: &str = "lossy";
+/// The uploads of all objects but a partition's first one wait.
+const STALLED: &str = "stalled";
 
 /// This file appears beside the bucket when a read waits because of [`held_on`].
 const HOLDING: &str = "holding";
@@ -76,7 +79,15 @@ impl Bucket for FaultyBucket {
     fn put(&self, name: &str, parts: Vec<Bytes>) -> BoxFuture<'_, Result<(), BucketError>> {
         let (stored, is_marker) = (self.folder.put(name, parts), name.contains("cluster"));
         let is_backup = name.contains("/backups/") || name.contains("/chunks/");
+        let object = name
+            .rsplit('/')
+            .next()
+            .and_then(floe_remote::ObjectName::parse);
+        let is_later = object.is_some_and(|it| it.base_offset > Offset::ZERO);
         Box::pin(async move {
+            while is_later && self.faults.join(STALLED).exists() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
             self.suffer().await?;
             stored.await?;
             let is_lost = self.faults.join(LOSSY).exists()

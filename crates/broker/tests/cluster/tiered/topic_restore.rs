@@ -28,18 +28,22 @@ pub(super) async fn admin_of(cluster: &Cluster) -> Admin {
     Client::connect(&seeds.join(",")).await.unwrap().admin()
 }
 
-fn key_in(report: &TopicRestore) -> PartitionKey {
+pub(super) fn key_in(report: &TopicRestore) -> PartitionKey {
     PartitionKey {
         topic_id: report.topic_id,
         partition: PartitionIndex(0),
     }
 }
 
-async fn created(cluster: &Cluster, name: &str, settings: &[(&str, &str)]) -> PartitionKey {
+pub(super) async fn created(
+    cluster: &Cluster,
+    name: &str,
+    settings: &[(&str, &str)],
+) -> PartitionKey {
     key_of(&create(&cluster.broker(1), name, settings).await, 0)
 }
 
-async fn delete_and_restore(cluster: &Cluster, name: &str) -> PartitionKey {
+pub(super) async fn delete_and_restore(cluster: &Cluster, name: &str) -> PartitionKey {
     let admin = admin_of(cluster).await;
     admin.delete_topic(name).await.unwrap();
     key_in(&admin.restore_topic(name).send().await.unwrap())
@@ -63,7 +67,7 @@ async fn begin_slowly(cluster: &Cluster, node: NodeId) -> TopicRestore {
     report
 }
 
-async fn outcome_of(cluster: &Cluster, report: &TopicRestore) -> Result<(), Error> {
+pub(super) async fn outcome_of(cluster: &Cluster, report: &TopicRestore) -> Result<(), Error> {
     let ask = |broker: Broker| async move {
         let is_complete = broker.await_topic_restore(report.topic_id).await?;
         is_complete.then_some(()).ok_or(Error::Busy)
@@ -71,7 +75,7 @@ async fn outcome_of(cluster: &Cluster, report: &TopicRestore) -> Result<(), Erro
     somewhere(cluster, ask).await
 }
 
-fn record_objects(cluster: &Cluster) -> Vec<PathBuf> {
+pub(super) fn record_objects(cluster: &Cluster) -> Vec<PathBuf> {
     let mut files = objects(cluster);
     files.retain(|it| {
         floe_remote::ObjectName::parse(it.file_name().unwrap().to_str().unwrap()).is_some()

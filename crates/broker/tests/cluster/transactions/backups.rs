@@ -549,3 +549,43 @@ async fn a_deletion_aborts_the_open_transaction_and_saves_the_records_behind_it(
     assert_eq!(details.lost_at_deletion[&key.partition], 0);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_keeps_the_outcomes_of_transactions_and_accepts_a_running_producer() {
+    let cluster = Cluster::start_with(1, ON_REQUEST).await;
+    let admin = admin(&cluster).await;
+    let mut producer = Producer::start(&cluster, "job", Version::One).await;
+
+    for (name, setting) in [
+        ("tiered", TIERED[0]),
+        ("indexed", ("key.index.enable", "true")),
+    ] {
+        let key = key_of(&create(&cluster.broker(1), name, &[setting]).await, 0);
+        for (value, outcome) in [
+            ("first", TransactionOutcome::Commit),
+            ("aborted", TransactionOutcome::Abort),
+            ("second", TransactionOutcome::Commit),
+        ] {
+            producer.write(&cluster, key, value).await.unwrap();
+            producer.end(&cluster, outcome).await.unwrap();
+        }
+        assert_eq!(committed_values(&cluster, key).await, ["first", "second"]);
+        back_up(&cluster).await;
+
+        let request = admin.restore_topic(name).new_name(format!("{name}-copy"));
+        let topic_id = Box::pin(request.send()).await.unwrap().topic_id;
+        let copy = PartitionKey { topic_id, ..key };
+
+        // This batch has the producer, the epoch and the sequence number of the first copied one.
+        producer.write(&cluster, copy, "third").await.unwrap();
+        producer
+            .end(&cluster, TransactionOutcome::Commit)
+            .await
+            .unwrap();
+        assert_eq!(
+            committed_values(&cluster, copy).await,
+            ["first", "second", "third"]
+        );
+    }
+    cluster.stop().await;
+}

@@ -1,18 +1,20 @@
-//! `floe topic restore`: brings a deleted topic back from a backup.
+//! `floe topic restore`: brings a deleted topic back from a backup, or copies a topic from one.
 
 use std::time::Duration;
 
 use clap::Args;
 use floe_client::{
-    Error, ErrorKind, GroupName, PartitionRestore, RestoreTopicRequest, TopicRestoreDetails,
+    Error, ErrorKind, GroupName, PartitionRestore, RestoreTopicRequest, TopicId,
+    TopicRestoreDetails,
 };
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use super::restore_history::{earlier_document, history_document, say_alternatives};
 use super::restore_losses::{is_complete, replaced_document, say_lost, say_replaced};
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm, parse_moment};
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::output::Stdout;
 
@@ -22,7 +24,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Arguments of `floe topic restore`.
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
-    /// Name of the deleted topic
+    /// Name of the topic in the backups
     topic: String,
     /// Copy the records into a new topic with this name and unlimited retention; the original may still exist
     #[arg(long = "as", value_name = "NEW_TOPIC", conflicts_with = "replace")]
@@ -30,9 +32,12 @@ pub(crate) struct RestoreArgs {
     /// Replace the topic that has the name now; its records are dropped only with --accept-loss
     #[arg(long)]
     replace: bool,
-    /// Ignore the backups after this time, such as 2026-03-01T12:00:00Z
-    #[arg(long, value_name = "TIMESTAMP")]
+    /// Ignore the backups after this time, such as 2026-03-01T12:00:00Z or @-10m
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_moment)]
     at: Option<Timestamp>,
+    /// Which of the topics that have had the name to restore; --dry-run lists them
+    #[arg(long, value_name = "ID", value_parser = parse_topic_id)]
+    topic_id: Option<TopicId>,
     /// Check the backup and show what it would bring back, without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -48,6 +53,10 @@ pub(crate) struct RestoreArgs {
     output: OutputArgs,
 }
 
+fn parse_topic_id(text: &str) -> Result<TopicId, &'static str> {
+    TopicId::parse(text).ok_or("a topic id has 32 hexadecimal characters; --dry-run lists them")
+}
+
 pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
     topic_name(&args.topic, &args.connect.server)?;
     if let Some(new_name) = &args.new_name {
@@ -60,6 +69,9 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
         .restore_topic(&args.topic);
     if let Some(at) = args.at {
         request = request.at_ms(at.as_millisecond());
+    }
+    if let Some(topic_id) = args.topic_id {
+        request = request.topic_id(topic_id);
     }
     if let Some(new_name) = &args.new_name {
         request = request.new_name(new_name);
@@ -129,6 +141,10 @@ fn check_dry_run(args: &RestoreArgs, details: &TopicRestoreDetails) -> Result<()
     if replaced.is_some() && !args.replace {
         return Err(name_is_taken(args));
     }
+    if details.is_ambiguous {
+        return Err(CommandError::failed("several topics have had this name")
+            .at("choose one of them with --topic-id"));
+    }
     if args.accept_loss {
         return Ok(());
     }
@@ -167,7 +183,7 @@ fn explain(connection: &Connection, error: &Error, args: &RestoreArgs) -> Comman
     }
 }
 
-fn time_of(at_ms: i64) -> String {
+pub(super) fn time_of(at_ms: i64) -> String {
     Timestamp::from_millisecond(at_ms)
         .unwrap_or_default()
         .to_string()
@@ -208,7 +224,10 @@ fn document(args: &RestoreArgs, details: &TopicRestoreDetails) -> Value {
     });
 
     json!({
-        "name": args.topic,
+        "name": args.new_name.as_ref().unwrap_or(&args.topic),
+        "source_name": args.topic,
+        "source_topic_id": details.source_id.map(|id| id.to_string()),
+        "ancestor": details.ancestor.map(|id| id.to_string()),
         "restored": !args.dry_run,
         "topic_id": (!args.dry_run).then(|| report.topic_id.to_string()),
         "backup_at_ms": report.backup_at_ms,
@@ -220,6 +239,8 @@ fn document(args: &RestoreArgs, details: &TopicRestoreDetails) -> Value {
         "losses": report.losses,
         "complete": is_complete(details),
         "replaced": details.replaced.as_ref().map(replaced_document),
+        "history": Vec::from_iter(details.history.iter().map(history_document)),
+        "earlier_records": details.earlier_records.as_ref().map(earlier_document),
     })
 }
 
@@ -234,12 +255,17 @@ fn summarize(args: &RestoreArgs, details: &TopicRestoreDetails) {
     } else {
         "restored"
     };
+    let target = match &args.new_name {
+        Some(new_name) => format!(" as '{new_name}'"),
+        None => String::new(),
+    };
     say(format_args!(
-        "{verb} topic '{}' with replication factor {} from the backup of {}",
+        "{verb} topic '{}'{target} with replication factor {} from the backup of {}",
         args.topic,
         report.replication,
         time_of(report.backup_at_ms)
     ));
+    say_alternatives(&args.topic, details);
 
     for (what, groups) in [
         ("with the committed offsets of the groups", &report.groups),
@@ -259,9 +285,7 @@ fn summarize(args: &RestoreArgs, details: &TopicRestoreDetails) {
         .iter()
         .all(|partition| partition.end_offset.0 == 0)
     {
-        say(
-            "the backup has no record of this topic; for an earlier topic of the same name, pass a time before its deletion with --at",
-        );
+        say("the backup has no record of this topic");
     }
 
     report.losses.iter().for_each(say);
@@ -270,5 +294,11 @@ fn summarize(args: &RestoreArgs, details: &TopicRestoreDetails) {
             "any tiered objects were only listed, so damaged or archived ones are not counted as lost",
         );
     }
-    say_lost(details);
+    if args.new_name.is_some() {
+        say(
+            "the copy ends with that backup, keeps its records without a limit, and has no committed offsets",
+        );
+    } else {
+        say_lost(details);
+    }
 }

@@ -45,8 +45,8 @@ fn step(state: &mut State, step: RestoreStep) -> Outcome {
     outcome
 }
 
-fn begin(state: &mut State) -> Outcome {
-    let new = NewRestore {
+fn new_restore() -> NewRestore {
+    NewRestore {
         unreadable: [].into(),
         name: new_topic(1, 1).name,
         configs: BTreeMap::new(),
@@ -58,8 +58,11 @@ fn begin(state: &mut State) -> Outcome {
         plan: vec![7],
         offsets_partitions: [4].into(),
         queues: BTreeMap::new(),
-    };
-    step(state, RestoreStep::Begin(Box::new(new)))
+    }
+}
+
+fn begin(state: &mut State) -> Outcome {
+    step(state, RestoreStep::Begin(Box::new(new_restore())))
 }
 
 fn needed_steps() -> [RestoreStep; 3] {
@@ -155,4 +158,41 @@ fn a_check_of_unreadable_offsets_clears_nothing_that_was_marked_meanwhile() {
 
     state.mark_readable(group, Offset(20)..Offset(40));
     assert_eq!(state.all_unreadable().count(), 0);
+}
+
+#[test]
+fn a_copy_gets_new_raft_groups_and_takes_only_the_first_second_plan() {
+    let mut state = formed(3);
+    let raise = Command::RaiseLevel {
+        level: Level::LIVE_RESTORES,
+        at_ms: 1,
+    };
+    apply(&mut state, raise).unwrap();
+    create(&mut state, 1, 1).unwrap();
+
+    let copy = RestoreStep::Begin(Box::new(NewRestore {
+        name: new_topic(2, 1).name,
+        raft_groups: Vec::new(),
+        ..new_restore()
+    }));
+    assert_eq!(copy.level(), Level::LIVE_RESTORES);
+    step(&mut state, copy).unwrap();
+    create(&mut state, 3, 1).unwrap();
+
+    for location in [8, 9] {
+        let copied = RestoreStep::ObjectsCopied {
+            former_plan: vec![7],
+            plan: vec![location],
+        };
+        step(&mut state, copied).unwrap();
+    }
+    assert_eq!(state.restores().plans().next().unwrap().1, [8]);
+
+    for next in needed_steps() {
+        step(&mut state, next).unwrap();
+    }
+    for (number, group) in (1..=3).zip(GROUP.0..) {
+        let (topic, _) = state.partition_of(RaftGroupId(group)).unwrap();
+        assert_eq!(topic.topic_id, topic_id(number));
+    }
 }

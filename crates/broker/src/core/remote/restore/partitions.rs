@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use floe_journal::{Journal, RaftGroupLog, SegmentChunk};
+use floe_journal::{Journal, RaftGroupLog, Relabeling, SegmentChunk};
 use floe_metadata::State;
 use floe_model::{
     LeaderEpoch, Level, Offset, RaftGroupId, Term, TransactionMarker, TransactionNumber,
@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use super::{LoadError, unusable};
 use crate::core::remote::store::{BackupError, BackupStore};
 use crate::metadata::publisher;
-use crate::partition::{CompactionMarks, PartitionMachine, PartitionState};
+use crate::partition::{CompactionMarks, Control, PartitionMachine, PartitionState};
 
 /// How many chunks are downloaded ahead.
 const CONCURRENT_CHUNKS: usize = 4;
@@ -39,6 +39,10 @@ pub(crate) struct Target<'a> {
     pub(crate) peers: Vec<Voter>,
     pub(crate) now_ms: i64,
     pub(crate) is_mirrored: bool,
+    /// The Raft group whose records are restored. It is the log's own unless the topic is a copy.
+    pub(crate) source_group: RaftGroupId,
+    /// A running producer numbers its batches for a new topic from 0, which must not look like a retry.
+    pub(crate) forgets_producers: bool,
 }
 
 /// Whether a mirror still copies the partition.
@@ -62,7 +66,7 @@ pub(crate) async fn restore(
 
     let mut state = initial_state(&target, saved);
     if let Some(copy) = &copy {
-        receive_segments(store, &target.log, copy).await?;
+        receive_segments(store, &target, copy).await?;
         let status = target.log.compaction_status();
         state.compaction = CompactionMarks {
             before: status.end,
@@ -107,7 +111,13 @@ pub(crate) async fn restore(
     }
 
     let markers = missing_markers(&state.lock(), &copy, target.now_ms);
-    Ok(log.append(markers, target.now_ms).await?)
+    log.append(markers, target.now_ms).await?;
+
+    if target.forgets_producers {
+        let command = Control::forget_all_producers(log.next_offset(), target.now_ms);
+        log.append_command(command.encode(), target.now_ms).await?;
+    }
+    Ok(())
 }
 
 /// The state of the restored partition, without what has to be downloaded.
@@ -160,11 +170,12 @@ fn batches_of(chunk: &[u8], from: Offset) -> Result<Vec<StampedBatch>, LoadError
 /// Installs the copy's compacted segments as if a leader had sent them, unless an earlier attempt has done so.
 async fn receive_segments(
     store: BackupStore<'_>,
-    log: &RaftGroupLog,
+    target: &Target<'_>,
     copy: &CopyIndex,
 ) -> Result<(), LoadError> {
     const TRANSFER: (u64, u64) = (0, 0);
 
+    let log = &target.log;
     let Some(manifest) = &copy.compacted_manifest else {
         return Ok(());
     };
@@ -172,12 +183,20 @@ async fn receive_segments(
         return Ok(());
     }
 
-    log.receive_offer(TRANSFER, manifest, copy.batches_from)
+    let relabeling = Relabeling {
+        from: target.source_group,
+        to: log.id(),
+    };
+    let manifest = relabeling
+        .manifest(manifest)
+        .ok_or_else(|| unusable("the list of compacted segments is damaged"))?;
+    log.receive_offer(TRANSFER, &manifest, copy.batches_from)
         .await
         .map_err(io::Error::other)?;
 
     for (segment, copied) in (0..).zip(&copy.segments) {
         let mut chunks = download(store, copied.file.clone());
+        let (_, _, file_bytes, _) = copied.fingerprint;
         let mut position = 0;
         while let Some(data) = chunks.next().await {
             let chunk = SegmentChunk {
@@ -186,7 +205,7 @@ async fn receive_segments(
                 data: data?,
             };
             position += chunk.data.len() as u64;
-            log.receive_chunk(TRANSFER, chunk)
+            log.receive_chunk(TRANSFER, relabeling.chunk(chunk, file_bytes))
                 .await
                 .map_err(io::Error::other)?;
         }
