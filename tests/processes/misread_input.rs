@@ -225,6 +225,14 @@ fn a_topic_that_requires_a_schema_without_a_subject_causes_a_warning() {
     run(&node, "schema create t-value - --type avro", r#""string""#);
     assert!(require("alter", "value").stderr.is_empty());
     refused(&require("alter", "key"), 0, &["warning", "'t-key'"]);
+
+    let topic = "[[topic]]\nname = 'u'\nconfluent.value.schema.validation = true\n";
+    let alone = run(&node, "apply - --dry-run", topic);
+    refused(&alone, 0, &["warning", "'u-value'"]);
+
+    let schema = "[[schema]]\nsubject = 'u-value'\ntype = 'avro'\ntext = '\"string\"'\n";
+    let together = run(&node, "apply -", &format!("{topic}{schema}"));
+    assert!(!String::from_utf8_lossy(&together.stderr).contains("warning"));
 }
 
 #[test]

@@ -121,6 +121,12 @@ impl Resources {
         Box::pin(quotas::plan(&mut plan, &self.quotas, removals)).await?;
         Box::pin(schemas::plan(&mut plan, &self.schemas)).await?;
         Box::pin(topics::plan(&mut plan, &self.topics)).await?;
+        Box::pin(topics::check_subjects(
+            &mut plan,
+            &self.topics,
+            &self.schemas,
+        ))
+        .await;
         Box::pin(queues::plan(&mut plan, &self.queues, &self.topics)).await?;
         plan.steps.extend(acl_removal);
 

@@ -17,7 +17,9 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use super::entry::{Entry, Origin, Settings};
 use super::export::Section;
 use super::plan::{Action, Change, Plan, REQUESTS_AT_ONCE, Step, outcome};
+use super::schemas::Version;
 use crate::commands::topic::settings::canonical;
+use crate::commands::topic::subjects;
 use crate::connect::connection::Connection;
 
 #[derive(Debug)]
@@ -107,6 +109,21 @@ pub(super) async fn plan<'a>(plan: &mut Plan<'a>, topics: &'a [Topic]) -> Result
         .await?;
     plan.steps.extend(steps.into_iter().flatten());
     Ok(())
+}
+
+/// Warns of the changed topics that require a schema, but have no subject in the registry or among `schemas`.
+pub(super) async fn check_subjects(plan: &mut Plan<'_>, topics: &[Topic], schemas: &[Version]) {
+    let admin = plan.connection.admin();
+    let planned = Vec::from_iter(schemas.iter().map(|version| version.subject.as_str()));
+
+    for topic in topics {
+        let name = topic.name.as_str();
+        let mut keys = topic.settings.keys();
+        if keys.any(|key| subjects::concerns_schemas(key)) && plan.changes_topic(name) {
+            let warnings = subjects::warnings(&admin, name, &topic.settings, &planned).await;
+            plan.warnings.extend(warnings);
+        }
+    }
 }
 
 async fn creation<'a>(plan: &Plan<'a>, topic: &'a Topic) -> Result<Step<'a>, CommandError> {
