@@ -69,6 +69,8 @@ impl Unsettled<'_> {
 
         let is_saved = |group: RaftGroupId| {
             let saved = backup.and_then(|backup| backup.partitions.get(&group));
+            // A restored topic has the Raft groups of the deleted one, whose entries a backup may have kept.
+            let saved = saved.filter(|saved| saved.at_ms >= self.topic.created_at_ms);
             let both = saved.zip(partitions.get(&group));
             both.is_some_and(|(saved, offsets)| saved.saved_offset >= offsets.end)
         };

@@ -69,6 +69,8 @@ impl TopicRestores {
         let first = RestoreStep::Begin(Box::new(new));
         match Box::pin(self.propose_beginning(request, first)).await {
             Ok(replaced) => {
+                // The replaced topic may be the one in the backup, whose end is known only now.
+                details.lost_at_deletion = lost_at_deletion(&self.core.metadata.state(), &draft);
                 details.replaced = replaced;
                 Ok(details)
             }

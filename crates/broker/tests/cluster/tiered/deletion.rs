@@ -280,7 +280,7 @@ async fn a_replacement_drops_records_only_with_consent_and_backs_them_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_that_arrives_after_the_count_prevents_a_replacement_without_consent() {
-    let (cluster, admin, key) = with_recreated_topic(&[]).await;
+    let (cluster, admin, key) = with_recreated_topic(&[("retention.ms", "-1")]).await;
     let request = admin.restore_topic("orders").replace();
 
     // The restore counts the existing topic first, and then waits for the backup's objects.

@@ -298,7 +298,8 @@ fn summarize(args: &RestoreArgs, details: &TopicRestoreDetails) {
         say(
             "the copy ends with that backup, keeps its records without a limit, and has no committed offsets",
         );
-    } else {
+    }
+    if args.new_name.is_none() || !details.lost_at_deletion.is_empty() {
         say_lost(details);
     }
 }
