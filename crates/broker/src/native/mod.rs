@@ -3,6 +3,7 @@
 pub(crate) mod accept;
 pub(crate) mod authentication;
 pub(crate) mod authorization;
+mod backups;
 mod connection_limit;
 mod fetch;
 mod frame_limit;

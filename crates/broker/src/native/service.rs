@@ -502,13 +502,7 @@ impl ClientApi for ClientService {
         _: Context,
         id: floe_model::RequestId,
     ) -> Result<Option<floe_rpc::BackupSummary>, Failure> {
-        let broker = self.with(Operation::Alter, CLUSTER).await?;
-
-        let mut backup = self.admin(broker).write_backup(id).await?;
-        if let Some(backup) = &mut backup {
-            backup.lacking.retain(|topic| self.sees_topic(&topic.name));
-        }
-        Ok(backup)
+        self.visible_new_backup(id).await
     }
 
     async fn describe_backup(
@@ -516,13 +510,7 @@ impl ClientApi for ClientService {
         _: Context,
         before_ms: i64,
     ) -> Result<Option<floe_rpc::BackupSummary>, Failure> {
-        let broker = self.with(Operation::Describe, CLUSTER).await?;
-
-        let mut backup = broker.describe_backup(before_ms).await?;
-        if let Some(backup) = &mut backup {
-            backup.lacking.retain(|topic| self.sees_topic(&topic.name));
-        }
-        Ok(backup)
+        self.visible_backup(before_ms).await
     }
 
     async fn take_over_bucket(self, _: Context) -> Result<(), Failure> {
@@ -609,17 +597,7 @@ impl ClientApi for ClientService {
     }
 
     async fn mirrors(self, _: Context) -> Result<Vec<floe_rpc::MirrorStatus>, Failure> {
-        let broker = self.with(Operation::Describe, CLUSTER).await?;
-        let mut mirrors = Box::pin(broker.mirrors()).await?;
-        for mirror in &mut mirrors {
-            let count = mirror.topics.len();
-            mirror.topics.retain(|topic| self.sees_topic(&topic.name));
-            // These can name any topic.
-            if mirror.topics.len() < count {
-                (mirror.problems, mirror.topic_patterns) = Default::default();
-            }
-        }
-        Ok(mirrors)
+        self.visible_mirrors().await
     }
 
     async fn check_source(
