@@ -628,7 +628,10 @@ async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
         Ok(topic_id) => (Some(topic_id.to_string()), true),
         Err(error) if args.if_exists && error.kind() == ErrorKind::NotFound => (None, false),
         Err(error) => {
-            let shown = connection.explain_existing_topic(&error, &args.topic).await;
+            let mut shown = connection.explain_existing_topic(&error, &args.topic).await;
+            if error.kind() == ErrorKind::TimedOut {
+                shown = shown.at("a deletion that has begun continues after the topic's final backup; repeat the command to wait for it");
+            }
             return Err(shown.unknown_if(error.is_outcome_unknown()));
         }
     };

@@ -125,6 +125,7 @@ impl Admin {
     /// Deletes a topic and its records. Returns the id of the deleted topic.
     ///
     /// A topic that backups cover first gets a final backup. If the bucket fails, the call can take about 25 seconds.
+    /// If much remains to be uploaded, the deletion continues after a timeout.
     ///
     /// # Errors
     /// `NotFound`, `Unavailable`, `TimedOut`.

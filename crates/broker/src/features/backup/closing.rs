@@ -5,7 +5,8 @@
 //!
 //! Invariants:
 //! - An end is reported only when no leader can acknowledge a record after it.
-//! - Every step has a time limit, so neither the bucket nor a partition can keep a topic from being deleted.
+//! - A topic that its final backup lacks stays closed for a further one while its uploads advance, for at most
+//!   [`UPLOAD_LIMIT`]. Every other step has a short time limit, so a failure cannot keep a topic from being deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -36,10 +37,17 @@ const GATHER_PAUSES_MAX: usize = 10;
 const CLOSE_LIMIT: Duration = Duration::from_secs(8);
 /// Aborting a transaction fences its producer, so one that is about to commit gets this long.
 const TRANSACTION_GRACE: Duration = Duration::from_secs(2);
+/// The longest wait for uploads that keep advancing. It suffices for hundreds of GiB, and ends a copy that always fails late.
+const UPLOAD_LIMIT: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CONCURRENT_PROPOSALS: usize = 32;
 
 type ClosedPartitions = BTreeMap<RaftGroupId, ClosedPartition>;
+/// The version of each partition's closing.
+type Versions = BTreeMap<RaftGroupId, u64>;
+
+/// When this controller has first postponed each unsettled closing, by its version.
+pub(super) type Postponements = BTreeMap<u64, Duration>;
 
 /// A topic that waits for the controller.
 struct Unsettled<'a> {
@@ -95,7 +103,11 @@ pub(super) async fn await_unsettled(core: &Core) {
 }
 
 /// Settles the closed topics if this node is the controller. Otherwise it only pauses.
-pub(super) async fn settle_all(backups: &Backups, writer: &mut Writer<'_>) {
+pub(super) async fn settle_all(
+    backups: &Backups,
+    writer: &mut Writer<'_>,
+    postponements: &mut Postponements,
+) {
     let core = &*backups.core;
     let state = gather(core).await;
     if !core.controller.is_local() {
@@ -114,17 +126,77 @@ pub(super) async fn settle_all(backups: &Backups, writer: &mut Writer<'_>) {
         backup = Box::pin(writer.write_final_backup(&awaited)).await;
     }
 
+    let is_lacking = |unsettled: &&Unsettled<'_>| {
+        let offsets = unsettled.final_offsets(&closed, backup.as_ref());
+        unsettled.needs_backup() && !offsets.is_backed_up
+    };
+    let mut lacking: Vec<_> = topics.iter().filter(is_lacking).collect();
+    if !Box::pin(have_advanced(backups, &lacking, &closed)).await {
+        lacking.clear();
+    }
+    postpone(postponements, &lacking, core.env.clock.now());
+
     // A deposed controller must not deny the topics the backup that its successor is writing.
     if core.confirmed_metadata().await.is_err() || !core.controller.is_local() {
         return;
     }
     let mut proposals = Vec::new();
     for unsettled in &topics {
+        if postponements.contains_key(&unsettled.closing.version) {
+            continue;
+        }
         let offsets = unsettled.final_offsets(&closed, backup.as_ref());
         proposals.push(Box::pin(propose_settlement(core, unsettled, offsets)));
     }
     let proposing = stream::iter(proposals).buffer_unordered(CONCURRENT_PROPOSALS);
     proposing.collect::<()>().await;
+}
+
+/// Whether the leaders have stored more of any of the topics since they were `closed`. The topics share the uploads, so
+/// one that has not advanced may only be waiting for another.
+async fn have_advanced(
+    backups: &Backups,
+    topics: &[&Unsettled<'_>],
+    closed: &ClosedPartitions,
+) -> bool {
+    let mut versions = Versions::new();
+    for unsettled in topics {
+        let groups = groups_of(unsettled.topic).filter(|group| closed.contains_key(group));
+        versions.extend(groups.map(|group| (group, unsettled.closing.version)));
+    }
+
+    let groups = versions.keys().copied().collect();
+    let current = ask_to_close(backups, &groups, &versions).await;
+    current.iter().any(|(group, now)| {
+        let before = closed.get(group);
+        before.is_some_and(|before| now.progress.is_beyond(before.progress))
+    })
+}
+
+/// Leaves those of the `advancing` topics in `postponements` that have time left.
+fn postpone(postponements: &mut Postponements, advancing: &[&Unsettled<'_>], now: Duration) {
+    let earlier = std::mem::take(postponements);
+
+    for unsettled in advancing {
+        let version = unsettled.closing.version;
+        let since = earlier.get(&version).copied().unwrap_or(now);
+        if now < since + UPLOAD_LIMIT {
+            tracing::info!(topic = %unsettled.topic.name, "the deletion of a topic is waiting for its uploads");
+            postponements.insert(version, since);
+        }
+    }
+}
+
+/// Closes the partitions, unless they are closed already, and returns those whose end is final.
+async fn ask_to_close(
+    backups: &Backups,
+    groups: &BTreeSet<RaftGroupId>,
+    versions: &Versions,
+) -> ClosedPartitions {
+    let request = |part: &[RaftGroupId]| {
+        Request::Close(part.iter().map(|group| (*group, versions[group])).collect())
+    };
+    ask_replicas(backups, groups, &request).await
 }
 
 /// Returns the metadata once no further topics are being closed.
@@ -153,7 +225,7 @@ async fn close_partitions(
     let clock = &backups.core.env.clock;
     let aborts_from = clock.now() + TRANSACTION_GRACE;
 
-    let mut versions = BTreeMap::<RaftGroupId, u64>::new();
+    let mut versions = Versions::new();
     let mut backed_up = BTreeSet::<RaftGroupId>::new();
     for unsettled in topics {
         let version = unsettled.closing.version;
@@ -162,13 +234,10 @@ async fn close_partitions(
             backed_up.extend(groups_of(unsettled.topic));
         }
     }
-    let request = |part: &[RaftGroupId]| {
-        Request::Close(part.iter().map(|group| (*group, versions[group])).collect())
-    };
 
     let mut pending: BTreeSet<RaftGroupId> = versions.keys().copied().collect();
     loop {
-        closed.extend(ask_replicas::<ClosedPartition>(backups, &pending, &request).await);
+        closed.extend(ask_to_close(backups, &pending, &versions).await);
         pending.retain(|group| match closed.get(group) {
             Some(partition) => partition.has_open_transaction && backed_up.contains(group),
             None => true,

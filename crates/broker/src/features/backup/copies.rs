@@ -5,15 +5,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use floe_metadata::State;
-use floe_model::{LeaderEpoch, RaftGroupId};
+use floe_model::{LeaderEpoch, Offset, RaftGroupId};
 use floe_remote::{CHUNKS_FOLDER, Chunk, GroupBackup, Stamp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::protocol::{Report, Round};
+use super::protocol::{Report, Round, UploadProgress};
 use super::{Backups, Failure, compacted};
 use crate::core::Core;
 use crate::core::remote::store::BackupStore;
@@ -45,6 +46,7 @@ pub(super) struct Copies {
     states: Mutex<BTreeMap<RaftGroupId, CopyState>>,
     waiting: Mutex<VecDeque<CopyJob>>,
     queued: Notify,
+    stored_chunks: AtomicU64,
 }
 
 impl Copies {
@@ -52,6 +54,20 @@ impl Copies {
         self.states.lock().retain(|group, state| {
             matches!(state, CopyState::Running) || core.raft.group(*group).is_some()
         });
+    }
+
+    pub(super) fn progress(&self, group: RaftGroupId, uploaded_offset: Offset) -> UploadProgress {
+        let has_copy = match self.states.lock().get(&group) {
+            Some(CopyState::Running) => true,
+            Some(CopyState::Ended { saved, .. }) => saved.is_some(),
+            None => false,
+        };
+
+        UploadProgress {
+            uploaded_offset,
+            has_copy,
+            chunk_count: self.stored_chunks.load(Ordering::Relaxed),
+        }
     }
 
     /// Takes the oldest job. While topics are closed, their copies and those of committed offsets come first.
@@ -220,6 +236,8 @@ impl ChunkWriter<'_> {
 
         let uploads = &self.backups.remote.uploads;
         uploads.uploaded_bytes.inc_by(chunk.size_bytes.into());
+        let copies = &self.backups.copies;
+        copies.stored_chunks.fetch_add(1, Ordering::Relaxed);
         Ok(chunk)
     }
 

@@ -51,6 +51,25 @@ pub(super) struct ClosedPartition {
     /// Only transaction markers can follow these offsets.
     pub(super) offsets: Range<Offset>,
     pub(super) has_open_transaction: bool,
+    pub(super) progress: UploadProgress,
+}
+
+/// What a leader has stored of a partition so far.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct UploadProgress {
+    /// Where its tiered objects end.
+    pub(super) uploaded_offset: Offset,
+    /// Whether a copy of it is queued, running or ready.
+    pub(super) has_copy: bool,
+    /// How many chunks the node has stored. It makes one copy at a time, so any chunk brings a queued one closer.
+    pub(super) chunk_count: u64,
+}
+
+impl UploadProgress {
+    pub(super) fn is_beyond(self, earlier: Self) -> bool {
+        let has_copied = self.has_copy && self.chunk_count != earlier.chunk_count;
+        self.uploaded_offset > earlier.uploaded_offset || has_copied
+    }
 }
 
 /// The backup that a request belongs to.
@@ -146,13 +165,18 @@ mod tests {
         let closed = ClosedPartition {
             offsets: Offset(1)..Offset(2),
             has_open_transaction: true,
+            progress: UploadProgress {
+                uploaded_offset: Offset(1),
+                has_copy: false,
+                chunk_count: 5,
+            },
         };
         let close = Request::Close(vec![(RaftGroupId(7), 9)]);
         let abort = Request::AbortTransactions(Vec::new());
 
         assert_eq!(versioned::encode(&close), [1, 6, 1, 7, 9]);
         assert_eq!(versioned::encode(&abort), [1, 7, 0]);
-        assert_eq!(versioned::encode(&closed), [1, 2, 4, 1]);
+        assert_eq!(versioned::encode(&closed), [1, 2, 4, 1, 2, 0, 5]);
     }
 
     #[test]

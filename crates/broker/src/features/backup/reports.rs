@@ -115,8 +115,12 @@ impl Backups {
             let closing = Box::pin(partition.close_to_producers(version));
             let end = tokio::time::timeout(time_left, closing).await.ok()?.ok()?;
 
+            let uploaded_offset = partition.stable_view().uploaded_offset();
+            let progress = self.copies.progress(group, uploaded_offset);
+
             let state = partition.state().lock();
             let closed = ClosedPartition {
+                progress,
                 offsets: state.log_start_offset.min(end)..end,
                 has_open_transaction: state.last_stable_offset(end) < end,
             };

@@ -37,7 +37,7 @@ const GRACE_MAX: Duration = Duration::from_secs(5);
 const REQUESTED_PATIENCE: Duration = Duration::from_secs(60);
 /// A deletion does without its final backup if the bucket does not respond within this time.
 const FINAL_BUCKET_WAIT: Duration = Duration::from_secs(3);
-/// The time limit of a final backup. With the closing before it, a deletion stays below the 30 seconds of admin clients.
+/// The time limit of a final backup. With the closing before it, a failure is reported within the 30 seconds of admin clients.
 const FINAL_LIMIT: Duration = Duration::from_secs(14);
 /// The end of that time, which is reserved for storing the backup itself.
 const FINAL_STORE_TIME: Duration = Duration::from_secs(3);
@@ -86,13 +86,14 @@ pub(super) fn recorded(state: &State) -> impl DoubleEndedIterator<Item = Stamp> 
 pub(super) async fn run(backups: Arc<Backups>) {
     let core = &*backups.core;
     let mut writer = Writer::new(&backups);
+    let mut postponements = closing::Postponements::new();
     let has_bucket = core.config.remote.bucket.is_some();
 
     loop {
         tokio::select! {
             biased;
             () = closing::await_unsettled(core) => {
-                Box::pin(closing::settle_all(&backups, &mut writer)).await;
+                Box::pin(closing::settle_all(&backups, &mut writer, &mut postponements)).await;
             }
             () = tokio::time::sleep(POLL_MAX.min(writer.interval / 4)), if has_bucket => {}
         }

@@ -189,6 +189,31 @@ async fn a_failing_bucket_does_not_prevent_a_deletion_and_the_restore_counts_the
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_waits_for_uploads_and_copies_that_outlast_one_backup() {
+    let cluster = Cluster::start_with(1, tiered).await;
+    let admin = admin_of(&cluster).await;
+    let orders = created(&cluster, "orders", &TIERED).await;
+    let state = created(&cluster, "state", &[("cleanup.policy", "compact")]).await;
+    Box::pin(admin.write_backup()).await.unwrap();
+
+    // The slow bucket needs more than 20 seconds for either topic.
+    set_fault(&cluster, SLOW, true);
+    write(&cluster, orders, 0..240).await;
+    put_keys(&cluster, state, 0..300).await;
+
+    let patient = admin.clone().timeout(Duration::from_secs(300));
+    let deletions = ["orders", "state"].map(|name| patient.delete_topic(name));
+    for outcome in join_all(deletions).await {
+        outcome.unwrap();
+    }
+    set_fault(&cluster, SLOW, false);
+
+    assert_eq!(outcome(&restore(&admin, "orders").await), (480, Some(0)));
+    assert_eq!(outcome(&restore(&admin, "state").await), (300, Some(0)));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_outlives_its_request_its_controller_and_its_leader() {
     let mut cluster = Cluster::start_with(3, tiered).await;
     let controller = cluster.broker(1).status().controller.unwrap();
