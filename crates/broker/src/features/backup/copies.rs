@@ -9,8 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use floe_metadata::State;
+use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_model::{LeaderEpoch, Offset, RaftGroupId};
 use floe_remote::{CHUNKS_FOLDER, Chunk, GroupBackup, Stamp};
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -46,6 +48,9 @@ pub(super) struct Copies {
     states: Mutex<BTreeMap<RaftGroupId, CopyState>>,
     waiting: Mutex<VecDeque<CopyJob>>,
     queued: Notify,
+    /// The committed offsets have their own queue, because a final backup cannot wait for a long copy to end.
+    waiting_offsets: Mutex<VecDeque<CopyJob>>,
+    offsets_queued: Notify,
     stored_chunks: AtomicU64,
 }
 
@@ -70,12 +75,12 @@ impl Copies {
         }
     }
 
-    /// Takes the oldest job. While topics are closed, their copies and those of committed offsets come first.
+    /// Takes the oldest job. While topics are closed, their copies come first.
     fn take_next(&self, state: &State) -> Option<CopyJob> {
         let deletions = state.deletions();
-        let is_urgent = |job: &CopyJob| match state.partition_of(job.group) {
-            Some((topic, _)) => deletions.closing(&topic.topic_id).is_some(),
-            None => true,
+        let is_urgent = |job: &CopyJob| {
+            let found = state.partition_of(job.group);
+            found.is_some_and(|(topic, _)| deletions.closing(&topic.topic_id).is_some())
         };
 
         let mut waiting = self.waiting.lock();
@@ -130,36 +135,65 @@ impl Copies {
             backup: round.stamp,
             previous_file,
         };
-        self.waiting.lock().push_back(job);
-        self.queued.notify_one();
+        if group < RaftGroupId::PARTITIONS_FIRST {
+            self.waiting_offsets.lock().push_back(job);
+            self.offsets_queued.notify_one();
+        } else {
+            self.waiting.lock().push_back(job);
+            self.queued.notify_one();
+        }
 
         in_progress
     }
 }
 
-/// Makes the requested copies, one at a time. Runs until the future is dropped.
+/// Makes the requested copies: those of partitions one at a time, and those of committed offsets beside them. Runs until the
+/// future is dropped.
 pub(super) async fn run(backups: Arc<Backups>) {
+    let mut offsets_workers = Vec::new();
+    for _ in 0..OFFSETS_PARTITIONS {
+        offsets_workers.push(serve_offsets(&backups));
+    }
+
+    tokio::join!(serve_partitions(&backups), join_all(offsets_workers));
+}
+
+async fn serve_partitions(backups: &Backups) {
     let copies = &backups.copies;
 
     loop {
         let next = copies.take_next(&backups.core.metadata.state());
-        let Some(job) = next else {
-            copies.queued.notified().await;
-            continue;
-        };
-
-        let outcome = Box::pin(copy(&backups, job.group, &job.previous_file)).await;
-        if let Err(failure) = &outcome {
-            tracing::info!(group = %job.group, %failure, "could not copy a Raft group for a backup");
+        match next {
+            Some(job) => perform(backups, job).await,
+            None => copies.queued.notified().await,
         }
-
-        let ended = CopyState::Ended {
-            epoch: job.epoch,
-            backup: job.backup,
-            saved: outcome.ok(),
-        };
-        copies.states.lock().insert(job.group, ended);
     }
+}
+
+async fn serve_offsets(backups: &Backups) {
+    let copies = &backups.copies;
+
+    loop {
+        let next = copies.waiting_offsets.lock().pop_front();
+        match next {
+            Some(job) => perform(backups, job).await,
+            None => copies.offsets_queued.notified().await,
+        }
+    }
+}
+
+async fn perform(backups: &Backups, job: CopyJob) {
+    let outcome = Box::pin(copy(backups, job.group, &job.previous_file)).await;
+    if let Err(failure) = &outcome {
+        tracing::info!(group = %job.group, %failure, "could not copy a Raft group for a backup");
+    }
+
+    let ended = CopyState::Ended {
+        epoch: job.epoch,
+        backup: job.backup,
+        saved: outcome.ok(),
+    };
+    backups.copies.states.lock().insert(job.group, ended);
 }
 
 async fn copy(
