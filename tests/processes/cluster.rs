@@ -41,6 +41,14 @@ impl Cluster {
         Self::up_with(nodes, true, &binary(), Timeouts::Generous)
     }
 
+    /// The same with further settings, each as `section.key=value`.
+    pub(crate) fn up_set(nodes: u16, settings: &[String]) -> Self {
+        let mut cluster = Self::new(nodes, false, &binary(), Timeouts::Generous);
+        cluster.set(settings);
+        cluster.up_again();
+        cluster
+    }
+
     /// The same with nodes of another build.
     pub(crate) fn up_of(build: &Path, nodes: u16) -> Self {
         Self::up_with(nodes, false, build, Timeouts::Generous)

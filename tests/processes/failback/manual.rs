@@ -3,6 +3,7 @@
 use std::process::Output;
 
 use super::sites::{Site, said};
+use crate::manual::{Commands, fill};
 
 const PAGE: &str = include_str!("../../../docs/mirroring.md");
 
@@ -10,7 +11,7 @@ const PAGE: &str = include_str!("../../../docs/mirroring.md");
 pub(super) struct Manual<'a> {
     pub(super) first: &'a Site,
     pub(super) second: &'a Site,
-    commands: std::vec::IntoIter<&'static str>,
+    commands: Commands,
 }
 
 /// One command, and the cluster that its profile names.
@@ -24,19 +25,16 @@ impl<'a> Manual<'a> {
         let (_, rest) = PAGE.split_once("### Fail back").unwrap();
         let (section, _) = rest.split_once("\n## ").unwrap();
 
-        let lines = section.lines().map(str::trim);
-        let commands = Vec::from_iter(lines.filter_map(|line| line.strip_prefix("floe ")));
         Self {
             first,
             second,
-            commands: commands.into_iter(),
+            commands: Commands::among(section.lines().map(str::trim)),
         }
     }
 
     /// The next command, which must begin with `start`.
     pub(super) fn next(&mut self, start: &str) -> Step<'a> {
-        let command = self.commands.next().expect(start);
-        assert!(command.starts_with(start), "{command} is not {start}");
+        let command = self.commands.next(start);
 
         let (line, profile) = command.split_once(" --profile ").unwrap();
         let words = line.split(' ').map(|word| match word {
@@ -55,18 +53,17 @@ impl<'a> Manual<'a> {
         }
     }
 
-    pub(super) fn assert_finished(mut self) {
-        assert_eq!(self.commands.next(), None);
+    pub(super) fn assert_finished(self) {
+        self.commands.assert_finished();
     }
 }
 
 impl Step<'_> {
     /// The same command with a value for one of its placeholders.
     pub(super) fn with(&self, placeholder: &str, value: &str) -> Self {
-        assert!(self.line.contains(placeholder), "{}", self.line);
         Self {
             site: self.site,
-            line: self.line.replace(placeholder, value),
+            line: fill(&self.line, placeholder, value),
         }
     }
 

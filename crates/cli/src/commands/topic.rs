@@ -67,8 +67,9 @@ pub(crate) enum TopicCommand {
     Restore(restore::RestoreArgs),
     /// Delete the oldest records of a topic, up to an offset or a time
     ///
-    /// The records become unreadable at once, and cannot be restored. Their disk space is freed in whole
-    /// segments. With a time, each partition keeps its first record at or after that time, and all later records.
+    /// The records become unreadable at once, and only `floe topic restore --as` can copy them from a backup. Their disk
+    /// space is freed in whole segments. With a time, each partition keeps its first record at or after that time, and
+    /// all later records.
     #[command(visible_alias = "trim")]
     DeleteRecords(delete_records::DeleteRecordsArgs),
     /// Show or change the cluster-wide defaults of topic settings

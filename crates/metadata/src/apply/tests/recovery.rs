@@ -57,7 +57,9 @@ fn a_restored_cluster_keeps_the_timeouts_of_its_groups() {
 #[test]
 fn the_manual_has_every_kind_of_replicated_state() {
     let manual = include_str!("../../../../../docs/recovery.md");
-    let rows = manual.lines().filter(|line| line.starts_with("| "));
+    let (_, rest) = manual.split_once("\n## What a recovery keeps\n").unwrap();
+    let section = rest.split("\n## ").next().unwrap();
+    let rows = section.lines().filter(|line| line.starts_with("| "));
 
     let expected: Vec<_> = floe_model::replicated::FATES
         .iter()
