@@ -25,9 +25,8 @@ const INTRODUCTION: &str = "\
 This page describes every `floe` command. For examples, run the command with `--help`.
 
 Commands write only data to stdout. With `-o json`, that is exactly one JSON document, or one object
-per line for `produce`, `consume`, `get`, `watch` and `queue dead`. All messages go to stderr. An error message states the problem,
-its context, and usually a command to run next. If a command fails before it has a result, stdout stays
-empty, even with `-o json`.
+per line for `produce`, `consume`, `get`, `watch` and `queue dead`. All messages go to stderr. If a command fails
+before it has a result, stdout stays empty, even with `-o json`.
 
 If the reader of stdout exits early, as in `floe consume t | head -1`, a command that only prints exits
 with code 0. Any other command continues, and its exit code reports the result. For example,
@@ -51,7 +50,9 @@ These conventions hold for all commands:
 | Durations | `250ms`, `30s`, `10m`, `1h` or `7d` |
 | Sizes | Bytes, powers of 1024 such as `64KiB` or `2Gi`, or powers of 1000 such as `2GB` |
 | The cluster | The [shared options](#shared-options), before or after the command, or a [profile](profiles.md) |
-| Destructive changes | They name the cluster on stderr. `--yes` skips the [confirmation](profiles.md#confirmations), if there is one. |
+| Repeatable changes | `--if-exists` and `--if-not-exists` succeed if there is nothing to do. |
+| Previews | `--dry-run` checks a change and shows its effects, without making it. |
+| Destructive changes | They name the cluster on stderr. `-y` or `--yes` skips the [confirmation](profiles.md#confirmations), if there is one. |
 
 If you know Kafka's tools, these are the equivalent commands. `--bootstrap-server` is another name for
 `--server`, and takes a node's client port (9192 by default), not its Kafka port.

@@ -1,9 +1,9 @@
 //! Renders the command tree as the Markdown sections of `docs/cli.md`.
 //!
-//! Invariant: an option is described once. The connection and output options have their own section, and a command
-//! that repeats another option links to the command that describes it.
+//! Invariant: an argument is described once. The connection and output options have their own section, and a command
+//! that repeats another option only names it in its usage.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use clap::builder::PossibleValue;
 use clap::{Arg, Args as _, Command};
@@ -13,13 +13,31 @@ use crate::arguments::{ConnectArgs, OutputArgs};
 const SHARED: &str = "
 ## Shared options
 
-A command with `[-o FORM]` in its usage accepts `--output`, and one with `[CONNECTION]` accepts the other options
-of this list.
+Every command that connects to a cluster accepts these options, and every command that prints a result accepts `--output`.
+Other arguments are described under the first command that has them, and later commands name them in their usage.
 
 ";
 
 /// The paragraphs at the end of a command's help that the page omits, by their first words.
-const OMITTED: [&str; 2] = ["Connection options", "Examples:"];
+const OMITTED: [&str; 3] = [
+    "Connection options",
+    "Examples:",
+    "Settings and their defaults:",
+];
+
+/// The verbs and their aliases, which the page's introduction lists for all commands.
+const SYNONYMS: [&[&str]; 4] = [
+    &["create", "add"],
+    &["list", "ls"],
+    &["describe", "show"],
+    &["delete", "remove", "rm"],
+];
+
+/// The flags that mean the same for all commands, and that the page's introduction describes.
+const CONVENTIONAL_FLAGS: [&str; 4] = ["dry-run", "if-exists", "if-not-exists", "yes"];
+
+/// A positional argument's help of up to this many words, such as "Name of the consumer group", only repeats its name.
+const NAME_ONLY_WORDS: usize = 5;
 
 /// Returns the shared options, followed by a section for each command.
 pub(super) fn render(mut root: Command) -> String {
@@ -27,10 +45,11 @@ pub(super) fn render(mut root: Command) -> String {
     let mut shared = OutputArgs::augment_args(ConnectArgs::augment_args(Command::new("shared")));
     shared.build();
     let shared: Vec<_> = arguments(&shared).map(describe).collect();
+
     let mut page = Page {
         text: format!("{SHARED}{}", shared.concat()),
         shared,
-        described_by: BTreeMap::new(),
+        described: BTreeSet::new(),
     };
     page.add_subcommands(&mut root, "floe");
     page.text
@@ -40,8 +59,8 @@ struct Page {
     text: String,
     /// The descriptions of the shared options.
     shared: Vec<String>,
-    /// The first command that printed each description of an option.
-    described_by: BTreeMap<String, String>,
+    /// The descriptions that earlier commands have printed.
+    described: BTreeSet<String>,
 }
 
 impl Page {
@@ -51,12 +70,11 @@ impl Page {
             if command.is_hide_set() || command.get_name() == "help" {
                 continue;
             }
+
             let path = format!("{parent_path} {}", command.get_name());
             self.add_paragraph(&format!("{level} {path}"));
-            let about = command.get_long_about().or(command.get_about());
-            let about = about.map(ToString::to_string).unwrap_or_default();
-            let aliases = note("alias", command.get_visible_aliases());
-            self.add_paragraph(&format!("{}{aliases}", escape(&about)));
+            self.add_paragraph(&about(command));
+
             if command.has_subcommands() {
                 self.add_subcommands(command, &path);
             } else {
@@ -67,30 +85,30 @@ impl Page {
     }
 
     fn add_usage(&mut self, command: &mut Command, path: &str) {
-        let mut usage = command.render_usage().to_string().replace("Usage: ", "");
+        let usage = command.render_usage().to_string();
+        let mut usage = usage.replace("Usage: ", "").replace(" [OPTIONS]", "");
+
         let mut list = String::new();
-        let mut repeated = BTreeMap::<String, Vec<String>>::new();
-        for argument in arguments(command) {
+        let mut repeated = String::new();
+        for argument in arguments(command).filter(|argument| !is_self_explanatory(argument)) {
             let description = describe(argument);
-            let is_shared = self.shared.contains(&description);
-            match (argument.get_long(), self.described_by.get(&description)) {
-                (Some("server"), _) if is_shared => usage.push_str(" [CONNECTION]"),
-                (Some("output"), _) if is_shared => usage.push_str(" [-o FORM]"),
-                (Some(flag), Some(earlier)) => {
-                    let flags = repeated.entry(earlier.clone()).or_default();
-                    flags.push(format!("`--{flag}`"));
-                }
-                _ => {
-                    list.push_str(&description);
-                    self.described_by.insert(description, path.to_owned());
-                }
+            if self.shared.contains(&description) {
+                continue;
+            }
+
+            let is_conventional = CONVENTIONAL_FLAGS.contains(&argument.get_long().unwrap_or(""));
+            if !is_conventional && self.described.insert(description.clone()) {
+                list.push_str(&description);
+            } else if let Some(flag) = argument.get_long().filter(|flag| !has_flag(&usage, flag)) {
+                repeated.push_str(&format!(" [--{flag}]"));
             }
         }
-        for (earlier, flags) in repeated {
-            let (flags, anchor) = (flags.join(", "), earlier.replace(' ', "-"));
-            list.push_str(&format!("- {flags}: see [{earlier}](#{anchor})\n"));
+
+        // Options must precede the separator of a trailing command.
+        usage.insert_str(usage.find(" -- ").unwrap_or(usage.len()), &repeated);
+        if usage != path {
+            self.add_paragraph(&format!("`{usage}`"));
         }
-        self.add_paragraph(&format!("`{usage}`"));
         self.add_paragraph(&list);
     }
 
@@ -108,6 +126,35 @@ impl Page {
             self.text.push_str(&format!("\n{}\n", text.trim_end()));
         }
     }
+}
+
+/// Returns a command's description, with the aliases that the introduction does not list.
+fn about(command: &Command) -> String {
+    // The summary of a group only enumerates the sections that follow it.
+    let summary = command.get_about().filter(|_| !command.has_subcommands());
+    let text = command.get_long_about().or(summary);
+    let text = text.map(ToString::to_string).unwrap_or_default();
+
+    let is_synonym = |alias: &str| {
+        let mut all = SYNONYMS.iter();
+        all.any(|verbs| verbs.contains(&alias) && verbs.contains(&command.get_name()))
+    };
+    let aliases = command.get_visible_aliases();
+    let aliases = note("alias", aliases.filter(|alias| !is_synonym(alias)));
+    format!("{}{aliases}", escape(&text))
+}
+
+/// Whether the name of a positional argument in the usage says as much as its help.
+fn is_self_explanatory(argument: &Arg) -> bool {
+    let help = argument.get_help().map(ToString::to_string);
+    let help = help.unwrap_or_default();
+    let has_default = help.contains("[default");
+    argument.is_positional() && !has_default && help.split(' ').count() <= NAME_ONLY_WORDS
+}
+
+fn has_flag(usage: &str, flag: &str) -> bool {
+    let mut words = usage.split([' ', '<', '>', '|']);
+    words.any(|word| word.strip_prefix("--") == Some(flag))
 }
 
 fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
@@ -176,7 +223,14 @@ mod tests {
         for option in ["--server <HOST:PORT>", "--output <FORM>", "--deny <USER>"] {
             assert_eq!(page.matches(&format!("{option}`:")).count(), 1, "{option}");
         }
-        assert!(page.contains("see [floe acl add](#floe-acl-add)"));
+        assert!(page.contains("`floe topic delete <TOPIC> [--if-exists] [--dry-run] [--yes]`"));
+    }
+
+    #[test]
+    fn only_positional_arguments_that_need_an_explanation_have_one() {
+        let page = render(command_tree());
+        assert!(!page.contains("- `<QUEUE>`"));
+        assert!(page.contains("- `[SOURCE]`: The source [default: all]"));
     }
 
     #[test]
