@@ -11,6 +11,8 @@ use floe_env::BucketError;
 use crate::connector::Unreachable;
 
 const TEXT_CHARS_MAX: usize = 200;
+/// The library reports a redirect without a `Location` header with these words, and without its status.
+const BARE_REDIRECT: &str = "redirect without LOCATION";
 /// These codes ask for another attempt, whatever their HTTP status. A bulk deletion reports them without one.
 const TRANSIENT_CODES: [&str; 9] = [
     "BadDigest",
@@ -73,12 +75,18 @@ impl Response {
         let status_line = between("status code: ", ':');
         let start = || shortened(text.split(['<', '\n']).next().unwrap_or_default());
 
+        let status: Option<u16> = status_line
+            .as_ref()
+            .and_then(|it| it.get(..3)?.parse().ok());
+        let is_redirect = match status {
+            Some(status) => (300..400).contains(&status),
+            None => text.contains(BARE_REDIRECT),
+        };
+
         Self {
-            status: status_line
-                .as_ref()
-                .and_then(|it| it.get(..3)?.parse().ok()),
+            status,
             summary: code.clone().or(status_line).unwrap_or_else(start),
-            is_redirect: text.contains("redirect"),
+            is_redirect,
             code,
         }
     }
@@ -112,7 +120,8 @@ impl Response {
                 BucketError::Unreadable(described("the object is truncated"))
             }
             None if self.is_redirect => BucketError::Refused(
-                "the store redirects the request; check remote.region".to_owned(),
+                "the store redirects the request; check remote.region and remote.endpoint"
+                    .to_owned(),
             ),
             None if self.status.is_some() => BucketError::Refused(not_s3()),
             // A successful response that cannot be parsed may have been cut short.
@@ -136,9 +145,9 @@ fn cause_of_refusal(code: &str) -> &'static str {
         }
         "ExpiredToken" | "InvalidToken" => "the session token is invalid or has expired",
         "RequestTimeTooSkewed" => "the clock of this node differs too much from that of the store",
-        "AuthorizationHeaderMalformed" | "PermanentRedirect" => {
-            "the bucket is not in remote.region"
-        }
+        "AuthorizationHeaderMalformed"
+        | "IllegalLocationConstraintException"
+        | "PermanentRedirect" => "the bucket is not in remote.region",
         _ if code.starts_with("KMS.") => "the store cannot use the KMS key; check remote.kms_key",
         _ => "the store has refused the request",
     }

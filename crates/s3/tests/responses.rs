@@ -131,6 +131,37 @@ fn overload_and_broken_connections_are_transient_and_blame_no_setting() {
 }
 
 #[test]
+fn every_response_of_another_region_names_the_region() {
+    let redirect =
+        |status| response(status, "").replacen("\r\n", "\r\nlocation: http://other.test/\r\n", 1);
+
+    for answer in [
+        redirect(301),
+        redirect(302),
+        redirect(307),
+        refusal(301, "PermanentRedirect"),
+        refusal(400, "AuthorizationHeaderMalformed"),
+        refusal(400, "IllegalLocationConstraintException"),
+    ] {
+        let error = Store::answering(vec![answer]).read_error();
+        assert!(
+            !error.is_transient() && error.to_string().contains("remote.region"),
+            "{error:?}"
+        );
+    }
+}
+
+#[test]
+fn a_page_that_only_mentions_a_redirect_does_not_blame_the_region() {
+    let answer = response(404, "<html>We will redirect you.</html>");
+
+    assert_eq!(
+        Store::answering(vec![answer]).read_error().to_string(),
+        "the response is not that of an S3 store (404 Not Found); check remote.endpoint"
+    );
+}
+
+#[test]
 fn an_archived_or_truncated_object_is_no_failure_of_the_bucket() {
     for (answer, cause) in [
         (refusal(403, "InvalidObjectState"), "archived"),
