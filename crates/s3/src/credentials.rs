@@ -11,7 +11,7 @@ use object_store::CredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
 use parking_lot::Mutex;
 
-use crate::SettingsError;
+use crate::{SettingsError, amazon};
 
 /// How often the key file is read again, so that keys can be rotated without a restart.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -46,6 +46,7 @@ impl Credentials {
     pub(crate) fn configure(
         &self,
         builder: AmazonS3Builder,
+        region: &str,
         env: &Env,
     ) -> Result<AmazonS3Builder, SettingsError> {
         Ok(match self {
@@ -59,7 +60,8 @@ impl Credentials {
                 role_arn,
             } => builder
                 .with_config(Key::WebIdentityTokenFile, token_file)
-                .with_config(Key::RoleArn, role_arn),
+                .with_config(Key::RoleArn, role_arn)
+                .with_config(Key::StsEndpoint, amazon::service_url("sts", region)),
             Self::Task(path) => builder.with_config(Key::ContainerCredentialsRelativeUri, path),
             Self::Pod { url, token_file } => builder
                 .with_config(Key::ContainerCredentialsFullUri, url)
@@ -149,6 +151,25 @@ fn parse(text: &str) -> Result<AwsCredential, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_web_identity_uses_the_token_service_of_its_region() {
+        let env = Env::real().unwrap();
+        let credentials = Credentials::WebIdentity {
+            token_file: "token".to_owned(),
+            role_arn: "role".to_owned(),
+        };
+
+        for (region, url) in [
+            ("eu-west-1", "https://sts.eu-west-1.amazonaws.com"),
+            ("cn-north-1", "https://sts.cn-north-1.amazonaws.com.cn"),
+            ("eusc-de-east-1", "https://sts.eusc-de-east-1.amazonaws.eu"),
+        ] {
+            let builder = credentials.configure(AmazonS3Builder::new(), region, &env);
+            let configured = builder.unwrap().get_config_value(&Key::StsEndpoint);
+            assert_eq!(configured.as_deref(), Some(url));
+        }
+    }
 
     #[test]
     fn a_key_file_is_a_profile_or_environment_variables_and_its_errors_show_no_secret() {

@@ -5,6 +5,7 @@
 //! - Credentials are configured, never discovered. With a key file, only the endpoint is contacted.
 //! - Only this crate uses the `object_store` library, and its connections go through [`floe_env::Net`].
 
+mod amazon;
 mod connector;
 mod credentials;
 mod explanation;
@@ -49,8 +50,8 @@ impl S3Bucket {
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(bucket)
             .with_region(&settings.region)
-            .with_endpoint(endpoint.to_string())
-            .with_virtual_hosted_style_request(settings.is_virtual_hosted)
+            .with_endpoint(endpoint.origin.to_string())
+            .with_virtual_hosted_style_request(endpoint.is_virtual_hosted)
             // Object Lock requires a checksum. This one costs nothing, because the signature needs it too.
             .with_checksum_algorithm(Checksum::SHA256)
             .with_allow_http(true)
@@ -58,12 +59,16 @@ impl S3Bucket {
                 max_retries: 0,
                 ..RetryConfig::default()
             })
-            .with_http_connector(Connector::new(settings, &endpoint, env)?);
+            .with_http_connector(Connector::new(settings, &endpoint.origin, env)?);
         if let Some(key) = settings.kms_key()? {
             builder = builder.with_sse_kms_encryption(key);
         }
 
-        let store = settings.credentials.configure(builder, env)?.build();
+        builder = settings
+            .credentials
+            .configure(builder, &settings.region, env)?;
+
+        let store = builder.build();
         Ok(Self {
             url: settings.url.clone(),
             prefix,

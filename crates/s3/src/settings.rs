@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use hyper::Uri;
 use object_store::path::Path;
 
-use crate::Credentials;
+use crate::{Credentials, amazon};
 
 /// Where a bucket is, and how to authenticate to it.
 #[derive(Clone, Debug)]
@@ -110,6 +110,13 @@ impl fmt::Display for Origin {
     }
 }
 
+/// The server that receives the requests for a bucket.
+pub(crate) struct Endpoint {
+    pub(crate) origin: Origin,
+    /// Whether the origin contains the bucket's name, so that paths do not.
+    pub(crate) is_virtual_hosted: bool,
+}
+
 fn is_name(text: &str, punctuation: &str) -> bool {
     !text.is_empty()
         && text
@@ -138,22 +145,33 @@ impl S3Settings {
         }
     }
 
-    /// The server that receives the requests for the bucket.
-    pub(crate) fn endpoint(&self) -> Result<Origin, SettingsError> {
+    pub(crate) fn endpoint(&self) -> Result<Endpoint, SettingsError> {
         let store = self.store_origin()?;
-        if !self.is_virtual_hosted {
-            return Ok(store);
+        let (bucket, _) = self.bucket_and_prefix()?;
+        let host = store.addr.split(':').next().unwrap_or_default();
+
+        // The wildcard in Amazon's certificate matches no name with a dot, so such a bucket goes into the path, as in
+        // Amazon's SDKs. A private CA, such as that of a proxy, can certify any name.
+        let has_amazon_certificate =
+            store.is_https && self.ca.is_none() && amazon::is_host(host, &self.region);
+        if !self.is_virtual_hosted || (has_amazon_certificate && bucket.contains('.')) {
+            return Ok(Endpoint {
+                origin: store,
+                is_virtual_hosted: false,
+            });
         }
 
-        let host = store.addr.split(':').next().unwrap_or_default();
         if host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok() {
             return Err(SettingsError::VirtualHost);
         }
 
-        let (bucket, _) = self.bucket_and_prefix()?;
-        Ok(Origin {
+        let origin = Origin {
             addr: format!("{}.{}", bucket.to_lowercase(), store.addr),
             ..store
+        };
+        Ok(Endpoint {
+            origin,
+            is_virtual_hosted: true,
         })
     }
 
@@ -161,16 +179,87 @@ impl S3Settings {
         if !is_name(&self.region, "-") {
             return Err(SettingsError::Region);
         }
-        let amazon = || format!("https://s3.{}.amazonaws.com", self.region);
         let uri = self
             .endpoint
             .clone()
-            .unwrap_or_else(amazon)
+            .unwrap_or_else(|| amazon::service_url("s3", &self.region))
             .parse::<Uri>()
             .ok();
         let uri = uri.filter(|uri| uri.path() == "/" && uri.query().is_none());
         uri.as_ref()
             .and_then(Origin::of)
             .ok_or(SettingsError::Endpoint)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn virtual_hosted(bucket: &str, region: &str) -> S3Settings {
+        S3Settings {
+            url: format!("s3://{bucket}/floe.1"),
+            endpoint: None,
+            is_virtual_hosted: true,
+            kms_key: None,
+            region: region.to_owned(),
+            ca: None,
+            credentials: Credentials::File("keys".into()),
+        }
+    }
+
+    /// The URL below which the library addresses the bucket's objects.
+    fn bucket_url(settings: &S3Settings) -> String {
+        let endpoint = settings.endpoint().unwrap();
+        let (bucket, _) = settings.bucket_and_prefix().unwrap();
+
+        if endpoint.is_virtual_hosted {
+            endpoint.origin.to_string()
+        } else {
+            format!("{}/{bucket}", endpoint.origin)
+        }
+    }
+
+    #[test]
+    fn the_default_endpoint_is_in_the_domain_of_the_region() {
+        for (region, domain) in [
+            ("us-east-1", "amazonaws.com"),
+            ("us-gov-west-1", "amazonaws.com"),
+            ("cn-northwest-1", "amazonaws.com.cn"),
+            ("eusc-de-east-1", "amazonaws.eu"),
+            ("us-isob-east-1", "sc2s.sgov.gov"),
+        ] {
+            assert_eq!(
+                bucket_url(&virtual_hosted("orders", region)),
+                format!("https://orders.s3.{region}.{domain}")
+            );
+        }
+    }
+
+    #[test]
+    fn a_bucket_with_a_dot_is_in_the_path_only_under_the_certificate_of_amazon() {
+        let mut settings = virtual_hosted("a.b", "cn-north-1");
+        assert_eq!(
+            bucket_url(&settings),
+            "https://s3.cn-north-1.amazonaws.com.cn/a.b"
+        );
+
+        settings.region = "us-east-1".to_owned();
+        for (endpoint, url) in [
+            ("https://S3.AmazonAWS.com", "https://s3.amazonaws.com/a.b"),
+            ("http://s3.amazonaws.com", "http://a.b.s3.amazonaws.com"),
+            ("https://store.test", "https://a.b.store.test"),
+            ("https://notamazonaws.com", "https://a.b.notamazonaws.com"),
+        ] {
+            settings.endpoint = Some(endpoint.to_owned());
+            assert_eq!(bucket_url(&settings), url);
+        }
+
+        settings.endpoint = None;
+        settings.ca = Some("proxy.pem".into());
+        assert_eq!(
+            bucket_url(&settings),
+            "https://a.b.s3.us-east-1.amazonaws.com"
+        );
     }
 }

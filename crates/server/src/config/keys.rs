@@ -257,7 +257,8 @@ keys! {
         "The URL of an S3-compatible store. If empty, Amazon S3 is used.";
     REMOTE_VIRTUAL_HOSTED = "remote.virtual_hosted", Kind::Bool, "false",
         "Whether requests go to `BUCKET.HOST` instead of `HOST/BUCKET`. Leave the bucket's name \
-         out of remote.endpoint in both cases.";
+         out of remote.endpoint in both cases. With Amazon's certificate, a name with a dot always \
+         goes into the path.";
     REMOTE_KMS_KEY = "remote.kms_key", Kind::OptionalText, "",
         "The id, alias or ARN of the KMS key with which the store encrypts new objects (SSE-KMS). \
          If empty, the bucket's default encryption applies.";
