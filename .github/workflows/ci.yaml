@@ -33,7 +33,10 @@ jobs:
             ~/.cargo/registry
             ~/.cache/floe-ci
           key: ci-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
-      - run: .ci/run
+      # Power cuts and the tests that mount disks need root, and AppArmor denies other users the namespaces for network faults.
+      - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" FLOE_TEST_REQUIRE_FAULTS=1 .ci/run
+      # The cache is saved without root.
+      - run: sudo chown -R "$USER:" ~/.cargo/registry ~/.cache/floe-ci
 
   macos:
     runs-on: macos-15

@@ -189,12 +189,23 @@ more_processes() {
 # --- faults ---------------------------------------------------------------------------------
 
 # Injects the faults $2 into real nodes for $1 seconds. Faults that this machine does not support are skipped, so the
-# list should include kills, which require no privileges.
+# list should include kills, which require no privileges. With FLOE_TEST_REQUIRE_FAULTS=1, they fail the step instead.
 real_faults() {
+  [ -z "${FLOE_TEST_REQUIRE_FAULTS:-}" ] || require_faults "$2"
   [ "$(uname)" = Linux ] || { echo "SKIPPED the faults $2: they need Linux"; return; }
 
   scripts/jepsen real --seconds "$1" --nodes 3 --faults "$2" --first-seed "$first_seed" -o json | tee "$job_dir/faults.json"
   tr '{' '\n' <"$job_dir/faults.json" | sed -n 's/^"fault":"\([^"]*\)","reason":"\(.*\)"}.*/SKIPPED the fault \1: \2/p'
+}
+
+require_faults() {
+  local diagnosis fault
+  # The status is 5 if any fault is unsupported, even one that is not in the list.
+  diagnosis=$(scripts/jepsen doctor) || [ $? -eq 5 ]
+
+  for fault in ${1//,/ }; do
+    [[ $diagnosis == *"\"name\":\"$fault\",\"possible\":true"* ]] || { echo "this machine cannot inject $fault: $diagnosis"; return 1; }
+  done
 }
 
 # Runs the simulator with the remaining arguments, starting $1 seeds after the first.

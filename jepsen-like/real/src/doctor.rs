@@ -208,7 +208,10 @@ async fn probe(script: &str) -> Result<(), String> {
 fn remedy(need: Capability, is_isolated: bool) -> String {
     let words = match need {
         _ if !cfg!(target_os = "linux") => "run it on Linux",
-        _ if !is_isolated => "run it as root, or: sysctl kernel.unprivileged_userns_clone=1",
+        _ if !is_isolated => {
+            "run it as root, or: sysctl kernel.unprivileged_userns_clone=1 \
+             (Ubuntu: kernel.apparmor_restrict_unprivileged_userns=0)"
+        }
         Capability::ClientCut | Capability::Filter | Capability::Rejection => {
             "apt-get install iproute2 nftables"
         }
