@@ -7,7 +7,6 @@
 name: floe-source
 
 x-from-source: &from-source
-  image: floe:${FLOE_BUILD_PROFILE:-dev}
   # The image is never pulled, and never older than the source.
   pull_policy: build
   build:
@@ -18,6 +17,7 @@ x-from-source: &from-source
 services:
   floe:
     <<: *from-source
+    image: floe:${FLOE_BUILD_PROFILE:-dev}
     extends:
       file: packaging/compose/single.yaml
       service: floe
@@ -31,6 +31,8 @@ services:
 
   demo:
     <<: *from-source
+    # Compose builds services in parallel, and two exports of one tag can fail. The layers are shared.
+    image: floe:${FLOE_BUILD_PROFILE:-dev}-demo
     profiles: [demo]
     command: [demo, --map, "0.0.0.0:9390", --console, "0.0.0.0:9395"]
     ports:

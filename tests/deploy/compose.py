@@ -27,9 +27,9 @@ class ComposeTest(EngineTest):
         self.services: dict[str, Any] = {}
         self.containers: dict[str, Container] = {}
 
-    def parse(self, file: Path, *names: str) -> Any:
+    def parse(self, file: Path, *names: str, options: Sequence[str] = ()) -> Any:
         # Compose only parses the file. It is kept away from any container engine that this machine has.
-        compose = ["env", f"DOCKER_HOST=unix://{self.directory}/no-engine", "docker-compose", "--file", file]
+        compose = ["env", f"DOCKER_HOST=unix://{self.directory}/no-engine", "docker-compose", "--file", file, *options]
         return json.loads(run(*compose, "config", "--format", "json", *names))["services"]
 
     def up(self, services: dict[str, Any]) -> None:

@@ -1,6 +1,7 @@
 """The Compose files on real nodes, with clients on the host and in another container."""
 
 import json
+import re
 import subprocess
 
 from launcher.cluster import until
@@ -136,13 +137,22 @@ class Compose(ComposeTest):
             until(lambda: "waiting_for_seed" in self.findings(lost), f"{lost} waits for floe-3")
             self.assertNotIn(FOUNDING, self.output(self.containers[lost]))
 
-    def test_a_clone_builds_one_image_for_the_node_and_the_demo(self) -> None:
+    def test_a_clone_builds_the_same_layers_for_the_node_and_the_demo_under_two_tags(self) -> None:
         services = self.parse(ROOT / "compose.yaml", "floe", "demo")
+        image = f"floe:{services['floe']['build']['args']['PROFILE']}"
 
-        for key in ("image", "build", "pull_policy"):
+        self.assertEqual([services[name]["image"] for name in ("floe", "demo")], [image, f"{image}-demo"])
+        for key in ("build", "pull_policy"):
             self.assertEqual(services["floe"][key], services["demo"][key])
         self.assertEqual(services["floe"]["pull_policy"], "build")
         self.assertEqual(services["floe"]["build"]["context"], str(ROOT))
+
+    def test_the_manual_removes_every_service_of_a_clone(self) -> None:
+        [options] = re.findall(r"`docker compose (.*) down` removes all", (ROOT / "docs/deploy/compose.md").read_text())
+        everything = self.parse(ROOT / "compose.yaml", options=["--profile", "*"])
+
+        self.assertIn("floe-apps", everything)
+        self.assertCountEqual(self.parse(ROOT / "compose.yaml", options=options.split()), everything)
 
     def test_a_clone_starts_a_node(self) -> None:
         self.check_node_of_clone()
