@@ -4,6 +4,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import signal
 import socket
 import ssl
@@ -169,6 +170,24 @@ class Docker(EngineTest):
             self.assertNotIn("advertises", doctor(9692).stderr)
             self.assertTrue(is_served("http://127.0.0.1:9792/api/v1/topics"))
 
+    def test_the_example_with_other_ports_works_on_the_host_and_in_the_container(self) -> None:
+        section = (ROOT / "docs/deploy/docker.md").read_text().partition("### Other ports or hosts")[2]
+        example = section.split("```")[1]
+        ports = {int(published): int(target) for published, target in re.findall(r"-p 127.0.0.1:(\d+):(\d+)", example)}
+        node = self.launch(self.create(ports=ports, environment=dict(re.findall(r"-e (\w+)=(\S+)", example))))
+        self.await_image_check(node)
+
+        on_host = ["--server", "localhost:9692"]
+        run(floe_binary(), "topic", "create", "greetings", *on_host)
+        run(floe_binary(), "produce", "greetings", *on_host, text="hello\n")
+        self.assertEqual(node.execute("floe", "consume", "greetings", "--number", "1"), "hello\n")
+
+        node.execute("floe", "topic", "create", "orders")
+        with writing("orders", {"bootstrap.servers": "127.0.0.1:9592"}):
+            doctor = subprocess.run([floe_binary(), "doctor", *on_host], capture_output=True, text=True, timeout=LIMIT_S)
+        self.assertEqual(doctor.returncode, 0, doctor)
+        self.assertNotIn("advertises", doctor.stderr)
+
     def test_the_variable_of_kafka_causes_a_warning_unless_floe_has_its_own(self) -> None:
         node = self.create(environment={"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:9592"})
         own = [*IMAGE_CONFIG, "--set", "listeners.kafka_advertised=localhost:9092"]
@@ -227,6 +246,21 @@ class Docker(EngineTest):
     def test_the_manual_publishes_ports_only_on_the_loopback_interface(self) -> None:
         for file in [ROOT / "README.md", ROOT / "scripts/package", *(ROOT / "docs").rglob("*.md")]:
             self.assertEqual(re.findall(r"-p \d+:\d+", file.read_text()), [], file)
+
+    def test_git_ignores_the_keys_and_the_data_that_the_manual_creates(self) -> None:
+        pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
+        manual = "\n".join(page.read_text() for page in pages if page.parent.name != "adr")
+
+        created = re.findall(r"docker compose cp \S+/(\S+) \.$", manual, re.MULTILINE)
+        created += [f"{folder}/file" for folder in re.findall(r"floe [^`\n]*--(?:data-)?dir (?:\./)?([a-z][\w-]*)", manual)]
+        for private in re.findall(r"\(umask 077.*", manual):
+            created += re.findall(r"> (\w[\w.-]*)", private)
+        self.assertLessEqual({"signing.pem", "secure-data/file", "admin.txt"}, set(created))
+
+        checkout = self.directory / "checkout"
+        run("git", "init", checkout)
+        shutil.copy(ROOT / ".gitignore", checkout)
+        self.assertCountEqual(run("git", "-C", checkout, "check-ignore", *created).splitlines(), created)
 
 
 def has_handler(container: Container, number: int) -> bool:
