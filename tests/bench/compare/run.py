@@ -24,13 +24,13 @@ MARKS: dict[LoadTable, tuple[str, str]] = {
     "load": LOAD_MARKS,
     "disk": DISK_MARKS,
 }
-MANUAL_PAGE = "docs/benchmarks.md"
-# The tables of synthetic workloads stand beside their harness.
+# The manual summarizes this page. The synthetic workloads stand beside their descriptions instead.
+RESULTS_PAGE = "tests/bench/results.md"
 PAGES: dict[LoadTable, str] = {
-    "production": MANUAL_PAGE,
+    "production": RESULTS_PAGE,
     "traffic": "tests/bench/README.md",
     "load": "tests/bench/README.md",
-    "disk": MANUAL_PAGE,
+    "disk": RESULTS_PAGE,
 }
 
 
@@ -55,9 +55,10 @@ def write_docs(root: Path, report: Report) -> None:
     shared["rows"] = [row for row in report["rows"] if row["workload"].startswith(queues.ROW)]
     java["rows"] = [row for row in report["rows"] if row not in shared["rows"]]
     if shared["rows"]:
-        _replace(root / MANUAL_PAGE, QUEUE_MARKS, java_markdown(shared))
+        _replace(root / RESULTS_PAGE, QUEUE_MARKS, java_markdown(shared))
     if java["rows"]:
-        _replace(root / MANUAL_PAGE, JAVA_MARKS, f"{java_markdown(java)}\n![The ratios as bars]({PLOT})\n")
+        _replace(root / RESULTS_PAGE, JAVA_MARKS, f"{java_markdown(java)}\n![The ratios as bars](../../docs/{PLOT})\n")
+        (root / "docs").mkdir(exist_ok=True)
         (root / "docs" / PLOT).write_text(plot.svg(java["rows"]))
 
 

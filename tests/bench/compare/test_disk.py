@@ -66,8 +66,8 @@ class Table(unittest.TestCase):
         report = java_report()
         report["rows"], report["disk"] = [], load([measured("floe", 1000)], ["floe"])
         with tempfile.TemporaryDirectory() as root:
-            page = Path(root, "docs", "benchmarks.md")
-            page.parent.mkdir()
+            page = Path(root, run.RESULTS_PAGE)
+            page.parent.mkdir(parents=True)
             page.write_text("outdated".join(run.DISK_MARKS))
             run.write_docs(Path(root), report)
             self.assertRegex(page.read_text(), r"(?s)in -->\n\| workload.*a flood.*volume of 30 MB/s.*\n<!-- end")

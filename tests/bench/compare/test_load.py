@@ -4,6 +4,7 @@ import contextlib
 import io
 import json
 import os
+import re
 import shutil
 import tempfile
 import unittest
@@ -159,7 +160,7 @@ class Table(unittest.TestCase):
 
 
 class Documentation(unittest.TestCase):
-    PAGES = (run.PAGES["load"], run.MANUAL_PAGE)
+    PAGES = (run.PAGES["load"], run.RESULTS_PAGE)
 
     def read(self, root: Path) -> str:
         return "".join((root / page).read_text() for page in self.PAGES)
@@ -169,7 +170,7 @@ class Documentation(unittest.TestCase):
         with tempfile.TemporaryDirectory() as name:
             root = Path(name)
             for page in self.PAGES:
-                (root / page).parent.mkdir(parents=True)
+                (root / page).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy(ROOT / page, root / page)
             (root / "saved.json").write_text(json.dumps(report))
             with (
@@ -191,6 +192,16 @@ class Documentation(unittest.TestCase):
         self.assertEqual(only_load.partition(end)[2], before.partition(end)[2])
         self.assertEqual(next(line for line in only_load.partition(start)[2].splitlines() if line.startswith("|")).count("figure"), 1)
         self.assertIn("| a flood |", only_load)
+
+    def test_the_manual_has_the_figures_of_the_full_results(self) -> None:
+        manual = (ROOT / "docs/benchmarks.md").read_text().partition("## Mirrors")[0]
+        rows = [line for line in manual.splitlines() if line.startswith("| ")]
+        number = re.compile(r"\d+(?:[,.]\d+)*")
+
+        summarized = set(number.findall("\n".join(rows)))
+        published = set(number.findall((ROOT / run.RESULTS_PAGE).read_text()))
+        self.assertTrue(summarized)
+        self.assertEqual(summarized - published, set())
 
 
 if __name__ == "__main__":

@@ -87,9 +87,9 @@ class Baseline(unittest.TestCase):
         report["failures"] = ["round 1, baseline, codecs: slow", "round 1, floe, idle: gone"]
 
         with tempfile.TemporaryDirectory() as root:
-            pages = {Path(root, run.PAGES["traffic"]): run.MARKS["traffic"], Path(root, run.MANUAL_PAGE): run.JAVA_MARKS}
+            pages = {Path(root, run.PAGES["traffic"]): run.MARKS["traffic"], Path(root, run.RESULTS_PAGE): run.JAVA_MARKS}
             for page, marks in pages.items():
-                page.parent.mkdir(parents=True)
+                page.parent.mkdir(parents=True, exist_ok=True)
                 page.write_text("\n".join(marks))
             run.write_docs(Path(root), report)
             published = "".join(page.read_text() for page in pages)
