@@ -277,7 +277,7 @@ impl Producer {
     ///
     /// # Errors
     /// `TooLarge` if the record exceeds both 8 MiB and the topic's `max.message.bytes`, `NotFound` if its partition
-    /// does not exist, `Closed`.
+    /// does not exist or while the topic is deleted, `Closed`.
     pub async fn enqueue(&self, record: Record) -> Result<Delivery, Error> {
         let called_at = self.handle.shared.client.core.env.clock.now();
         self.enqueue_since(record, called_at).await

@@ -96,13 +96,12 @@ impl Application {
 /// Sends one record after the other. Like an application, it continues after an error.
 async fn produce(servers: String, acknowledged: Arc<Mutex<Values>>) {
     let client = connect(&servers).await;
-    // Unlike the producer of a single topic, this one outlives the deletion of its topic.
-    let producer = client.multi_topic_producer().build().await.unwrap();
+    let producer = client.producer("orders").build().await.unwrap();
 
     for number in 0..u64::MAX {
         let value = format!("order-{number}");
         let record = Record::new(value.clone()).key(value.clone());
-        if producer.send("orders", record).await.is_ok() {
+        if producer.send(record).await.is_ok() {
             acknowledged.lock().unwrap().insert(value);
         }
         tokio::time::sleep(PRODUCE_INTERVAL).await;

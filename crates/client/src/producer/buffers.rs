@@ -75,6 +75,8 @@ pub(super) struct Buffers {
     pub(super) flushes: u32,
     /// Why no more records are accepted.
     pub(super) refusal: Option<Error>,
+    /// The error for new records while the topic does not exist.
+    pub(super) missing_topic: Option<Error>,
     /// The first failure since the last flush.
     pub(super) failure: Option<Error>,
     /// Partitions that accept no more records, each with the failure that stopped it.
@@ -105,6 +107,7 @@ impl Buffers {
             pending_records: 0,
             flushes: 0,
             refusal: None,
+            missing_topic: None,
             failure: None,
             stopped: BTreeMap::new(),
             failed: FailedBatches::default(),
@@ -144,7 +147,7 @@ impl Buffers {
         wall_ms: impl FnOnce() -> i64,
         now: impl FnOnce() -> Duration,
     ) -> Result<(Delivery, bool), Error> {
-        if let Some(refusal) = &self.refusal {
+        if let Some(refusal) = self.refusal.as_ref().or(self.missing_topic.as_ref()) {
             return Err(refusal.clone());
         }
         let partition = self.partition_of(&record)?;

@@ -37,6 +37,8 @@ use crate::{Error, ErrorKind};
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The topic's metadata is refreshed when it reaches this age, to discover new partitions.
 const LAYOUT_AGE_MAX: Duration = Duration::from_secs(60);
+/// How often a deleted topic is looked up. Records are refused for up to this long after its return.
+const MISSING_TOPIC_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node may work on a produce request. The request is retried after that.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Extra time for the response to arrive, in addition to the request's timeout.
@@ -63,6 +65,7 @@ pub(super) struct Sender {
     /// Requests in flight by node.
     busy: BTreeMap<NodeId, usize>,
     events: FuturesUnordered<BoxFuture<'static, Event>>,
+    is_topic_missing: bool,
     is_refreshing: bool,
     wants_layout: bool,
     refresh_not_before: Duration,
@@ -106,6 +109,7 @@ impl Sender {
             next_request: 0,
             busy: BTreeMap::new(),
             events: FuturesUnordered::new(),
+            is_topic_missing: false,
             is_refreshing: false,
             wants_layout: false,
             refresh_not_before: Duration::ZERO,
@@ -150,7 +154,12 @@ impl Sender {
         let mut due = self.send_ready(now);
         due = due.min(self.watch_slow(now));
         if !self.is_refreshing {
-            let stale_at = self.refreshed_at + LAYOUT_AGE_MAX;
+            let age_max = if self.is_topic_missing {
+                MISSING_TOPIC_INTERVAL
+            } else {
+                LAYOUT_AGE_MAX
+            };
+            let stale_at = self.refreshed_at + age_max;
             self.wants_layout |= now >= stale_at;
             if !self.wants_layout {
                 due = due.min(stale_at);
@@ -180,14 +189,7 @@ impl Sender {
                 self.refreshed_at = now;
                 match outcome {
                     Ok(layout) => self.take_layout(layout, now),
-                    Err(error) if error.kind() == ErrorKind::NotFound => {
-                        // The topic was deleted with all its records, so no batch has an unknown
-                        // outcome.
-                        self.queues
-                            .values_mut()
-                            .for_each(PartitionQueue::start_anew);
-                        self.give_up(&error);
-                    }
+                    Err(error) if error.kind() == ErrorKind::NotFound => self.lose_topic(&error),
                     // A partition that still needs the metadata triggers another refresh.
                     Err(error) => tracing::debug!(%error, "failed to refresh topic metadata"),
                 }

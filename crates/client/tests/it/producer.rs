@@ -598,6 +598,15 @@ async fn a_deleted_topic_fails_its_records_and_one_made_again_takes_them() {
     client.admin().delete_topic("orders").await.unwrap();
     let error = producer.send(Record::new("2")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NotFound);
+    let error = producer.enqueue(Record::new("3")).await.map(drop);
+    assert_eq!(error.unwrap_err().kind(), ErrorKind::NotFound);
+
+    cluster.make_again(&orders, 1);
+    eventually("the producer to find the topic again", async || {
+        producer.send(Record::new("4")).await.is_ok()
+    })
+    .await;
+    assert_eq!(cluster.values(&orders, 0), ["4"]);
 }
 
 #[tokio::test]

@@ -68,6 +68,27 @@ impl Sender {
     pub(super) fn give_up(&mut self, error: &Error) {
         self.shared.buffers.lock().refusal = Some(error.clone());
         self.shared.resources.close();
+        self.fail_pending(error);
+    }
+
+    /// Fails all pending batches, and refuses records until the topic is restored or created again.
+    pub(super) fn lose_topic(&mut self, error: &Error) {
+        // No batch remains in the deleted topic, so none has an unknown outcome.
+        self.queues
+            .values_mut()
+            .for_each(PartitionQueue::start_anew);
+
+        // The owners of these producers start new ones.
+        if self.shared.transaction.is_some() || self.shared.resources.is_shared {
+            return self.give_up(error);
+        }
+
+        self.is_topic_missing = true;
+        self.shared.buffers.lock().missing_topic = Some(error.clone());
+        self.fail_pending(error);
+    }
+
+    fn fail_pending(&mut self, error: &Error) {
         self.fail_sealed(|queue| queue.end(error));
         let gathered = self.shared.buffers.lock().take_called_by(Duration::MAX);
         self.fail_gathered(gathered, |_| error.clone());

@@ -46,6 +46,10 @@ impl Sender {
         self.leaders = layout.leaders();
         self.layout = layout;
         self.follow_partition_count();
+        if std::mem::take(&mut self.is_topic_missing) {
+            self.shared.buffers.lock().missing_topic = None;
+        }
+
         let asked = self.queues.iter().filter(|(_, queue)| !queue.is_empty());
         let asked: Vec<PartitionIndex> = asked.map(|(partition, _)| *partition).collect();
         for partition in asked {
