@@ -80,7 +80,12 @@ pub(super) async fn follow(mirroring: &Mirroring, name: &MirrorName) {
         }
         mirroring.note(name, |notes| notes.problems = problems);
 
-        tokio::time::sleep(2 * mirroring.core.config.mirror.interval).await;
+        // A change of the local ACLs ends the pause, or the notes would still name the differences that it has removed.
+        let pause = 2 * mirroring.core.config.mirror.interval;
+        let compared = acls.local_version;
+        let metadata = &mirroring.core.metadata;
+        let change = metadata.wait_for(|view| view.state.access().version() != compared);
+        drop(tokio::time::timeout(pause, change).await);
     }
 }
 

@@ -148,9 +148,9 @@ fn warn_of_open_transactions(topics: &[MirrorTopic]) {
 
 pub(super) async fn promote(args: PromoteArgs) -> Result<(), CommandError> {
     let mirror = Mirror::open(&args.target).await?;
-    let status = mirror.status().await?;
-    let document = MirrorDocument::complete(&mirror.connection.working_admin(), status).await;
-    let mut warnings = [document.problems, document.not_copied].concat();
+    mirror.status().await?;
+
+    let mut warnings = Vec::<String>::new();
     if args.selection.all {
         let outcome = "no promotion has begun, because not all selected topics are mirrored";
         warnings.extend(require_all_topics(&mirror, outcome).await?);
@@ -158,6 +158,11 @@ pub(super) async fn promote(args: PromoteArgs) -> Result<(), CommandError> {
         // This only brings settings and partitions up to date. The promotion reports an unreachable source.
         drop(mirror.refresh().await);
     }
+
+    // The status is read last, so that the controller has had time to compare ACLs that have just changed.
+    let status = mirror.status().await?;
+    let document = MirrorDocument::complete(&mirror.connection.working_admin(), status).await;
+    warnings.extend([document.problems, document.not_copied].concat());
     warnings.sort();
     warnings.dedup();
     warnings.iter().for_each(|it| warn(it));
