@@ -4,6 +4,7 @@
 //! - Every acknowledged record is either in the first cluster exactly once, or in the export of a reported range.
 //! - No group or queue has skipped work.
 //! - Revoked rights are revoked in both clusters, although a timer has kept copying ACLs.
+//! - Deleted users are deleted in both clusters, and no command has advised to create them.
 //! - Backups cover what they covered.
 
 mod ledger;
@@ -13,14 +14,15 @@ mod sites;
 use floe_testkit::eventually_blocking;
 use serde_json::{Value, json};
 
-use self::ledger::{GROUPS, Ledger, TOPICS};
+use self::ledger::{GROUPS, Ledger, MISSED, TOPICS};
 use self::manual::Manual;
 use self::sites::{Site, said};
 use crate::process::{refused, stdout};
 
 const READ_ORDERS: &str = "--operation read --topic orders";
-/// In the second cluster, `intern` loses an ACL, `eve` is denied and `leaver` deleted. Only the first one stops denying `joe`.
-const BANNED: [&str; 4] = ["intern", "eve", "leaver", "joe"];
+/// In the second cluster, `intern` loses an ACL, `eve` is denied and `leaver` deleted. Only the first one stops denying `joe`,
+/// and it deletes `gone` just before its loss.
+const BANNED: [&str; 5] = ["intern", "eve", "leaver", "joe", "gone"];
 const TIMER: &str = "mirror acls east --apply";
 
 fn rows(list: &Value) -> &[Value] {
@@ -29,12 +31,16 @@ fn rows(list: &Value) -> &[Value] {
 
 fn await_records(standby: &Site, active: &Site) {
     for (topic, _) in TOPICS {
-        let read = format!("consume {topic} --until-end");
-        let count = active.lines(&read).len();
-        eventually_blocking("the copied records", || {
-            stdout(&standby.attempt(&read)).lines().count() == count
-        });
+        await_topic(standby, active, topic);
     }
+}
+
+fn await_topic(standby: &Site, active: &Site, topic: &str) {
+    let read = format!("consume {topic} --until-end");
+    let count = active.lines(&read).len();
+    eventually_blocking("the copied records", || {
+        stdout(&standby.attempt(&read)).lines().count() == count
+    });
 }
 
 fn set_up(east: &Site, west: &Site, ledger: &mut Ledger) {
@@ -79,6 +85,13 @@ fn fail_over(east: &mut Site, west: &mut Site, ledger: &mut Ledger) {
     }
     ledger.produce(east, "jobs");
     ledger.work(east);
+
+    east.run(&format!(
+        "topic create {MISSED} -p 1 --config remote.storage.enable=true"
+    ));
+    east.run(&format!("queue create refunder --topic {MISSED}"));
+    ledger.produce(east, MISSED);
+    east.run("user delete gone");
     east.kill();
 
     west.start();
@@ -107,9 +120,51 @@ fn assert_rights(site: &Site) {
     assert!(site.can_read("hire"), "hire cannot read in {}", site.name);
 }
 
-/// Steps 1 and 2. Returns what `mirror delete` and `mirror check` have printed.
+/// `mirror check` in `site` names a user whom only its source still has, and does not advise to create it.
+fn assert_stays_deleted(site: &Site, source: &Site, user: &str) {
+    let check = site.attempt(&format!("mirror check {}", source.name));
+    let text = format!("{}{}", stdout(&check), said(&check));
+
+    assert!(!text.contains("user create"), "{text}");
+    let words = format!("only the source has the users '{user}';");
+    assert!(text.contains(&words), "{text}");
+}
+
+/// Step 1, up to the deletion of the mirror.
+fn catch_up(manual: &mut Manual<'_>, ledger: &mut Ledger) {
+    let east = manual.first;
+    let west = manual.second;
+    assert_stays_deleted(east, west, "gone");
+    assert_stays_deleted(west, east, "leaver");
+
+    let revocations = manual.next("mirror acls").text();
+    assert!(
+        revocations.contains("only this cluster has the users 'gone';"),
+        "{revocations}"
+    );
+    manual.next("user delete").with("USER", "gone").run();
+
+    // An operator who skips the second failover is told of it in both clusters.
+    await_topic(west, east, MISSED);
+    let remedy = "mirror failover east --all --accept-loss";
+    refused(
+        &west.attempt("mirror delete east"),
+        1,
+        &["still follows", remedy],
+    );
+    refused(
+        &east.attempt("mirror add west --topics '*'"),
+        1,
+        &["still mirrors it from here"],
+    );
+
+    // These records stand for the rest of a copy that the failover has cut short.
+    manual.next("mirror failover").run();
+    ledger.produce(east, MISSED);
+}
+
+/// The end of step 1, and step 2. Returns what `mirror delete` and `mirror check` have printed.
 fn swap_roles(manual: &mut Manual<'_>) -> [String; 2] {
-    manual.next("mirror acls").run();
     let deletion = manual.next("mirror delete").text();
 
     manual.next("mirror add").run();
@@ -150,11 +205,11 @@ fn replace_stranded_topics(manual: &mut Manual<'_>, deletion: &str, ledger: &mut
     let mut status = Value::Null;
     eventually_blocking("all stranded partitions", || {
         status = east.json("mirror status west");
-        stranded(&status).len() == 6
+        stranded(&status).len() == 7
     });
     let shown = manual.next("mirror status").text();
     assert!(shown.contains("and 1 more"), "{shown}");
-    refused(&east.attempt("mirror check west"), 1, &["6 problems"]);
+    refused(&east.attempt("mirror check west"), 1, &["7 problems"]);
 
     let export = manual.next("consume");
     for (topic, partition) in stranded(&status) {
@@ -175,6 +230,7 @@ fn replace_stranded_topics(manual: &mut Manual<'_>, deletion: &str, ledger: &mut
 
     let replacement = manual.next("mirror add");
     let mut text = replacement.with("TOPIC", "invoices").text();
+    text.push_str(&replacement.with("TOPIC", MISSED).text());
 
     let of_protected = replacement.with("TOPIC", "jobs");
     refused(&of_protected.attempt(), 1, &["protect"]);
@@ -202,6 +258,7 @@ fn fail_back(east: &Site, west: &Site, ledger: &mut Ledger) {
     assert_rights(west);
 
     let mut manual = Manual::new(east, west);
+    catch_up(&mut manual, ledger);
     let [deletion, check] = swap_roles(&mut manual);
     west.run(TIMER);
     assert!(
@@ -231,11 +288,15 @@ fn fail_back(east: &Site, west: &Site, ledger: &mut Ledger) {
     manual.assert_finished();
 
     assert_eq!(east.json("acl list"), west.json("acl list"));
+    assert_eq!(east.lines("user list"), west.lines("user list"));
 }
 
 /// The second cluster becomes the standby again, and follows the revocation of an ACL that was once its own.
 fn protect_again(east: &Site, west: &Site) {
     let mut manual = Manual::new(west, east);
+    manual.next("mirror acls").run();
+    manual.next("user delete");
+    manual.next("mirror failover").run();
     swap_roles(&mut manual);
     manual.next("user delete");
     manual.next("mirror add").run();

@@ -10,6 +10,8 @@ use super::sites::{Site, said};
 
 /// `invoices` has more partitions than a table of the status shows.
 pub(super) const TOPICS: [(&str, usize); 3] = [("orders", 2), ("invoices", 4), ("jobs", 2)];
+/// A topic of one partition, which the first cluster creates while its standby is down.
+pub(super) const MISSED: &str = "returns";
 pub(super) const GROUPS: [&str; 2] = ["billing", "late"];
 
 #[derive(Default)]
@@ -24,7 +26,8 @@ pub(super) struct Ledger {
 impl Ledger {
     /// Spreads one record for each of the `subjects` over all partitions.
     fn write(&mut self, site: &Site, topic: &str, subjects: &[String]) {
-        let (_, partitions) = TOPICS.into_iter().find(|(name, _)| *name == topic).unwrap();
+        let mut topics = TOPICS.into_iter().chain([(MISSED, 1)]);
+        let (_, partitions) = topics.find(|(name, _)| *name == topic).unwrap();
 
         for partition in 0..partitions {
             let mut input = String::new();
@@ -69,9 +72,10 @@ impl Ledger {
     pub(super) fn verify(&self, site: &Site) {
         let [orders, invoices, jobs] =
             TOPICS.map(|(topic, _)| site.lines(&format!("consume {topic} --until-end")));
+        let missed = site.lines(&format!("consume {MISSED} --until-end"));
 
         let mut counts = BTreeMap::<&String, usize>::new();
-        for value in [&orders, &invoices, &jobs, &self.exported]
+        for value in [&orders, &invoices, &jobs, &missed, &self.exported]
             .into_iter()
             .flatten()
         {

@@ -36,6 +36,8 @@ impl<'a> Manual<'a> {
     pub(super) fn next(&mut self, start: &str) -> Step<'a> {
         let command = self.commands.next(start);
 
+        // The test reads the output that the manual redirects to a file.
+        let command = command.split(" > ").next().unwrap();
         let (line, profile) = command.split_once(" --profile ").unwrap();
         let words = line.split(' ').map(|word| match word {
             "east" => self.first.name,

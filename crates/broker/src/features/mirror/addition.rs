@@ -13,6 +13,7 @@ use floe_rpc::{SourceProblem, SourceReport};
 
 use super::Mirroring;
 use super::check::Patterns;
+use super::failback::check_failback_names;
 use super::plan::{Candidate, listed, problem};
 use crate::core::Core;
 use crate::error::Error;
@@ -204,6 +205,7 @@ impl Mirroring {
                 "the topic '{topic}' cannot be replaced, because it is not among the selected topics of the source"
             )));
         }
+        check_failback_names(&state, name, &candidates, &addition.replace)?;
         report
             .problems
             .extend(still_mirrored(&state, name, &mirror));

@@ -1,4 +1,4 @@
-//! Finds the groups and queues that a failback leaves at their former positions.
+//! Recognizes a failback, and finds the groups and queues that it leaves at their former positions.
 //!
 //! The source's positions replace those of this cluster, but it has none for a group that never reached it. Such a group
 //! may have passed input whose output was stranded. A broker cannot know where a group writes, and a reset would repeat
@@ -6,14 +6,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use floe_kafka_client::Layout;
 use floe_metadata::State;
 use floe_model::limits::OFFSETS_PARTITIONS;
-use floe_model::{GroupName, Level, MirrorName, TopicId};
+use floe_model::{GroupName, Level, MirrorName, TopicId, TopicName};
 use floe_rpc::{MirrorReply, PartitionKey, SourceProblem, StandbyCall};
 
 use super::Mirroring;
 use super::addition::{LocalTopic, local_topic};
 use super::check::groups::Groups;
+use super::link::Link;
 use super::peers::reason;
 use super::plan::{Candidate, problem};
 use crate::error::Error;
@@ -48,6 +50,50 @@ pub(super) fn failback_topics(
         }
     }
     topics
+}
+
+/// Refuses a failback's topic that this cluster already has, unless it is `replaced`.
+///
+/// The source's topic may be an unfinished copy of the local one, so a replacement must not be the first advice.
+pub(super) fn check_failback_names(
+    state: &State,
+    name: &MirrorName,
+    candidates: &[Candidate],
+    replaced: &[TopicName],
+) -> Result<(), Error> {
+    if failback_topics(state, name, candidates).is_empty() {
+        return Ok(());
+    }
+
+    for candidate in candidates {
+        let topic = &candidate.name;
+        let local = local_topic(state, name, candidate);
+        if matches!(local, LocalTopic::Unrelated(_)) && !replaced.contains(topic) {
+            return Err(Error::invalid_request(format!(
+                "this cluster already has a topic '{topic}'; if the source still mirrors it from here, first run floe mirror failover and floe mirror delete there; otherwise export its records and add --replace {topic}, or exclude it with '!{topic}'"
+            )));
+        }
+    }
+    Ok(())
+}
+
+impl Link {
+    /// Whether one of the two clusters may have taken over from the other, so that both have been administered.
+    pub(super) async fn may_have_swapped_roles(&self, state: &State, layout: &Layout) -> bool {
+        let has_swapped = state
+            .mirrored_topics(&self.name)
+            .any(|(_, record)| record.has_failed_over() || record.resume_at.is_some());
+        if has_swapped {
+            return true;
+        }
+
+        // Until a failback has resumed a topic, only the source's settings reveal it.
+        let is_local = |topic: &TopicName| state.topic_named(topic).is_some();
+        match self.candidates(state, layout, is_local).await {
+            Ok(candidates) => !failback_topics(state, &self.name, &candidates).is_empty(),
+            Err(_) => true,
+        }
+    }
 }
 
 impl Mirroring {

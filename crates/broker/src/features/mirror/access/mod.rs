@@ -116,6 +116,15 @@ impl Mirroring {
             .extend(stale_users(state.access(), &users));
         compare_principals(state.access(), &source, &mut comparison);
 
+        let lacks_users =
+            !comparison.missing_users.is_empty() || !comparison.unknown_principals.is_empty();
+        if lacks_users
+            && (matches!(terms.authority, Authority::Local)
+                || Box::pin(link.may_have_swapped_roles(&state, &layout)).await)
+        {
+            withhold_users(&mut comparison);
+        }
+
         let quotas = link.source.quotas(&layout).await.unwrap_or_else(|error| {
             let text = format!("the source's quotas are not compared: {error}");
             comparison.problems.push(problem("unchecked", false, text));
@@ -277,6 +286,30 @@ fn compare_users(access: &Access, users: &[String], comparison: &mut AccessCompa
                 comparison.problems.push(problem("user", false, text));
             }
         }
+    }
+}
+
+/// A cluster that has been the active one may lack a user because it has deleted it. Nothing records that, so such users are
+/// named in problems, and not listed as users to create.
+fn withhold_users(comparison: &mut AccessComparison) {
+    let quoted = |user: UserName| format!("'{}'", user.as_str());
+
+    let users = Vec::from_iter(comparison.missing_users.drain(..).map(quoted));
+    if !users.is_empty() {
+        let text = format!(
+            "only the source has the users {}; if this cluster has deleted them, do the same at the source, and create only new users here",
+            users.join(", ")
+        );
+        comparison.problems.push(problem("user", false, text));
+    }
+
+    let principals = Vec::from_iter(comparison.unknown_principals.drain(..).map(quoted));
+    if !principals.is_empty() {
+        let text = format!(
+            "the source's ACLs name {}, who may have a certificate or a token, or may have been deleted here",
+            listed(principals)
+        );
+        comparison.problems.push(problem("unchecked", false, text));
     }
 }
 

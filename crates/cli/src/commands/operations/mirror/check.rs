@@ -191,7 +191,7 @@ impl Commands {
         for (commands, heading) in [
             (
                 &self.users,
-                "this cluster lacks these users; to keep a password, add --new-password-file",
+                "this cluster lacks these users; skip any that it has deleted, and to keep a password, add --new-password-file",
             ),
             (
                 &self.principals,

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use floe_client::{
-    ErrorKind, FailureDetail, MirrorAction, MirrorName, MirrorOutcome, MirrorStatus, MirrorTopic,
-    SourceProblem, SourceReport, TopicName,
+    ErrorKind, FailureDetail, MirrorAction, MirrorName, MirrorOutcome, MirrorPhase, MirrorStatus,
+    MirrorTopic, SourceProblem, SourceReport, TopicName,
 };
 use floe_model::excluded_by;
 use floe_process::failure::{CommandError, ExitStatus};
@@ -257,7 +257,9 @@ async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
         );
     }
     mirror.connection.confirm(args.confirm, &change).await?;
-    mirror.change(MirrorAction::Delete).await?;
+    if let Err(error) = mirror.change(MirrorAction::Delete).await {
+        return Err(with_second_failover(&mirror, error).await);
+    }
 
     say(format_args!(
         "deleted the mirror '{name}'; its topics remain"
@@ -268,6 +270,23 @@ async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
         "stranded": ranges,
         "problems": status.problems,
     }))
+}
+
+/// Names the remedy if a source has returned after a failover, with topics that the mirror had missed.
+async fn with_second_failover(mirror: &Mirror, error: CommandError) -> CommandError {
+    let Ok(status) = mirror.status().await else {
+        return error;
+    };
+
+    let has_phase = |phase: MirrorPhase| status.topics.iter().any(|it| it.phase == phase);
+    if !has_phase(MirrorPhase::FailedOver) || !has_phase(MirrorPhase::Mirroring) {
+        return error;
+    }
+    error.or_next(&format!(
+        "let the remaining topics catch up, and fail them over too:  floe mirror failover {} --all --accept-loss{}",
+        mirror.name,
+        mirror.connection.here()
+    ))
 }
 
 /// Runs `floe mirror`.
