@@ -1,6 +1,8 @@
 //! The `[[quota]]` entries of `floe apply`.
 //!
-//! Invariant: `user` is read as in `floe quota`, so `default` stands for all users. `user.named` is taken literally.
+//! Invariants:
+//! - `user` is read as in `floe quota`, so `default` stands for all users. `user.named` is taken literally.
+//! - An entry for `NAME` overrides one for `User:NAME`. Earlier releases stored both, and only the first had an effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -29,12 +31,14 @@ pub(super) struct Quota {
     former: Option<QuotaEntity>,
 }
 
+/// Of two quotas for the same entity, the effective one is returned last.
 pub(super) fn read(
     entries: Vec<Entry>,
     warnings: &mut BTreeSet<String>,
 ) -> Result<Vec<Quota>, CommandError> {
     let mut quotas = Vec::new();
-    let mut seen = BTreeMap::new();
+    let mut plain = BTreeMap::new();
+    let mut prefixed = BTreeMap::new();
 
     for mut entry in entries {
         let user = entry.optional::<String>("user")?;
@@ -49,7 +53,13 @@ pub(super) fn read(
         }
 
         let origin = entry.finish()?;
-        origin.check_unique(&mut seen, entity.clone(), "quota")?;
+        let former = user.and_then(|text| principal::former_entity(&entity, &text));
+        let seen = if former.is_some() {
+            &mut prefixed
+        } else {
+            &mut plain
+        };
+        origin.check_unique(seen, entity.clone(), "quota")?;
         if limits.is_empty() {
             return Err(origin.fault("", "a quota needs a limit, such as producer_byte_rate"));
         }
@@ -66,11 +76,22 @@ pub(super) fn read(
             warnings.insert(format!("{}: {warning}", origin.place("")));
         }
         quotas.push(Quota {
-            former: user.and_then(|text| principal::former_entity(&entity, &text)),
             entity,
             limits,
+            former,
         });
     }
+
+    for (entity, origin) in &prefixed {
+        if let Some(effective) = plain.get(entity) {
+            warnings.insert(format!(
+                "{}: the limits of this entry are ignored, because {} describes the same quota without 'User:'; delete one of them",
+                origin.place(""),
+                effective.place("")
+            ));
+        }
+    }
+    quotas.sort_by_key(|it| it.former.is_none());
 
     Ok(quotas)
 }

@@ -94,7 +94,7 @@ const MISTAKES: &[(&str, usize, &str)] = &[
     ),
     ("[[quota]]|address = '::1'|producer_byte_rate = 1", 3, ""),
     (
-        "[[quota]]|user = 'a'|producer_byte_rate = 1|[[quota]]|user = 'User:a'",
+        "[[quota]]|user = 'User:a'|producer_byte_rate = 1|[[quota]]|user = 'User:a'",
         4,
         "line 1 already",
     ),
