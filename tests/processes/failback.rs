@@ -388,3 +388,22 @@ fn commands_say_if_they_cannot_know_what_only_one_cluster_has() {
         &["may be unreported"],
     );
 }
+
+#[test]
+fn a_replacement_counts_the_jobs_that_queues_lose() {
+    let east = Site::new("east");
+    let west = Site::new("west");
+    west.define(&east, "admin");
+    for site in [&east, &west] {
+        site.run("topic create jobs -p 2");
+    }
+    west.run("queue create mailer --topic jobs");
+    Ledger::default().produce(&west, "jobs");
+    eventually_blocking("the lag", || west.json("queue describe mailer")["lag"] == 8);
+
+    let output = west.attempt("mirror add east --replace jobs -o json --timeout 60s");
+    let warning = "queue 'mailer' will lose up to 8 unfinished jobs of topic 'jobs'";
+    refused(&output, 0, &[warning]);
+    let outcome: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(outcome["dropped_jobs"][0]["jobs"], 8);
+}

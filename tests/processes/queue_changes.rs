@@ -172,6 +172,37 @@ fn whatever_drops_unfinished_jobs_counts_them() {
 }
 
 #[test]
+fn a_file_counts_the_dead_letters_that_it_drops() {
+    let mailer = Mailer::start();
+    let reject = |job: &[u8]| {
+        mailer.produce("emails", job);
+        let arguments = [
+            "queue", "work", "mailer", "-n", "1", "--", "sh", "-c", "exit 65",
+        ];
+        stdout(&mailer.node.floe(&arguments, b""));
+    };
+    let apply = |lines: &str| {
+        let file = lines.replace('|', "\n");
+        stdout(&mailer.run("apply - --accept-loss --timeout 60s", file.as_bytes()))
+    };
+
+    reject(b"written\n");
+    mailer.has_lag(0);
+    let difference = apply(
+        "[[topic]]|name = 'dlq.mailer'|errors.deadletterqueue.group.enable = true|retention.ms = 1",
+    );
+    let line = "! queue 'mailer' will lose up to 1 pending dead letter of topic 'dlq.mailer'";
+    assert!(difference.contains(line), "{difference}");
+
+    mailer.says("topic delete dlq.mailer", &[]);
+    reject(b"blocked\n");
+    let difference =
+        apply("[[queue]]|name = 'mailer'|topics = 'emails'|errors.deadletterqueue.topic.name = ''");
+    let line = "! queue 'mailer' will lose 1 unfinished job of topic 'emails'";
+    assert!(difference.contains(line), "{difference}");
+}
+
+#[test]
 fn a_removed_topic_stays_removed_even_if_it_was_deleted_first() {
     let mailer = Mailer::start();
     let topics = || mailer.says("queue describe mailer", &[])["topics"].take();

@@ -215,6 +215,38 @@ fn a_restore_replaces_a_topic_that_was_created_again_and_drops_its_records_only_
 }
 
 #[test]
+fn a_restore_counts_the_jobs_of_the_topic_that_it_replaces() {
+    let home = TempDir::new().unwrap();
+    let node = start(home.path());
+    let run = |line: &str| {
+        let line = format!("{line} -o json --timeout 60s");
+        node.floe(&line.split(' ').collect::<Vec<_>>(), b"")
+    };
+    let json = |stdout: &[u8]| serde_json::from_slice::<Value>(stdout).unwrap();
+
+    for line in [
+        "topic create t --set remote.storage.enable=true",
+        "queue create mailer -t t",
+        "topic delete t",
+        "topic create t",
+    ] {
+        refused(&run(line), 0, &[]);
+    }
+    refused(&node.floe(&["produce", "t"], b"one\ntwo\n"), 0, &[]);
+    eventually_blocking("the lag", || {
+        json(&run("queue describe mailer").stdout)["lag"] == 2
+    });
+
+    let warning = "queue 'mailer' would lose 2 unfinished jobs of topic 't'";
+    refused(&run("topic restore t --dry-run"), 1, &[warning]);
+    refused(&run("topic restore t --replace"), 1, &[warning]);
+
+    let accepted = run("topic restore t --replace --accept-loss");
+    refused(&accepted, 0, &["will lose 2 unfinished jobs"]);
+    assert_eq!(json(&accepted.stdout)["dropped_jobs"][0]["jobs"], 2);
+}
+
+#[test]
 fn a_restore_counts_the_records_that_a_failing_bucket_did_not_get() {
     let home = TempDir::new().unwrap();
     prepare(home.path());

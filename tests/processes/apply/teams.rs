@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Output;
 
+use floe_testkit::eventually_blocking;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -352,4 +353,95 @@ fn quotas_accept_kafkas_principals_and_replace_their_literal_names() {
     refused(&site.run("apply -", &quota("user = '*'")), 0, &["literal"]);
     let set = "quota set producer_byte_rate=1 --for-user <default>";
     refused(&site.run(set, ""), 0, &["literal"]);
+}
+
+#[test]
+fn a_quota_for_the_plain_name_overrides_one_for_kafkas_principal() {
+    let site = Site::start();
+    let plain = file("[[quota]]|user = 'w'|consumer_byte_rate = 1024|");
+    let prefixed = file("[[quota]]|user = 'User:w'|producer_byte_rate = 1024|");
+    site.ok("apply -", &plain);
+    let expected = site.ok("export", "");
+
+    for (both, ignored) in [([&plain, &prefixed], 4), ([&prefixed, &plain], 1)] {
+        // This is what an earlier release has stored for the entry.
+        site.ok("apply -", &prefixed.replace("user", "user.named"));
+
+        let both = both.map(String::as_str).concat();
+        let warning = format!("stdin:{ignored}: the limits of this entry are ignored");
+        refused(&site.run("apply -", &both), 0, &[&warning]);
+        assert_eq!(site.ok("export", ""), expected);
+        assert_eq!(site.ok("apply -", &both), "");
+    }
+}
+
+#[test]
+fn the_removal_of_a_deny_shows_the_access_that_it_uncovers() {
+    let site = Site::start();
+    let kept = file(
+        "[[acl]]|allow = '*'|operation = 'read'|topic_prefix = 'pay'|\
+         [[acl]]|allow = 'clerk'|operation = 'all'|topic = 'shop.orders'|\
+         [[acl]]|deny = 'eve'|operation = 'all'|topic = '*'",
+    );
+    let intern = "'intern' gains Read access through: allow * Read on topic pay (prefix)";
+    let clerk = "'clerk' gains Write access through: allow clerk All on topic shop.orders";
+
+    for (deny, gain) in [
+        ("intern --operation read --topic pay.orders", Some(intern)),
+        ("intern --operation all --topic *", Some(intern)),
+        ("* --operation write --topic-prefix shop.", Some(clerk)),
+        ("intern --operation write --topic pay.orders", None),
+        ("intern --operation read --topic-prefix shop.", None),
+        ("eve --operation read --topic pay.orders", None),
+    ] {
+        site.ok("apply -", &kept);
+        site.ok(&format!("acl add --deny {deny}"), "");
+        let difference = site.ok("apply - --remove-acls --dry-run", &kept);
+        let result = site.json("apply - --remove-acls", &kept);
+
+        let consequences = result["changes"][0]["consequences"].as_array().unwrap();
+        assert_eq!(consequences.len(), gain.iter().len(), "{difference}");
+        if let Some(gain) = gain {
+            assert!(difference.contains(&format!("! {gain}")), "{difference}");
+            assert_eq!(consequences[0]["kind"], "grants_access");
+        }
+    }
+}
+
+#[test]
+fn a_shorter_retention_counts_the_jobs_that_it_drops_even_for_a_reader() {
+    let site = Site::start_closed();
+    site.ok(
+        "acl add --allow ci --operation describe,describe-configs --topic * --group *",
+        "",
+    );
+    let topic = |setting: &str| file(&format!("[[topic]]|name = 'jobs'|{setting}|"));
+    let queue = file("[[queue]]|name = 'mailer'|topics = 'jobs'");
+    site.ok("apply -", &(topic("retention.ms = -1") + &queue));
+
+    let old = "{\"value\":\"old\",\"timestamp_ms\":1600000000000}\n";
+    site.ok("produce jobs --input json", &old.repeat(2));
+    site.ok("produce jobs", "new\n");
+    eventually_blocking("the lag", || {
+        site.json("queue describe mailer", "")["lag"] == 3
+    });
+
+    let short = topic("retention.ms = '1d'");
+    let small = topic("retention.ms = -1|retention.bytes = 1");
+    let harmless = topic("retention.ms = '36500d'");
+    let dry_run = "apply - --dry-run --timeout 60s";
+    let line = "! queue 'mailer' will lose up to 2 unfinished jobs of topic 'jobs'";
+    for user in ["root", "ci"] {
+        let difference = stdout(&site.run_as(user, dry_run, &short));
+        assert!(difference.contains(line), "{user}: {difference}");
+        let difference = stdout(&site.run_as(user, dry_run, &harmless));
+        assert!(!difference.contains('!'), "{user}: {difference}");
+    }
+    assert!(stdout(&site.run_as("ci", dry_run, &small)).contains("up to 3 unfinished jobs"));
+
+    let result = site.json("apply - --accept-loss --timeout 60s", &short);
+    let consequence = &result["changes"][0]["consequences"][0];
+    assert_eq!(consequence["kind"], "drops_jobs", "{result}");
+    assert_eq!(consequence["records"], 2);
+    assert_eq!(result["dropped_jobs"][0]["queue"], "mailer");
 }

@@ -1,4 +1,4 @@
-//! What the changes of ACLs mean: which access remains after a removal, and whether the caller locks itself out.
+//! What the changes of ACLs mean: which access remains or begins after a removal, and whether the caller locks itself out.
 //!
 //! Invariant: the work for one change does not grow with the ACLs of other users and resources.
 
@@ -8,10 +8,14 @@ use floe_access::UserName;
 use floe_client::{
     AccessReport, Acl, AclHost, NamePattern, Operation, Permission, Phase, ResourceKind,
 };
+use floe_console::documents::AclRow;
 
 use super::plan::{Action, Change, ConsequenceKind};
 use crate::commands::security::acl::in_words;
 use crate::connect::identity::Caller;
+
+/// A removed wildcard deny can uncover every grant of the cluster, which must not bury the other changes.
+const GAINS_SHOWN_MAX: usize = 10;
 
 /// The resources of an ACL. A wildcard is the empty prefix.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,6 +91,12 @@ impl<'a> Effects<'a> {
             && let Some(message) = self.remaining_access(acl)
         {
             change.add_consequence(ConsequenceKind::AccessRemains, message);
+        }
+
+        if action == Action::Remove && acl.permission == Permission::Deny {
+            for message in self.gained_access(acl) {
+                change.add_consequence(ConsequenceKind::GrantsAccess, message);
+            }
         }
 
         let restricts = (action == Action::Remove) == (acl.permission == Permission::Allow);
@@ -218,13 +228,92 @@ impl<'a> Effects<'a> {
         ))
     }
 
-    /// The remaining ACLs that allow `user` the `operation`, or any one for `None`, on all resources of `acl`.
-    fn allowing(
-        &self,
-        acl: &'a Acl,
-        user: Option<&'a UserName>,
-        operation: Option<Operation>,
-    ) -> Vec<&'a Acl> {
+    /// A sentence for each grant that the removal of a deny uncovers.
+    fn gained_access(&self, removed: &'a Acl) -> Vec<String> {
+        let mut messages = Vec::new();
+        let mut count = 0;
+
+        for allow in self.overlapping(removed) {
+            let Some(gained) = self.uncovered(removed, allow) else {
+                continue;
+            };
+            count += 1;
+            if count > GAINS_SHOWN_MAX {
+                continue;
+            }
+
+            let user = match &gained.user {
+                Some(user) => format!("'{}'", user.as_str()),
+                None => "every user".to_owned(),
+            };
+            messages.push(format!(
+                "{user} gains {} access through: {}",
+                AclRow::new(&gained).operation,
+                in_words(allow)
+            ));
+        }
+
+        if count > GAINS_SHOWN_MAX {
+            messages.push(format!("in all, {count} ACLs now grant more access"));
+        }
+        messages
+    }
+
+    /// The remaining ACLs that share a user and a resource with `acl`, the wider patterns first.
+    fn overlapping(&self, acl: &'a Acl) -> Vec<&'a Acl> {
+        let own = Pattern::of(acl);
+        let mut patterns = Vec::from_iter(own.covering());
+        if own.is_prefix {
+            let first = Pattern {
+                is_prefix: false,
+                ..own
+            };
+            let following = self.remaining.range(first..).map(|(it, _)| *it);
+            let within =
+                following.take_while(|it| it.kind == own.kind && it.name.starts_with(own.name));
+            patterns.extend(within.filter(|it| *it != own));
+        }
+
+        let mut found: Vec<&'a Acl> = Vec::new();
+        for by_user in patterns.iter().filter_map(|it| self.remaining.get(it)) {
+            if acl.user.is_none() {
+                found.extend(by_user.values().flatten().copied());
+                continue;
+            }
+            for key in [acl.user.as_ref(), None] {
+                found.extend(by_user.get(&key).into_iter().flatten().copied());
+            }
+        }
+        found
+    }
+
+    /// `allow`, narrowed to the user and the operation that `removed` has denied, unless they gain nothing.
+    fn uncovered(&self, removed: &'a Acl, allow: &'a Acl) -> Option<Acl> {
+        let overlaps = allow.permission == Permission::Allow
+            && grants(allow.operation, removed.operation)
+            && may_share_host(allow, removed);
+        if !overlaps || self.is_of_superuser(removed) || self.is_of_superuser(allow) {
+            return None;
+        }
+
+        let user = removed.user.as_ref().or(allow.user.as_ref());
+        let operation = removed.operation.or(allow.operation);
+        let is_still_denied = [removed, allow].into_iter().any(|acl| {
+            let others = self.applying(acl, user);
+            others.into_iter().any(|it| {
+                denies(it, operation) && (covers_host(it, removed) || covers_host(it, allow))
+            })
+        });
+
+        (!is_still_denied).then(|| Acl {
+            user: user.cloned(),
+            operation,
+            ..allow.clone()
+        })
+    }
+
+    /// The remaining ACLs that apply to `user` on all resources of `acl`.
+    fn applying(&self, acl: &'a Acl, user: Option<&'a UserName>) -> Vec<&'a Acl> {
         let mut found: Vec<&'a Acl> = Vec::new();
         for pattern in Pattern::of(acl).covering() {
             let Some(by_user) = self.remaining.get(&pattern) else {
@@ -234,12 +323,21 @@ impl<'a> Effects<'a> {
                 found.extend(by_user.get(&key).into_iter().flatten().copied());
             }
         }
+        found
+    }
 
-        let is_denied = found.iter().any(|it| {
-            it.permission == Permission::Deny
-                && covers_host(it, acl)
-                && (it.operation.is_none() || it.operation == operation)
-        });
+    /// The remaining ACLs that allow `user` the `operation`, or any one for `None`, on all resources of `acl`.
+    fn allowing(
+        &self,
+        acl: &'a Acl,
+        user: Option<&'a UserName>,
+        operation: Option<Operation>,
+    ) -> Vec<&'a Acl> {
+        let mut found = self.applying(acl, user);
+
+        let is_denied = found
+            .iter()
+            .any(|it| denies(it, operation) && covers_host(it, acl));
         found.retain(|it| {
             !is_denied && it.permission == Permission::Allow && grants(it.operation, operation)
         });
@@ -254,6 +352,17 @@ fn administers(acl: &Acl) -> bool {
 
 fn covers_host(wider: &Acl, acl: &Acl) -> bool {
     wider.host == AclHost::Any || wider.host == acl.host
+}
+
+/// Ranges are not compared, so a gain is reported rather than missed.
+fn may_share_host(one: &Acl, other: &Acl) -> bool {
+    let is_address = |acl: &Acl| matches!(acl.host, AclHost::Address(_));
+    one.host == other.host || !is_address(one) || !is_address(other)
+}
+
+/// Whether an ACL denies all of `operation`. `None` stands for all operations.
+fn denies(acl: &Acl, operation: Option<Operation>) -> bool {
+    acl.permission == Permission::Deny && (acl.operation.is_none() || acl.operation == operation)
 }
 
 /// Whether allowing one operation allows at least a part of another. `None` stands for all operations.

@@ -128,6 +128,7 @@ impl Resources {
         ))
         .await;
         Box::pin(queues::plan(&mut plan, &self.queues, &self.topics)).await?;
+        Box::pin(queue_checks::count_dropped_jobs(&mut plan)).await;
         plan.steps.extend(acl_removal);
 
         Ok(plan)
@@ -214,6 +215,7 @@ pub(crate) async fn run(args: ApplyArgs) -> Result<(), CommandError> {
         "changes": Vec::from_iter(plan.changes()),
         "kept": Vec::from_iter(plan.kept()),
         "warnings": plan.warnings,
+        "dropped_jobs": plan.dropped_jobs,
     }))?;
     outcome
 }

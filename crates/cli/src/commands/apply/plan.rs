@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use floe_client::{AccessFault, Error};
+use floe_console::documents::{DroppedJobs, Removal};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use futures::FutureExt as _;
@@ -45,6 +46,8 @@ pub(super) enum ConsequenceKind {
     AccessRemains,
     LocksOut,
     DeliversRecords,
+    DropsJobs,
+    GrantsAccess,
 }
 
 /// An effect of a change that its fields do not show.
@@ -74,6 +77,9 @@ pub(super) struct Change {
     pub(super) fields: Vec<Field>,
     /// Which records the change can lose.
     pub(super) loses: Option<String>,
+    /// Which of a topic's present records the change can lose.
+    #[serde(skip)]
+    pub(super) removal: Option<Removal>,
     pub(super) consequences: Vec<Consequence>,
     /// The lines in which a schema differs from the previous version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -99,6 +105,7 @@ impl Change {
             name: name.into(),
             fields: Vec::new(),
             loses: None,
+            removal: None,
             consequences: Vec::new(),
             schema_diff: Vec::new(),
             unchecked: None,
@@ -118,6 +125,14 @@ impl Change {
             kind,
             message,
             records: None,
+        });
+    }
+
+    pub(super) fn add_dropped_jobs(&mut self, dropped: &DroppedJobs) {
+        self.consequences.push(Consequence {
+            kind: ConsequenceKind::DropsJobs,
+            message: dropped.describe("will"),
+            records: dropped.jobs,
         });
     }
 
@@ -215,6 +230,8 @@ pub(super) struct Plan<'a> {
     kept: BTreeMap<Relevance, Vec<String>>,
     /// The problems that do not keep the files from being applied.
     pub(super) warnings: Vec<String>,
+    /// The jobs that queues lose through all changes.
+    pub(super) dropped_jobs: Vec<DroppedJobs>,
 }
 
 impl<'a> Plan<'a> {
@@ -225,6 +242,7 @@ impl<'a> Plan<'a> {
             steps: Vec::new(),
             kept: BTreeMap::new(),
             warnings: Vec::new(),
+            dropped_jobs: Vec::new(),
         }
     }
 
@@ -243,6 +261,10 @@ impl<'a> Plan<'a> {
 
     pub(super) fn changes(&self) -> impl Iterator<Item = &Change> {
         self.steps.iter().flat_map(|step| &step.changes)
+    }
+
+    pub(super) fn changes_mut(&mut self) -> impl Iterator<Item = &mut Change> {
+        self.steps.iter_mut().flat_map(|step| &mut step.changes)
     }
 
     pub(super) fn changes_topic(&self, name: &str) -> bool {

@@ -1,4 +1,4 @@
-//! Compares queues with their topics as the plan would leave them.
+//! Compares queues with their topics as the plan would leave them, and counts the jobs that they lose.
 //!
 //! Invariants:
 //! - A conflict is a warning, because a queue and its topics can belong to different teams.
@@ -17,6 +17,7 @@ use futures::StreamExt as _;
 use super::plan::{Action, Plan, REQUESTS_AT_ONCE, is_denial};
 use super::queues::Queue;
 use crate::commands::queue::check::problem_line;
+use crate::commands::queue::losses;
 use crate::connect::connection::Connection;
 
 pub(super) struct QueueChecks {
@@ -148,6 +149,33 @@ impl QueueChecks {
         let read = queue.topics.iter().map(|it| &it.name);
         let mut used = read.chain(&settings.dead_letter_topic);
         used.any(|it| self.altered.contains(it))
+    }
+}
+
+/// Adds the jobs that queues lose with the records of a topic to that topic's change.
+pub(super) async fn count_dropped_jobs(plan: &mut Plan<'_>) {
+    let mut removals = BTreeMap::new();
+    for change in plan.changes() {
+        if let Some(removal) = &change.removal
+            && let Ok(name) = TopicName::new(change.name.as_str())
+        {
+            removals.insert(name, removal.clone());
+        }
+    }
+    let impact = Box::pin(losses::count(plan.connection, removals)).await;
+
+    for change in plan.changes_mut().filter(|it| it.removal.is_some()) {
+        for dropped in &impact.dropped_jobs {
+            if dropped.topic == change.name {
+                change.add_dropped_jobs(dropped);
+            }
+        }
+    }
+    plan.dropped_jobs.extend(impact.dropped_jobs);
+
+    if let Some(why) = impact.queues_unchecked {
+        let warning = format!("cannot count all jobs that queues lose: {why}");
+        plan.warnings.push(warning);
     }
 }
 

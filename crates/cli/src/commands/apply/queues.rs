@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_client::{AlterQueueRequest, ErrorKind, GroupName};
+use floe_console::documents::{DroppedJobs, Removal};
 use floe_metadata::{DEAD_LETTER_TOPIC, ShareSetting, ShareSettingKind, ShareSettings};
 use floe_model::units::setting_value;
 use floe_process::failure::CommandError;
@@ -50,6 +51,8 @@ struct Stored {
     topics: BTreeSet<String>,
     /// The values that are set, and the defaults of the settings that `floe queue create` would have set.
     settings: Settings,
+    /// The jobs that it has given up, and whose dead letters it has not written yet.
+    awaiting_letters: Vec<DroppedJobs>,
 }
 
 /// The cluster stores values as they were typed, so both sides of a comparison pass through here.
@@ -123,7 +126,12 @@ async fn describe(connection: &Connection, name: &str) -> Result<Stored, Command
     }
 
     let topics = queue.topics.iter().map(|it| it.name.to_string()).collect();
-    Ok(Stored { topics, settings })
+    let count = |topic| DroppedJobs::count(name, topic, &Removal::AwaitingLetters);
+    Ok(Stored {
+        topics,
+        settings,
+        awaiting_letters: queue.topics.iter().filter_map(count).collect(),
+    })
 }
 
 /// The plan must already contain the changes of `topics`.
@@ -183,6 +191,10 @@ async fn plan_one<'a>(
     }
     if has_new_target && target.is_empty() && action == Action::Alter {
         change.add_loss("the records that it gives up, without a dead-letter topic");
+        for dropped in stored.awaiting_letters {
+            change.add_dropped_jobs(&dropped);
+            plan.dropped_jobs.push(dropped);
+        }
     }
 
     let is_changed = !change.fields.is_empty() || !added.is_empty();

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_client::{
-    AlterTopicRequest, CreateTopicRequest, ErrorKind, TopicInfo, TopicName, TopicSetting,
+    AlterTopicPreview, AlterTopicRequest, CreateTopicRequest, ErrorKind, TopicInfo, TopicName,
+    TopicSetting,
 };
-use floe_console::documents::{TopicChangeEffect, TopicRow};
+use floe_console::documents::{Removal, TopicChangeEffect, TopicRow};
 use floe_metadata::{EarlierDeletion, TopicConfig};
 use floe_model::Level;
 use floe_process::failure::CommandError;
@@ -296,25 +297,71 @@ async fn preview(
     let error = match Box::pin(request.preview()).await {
         Ok(preview) => {
             change.loses = TopicChangeEffect::new(&change.name, &preview).removes;
+            change.removal = removal(present_deletion(&preview));
             return Ok(());
         }
         Err(error) => error,
     };
 
     if plan.may_skip_validation(&error) {
-        change.loses = estimated_loss(settings, change).map(str::to_owned);
+        estimate_loss(settings, change);
     } else if error.kind() != ErrorKind::Incompatible {
         return Err(plan.connection.explain(&error));
     } else if change.fields.iter().any(|it| it.name != "partitions") {
         change.add_loss("records, because nodes of this older release cannot check a change");
+        change.removal = removal(estimated_deletion(settings, change));
     }
 
     change.unchecked = Some(error.to_string());
     Ok(())
 }
 
+/// The parts of a previewed change that may concern records which the topic already has.
+fn present_deletion(preview: &AlterTopicPreview) -> EarlierDeletion {
+    let mut earlier = EarlierDeletion {
+        discards_remote_records: preview.discards_remote_records,
+        ..EarlierDeletion::default()
+    };
+
+    if let Some(affected) = &preview.affected
+        && affected.loses_records != Some(false)
+    {
+        earlier.retention_ms = affected.cleanup.retention_ms;
+        earlier.retention_bytes = affected.cleanup.retention_bytes;
+        earlier.compacts_sooner = affected.cleanup.compacts_sooner;
+    }
+    earlier
+}
+
+fn removal(earlier: EarlierDeletion) -> Option<Removal> {
+    if earlier.retention_bytes.is_some()
+        || earlier.compacts_sooner
+        || earlier.discards_remote_records
+    {
+        return Some(Removal::Any);
+    }
+    earlier.retention_ms.map(Removal::OlderThan)
+}
+
 /// Judges a change by the settings alone, so that a reviewer sees the loss although the cluster may not be asked.
-fn estimated_loss(settings: &[TopicSetting], change: &Change) -> Option<&'static str> {
+fn estimate_loss(settings: &[TopicSetting], change: &mut Change) {
+    let earlier = estimated_deletion(settings, change);
+    if earlier == EarlierDeletion::default() {
+        return;
+    }
+
+    let values = settings
+        .iter()
+        .map(|it| (it.name.clone(), it.value.clone()));
+    if TopicConfig::described(values.collect()).is_protected() {
+        change.add_loss("records sooner, which its deletion.protection will refuse");
+    } else {
+        change.add_loss("records, because it would delete them sooner");
+        change.removal = removal(earlier);
+    }
+}
+
+fn estimated_deletion(settings: &[TopicSetting], change: &Change) -> EarlierDeletion {
     let mut before = Settings::new();
     let mut after = Settings::new();
     for setting in settings {
@@ -330,14 +377,7 @@ fn estimated_loss(settings: &[TopicSetting], change: &Change) -> Option<&'static
     let mut earlier = EarlierDeletion::estimate(&before, &TopicConfig::described(after));
     // The cluster's preview does not count this either.
     earlier.compacts_more_often = false;
-
-    if earlier == EarlierDeletion::default() {
-        None
-    } else if before.is_protected() {
-        Some("records sooner, which its deletion.protection will refuse")
-    } else {
-        Some("records, because it would delete them sooner")
-    }
+    earlier
 }
 
 async fn check_nodes(

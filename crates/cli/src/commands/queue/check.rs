@@ -4,10 +4,14 @@
 
 use std::time::Duration;
 
-use floe_console::documents::{QueueImpact, QueueProblemRow, TopicsChange, count_new_jobs};
+use floe_client::TopicName;
+use floe_console::documents::{
+    QueueImpact, QueueProblemRow, Removal, TopicsChange, count_new_jobs,
+};
 use floe_metadata::{QueueProblem, ShareSettings};
 use floe_process::stderr::say;
 
+use super::losses;
 use crate::connect::connection::Connection;
 
 /// The limit of each request that delays a change. That change may be needed to free a full disk.
@@ -64,6 +68,20 @@ pub(crate) async fn topics(
     let impact = QueueImpact::of(&admin, change, connection.now_ms()).await;
 
     announce(connection, &impact, is_dry_run);
+    impact
+}
+
+/// Warns about the jobs that queues lose if these topics are replaced. Returns them for the JSON output.
+pub(crate) async fn replacement(
+    connection: &Connection,
+    topics: &[TopicName],
+    removal: Removal,
+    is_tentative: bool,
+) -> QueueImpact {
+    let removals = topics.iter().map(|it| (it.clone(), removal.clone()));
+    let impact = Box::pin(losses::count(connection, removals.collect())).await;
+
+    announce(connection, &impact, is_tentative);
     impact
 }
 

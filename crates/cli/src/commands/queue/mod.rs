@@ -5,6 +5,7 @@ pub(super) mod check;
 pub(super) mod dead_letter_topic;
 mod dead_letters;
 mod describe;
+pub(super) mod losses;
 mod offsets;
 mod review;
 pub(super) mod settings;

@@ -1,11 +1,13 @@
-//! Reports which records `floe topic alter` makes a topic delete, and what that or its deletion does to queues.
+//! Reports which records `floe topic alter` makes a topic delete, and what that, its deletion or its replacement does to queues.
 //!
 //! Invariant: outside a dry run, the preview never fails, because scripts rely on the change being made.
 
 use std::time::Duration;
 
 use floe_client::{AlterTopicPreview, AlterTopicRequest, ErrorKind, TopicName};
-use floe_console::documents::{QueueImpact, SettingEdits, TopicChangeEffect, TopicsChange};
+use floe_console::documents::{
+    QueueImpact, Removal, SettingEdits, TopicChangeEffect, TopicsChange,
+};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use serde_json::json;
@@ -92,12 +94,30 @@ pub(super) async fn print(
 
 /// Warns about a deletion that is about to be requested, unless it will have no effect.
 pub(super) async fn warn_of_deletion(connection: &Connection, topic: &TopicName) -> QueueImpact {
+    if !may_be_deleted(connection, topic).await {
+        return QueueImpact::default();
+    }
+    check::topics(connection, TopicsChange::deletion(topic), false).await
+}
+
+/// Warns about a restore that replaces the topic with this name, unless there is none that it could drop.
+pub(super) async fn warn_of_replacement(
+    connection: &Connection,
+    topic: TopicName,
+    is_tentative: bool,
+) -> QueueImpact {
+    if !may_be_deleted(connection, &topic).await {
+        return QueueImpact::default();
+    }
+    check::replacement(connection, &[topic], Removal::All, is_tentative).await
+}
+
+async fn may_be_deleted(connection: &Connection, topic: &TopicName) -> bool {
     let admin = connection.client.admin().timeout(WARNING_TIMEOUT);
 
     match admin.describe_topic(topic.as_str()).await {
-        Ok(info) if protection::refuse_deletion(&info).is_err() => QueueImpact::default(),
-        Err(error) if error.kind() == ErrorKind::NotFound => QueueImpact::default(),
-        Ok(_) | Err(_) => check::topics(connection, TopicsChange::deletion(topic), false).await,
+        Ok(info) => protection::refuse_deletion(&info).is_ok(),
+        Err(error) => error.kind() != ErrorKind::NotFound,
     }
 }
 

@@ -7,11 +7,13 @@ use floe_client::{
     Error, ErrorKind, GroupName, PartitionRestore, RestoreTopicRequest, TopicId,
     TopicRestoreDetails,
 };
+use floe_console::documents::QueueImpact;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use super::preview::warn_of_replacement;
 use super::restore_history::{earlier_document, history_document, say_alternatives};
 use super::restore_losses::{is_complete, replaced_document, say_lost, say_replaced};
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm, parse_moment};
@@ -58,7 +60,7 @@ fn parse_topic_id(text: &str) -> Result<TopicId, &'static str> {
 }
 
 pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
-    topic_name(&args.topic, &args.connect.server)?;
+    let name = topic_name(&args.topic, &args.connect.server)?;
     if let Some(new_name) = &args.new_name {
         topic_name(new_name, &args.connect.server)?;
     }
@@ -89,14 +91,21 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
         request = request.skip_verification();
     }
 
+    let mut impact = QueueImpact::default();
+    if args.new_name.is_none() && (args.replace || args.dry_run) {
+        let is_tentative = args.dry_run || !args.accept_loss;
+        impact = Box::pin(warn_of_replacement(&connection, name, is_tentative)).await;
+    }
+
     let details = Box::pin(send(request, &args))
         .await
         .map_err(|error| explain(&connection, &error, &args))?;
     let report = &details.restore;
+    impact.dropped_jobs.retain(|_| details.replaced.is_some());
 
     let mut out = Stdout::new();
     match args.output.output {
-        OutputForm::Json => out.json(&document(&args, &details))?,
+        OutputForm::Json => out.json(&impact.beside(document(&args, &details)))?,
         OutputForm::Table => {
             let header = [
                 "PARTITION",

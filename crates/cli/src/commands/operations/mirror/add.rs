@@ -2,6 +2,7 @@
 
 use clap::Args;
 use floe_client::{MirrorAction, MirrorOutcome, TopicName};
+use floe_console::documents::{QueueImpact, Removal};
 use floe_model::units::parse_bytes;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
@@ -9,6 +10,7 @@ use serde_json::json;
 
 use super::{Mirror, Target, counted, patterns_or_all, say_connected, stranded, warn};
 use crate::arguments::{ConfirmArgs, OutputArgs};
+use crate::commands::queue::check::replacement;
 
 /// `floe mirror check` lists the others.
 const WARNINGS_MAX: usize = 10;
@@ -42,8 +44,11 @@ pub(super) async fn run(args: AddArgs) -> Result<(), CommandError> {
     let mirror = Mirror::open(&args.target).await?;
 
     let mut deleted = Vec::new();
+    let mut impact = QueueImpact::default();
     if !args.replace.is_empty() {
         deleted = Box::pin(stranded::in_local_topics(&mirror, &args.replace)).await?;
+        // The count is an upper bound, because the copy brings back the jobs that the source has too.
+        impact = replacement(&mirror.connection, &args.replace, Removal::Any, false).await;
 
         let topics = counted(args.replace.len(), "topic");
         let mut change = format!("replace {topics} with a copy");
@@ -80,13 +85,13 @@ pub(super) async fn run(args: AddArgs) -> Result<(), CommandError> {
         }
 
         say_connected(&mirror, &report, "mirroring");
-        args.output.json_only(&json!({
+        args.output.json_only(&impact.beside(json!({
             "mirror": mirror.name,
             "topics": report.topics,
             "groups": report.groups,
             "problems": report.problems,
             "stranded": deleted,
-        }))?;
+        })))?;
     }
 
     say(mirror.see_status());
