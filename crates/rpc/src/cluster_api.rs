@@ -133,6 +133,15 @@ pub enum ClusterRequest {
         /// For pagination: the first group to list.
         from: RaftGroupId,
     },
+    /// Asks a coordinator which groups still have offsets of a deleted topic. The receiver must support feature level 18.
+    ListFormerReaders {
+        /// The offsets partition.
+        index: u32,
+        /// The deleted topic.
+        topic_id: floe_model::TopicId,
+        /// For pagination: the last group of the previous page.
+        after: Option<GroupName>,
+    },
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -208,6 +217,8 @@ pub enum ClusterReply {
         /// The first group of the next page, if there is one.
         next: Option<RaftGroupId>,
     },
+    /// To `ListFormerReaders`, sorted by name. The last page is empty.
+    FormerReaders(Vec<GroupName>),
 }
 
 /// A leader's confirmation that a follower is in sync and may serve consumers.
@@ -429,6 +440,21 @@ mod tests {
             next: Some(RaftGroupId(8)),
         };
         assert_eq!(encoded(&reply)[..], [22, 1, 7, 100, 1, 8]);
+    }
+
+    #[test]
+    fn former_readers_have_fixed_bytes() {
+        let group = GroupName::new("g").unwrap();
+        let request = ClusterRequest::ListFormerReaders {
+            index: 3,
+            topic_id: floe_model::TopicId([4; 16]),
+            after: Some(group.clone()),
+        };
+        let bytes = [&[25_u8, 3][..], &[4; 16], &[1, 1, b'g']].concat();
+        assert_eq!(encoded(&request)[..], bytes[..]);
+
+        let reply = ClusterReply::FormerReaders(vec![group]);
+        assert_eq!(encoded(&reply)[..], [23, 1, 1, b'g']);
     }
 
     #[test]

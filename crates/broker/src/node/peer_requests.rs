@@ -150,6 +150,13 @@ impl ClusterHandler for PeerRequestHandler {
                     let position = Box::pin(features.groups.redrive_position(&group, key)).await?;
                     Ok(ClusterReply::RedrivePosition(position))
                 }
+                ClusterRequest::ListFormerReaders {
+                    index,
+                    topic_id,
+                    after,
+                } => Ok(ClusterReply::FormerReaders(
+                    Box::pin(features.groups.former_readers(index, topic_id, after)).await?,
+                )),
                 ClusterRequest::InitCluster => Ok(ClusterReply::Init(
                     Box::pin(init::init_locally(&features.lifecycle)).await?,
                 )),

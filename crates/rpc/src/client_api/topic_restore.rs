@@ -105,6 +105,13 @@ pub struct TopicRestoreDetails {
     pub is_ambiguous: bool,
     /// For a copy, the older backup that has the most records from before the copied ones.
     pub earlier_records: Option<EarlierRecords>,
+    /// Whether the groups get the offsets that they had when the topic was deleted. The backup's offsets then apply only
+    /// to the groups that no longer have those.
+    pub has_final_offsets: bool,
+    /// The time of the backup's committed offsets, if they apply and are older than its records.
+    pub earlier_offsets_at_ms: Option<i64>,
+    /// The time of the queues' positions, if they are older than the records.
+    pub earlier_queues_at_ms: Option<i64>,
 }
 
 impl From<TopicRestore> for TopicRestoreDetails {
@@ -118,6 +125,9 @@ impl From<TopicRestore> for TopicRestoreDetails {
             history: Vec::new(),
             is_ambiguous: false,
             earlier_records: None,
+            has_final_offsets: false,
+            earlier_offsets_at_ms: None,
+            earlier_queues_at_ms: None,
         }
     }
 }

@@ -77,9 +77,14 @@ impl Restore<'_> {
                 let has_lost_input = offsets
                     .committed_by(group)
                     .any(|(key, committed)| is_gone(key, committed.offset));
+                // The offsets that are kept for a deleted topic are no position.
+                let has_position = offsets
+                    .committed_by(group)
+                    .any(|(key, _)| self.state.topic(&key.topic_id).is_some());
+
                 if has_lost_input {
                     groups.insert(group.clone());
-                } else if offsets.committed_by(group).next().is_some() {
+                } else if has_position {
                     groups.remove(group);
                 }
             }

@@ -35,7 +35,7 @@ use tokio::sync::mpsc;
 use self::loaded_groups::LoadedGroups;
 use self::members::Occupancy;
 use self::silence::Silence;
-use super::Groups;
+use super::{Groups, deleted_topics};
 use crate::core::Core;
 use crate::error::{Error, StateKind};
 use crate::features::groups::handle::Coordinator;
@@ -267,9 +267,10 @@ impl ActiveCoordinator {
         active
     }
 
-    /// Deletes the committed offsets of deleted topics. A topic is created before anyone commits offsets for
-    /// it, so a topic with offsets that is missing from the metadata has really been deleted.
+    /// Deletes the committed offsets of deleted topics, unless a restore may need them. A topic is created before anyone
+    /// commits offsets for it, so a topic with offsets that is missing from the metadata has really been deleted.
     fn forget_topics(&self, topic_ids: BTreeSet<TopicId>) {
+        let topic_ids = deleted_topics::unneeded(&self.core.metadata.state(), topic_ids);
         if topic_ids.is_empty() {
             return;
         }

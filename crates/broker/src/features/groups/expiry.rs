@@ -8,7 +8,7 @@ use std::sync::Arc;
 use floe_group::offsets;
 use floe_model::{GroupName, Level};
 
-use super::{Groups, listing};
+use super::{Groups, deleted_topics, listing};
 use crate::core::{Core, Moment};
 use crate::features::groups::handle::Coordinator;
 
@@ -23,6 +23,7 @@ pub(crate) async fn run(groups: Arc<Groups>) {
         let moment = timer.tick().await;
         for coordinator in groups.coordinators.all() {
             expire_offsets(core, &coordinator, moment).await;
+            deleted_topics::forget_unneeded(&groups, &coordinator).await;
             delete_unused(core, &coordinator).await;
             forget_deleted(core, &coordinator).await;
         }

@@ -7,6 +7,7 @@
 mod beyond_end;
 mod budgets;
 mod coordinator;
+mod deleted_topics;
 mod expiry;
 mod expulsion;
 mod findings;

@@ -11,12 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use floe_group::offsets::{self, CommittedOffset, Committer, OffsetCommit, OffsetsState};
 use floe_group::{Answer, Claim, MemberRefusal, MemberRequest};
+use floe_metadata::State;
 use floe_model::{
     FencingToken, GroupName, LeaderEpoch, Offset, TopicId, TopicIdPartition, TransactionError,
 };
 use floe_rpc::{CommitOffsets, FetchOffsets};
 
 use super::Groups;
+use super::deleted_topics::is_hidden;
 use crate::core::Core;
 use crate::error::Error;
 use crate::features::groups::handle::Coordinator;
@@ -286,12 +288,18 @@ impl Groups {
         coordinator.replica.read_index().await?;
         let wanted: Option<BTreeSet<TopicIdPartition>> =
             request.partitions.map(|keys| keys.into_iter().collect());
+        let metadata = self.core.metadata.state();
         let state = coordinator.state.lock();
         let is_staged = |ids: &BTreeSet<_>| !ids.is_disjoint(&state.staged_by(&request.group));
         if wanted.as_ref().is_some_and(is_staged) {
             return Err(TransactionError::UnstableOffsets.into());
         }
-        Ok(committed_in(&state, &request.group, wanted.as_ref()))
+        Ok(committed_in(
+            &metadata,
+            &state,
+            &request.group,
+            wanted.as_ref(),
+        ))
     }
 
     /// Reads the committed and staged offsets of a group, for the `wanted` partitions or for all. The read is linearizable.
@@ -306,8 +314,9 @@ impl Groups {
         self.core.check_serving()?;
         let (coordinator, _) = self.coordinator_for(group)?;
         coordinator.replica.read_index().await?;
+        let metadata = self.core.metadata.state();
         let state = coordinator.state.lock();
-        let stored = select(&state, group, wanted);
+        let stored = select(&metadata, &state, group, wanted);
         Ok(StableOffsets {
             committed: stored.map(|(id, stored)| (*id, stored.clone())).collect(),
             staged: state.staged_by(group),
@@ -475,11 +484,13 @@ pub(crate) fn committed(
     coordinator: &Coordinator,
     group: &GroupName,
 ) -> Vec<floe_rpc::CommittedOffset> {
-    committed_in(&coordinator.state.lock(), group, None)
+    let metadata = coordinator.core.metadata.state();
+    committed_in(&metadata, &coordinator.state.lock(), group, None)
 }
 
-/// The committed offsets of the `wanted` partitions, or of all.
+/// The committed offsets of the `wanted` partitions, or all but those that are kept for a restore.
 fn select<'a>(
+    metadata: &'a State,
     state: &'a OffsetsState,
     group: &'a GroupName,
     wanted: Option<&'a BTreeSet<TopicIdPartition>>,
@@ -487,17 +498,21 @@ fn select<'a>(
     let look_up = move |id| Some((id, state.committed(group, id)?));
     match wanted {
         Some(ids) => Box::new(ids.iter().filter_map(look_up)),
-        None => Box::new(state.committed_by(group)),
+        None => {
+            let all = state.committed_by(group);
+            Box::new(all.filter(move |(id, _)| !is_hidden(metadata, &id.topic_id)))
+        }
     }
 }
 
 fn committed_in(
+    metadata: &State,
     state: &OffsetsState,
     group: &GroupName,
     wanted: Option<&BTreeSet<TopicIdPartition>>,
 ) -> Vec<floe_rpc::CommittedOffset> {
     // Kafka clients store negative offsets to start over. Those are not positions in a log, so leave them out.
-    let places = select(state, group, wanted);
+    let places = select(metadata, state, group, wanted);
     let places = places.filter(|(_, stored)| stored.offset >= Offset::ZERO);
     let listed = places.map(|(id, stored)| floe_rpc::CommittedOffset {
         key: *id,

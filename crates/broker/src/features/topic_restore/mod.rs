@@ -15,6 +15,7 @@ mod loading;
 mod offsets;
 pub(crate) mod plan;
 mod planning;
+mod progress;
 mod readers;
 mod replacement;
 mod requests;

@@ -3,11 +3,14 @@
 //!
 //! Invariants:
 //! - This happens after the records are stored, so that a failed download leaves no offset behind and disturbs no group.
+//! - A stored offset is never replaced, so the kept offsets come before those of the backup, also in a repetition.
 //! - When the topic is created, no Kafka consumer that subscribes to its name is a member of a group.
 
 use std::sync::Arc;
 
+use floe_group::offsets::OffsetCommit;
 use floe_metadata::{RestoreStep, RunningRestore, offsets_partition_of};
+use floe_model::GroupName;
 use futures::future::join_all;
 
 use super::plan::Plan;
@@ -60,15 +63,39 @@ async fn prepare(
 ) -> Result<RestoreStep, Error> {
     let groups = &restores.groups;
 
-    for (group, offsets) in &plan.offsets {
-        if offsets_partition_of(group) != index {
-            continue;
+    if let Some(origin) = &plan.origin
+        && origin.progress.uses_kept_offsets
+    {
+        for (group, kept) in groups.kept_offsets(index, origin.topic_id).await? {
+            let offsets: Vec<_> = kept
+                .iter()
+                .filter_map(|(key, committed)| plan.commit_of(origin.topic_id, key, committed))
+                .collect();
+            if !restores.core.metadata.state().is_share_group(&group) {
+                store(restores, &group, &offsets).await?;
+            }
         }
-        for part in offsets.chunks(COMMAND_OFFSETS_MAX) {
-            groups.restore_offsets(group.clone(), part.to_vec()).await?;
+    }
+
+    for (group, offsets) in &plan.offsets {
+        if offsets_partition_of(group) == index {
+            store(restores, group, offsets).await?;
         }
     }
 
     groups.expel_readers(index, &restore.topic.name).await?;
     Ok(RestoreStep::OffsetsStored(index))
+}
+
+async fn store(
+    restores: &TopicRestores,
+    group: &GroupName,
+    offsets: &[OffsetCommit],
+) -> Result<(), Error> {
+    let groups = &restores.groups;
+
+    for part in offsets.chunks(COMMAND_OFFSETS_MAX) {
+        groups.restore_offsets(group.clone(), part.to_vec()).await?;
+    }
+    Ok(())
 }

@@ -7,14 +7,18 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use floe_group::offsets::OffsetCommit;
+use floe_group::offsets::{CommittedOffset, OffsetCommit};
 use floe_metadata::{Command, State};
-use floe_model::{ClusterId, GroupName, Level, Offset, RaftGroupId, TopicId, TopicName, versioned};
+use floe_model::{
+    ClusterId, GroupName, Level, Offset, RaftGroupId, TopicId, TopicIdPartition, TopicName,
+    versioned,
+};
 use floe_remote::{Backup, CHUNKS_FOLDER, Chunk, FormatError, GroupBackup, Stamp};
 use floe_rpc::TopicRestore;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::progress::Progress;
 use crate::core::Core;
 use crate::core::remote::store::{BackupError, BackupStore};
 use crate::error::Error;
@@ -40,6 +44,7 @@ pub(super) struct Origin {
     pub(super) cluster: ClusterId,
     pub(super) name: TopicName,
     pub(super) topic_id: TopicId,
+    pub(super) progress: Progress,
     pub(super) stage: Stage,
 }
 
@@ -118,6 +123,39 @@ impl Plan {
             Some(origin) => &origin.stage,
             None => &Stage::InPlace,
         }
+    }
+
+    /// Moves an offset of the topic `former_id` to the restored one.
+    /// An offset outside the log could skip records, and a former leader epoch would look like a truncation.
+    pub(super) fn commit_of(
+        &self,
+        former_id: TopicId,
+        key: &TopicIdPartition,
+        committed: &CommittedOffset,
+    ) -> Option<OffsetCommit> {
+        if key.topic_id != former_id {
+            return None;
+        }
+
+        let restored = self.report.partitions.get(key.partition.0 as usize)?;
+        let mut offset = committed.offset;
+        // Kafka clients store a negative offset to start over.
+        if offset >= Offset::ZERO {
+            offset = offset.max(restored.start_offset).min(restored.end_offset);
+        }
+
+        Some(OffsetCommit {
+            partition: TopicIdPartition {
+                topic_id: self.report.topic_id,
+                partition: key.partition,
+            },
+            committed: CommittedOffset {
+                offset,
+                leader_epoch: None,
+                metadata: committed.metadata.clone(),
+            },
+            token: None,
+        })
     }
 
     /// The folder that has the chunks of the partitions, given the cluster's `own`.
@@ -228,9 +266,22 @@ mod tests {
                 cluster: ClusterId([3; 16]),
                 name: TopicName::new("t").unwrap(),
                 topic_id: TopicId([4; 16]),
+                progress: Progress {
+                    uses_kept_offsets: true,
+                    earlier_offsets_at_ms: None,
+                    earlier_queues_at_ms: Some(3),
+                },
                 stage,
             };
-            let bytes = [&[1_u8][..], &[3; 16], &[1, b't'], &[4; 16], end].concat();
+            let bytes = [
+                &[1_u8][..],
+                &[3; 16],
+                &[1, b't'],
+                &[4; 16],
+                &[1, 0, 1, 6],
+                end,
+            ]
+            .concat();
 
             assert_eq!(versioned::encode(&origin), bytes);
             assert_eq!(decode::<Origin>(&bytes).unwrap().0, origin);

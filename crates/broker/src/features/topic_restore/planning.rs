@@ -2,18 +2,19 @@
 //!
 //! Invariant: whatever the backup should have and lacks is listed as a loss, and what it does not know is never 0.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use floe_group::offsets::{CommittedOffset, OffsetCommit, OffsetsState};
+use floe_group::offsets::OffsetsState;
 use floe_metadata::{PartitionStart, State, Topic};
-use floe_model::{GroupName, Level, Offset, RaftGroupId, Term, TopicIdPartition};
+use floe_model::{GroupName, Level, Offset, RaftGroupId, Term};
 use floe_remote::{CHUNKS_FOLDER, GroupBackup};
 use floe_rpc::{EarlierRecords, PartitionRestore, RestoreTopicWith, TopicRestore};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use super::choice::{Source, earlier_records};
 use super::plan::{Origin, Plan, Stage};
+use super::progress::{Progress, lagging_since_ms};
 use crate::core::Core;
 use crate::core::remote::restore::salvage::{ChunkCheck, describe_gap, evident_gaps, salvage};
 use crate::core::remote::restore::verification::verify;
@@ -34,6 +35,7 @@ pub(super) struct Draft {
     pub(super) queues: BTreeMap<GroupName, Vec<Offset>>,
     pub(super) unreadable: BTreeMap<RaftGroupId, Range<Offset>>,
     pub(super) earlier_records: Option<EarlierRecords>,
+    pub(super) progress: Progress,
 }
 
 /// A partition whose objects have been checked.
@@ -45,12 +47,14 @@ struct Checked {
     losses: Vec<String>,
 }
 
-/// Checks the backup that the request has chosen. `own` is the folder of this cluster.
+/// Checks the backup that the request has chosen. `own` is the folder of this cluster. `kept` lists the groups
+/// that have their offsets from the deletion, if the restore uses those.
 pub(super) async fn draft(
     core: &Core,
     own: BackupStore<'_>,
     source: &Source,
     request: &RestoreTopicWith,
+    kept: Option<BTreeSet<GroupName>>,
 ) -> Result<Draft, LoadError> {
     let store = BackupStore {
         cluster: source.cluster,
@@ -78,16 +82,19 @@ pub(super) async fn draft(
         draft.earlier_records = earlier_records(store, source).await?;
     } else {
         for saved in source.backup.offsets.values() {
-            draft.add_offsets(store, source, saved, &live).await?;
+            let losses = draft.add_offsets(store, source, saved, &live).await?;
+            if kept.is_none() {
+                draft.plan.report.losses.extend(losses);
+            }
         }
         draft.add_queues(&source.state, &live);
+        draft.add_progress(source, kept, &live);
     }
 
     if is_copy || live.level() >= Level::LIVE_RESTORES {
         draft.add_origin(source, is_copy);
     }
     draft.plan.report.losses.dedup();
-    draft.plan.report.groups = draft.plan.offsets.keys().cloned().collect();
     draft.plan.report.queues = draft.queues.keys().cloned().collect();
     Ok(draft)
 }
@@ -221,6 +228,7 @@ impl Draft {
             queues: BTreeMap::new(),
             unreadable: BTreeMap::new(),
             earlier_records: None,
+            progress: Progress::default(),
         }
     }
 
@@ -237,8 +245,27 @@ impl Draft {
             cluster: source.cluster,
             name: source.topic.name.clone(),
             topic_id: source.topic.topic_id,
+            progress: self.progress,
             stage,
         });
+    }
+
+    /// Lists the groups that get offsets, and notes which positions are older than the records.
+    fn add_progress(&mut self, source: &Source, kept: Option<BTreeSet<GroupName>>, live: &State) {
+        let since_ms = lagging_since_ms(&source.backup);
+        let uses_saved_offsets = kept
+            .as_ref()
+            .is_none_or(|kept| self.plan.offsets.keys().any(|it| !kept.contains(it)));
+        self.progress = Progress {
+            uses_kept_offsets: kept.is_some(),
+            earlier_offsets_at_ms: since_ms.filter(|_| uses_saved_offsets),
+            earlier_queues_at_ms: since_ms.filter(|_| !self.queues.is_empty()),
+        };
+
+        let mut groups = kept.unwrap_or_default();
+        groups.retain(|group| !live.is_share_group(group));
+        groups.extend(self.plan.offsets.keys().cloned());
+        self.plan.report.groups = groups.into_iter().collect();
     }
 
     fn add_partition(&mut self, saved_state: &State, checked: Checked) {
@@ -255,20 +282,20 @@ impl Draft {
         }
     }
 
-    /// Adds the topic's committed offsets from the backup of one offsets partition, or reports their loss.
+    /// Adds the topic's committed offsets from the backup of one offsets partition, and returns what that lacks.
     async fn add_offsets(
         &mut self,
         store: BackupStore<'_>,
         source: &Source,
         saved: &GroupBackup,
         live: &State,
-    ) -> Result<(), LoadError> {
-        let losses = &mut self.plan.report.losses;
+    ) -> Result<Vec<String>, LoadError> {
+        let mut losses = Vec::new();
         let Some(saved_at_ms) = saved.reported_at_ms() else {
             losses.push(
                 "the committed offsets of some groups were not reported to the backup".to_owned(),
             );
-            return Ok(());
+            return Ok(losses);
         };
 
         let was_restored = source.state.restores().is_restored(&source.topic.topic_id);
@@ -281,7 +308,7 @@ impl Draft {
         let file = match store.file(&saved.file).await {
             Err(error) if error.is_of_object() => {
                 losses.push(format!("some groups lose their committed offsets: {error}"));
-                return Ok(());
+                return Ok(losses);
             }
             file => file?,
         };
@@ -291,45 +318,14 @@ impl Draft {
             .restore((!file.is_empty()).then_some(&file[..]))
             .map_err(unusable)?;
         self.add_groups(&stored.groups.lock(), live);
-        Ok(())
-    }
-
-    /// An offset outside the log could skip records, and a former leader epoch would look like a truncation.
-    fn commit_of(
-        &self,
-        key: &TopicIdPartition,
-        committed: &CommittedOffset,
-    ) -> Option<OffsetCommit> {
-        if key.topic_id != self.topic.topic_id {
-            return None;
-        }
-
-        let restored = self.plan.report.partitions.get(key.partition.0 as usize)?;
-        let mut offset = committed.offset;
-        // Kafka clients store a negative offset to start over.
-        if offset >= Offset::ZERO {
-            offset = offset.max(restored.start_offset).min(restored.end_offset);
-        }
-
-        Some(OffsetCommit {
-            partition: TopicIdPartition {
-                topic_id: self.plan.report.topic_id,
-                partition: key.partition,
-            },
-            committed: CommittedOffset {
-                offset,
-                leader_epoch: None,
-                metadata: committed.metadata.clone(),
-            },
-            token: None,
-        })
+        Ok(losses)
     }
 
     fn add_groups(&mut self, stored: &OffsetsState, live: &State) {
         for group in stored.groups() {
-            let commits = stored
-                .committed_by(group)
-                .filter_map(|(key, committed)| self.commit_of(key, committed));
+            let commits = stored.committed_by(group).filter_map(|(key, committed)| {
+                self.plan.commit_of(self.topic.topic_id, key, committed)
+            });
             let commits: Vec<_> = commits.collect();
             if commits.is_empty() {
                 continue;

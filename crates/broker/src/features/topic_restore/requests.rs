@@ -17,6 +17,7 @@ use super::choice::{self, Source};
 use super::deletion_losses::{lost_at_deletion, note_lost_successor};
 use super::plan::{Plan, Stage};
 use super::planning::{Draft, draft};
+use super::progress::kept_groups;
 use super::replacement::check_dropped;
 use super::{TopicRestores, final_error, readers};
 use crate::error::{Error, timed_out};
@@ -37,12 +38,13 @@ impl TopicRestores {
         let store = self.store()?;
 
         let _turn = self.planning.lock().await;
-        if let Some(report) = self.check_request(request).await? {
-            return Ok(report.into());
+        if let Some(details) = self.check_request(request).await? {
+            return Ok(details);
         }
 
         let source = Box::pin(choice::find(&self.core, store, request)).await?;
-        let drafted = Box::pin(draft(&self.core, store, &source, request)).await;
+        let kept = Box::pin(kept_groups(&self.core, &source, request)).await?;
+        let drafted = Box::pin(draft(&self.core, store, &source, request, kept)).await;
         let mut draft = drafted.map_err(final_error)?;
         let ancestor = (source.cluster != store.cluster).then_some(source.cluster);
 
@@ -75,11 +77,7 @@ impl TopicRestores {
                 Ok(details)
             }
             // An earlier attempt of this request may have been faster.
-            Err(error) => self
-                .check_request(request)
-                .await?
-                .map(TopicRestoreDetails::from)
-                .ok_or(error),
+            Err(error) => self.check_request(request).await?.ok_or(error),
         }
     }
 
@@ -90,6 +88,7 @@ impl TopicRestores {
         details.history = source.history;
         details.is_ambiguous = source.is_ambiguous;
         details.earlier_records.clone_from(&draft.earlier_records);
+        draft.progress.add_to(&mut details);
         details
     }
 
@@ -97,7 +96,7 @@ impl TopicRestores {
     async fn check_request(
         &self,
         request: &RestoreTopicWith,
-    ) -> Result<Option<TopicRestore>, Error> {
+    ) -> Result<Option<TopicRestoreDetails>, Error> {
         let state = self.metadata_for(request).await?;
         let wanted = match request.new_name {
             Some(_) => Level::LIVE_RESTORES,
@@ -136,7 +135,12 @@ impl TopicRestores {
                 origin.name, origin.topic_id
             )));
         }
-        Ok(Some(plan.report))
+
+        let mut details = TopicRestoreDetails::from(plan.report);
+        if let Some(origin) = plan.origin {
+            origin.progress.add_to(&mut details);
+        }
+        Ok(Some(details))
     }
 
     fn new_restore(

@@ -21,7 +21,7 @@ pub(crate) fn backed_up(config: &mut NodeConfig) {
     config.remote.backup_interval = Duration::from_millis(400);
 }
 
-pub(super) fn swept(config: &mut NodeConfig) {
+pub(crate) fn swept(config: &mut NodeConfig) {
     backed_up(config);
     config.remote.delete_delay = DELAY;
 }

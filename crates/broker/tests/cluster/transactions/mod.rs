@@ -3,6 +3,7 @@
 mod backups;
 mod coordinator;
 mod failures;
+mod kept_offsets;
 mod lost_records;
 mod offsets;
 mod partitions;

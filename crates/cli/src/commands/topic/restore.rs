@@ -244,6 +244,9 @@ fn document(args: &RestoreArgs, details: &TopicRestoreDetails) -> Value {
         "partitions": partitions.collect::<Vec<_>>(),
         "groups": names(&report.groups),
         "queues": names(&report.queues),
+        "final_offsets": details.has_final_offsets,
+        "earlier_offsets_at_ms": details.earlier_offsets_at_ms,
+        "earlier_queues_at_ms": details.earlier_queues_at_ms,
         "skipped_groups": names(&report.skipped_groups),
         "losses": report.losses,
         "complete": is_complete(details),
@@ -251,6 +254,44 @@ fn document(args: &RestoreArgs, details: &TopicRestoreDetails) -> Value {
         "history": Vec::from_iter(details.history.iter().map(history_document)),
         "earlier_records": details.earlier_records.as_ref().map(earlier_document),
     })
+}
+
+/// Says where the groups and queues continue.
+fn say_positions(details: &TopicRestoreDetails) {
+    let report = &details.restore;
+    for (what, groups) in [
+        ("with the committed offsets of the groups", &report.groups),
+        ("with the positions of the queues", &report.queues),
+        (
+            "without the positions of the deleted groups and queues",
+            &report.skipped_groups,
+        ),
+    ] {
+        if !groups.is_empty() {
+            say(format_args!("{what} {}", names(groups).join(", ")));
+        }
+    }
+
+    if let Some(at_ms) = details.earlier_offsets_at_ms {
+        let whose = if details.has_final_offsets {
+            "the groups whose offsets were deleted or have expired"
+        } else {
+            "the groups"
+        };
+        say(format_args!(
+            "{whose} get the offsets of {}, which are older than the records, so the work since then repeats",
+            time_of(at_ms)
+        ));
+        say(
+            "a group without a saved offset starts by its auto.offset.reset, and may skip restored records; set its position with floe group reset",
+        );
+    }
+    if let Some(at_ms) = details.earlier_queues_at_ms {
+        say(format_args!(
+            "the queues get the positions of {}, which are older than the records, so the jobs since then run again",
+            time_of(at_ms)
+        ));
+    }
 }
 
 fn summarize(args: &RestoreArgs, details: &TopicRestoreDetails) {
@@ -276,18 +317,7 @@ fn summarize(args: &RestoreArgs, details: &TopicRestoreDetails) {
     ));
     say_alternatives(&args.topic, details);
 
-    for (what, groups) in [
-        ("with the committed offsets of the groups", &report.groups),
-        ("with the positions of the queues", &report.queues),
-        (
-            "without the positions of the deleted groups and queues",
-            &report.skipped_groups,
-        ),
-    ] {
-        if !groups.is_empty() {
-            say(format_args!("{what} {}", names(groups).join(", ")));
-        }
-    }
+    say_positions(details);
 
     if report
         .partitions
