@@ -80,3 +80,31 @@ fn a_default_protects_new_topics_but_not_those_that_must_be_purged_or_removed() 
     succeed(&node, "bench produce --records 10", "");
     assert!(!succeed(&node, "topic list", "").contains("floe-bench"));
 }
+
+#[test]
+fn a_file_is_told_to_add_the_settings_that_a_lowered_default_has_given_to_its_topic() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &[]);
+    let file = "[[topic]]\nname = 't'\ndeletion.protection = true\n";
+    succeed(&node, "topic defaults --set retention.ms=2h --yes", "");
+    succeed(&node, "apply -", file);
+    succeed(&node, "topic alter t --set max.message.bytes=1000", "");
+    let lower = "topic defaults --set retention.ms=1s,retention.bytes=5000 --yes";
+    succeed(&node, lower, "");
+
+    let lines = ["retention.bytes = -1", "retention.ms = \"2h\""];
+    for command in ["apply -", "apply - --dry-run", "apply - --accept-loss"] {
+        let output = run(&node, command, file);
+        refused(
+            &output,
+            2,
+            &["add their present values", lines[0], lines[1]],
+        );
+
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(!message.contains("protection=false"), "{message}");
+        assert!(!message.contains("max.message.bytes"), "{message}");
+    }
+
+    succeed(&node, "apply -", &format!("{file}{}\n", lines.join("\n")));
+}

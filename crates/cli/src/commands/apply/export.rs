@@ -64,6 +64,12 @@ impl Section {
             _ => self.put(key, text),
         }
     }
+
+    /// The keys and their values, as a file has them.
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+        let values = self.values.iter();
+        values.map(|(key, value)| format!("{key} = {value}"))
+    }
 }
 
 /// Gives a duration or a size the largest unit that keeps it exact.
@@ -82,8 +88,9 @@ pub(super) fn render(sections: &[Section]) -> String {
     let mut text = "# Resources of a Floe cluster, for: floe apply FILE\n".to_owned();
     for section in sections {
         text.push_str(&format!("\n[[{}]]\n", section.kind));
-        for (key, value) in &section.values {
-            text.push_str(&format!("{key} = {value}\n"));
+        for line in section.lines() {
+            text.push_str(&line);
+            text.push('\n');
         }
     }
     text

@@ -305,6 +305,10 @@ async fn preview(
 
     if plan.may_skip_validation(&error) {
         estimate_loss(settings, change);
+    } else if error.kind() == ErrorKind::InvalidInput
+        && let Some(refusal) = refuse_omissions(settings, change)
+    {
+        return Err(refusal);
     } else if error.kind() != ErrorKind::Incompatible {
         return Err(plan.connection.explain(&error));
     } else if change.fields.iter().any(|it| it.name != "partitions") {
@@ -341,6 +345,46 @@ fn removal(earlier: EarlierDeletion) -> Option<Removal> {
         return Some(Removal::Any);
     }
     earlier.retention_ms.map(Removal::OlderThan)
+}
+
+/// The error for an entry that omits settings without which its protected topic would delete records sooner. A lowered
+/// default gives the topic such settings although the file has not changed, so lifting the protection is no remedy.
+fn refuse_omissions(settings: &[TopicSetting], change: &Change) -> Option<CommandError> {
+    let values = settings
+        .iter()
+        .map(|it| (it.name.clone(), it.value.clone()));
+    let mut after: Settings = values.collect();
+    let before = TopicConfig::described(after.clone());
+    if !before.is_protected() {
+        return None;
+    }
+
+    let is_omitted = |setting: &&TopicSetting| {
+        let mut fields = change.fields.iter();
+        fields.any(|it| it.name == setting.name && it.to.is_none())
+    };
+    let mut needed = Section::new("topic");
+    for setting in settings.iter().filter(is_omitted) {
+        after.insert(setting.name.clone(), setting.default.clone());
+
+        let earlier = EarlierDeletion::estimate(&before, &TopicConfig::described(after.clone()));
+        if earlier != EarlierDeletion::default() {
+            after.insert(setting.name.clone(), setting.value.clone());
+            needed.put_setting(&setting.name, &setting.value);
+        }
+    }
+
+    needed.lines().next()?;
+    let refusal = CommandError::usage(format!(
+        "topic '{}' is protected, and would delete records sooner without the settings that its entry omits",
+        change.name
+    ));
+    let refusal = refusal.next("add their present values to the entry:");
+    Some(
+        needed
+            .lines()
+            .fold(refusal, |error, line| error.also(&line)),
+    )
 }
 
 /// Judges a change by the settings alone, so that a reviewer sees the loss although the cluster may not be asked.
