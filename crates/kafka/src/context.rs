@@ -122,6 +122,7 @@ pub(crate) struct ConnectionMemory {
     pub(crate) standalone_commits: StandaloneCommits,
     pub(crate) early_commits: EarlyCommits,
     pub(crate) is_java: AtomicBool,
+    pub(crate) is_librdkafka: AtomicBool,
     pub(crate) producer: Arc<ProducerAccount>,
 }
 
@@ -146,6 +147,11 @@ impl RequestContext {
     /// Whether the client has identified itself as Kafka's Java client.
     pub(crate) fn is_java(&self) -> bool {
         self.connection.is_java.load(Ordering::Relaxed)
+    }
+
+    /// Whether the client has identified itself as librdkafka, or as one of Confluent's bindings of it.
+    pub(crate) fn is_librdkafka(&self) -> bool {
+        self.connection.is_librdkafka.load(Ordering::Relaxed)
     }
 
     /// Makes an authenticated user the principal of the connection; see [`Broker::open_session`].

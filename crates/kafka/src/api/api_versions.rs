@@ -36,6 +36,9 @@ pub(crate) async fn handle(
             .is_java
             .store(name == JAVA_CLIENT, Ordering::Relaxed);
         cx.connection
+            .is_librdkafka
+            .store(is_librdkafka(name), Ordering::Relaxed);
+        cx.connection
             .producer
             .set_resends_in_order(resends_in_order(name));
         let (peer_addr, client_id) = (cx.peer_addr, cx.client_id.as_deref().unwrap_or(""));
@@ -64,6 +67,11 @@ fn advertised(api: ApiKey) -> ApiVersion {
         min_version: versions.advertised_min,
         max_version: versions.max,
     }
+}
+
+/// Whether this is the software name of librdkafka, or of one of Confluent's bindings of it.
+pub(crate) fn is_librdkafka(software: &str) -> bool {
+    software == "librdkafka" || software.starts_with("confluent-kafka-")
 }
 
 /// Whether `name` is a valid client software name by Kafka's rule: letters and digits, with dashes and dots

@@ -140,7 +140,34 @@ async fn named(
             Some(_) | None => by_id(cx, wanted, endpoints),
         });
     }
+
+    // This comes last, because each creation above takes time in which other names can change.
+    for topic in topics.iter_mut().filter(|topic| is_returning(cx, topic)) {
+        topic.error_code = KafkaError::LEADER_NOT_AVAILABLE;
+    }
     topics
+}
+
+/// Whether a topic that would be reported as missing is being restored, or has just been created again.
+///
+/// The latter matters only for librdkafka, whose other connections may already have seen the new topic. It would take
+/// this response for the deletion of that one, and refuse all records until its periodic refresh (ADR 68).
+fn is_returning(cx: &RequestContext, topic: &MetadataResponseTopic) -> bool {
+    // A creation fails with the second error if a restore has reserved the name just before it.
+    let is_missing = matches!(
+        topic.error_code,
+        KafkaError::UNKNOWN_TOPIC_OR_PARTITION | KafkaError::TOPIC_ALREADY_EXISTS
+    );
+    let name = topic.name.as_deref().filter(|_| is_missing);
+    let Some(name) = name.and_then(|name| TopicName::new(name).ok()) else {
+        return false;
+    };
+
+    let state = cx.broker().metadata_state();
+    match state.topic_named(&name) {
+        Some(created) => cx.is_librdkafka() && state.base_term(&created.topic_id).0 > 0,
+        None => state.restores().running_named(&name).is_some(),
+    }
 }
 
 /// Brings the local metadata up to date if it lacks a named topic. One request to the controller serves all names.

@@ -504,15 +504,17 @@ fn refused_response(refusal: &BatchRefusal) -> ProducePartitionResponse {
 /// controller whether the topic exists in order to choose the error.
 async fn unknown_topic_refusal(cx: &RequestContext, name: TopicName) -> BatchRefusal {
     let request = floe_broker::api::TopicsRequest {
-        names: Some(vec![name]),
+        names: Some(vec![name.clone()]),
         auto_create: false,
+    };
+    let is_taken = || {
+        let state = cx.broker().metadata_state();
+        state.topic_named(&name).is_some() || state.restores().running_named(&name).is_some()
     };
 
     match cx.broker().topics(request).await {
-        Ok(found) if found.topics.is_empty() => {
-            BatchRefusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
-        }
-        // The topic exists, but the batch was already dropped, so make the client retry.
+        Ok(_) if !is_taken() => BatchRefusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
+        // The topic exists or is being restored, but the batch was already dropped, so make the client retry.
         Ok(_) => BatchRefusal::of(KafkaError::NOT_LEADER_OR_FOLLOWER),
         Err(failure) => BatchRefusal::of(kafka_error(&failure, RequestFamily::Produce)),
     }

@@ -8,6 +8,7 @@ mod layout;
 mod nodes;
 mod offset_deletion;
 mod partitions;
+mod returning_topics;
 mod settings;
 mod topics;
 mod users;

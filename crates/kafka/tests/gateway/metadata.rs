@@ -11,7 +11,7 @@ use floe_model::{TopicId, TopicName};
 
 use crate::server::Server;
 
-fn named(name: &str, auto_create: bool) -> MetadataRequest {
+pub(crate) fn named(name: &str, auto_create: bool) -> MetadataRequest {
     MetadataRequest {
         topics: Some(vec![MetadataRequestTopic {
             name: Some(name.to_owned()),

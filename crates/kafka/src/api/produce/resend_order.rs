@@ -2,6 +2,8 @@
 //!
 //! Invariant: a client is listed only on the evidence of its code. An unlisted client waits longer, but keeps its order.
 
+use crate::api::api_versions::is_librdkafka;
+
 /// Whether the client with this software name resends a partition's batches from the oldest outstanding one on.
 pub(crate) fn resends_in_order(software: &str) -> bool {
     // Java resends only its lowest sequence number in flight, and kafka-python has one batch in flight. franz-go,
@@ -9,8 +11,8 @@ pub(crate) fn resends_in_order(software: &str) -> bool {
     // sarama changes to the next leader only when its request to the former one has failed.
     matches!(
         software,
-        "apache-kafka-java" | "kafka-python" | "kgo" | "librdkafka" | "sarama"
-    ) || software.starts_with("confluent-kafka-")
+        "apache-kafka-java" | "kafka-python" | "kgo" | "sarama"
+    ) || is_librdkafka(software)
 }
 
 /// Like [`resends_in_order`], for the default client ids of clients that may send no software name.
