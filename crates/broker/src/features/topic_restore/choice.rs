@@ -2,8 +2,13 @@
 //!
 //! The backups of the clusters from which this one was restored follow its own. This only reads the bucket.
 //!
-//! Invariant: a topic that clients may have created in the place of a larger one is restored only if the request names
-//! it, or a time.
+//! Invariants:
+//! - A topic that clients may have created in the place of a larger one is restored only if the request names it, or a
+//!   time.
+//! - A restored topic that no backup has yet stands for its predecessor, and not for a topic that had the name in between.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use floe_metadata::{State, Topic};
 use floe_model::ClusterId;
@@ -12,6 +17,7 @@ use floe_rpc::{BackedUpTopic, EarlierRecords, RestoreTopicWith};
 
 use super::deletion_losses::explain_absence;
 use super::final_error;
+use super::lineage::{Identity, Lineage};
 use crate::core::Core;
 use crate::core::remote::restore::{LoadError, unusable};
 use crate::core::remote::store::{BackupError, BackupStore};
@@ -47,6 +53,7 @@ struct Listed {
 struct Sighting {
     listed: Listed,
     topic: BackedUpTopic,
+    identity: Identity,
     may_be_auto_created: bool,
     /// The errors of the backups just after it, which may have more of the topic.
     unreadable: Vec<String>,
@@ -84,13 +91,22 @@ pub(super) async fn find(
         }
     }
 
-    let mut candidates = usable.sightings.iter().filter(|it| it.fits(request));
-    let Some(chosen) = candidates.next() else {
+    let candidates = Vec::from_iter(usable.sightings.iter().filter(|it| it.fits(request)));
+    let Some(&newest) = candidates.first() else {
         return Err(absence(core, request, &usable));
     };
 
-    let is_doubtful = chosen.may_be_auto_created && !is_specific(request);
-    let rival = candidates.find(|it| is_doubtful && it.topic.records > chosen.topic.records);
+    let (chosen, rival) = if is_specific(request) {
+        (newest, None)
+    } else {
+        let lineage = Lineage::read(&core.metadata.state(), store, &request.name).await;
+        let identities = Vec::from_iter(candidates.iter().map(|it| it.identity));
+        match lineage.continued(&identities) {
+            Some(index) => (candidates[index], None),
+            None => (newest, rival_of_newest(&candidates)),
+        }
+    };
+
     let mut losses = Vec::new();
     if let Some(rival) = rival {
         let reason = describe_ambiguity(&chosen.topic, &rival.topic);
@@ -119,6 +135,20 @@ pub(super) async fn find(
         history,
         is_ambiguous: rival.is_some(),
     })
+}
+
+/// The largest topic in whose place clients may have created the first of the `candidates`. A topic that a later
+/// candidate continues does not count.
+fn rival_of_newest<'a>(candidates: &[&'a Sighting]) -> Option<&'a Sighting> {
+    let newest = candidates.first().filter(|it| it.may_be_auto_created)?;
+
+    let mut groups = BTreeSet::new();
+    candidates
+        .iter()
+        .copied()
+        .filter(|it| groups.insert((it.listed.cluster, it.identity.first_group)))
+        .filter(|it| it.topic.records > newest.topic.records)
+        .min_by_key(|it| Reverse(it.topic.records))
 }
 
 /// The cluster's own backups, and then those of its ancestors, each newest first.
@@ -197,6 +227,7 @@ async fn scan(
                     .sum(),
                 exists: core.metadata.state().topic(&topic.topic_id).is_some(),
             },
+            identity: Identity::of(topic),
             may_be_auto_created: topic.config.may_be_auto_created() && !is_restored,
             unreadable: std::mem::take(&mut found.unreadable),
         });
@@ -245,7 +276,13 @@ fn absence(core: &Core, request: &RestoreTopicWith, usable: &Scan) -> Error {
         None if usable.sightings.is_empty() => format!("the topic '{name}'"),
         None => format!("a deleted topic '{name}', and rewinding the existing one needs --at"),
     };
-    let reason = explain_absence(&core.metadata.state(), name);
+
+    // Otherwise, another request can still bring records back.
+    let reason = if usable.sightings.is_empty() && request.at_ms.is_none() {
+        explain_absence(&core.metadata.state(), name)
+    } else {
+        String::new()
+    };
 
     Error::invalid_request(format!("no backup{when} has {wanted}{reason}"))
 }

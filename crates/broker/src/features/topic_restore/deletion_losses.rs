@@ -1,6 +1,8 @@
 //! Compares a backup with what the metadata remembers of the topic's deletion (ADR 76).
 //!
-//! Invariant: a partition whose end at the deletion is unknown never counts as complete.
+//! Invariants:
+//! - A partition whose end at the deletion is unknown never counts as complete.
+//! - A restored topic continues its predecessor, whose backups therefore lack exactly the offsets that it has added.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +10,43 @@ use floe_metadata::{DeletedTopic, State};
 use floe_model::{PartitionIndex, TopicName};
 use floe_rpc::RestoreTopicWith;
 
+use super::choice::Source;
+use super::lineage::{Holder, Lineage, has_forgotten_restore};
 use super::planning::Draft;
 
-/// How many offsets each partition got after the backup, where that is known.
-pub(super) fn lost_at_deletion(state: &State, draft: &Draft) -> BTreeMap<PartitionIndex, u64> {
+/// How many offsets each partition got after the backup, in the topic and in its successors, where that is known.
+pub(super) fn lost_at_deletion(
+    state: &State,
+    lineage: &Lineage,
+    source: &Source,
+    draft: &Draft,
+) -> BTreeMap<PartitionIndex, u64> {
     let mut remembered = state.deletions().deleted();
     let Some(deleted) = remembered.rfind(|topic| topic.topic_id == draft.topic.topic_id) else {
         return BTreeMap::new();
     };
 
+    let mut lost = lost_in(deleted, draft);
+    if lost.is_empty() || has_forgotten_restore(state, &source.state) {
+        return BTreeMap::new();
+    }
+
+    for successor in lineage.successors(&draft.topic) {
+        let Some(added) = successor.added_offsets() else {
+            return BTreeMap::new();
+        };
+
+        for (index, count) in (0..).map(PartitionIndex).zip(added) {
+            let is_later_partition = index.0 as usize >= deleted.partitions.len();
+            if is_later_partition || lost.contains_key(&index) {
+                *lost.entry(index).or_default() += count;
+            }
+        }
+    }
+    lost
+}
+
+fn lost_in(deleted: &DeletedTopic, draft: &Draft) -> BTreeMap<PartitionIndex, u64> {
     let mut lost = BTreeMap::new();
     for (index, partition) in (0..).zip(&deleted.partitions) {
         let saved = draft.plan.partitions.get(&partition.raft_group);
@@ -37,21 +67,61 @@ pub(super) fn lost_at_deletion(state: &State, draft: &Draft) -> BTreeMap<Partiti
     lost
 }
 
-/// Reports a loss if the request means the last topic of its name, but the backups have only an earlier one.
-pub(super) fn note_lost_successor(state: &State, request: &RestoreTopicWith, draft: &mut Draft) {
-    if request.at_ms.is_some() || request.source_id.is_some() {
+/// Reports a loss for the later topics of the name that were deleted without a final backup. A request with a time
+/// does not want their records, and one with an id wants only those of the topic's successors.
+pub(super) fn note_later_topics(
+    state: &State,
+    lineage: &Lineage,
+    request: &RestoreTopicWith,
+    source: &Source,
+    draft: &mut Draft,
+) {
+    if request.at_ms.is_some() {
         return;
     }
 
+    let successors = lineage.successors(&draft.topic);
     let report = &mut draft.plan.report;
-    let successor = last_without_backup(state, &request.name)
-        .filter(|lost| lost.topic_id != draft.topic.topic_id && lost.at_ms > report.backup_at_ms);
-    if let Some(successor) = successor {
+    report.losses.extend(describe_unsaved(&successors));
+    if request.source_id.is_some() {
+        return;
+    }
+
+    let is_unrelated = |lost: &DeletedTopic| {
+        let saved = source.history.iter().map(|it| it.topic_id);
+        let continuing = successors.iter().map(|it| it.identity.topic_id);
+        saved.chain(continuing).all(|id| id != lost.topic_id)
+    };
+    let namesake = last_without_backup(state, &request.name)
+        .filter(|lost| is_unrelated(lost) && lost.at_ms > report.backup_at_ms);
+    if let Some(namesake) = namesake {
         report.losses.push(format!(
             "a later topic of this name was deleted, but {}",
-            describe_loss(successor)
+            describe_loss(namesake)
         ));
     }
+}
+
+/// The loss of what was added to those `successors` that were deleted without a final backup.
+fn describe_unsaved(successors: &[&Holder]) -> Option<String> {
+    let count: Option<u64> = successors
+        .iter()
+        .filter(|it| {
+            it.deletion
+                .as_ref()
+                .is_some_and(|topic| !topic.is_backed_up)
+        })
+        .map(|it| it.added_offsets().map(|added| added.iter().sum::<u64>()))
+        .sum();
+
+    let records = match count {
+        Some(0) => return None,
+        Some(count) => format!("the {count} records"),
+        None => "any records".to_owned(),
+    };
+    Some(format!(
+        "the topic was restored, and deleted again without a final backup; this backup lacks {records} written in between"
+    ))
 }
 
 /// The end of the error for a name that no backup has, if the metadata knows the reason.

@@ -11,6 +11,7 @@ mod choice;
 mod copying;
 mod deletion_losses;
 mod group_backups;
+mod lineage;
 mod loading;
 mod offsets;
 pub(crate) mod plan;

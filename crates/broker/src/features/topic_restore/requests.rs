@@ -14,7 +14,8 @@ use floe_raft::survivor::TERMS_AHEAD;
 use floe_rpc::{ReplacedTopic, RestoreTopicWith, TopicRestore, TopicRestoreDetails, WaitTarget};
 
 use super::choice::{self, Source};
-use super::deletion_losses::{lost_at_deletion, note_lost_successor};
+use super::deletion_losses::{lost_at_deletion, note_later_topics};
+use super::lineage::Lineage;
 use super::plan::{Plan, Stage};
 use super::planning::{Draft, draft};
 use super::progress::kept_groups;
@@ -49,12 +50,16 @@ impl TopicRestores {
         let ancestor = (source.cluster != store.cluster).then_some(source.cluster);
 
         let state = self.metadata_for(request).await?;
-        note_lost_successor(&self.core.metadata.state(), request, &mut draft);
+        let live = self.core.metadata.state();
+        let lineage = Box::pin(Lineage::read(&live, store, &request.name)).await;
+        note_later_topics(&live, &lineage, request, &source, &mut draft);
+
         let mut new = self.new_restore(&state, request.target_name(), &mut draft)?;
         prepare_copy(&state, request, &draft, ancestor, &mut new)?;
         self.check_admission(&state, request.topic_id, &new)?;
 
-        let mut details = self.details(source, &draft);
+        let mut details = details_of(&source, &draft);
+        details.lost_at_deletion = lost_at_deletion(&live, &lineage, &source, &draft);
         details.ancestor = ancestor;
         if request.is_dry_run {
             details.replaced = existing;
@@ -70,26 +75,18 @@ impl TopicRestores {
             .map_err(final_error)?;
         let first = RestoreStep::Begin(Box::new(new));
         match Box::pin(self.propose_beginning(request, first)).await {
+            Ok(None) => Ok(details),
             Ok(replaced) => {
-                // The replaced topic may be the one in the backup, whose end is known only now.
-                details.lost_at_deletion = lost_at_deletion(&self.core.metadata.state(), &draft);
+                // The replaced topic may be the one in the backup or its successor, whose end is known only now.
+                let live = self.core.metadata.state();
+                let lineage = Box::pin(Lineage::read(&live, store, &request.name)).await;
+                details.lost_at_deletion = lost_at_deletion(&live, &lineage, &source, &draft);
                 details.replaced = replaced;
                 Ok(details)
             }
             // An earlier attempt of this request may have been faster.
             Err(error) => self.check_request(request).await?.ok_or(error),
         }
-    }
-
-    fn details(&self, source: Source, draft: &Draft) -> TopicRestoreDetails {
-        let mut details = TopicRestoreDetails::from(draft.plan.report.clone());
-        details.lost_at_deletion = lost_at_deletion(&self.core.metadata.state(), draft);
-        details.source_id = Some(source.topic.topic_id);
-        details.history = source.history;
-        details.is_ambiguous = source.is_ambiguous;
-        details.earlier_records.clone_from(&draft.earlier_records);
-        draft.progress.add_to(&mut details);
-        details
     }
 
     /// Checks that the topic can be restored. Returns a report if the requested restore has already begun.
@@ -265,6 +262,16 @@ impl TopicRestores {
             Err(_) => Err(timed_out(WaitTarget::Leaders, WAIT_MAX)),
         }
     }
+}
+
+fn details_of(source: &Source, draft: &Draft) -> TopicRestoreDetails {
+    let mut details = TopicRestoreDetails::from(draft.plan.report.clone());
+    details.source_id = Some(source.topic.topic_id);
+    details.history.clone_from(&source.history);
+    details.is_ambiguous = source.is_ambiguous;
+    details.earlier_records.clone_from(&draft.earlier_records);
+    draft.progress.add_to(&mut details);
+    details
 }
 
 /// If the plan is that of a copy, makes `new` ask for Raft groups of its own, and gives it the settings for a new name.

@@ -1,7 +1,7 @@
 //! The final backup of a deleted topic, and restores that replace a topic.
 
 use floe_broker::list_backups;
-use floe_client::{Admin, ErrorKind, TopicRestoreDetails};
+use floe_client::{Admin, ErrorKind, RestoreTopicRequest, TopicRestoreDetails};
 use floe_model::{Level, NodeId, PartitionIndex};
 use futures::future::join_all;
 
@@ -371,5 +371,95 @@ async fn a_protected_topic_is_not_replaced() {
     }
 
     assert_eq!(try_write(&cluster, key).await, Some(1));
+    cluster.stop().await;
+}
+
+/// A cluster in which a restore of the 20 records of `orders` has replaced a topic with 2, and 6 more were written.
+async fn with_continued_topic() -> (Cluster, Admin, TopicRestoreDetails) {
+    let (cluster, admin, namesake) = with_recreated_topic(&TIERED[..1]).await;
+    write(&cluster, namesake, 0..1).await;
+
+    let request = admin.restore_topic("orders").replace().accept_loss();
+    let details = Box::pin(request.send_detailed()).await.unwrap();
+    write(&cluster, key_in(&details), 10..13).await;
+    (cluster, admin, details)
+}
+
+async fn delete_without_backup(cluster: &Cluster, admin: &Admin) {
+    set_fault(cluster, DOWN, true);
+    admin.delete_topic("orders").await.unwrap();
+    set_fault(cluster, DOWN, false);
+}
+
+async fn preview(request: RestoreTopicRequest) -> TopicRestoreDetails {
+    Box::pin(request.validate_only().send_detailed())
+        .await
+        .unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_lacks_exactly_what_was_written_after_its_earlier_restores() {
+    let (cluster, admin, first) = with_continued_topic().await;
+    delete_without_backup(&cluster, &admin).await;
+
+    let request = admin.restore_topic("orders");
+    let by_id = request.clone().topic_id(first.source_id.unwrap());
+    for request in [request.clone(), by_id.clone(), by_id.new_name("copy")] {
+        let details = preview(request.clone()).await;
+        assert_eq!(details.source_id, first.source_id);
+        assert!(!details.is_ambiguous);
+        assert_eq!(outcome(&details), (20, Some(6)));
+        assert_eq!(details.restore.losses.len(), 1);
+
+        let refusal = Box::pin(request.send()).await.unwrap_err();
+        assert!(refusal.to_string().contains("the 6 records"), "{refusal}");
+    }
+    let by_time = preview(request.clone().at_ms(first.restore.backup_at_ms)).await;
+    assert_eq!(outcome(&by_time), (20, Some(6)));
+
+    // The second successor uses the same offsets for other records.
+    let second = Box::pin(request.clone().accept_loss().send_detailed()).await;
+    write(&cluster, key_in(&second.unwrap()), 10..11).await;
+    delete_without_backup(&cluster, &admin).await;
+    assert_eq!(outcome(&preview(request).await), (20, Some(8)));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_is_not_complete_if_a_successor_with_more_records_exists_or_was_saved() {
+    let (cluster, admin, first) = with_continued_topic().await;
+    let request = admin.restore_topic("orders");
+
+    let copy = preview(request.clone().new_name("copy")).await;
+    assert_eq!(copy.source_id, first.source_id);
+    assert_eq!(outcome(&copy), (20, None));
+
+    let again = request.clone().replace().accept_loss();
+    assert_eq!(outcome(&preview(again.clone()).await), (20, None));
+    let second = Box::pin(again.send_detailed()).await.unwrap();
+    assert_eq!(outcome(&second), (20, Some(6)));
+
+    // This successor has added nothing, and the one before it has a final backup.
+    delete_without_backup(&cluster, &admin).await;
+    let original = preview(request.clone()).await;
+    assert_eq!(outcome(&original), (20, Some(6)));
+    assert!(original.restore.losses.is_empty());
+    let saved = preview(request.topic_id(first.restore.topic_id)).await;
+    assert_eq!(outcome(&saved), (26, Some(0)));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ambiguous_restore_names_the_original_and_not_a_topic_that_it_has_replaced() {
+    let (cluster, admin, first) = with_continued_topic().await;
+    delete_without_backup(&cluster, &admin).await;
+    let latest = created(&cluster, "orders", &TIERED[..1]).await;
+    assert_eq!(try_write(&cluster, latest).await, Some(1));
+    admin.delete_topic("orders").await.unwrap();
+
+    let refusal = Box::pin(admin.restore_topic("orders").send()).await;
+    let refusal = refusal.unwrap_err().to_string();
+    let advice = format!("--topic-id {}", first.source_id.unwrap());
+    assert!(refusal.contains(&advice), "{refusal}");
     cluster.stop().await;
 }

@@ -56,7 +56,7 @@ pub(super) fn say_replaced(name: &str, replaced: &ReplacedTopic, is_dry_run: boo
             "its final backup has them: floe topic restore {name} --topic-id {id} --as NEW_TOPIC"
         ));
     } else {
-        say("it got no complete final backup, so they are lost");
+        say("it got no complete final backup, so those that no other backup has are lost");
     }
 }
 
