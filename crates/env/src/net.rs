@@ -5,7 +5,7 @@
 
 use std::future::Future;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,6 +133,10 @@ impl Net for RealNet {
 async fn listen(addr: &str, files_kept: u64) -> io::Result<RealListener> {
     let unresolved = || io::Error::from(io::ErrorKind::AddrNotAvailable);
     let addr = lookup_host(addr).await?.next().ok_or_else(unresolved)?;
+    if platform::current().may_bind_a_served_port() && is_served_on_localhost(addr).await {
+        return Err(io::ErrorKind::AddrInUse.into());
+    }
+
     let socket = if addr.is_ipv4() {
         TcpSocket::new_v4()
     } else {
@@ -140,6 +144,7 @@ async fn listen(addr: &str, files_kept: u64) -> io::Result<RealListener> {
     }?;
     socket.set_reuseaddr(true)?;
     socket.bind(addr)?;
+
     let listener = socket.listen(LISTEN_BACKLOG)?;
     let local_addr = listener.local_addr()?;
     Ok(RealListener {
@@ -148,6 +153,30 @@ async fn listen(addr: &str, files_kept: u64) -> io::Result<RealListener> {
         files_kept,
         budget: None,
     })
+}
+
+/// Whether a listener on `addr` would compete with another server for the clients of `localhost`.
+async fn is_served_on_localhost(addr: SocketAddr) -> bool {
+    /// A loopback connection is accepted or refused at once, unless a firewall drops it.
+    const CONNECT_LIMIT: Duration = Duration::from_millis(250);
+
+    let localhost = [
+        IpAddr::from(Ipv4Addr::LOCALHOST),
+        IpAddr::from(Ipv6Addr::LOCALHOST),
+    ];
+    let serves_localhost = addr.ip().is_unspecified() || localhost.contains(&addr.ip());
+    if addr.port() == 0 || !serves_localhost {
+        return false;
+    }
+
+    for ip in localhost {
+        let connecting = TcpStream::connect((ip, addr.port()));
+        if let Ok(Ok(_)) = tokio::time::timeout(CONNECT_LIMIT, connecting).await {
+            return true;
+        }
+    }
+
+    false
 }
 
 /// Reserves a free loopback port for a listener that starts later or restarts after a crash.

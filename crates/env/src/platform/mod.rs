@@ -86,6 +86,11 @@ pub(crate) trait Platform: Sync {
     /// Reserves a free port of the address `any_port`, whose port is 0.
     fn reserve_port(&self, any_port: SocketAddr) -> io::Result<ReservedPort>;
 
+    /// Whether a bind can succeed although another server has the port, so that the caller must look for one first.
+    fn may_bind_a_served_port(&self) -> bool {
+        false
+    }
+
     /// Closes the connection if sent data stays unacknowledged for `limit`.
     fn limit_unacknowledged(&self, _stream: &TcpStream, _limit: Duration) -> io::Result<()> {
         Ok(())

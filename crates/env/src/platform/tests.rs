@@ -90,6 +90,29 @@ async fn a_reserved_port_refuses_until_somebody_listens_there_and_after() {
     }
 }
 
+/// Linux allows this bind, as macOS does beside a wildcard listener.
+#[tokio::test]
+async fn the_portable_platform_leaves_a_port_to_the_server_that_has_it() {
+    if !is_child() {
+        let test = "the_portable_platform_leaves_a_port_to_the_server_that_has_it";
+        assert!(in_shell(r#""$@""#, test).status().unwrap().success());
+        return;
+    }
+
+    let port = ReservedPort::any().unwrap();
+    let addr = port.addr().to_string();
+    let Ok(other) = std::net::TcpListener::bind(("::1", port.addr().port())) else {
+        eprintln!("SKIPPED the test of a served port: this machine has no IPv6 loopback address");
+        return;
+    };
+
+    let error = RealNet.listen(&addr).await.err().unwrap();
+    assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
+
+    drop(other);
+    RealNet.listen(&addr).await.unwrap();
+}
+
 #[test]
 fn usage_includes_touched_memory_and_grows_with_work() {
     let ballast = std::hint::black_box(vec![1_u8; 32 << 20]);

@@ -48,6 +48,11 @@ impl Platform for Portable {
         Ok(ReservedPort::held_by(vec![client.into(), server], addr))
     }
 
+    /// With `SO_REUSEADDR`, macOS refuses a bind only if a listener has exactly the same address.
+    fn may_bind_a_served_port(&self) -> bool {
+        true
+    }
+
     #[cfg(all(unix, feature = "node"))]
     fn processes(&self) -> &dyn crate::process::Processes {
         self
