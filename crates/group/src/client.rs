@@ -187,5 +187,5 @@ pub(crate) fn check_limits<M: Member>(
     let mut footprint = Footprint::without(members, known);
     footprint.count = count;
     footprint.records_bytes += size_bytes;
-    footprint.check(Level::CONSISTENT_BACKUPS)
+    footprint.check(Level::LARGE_GROUPS.previous())
 }

@@ -90,7 +90,7 @@ impl Journal {
         self.change_meta(move |meta| meta.level = meta.level.max(level))
             .await?;
 
-        if level >= Level::CONSISTENT_BACKUPS {
+        if level >= Level::CHECKPOINT_RESERVE {
             // This reserves the space for checkpoints on a full disk.
             self.inner.node.work.want_checkpoint();
         }

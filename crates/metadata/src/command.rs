@@ -425,10 +425,9 @@ impl Command {
             Self::AmendGroup(_) => Level::LARGE_GROUPS,
             Self::CloseTopic { .. } => Level::LIVE_RESTORES,
             Self::RestoreTopic { step, .. } => step.level(),
-            Self::ExpireBackups { .. }
-            | Self::CopyAcls { .. }
-            | Self::MarkUnreadable { .. }
-            | Self::MarkReadable { .. } => Level::CONSISTENT_BACKUPS,
+            Self::ExpireBackups { .. } => Level::TOPIC_RESTORES,
+            Self::CopyAcls { .. } => Level::MIRRORED_ACLS,
+            Self::MarkUnreadable { .. } | Self::MarkReadable { .. } => Level::UNREADABLE_RANGES,
             Self::EditSchemas(edit) => edit.level(),
             Self::EditMirror { .. } => Level::MIRRORS,
             Self::EditShareGroup { edits, .. } => edits

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// A feature level: one version number for replicated commands, messages between nodes, and files.
 /// Data of a level is written only after every node supports that level. Each build reads all
-/// levels up to its newest. A level that enables several features is named after the main one.
+/// levels up to its newest. A level that enables several features is named after the main one,
+/// and from level 17 on each of the others has an alias, which the code that it guards uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Level(pub u32);
 
@@ -44,8 +45,48 @@ impl Level {
     pub const MIRRORS: Self = Self(15);
     /// Adds the schema registry, and relayed heartbeats of share consumers.
     pub const SCHEMAS: Self = Self(16);
-    /// Adds consistent backups, the restore of single topics, and stricter checks of a node's files.
+    /// Adds backups that are consistent across partitions.
     pub const CONSISTENT_BACKUPS: Self = Self(17);
+    /// Adds backups that an operator requests.
+    pub const BACKUPS_ON_REQUEST: Self = Self::CONSISTENT_BACKUPS;
+    /// Adds the restore of single topics, and an expiry of backups that spares those which a restore reads.
+    pub const TOPIC_RESTORES: Self = Self::CONSISTENT_BACKUPS;
+    /// A restored partition stores the newest term from before its restore.
+    pub const RESTORED_TERMS: Self = Self::CONSISTENT_BACKUPS;
+    /// The metadata records the offsets whose objects in the bucket cannot be read.
+    pub const UNREADABLE_RANGES: Self = Self::CONSISTENT_BACKUPS;
+    /// The coordinator assigns partitions to share consumers, and stores the assignment.
+    pub const SHARE_ASSIGNMENTS: Self = Self::CONSISTENT_BACKUPS;
+    /// A planned leader change hands a queue's running jobs over to the next leader.
+    pub const QUEUE_HANDOVERS: Self = Self::CONSISTENT_BACKUPS;
+    /// Adds the settings for the delivery delay and the jitter of a queue.
+    pub const DELIVERY_DELAYS: Self = Self::CONSISTENT_BACKUPS;
+    /// Replicas store the position of a redrive, so that it reopens each record once.
+    pub const REDRIVE_POSITIONS: Self = Self::CONSISTENT_BACKUPS;
+    /// Leaders warn before retention deletes dead letters that have not been redriven.
+    pub const DEAD_LETTER_WARNINGS: Self = Self::CONSISTENT_BACKUPS;
+    /// Adds the topic settings that require a registered schema.
+    pub const SCHEMA_VALIDATION: Self = Self::CONSISTENT_BACKUPS;
+    /// An import can bring a soft-deleted schema version back.
+    pub const SCHEMA_UNDELETION: Self = Self::CONSISTENT_BACKUPS;
+    /// A Protobuf schema's fingerprint also covers the indexes of its messages.
+    pub const NUMBERED_FINGERPRINTS: Self = Self::CONSISTENT_BACKUPS;
+    /// The metadata records which ACLs a mirror has copied, so that it can also revoke them.
+    pub const MIRRORED_ACLS: Self = Self::CONSISTENT_BACKUPS;
+    /// Mirrors copy queues and their progress.
+    pub const MIRRORED_QUEUES: Self = Self::CONSISTENT_BACKUPS;
+    /// Mirrors copy the source's schemas.
+    pub const MIRRORED_SCHEMAS: Self = Self::CONSISTENT_BACKUPS;
+    /// Mirrors follow the source's trims and deletions.
+    pub const MIRRORED_TRIMS: Self = Self::CONSISTENT_BACKUPS;
+    /// A mirror's patterns can exclude names, and can select topics that begin with `__`.
+    pub const MIRROR_PATTERNS: Self = Self::CONSISTENT_BACKUPS;
+    /// Checkpoints record the obsolete part of the journal, the size of records, and ranges of deleted groups.
+    pub const EXTENDED_CHECKPOINTS: Self = Self::CONSISTENT_BACKUPS;
+    /// Checkpoint files reserve the space that the next checkpoint needs on a full disk.
+    pub const CHECKPOINT_RESERVE: Self = Self::CONSISTENT_BACKUPS;
+    /// Frames between nodes have checksums if the connection has no TLS.
+    pub const PEER_CHECKSUMS: Self = Self::CONSISTENT_BACKUPS;
     /// The replica sets of new partitions vary, and balancing takes traffic into account.
     pub const LARGE_CLUSTERS: Self = Self(18);
     /// Adds group records of several MiB and their deltas, groups that mix both consumer protocols, and the timeouts of single groups.
@@ -56,6 +97,13 @@ impl Level {
     pub const LIVE_RESTORES: Self = Self::LARGE_CLUSTERS;
     /// The newest that this build reads and writes.
     pub const NEWEST: Self = Self::LARGE_CLUSTERS;
+
+    /// The newest level that lacks the features of this one.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn previous(self) -> Self {
+        Self(self.0.saturating_sub(1))
+    }
 }
 
 // `floe-client` re-exports `Level`, so the released names remain as aliases.

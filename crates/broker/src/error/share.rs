@@ -25,7 +25,7 @@ pub enum ShareError {
     /// The replicas cannot store the position of a redrive yet.
     #[error(
         "this kind of redrive requires feature level {}",
-        Level::CONSISTENT_BACKUPS
+        Level::REDRIVE_POSITIONS
     )]
     RedriveBelowLevel,
     /// No record can be reopened until consumers have finished some.

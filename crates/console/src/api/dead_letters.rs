@@ -142,7 +142,7 @@ impl Api {
     /// Handles `POST queue/redrive`.
     pub(crate) async fn redrive(self: &Arc<Self>, order: RedriveOrder) -> Result<Value, ApiError> {
         // Older leaders do not remember what they have reopened, so an abandoned request could repeat records.
-        if self.poller.broker.feature_level() < Level::CONSISTENT_BACKUPS {
+        if self.poller.broker.feature_level() < Level::REDRIVE_POSITIONS {
             let error = "a redrive over HTTP requires feature level 17";
             let refusal = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error);
             return Err(refusal.next("floe queue redrive --help"));

@@ -109,7 +109,7 @@ impl CheckpointImage {
     /// Encodes the image for a data directory of `level`.
     pub(crate) fn encode(&self, level: Level) -> Vec<u8> {
         let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
-        let is_legacy = level < Level::CONSISTENT_BACKUPS;
+        let is_legacy = level < Level::EXTENDED_CHECKPOINTS;
         let ranges = self.deleted.ranges();
         let deleted: Vec<u64> = match is_legacy {
             true => ranges.flatten().collect(),
@@ -497,7 +497,7 @@ mod tests {
         image.groups[0].replay_from = JournalPosition::new(8, 0x2000);
         image.deleted.insert_range(9..=10);
 
-        let mut bytes = image.encode(Level::CONSISTENT_BACKUPS);
+        let mut bytes = image.encode(Level::EXTENDED_CHECKPOINTS);
         let hex = floe_model::to_hex(&bytes[..bytes.len() - 4]);
         let header = "46434b50020000000700000000000000080000000000000001000000\
                       01000000010000001c01000008000000000000000030000000000000e803";
@@ -518,7 +518,7 @@ mod tests {
             image().encode(Level::SCHEMAS)
         );
 
-        let bytes = counted.encode(Level::CONSISTENT_BACKUPS);
+        let bytes = counted.encode(Level::EXTENDED_CHECKPOINTS);
         let after_term = "020000000000000002010000000000000102";
         assert!(floe_model::to_hex(&bytes).contains(after_term));
         assert_eq!(CheckpointImage::decode(&bytes), Ok(counted));
@@ -526,7 +526,7 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_and_every_cut_is_seen() {
-        for level in [Level::SCHEMAS, Level::CONSISTENT_BACKUPS] {
+        for level in [Level::SCHEMAS, Level::EXTENDED_CHECKPOINTS] {
             let bytes = image().encode(level);
             for bit in 0..bytes.len() * 8 {
                 let mut hurt = bytes.clone();

@@ -311,7 +311,7 @@ impl Checkpointer {
         let level = node.meta.now().level;
         let (live, deleted, lost) = {
             let mut groups = node.groups.lock();
-            if level >= Level::CONSISTENT_BACKUPS {
+            if level >= Level::EXTENDED_CHECKPOINTS {
                 groups.shrink_deleted();
             }
             let live: Vec<Arc<RaftGroupCore>> = groups.live.values().cloned().collect();

@@ -34,7 +34,7 @@ pub(super) fn write_image(node: &Node, image: &CheckpointImage) -> Result<(), Io
     let write = |error| IoFailure::write(&path, error);
     let file = node.vfs.open(&path, OpenMode::CREATE).map_err(write)?;
     file.write_at(&bytes, 0).map_err(write)?;
-    if level < Level::CONSISTENT_BACKUPS {
+    if level < Level::CHECKPOINT_RESERVE {
         file.set_len(size_bytes).map_err(write)?;
     }
 
@@ -42,7 +42,7 @@ pub(super) fn write_image(node: &Node, image: &CheckpointImage) -> Result<(), Io
     synced.map_err(|error| IoFailure::sync(&path, error))?;
     Counters::add(&node.counters.segment_bytes_written, size_bytes);
 
-    if level >= Level::CONSISTENT_BACKUPS && !node.health.is_refusing() {
+    if level >= Level::CHECKPOINT_RESERVE && !node.health.is_refusing() {
         reserve_room(node, size_bytes)?;
     }
     Ok(())

@@ -250,7 +250,7 @@ fn begin(
     };
     mirrors.topics.insert_mut(topic_id, topic);
 
-    if state.level() >= Level::CONSISTENT_BACKUPS {
+    if state.level() >= Level::MIRRORED_QUEUES {
         state.inherit_queues(topic_id);
     }
 }

@@ -52,7 +52,7 @@ impl RestoreStep {
             Self::Begin(new) if new.raft_groups.is_empty() => Level::LIVE_RESTORES,
             Self::ObjectsCopied { .. } => Level::LIVE_RESTORES,
             Self::Begin(_) | Self::Loaded(_) | Self::OffsetsStored(_) | Self::Fail(_) => {
-                Level::CONSISTENT_BACKUPS
+                Level::TOPIC_RESTORES
             }
         }
     }

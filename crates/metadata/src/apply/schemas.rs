@@ -100,7 +100,7 @@ impl SchemaEdit {
     /// The lowest feature level at which this edit may be written to the log.
     pub(crate) fn level(&self) -> Level {
         match self {
-            Self::Undelete { .. } => Level::CONSISTENT_BACKUPS,
+            Self::Undelete { .. } => Level::SCHEMA_UNDELETION,
             _ => Level::SCHEMAS,
         }
     }

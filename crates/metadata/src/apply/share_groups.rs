@@ -63,7 +63,7 @@ impl ShareEdit {
     /// The lowest feature level at which this edit may be written to the log.
     pub(crate) fn level(&self) -> Level {
         match self {
-            Self::Follow { .. } => Level::CONSISTENT_BACKUPS,
+            Self::Follow { .. } => Level::MIRRORED_QUEUES,
             Self::ForgetTopic(_) => Level::LIVE_RESTORES,
             _ => Level::QUEUES,
         }
@@ -225,7 +225,7 @@ fn configure(
     let settings = before.edited(values).map_err(refuse)?;
 
     // Older nodes refuse these as unknown, and all replicas must decide alike.
-    let of_delays = DELAY_SETTINGS.map(|key| (key, Level::CONSISTENT_BACKUPS));
+    let of_delays = DELAY_SETTINGS.map(|key| (key, Level::DELIVERY_DELAYS));
     let of_consumers = CONSUMER_SETTINGS
         .iter()
         .map(|setting| (setting.key, Level::LARGE_GROUPS));

@@ -155,7 +155,12 @@ fn place_topics(candidates: &mut [Candidate], partitions: usize) -> Vec<Vec<Node
 #[test]
 fn the_results_of_released_levels_are_unchanged() {
     let assert_placed = |candidates: &[Candidate], expected: [[u32; 3]; 6]| {
-        let placed = place(candidates, 3, &groups(1000, 6), Level::CONSISTENT_BACKUPS);
+        let placed = place(
+            candidates,
+            3,
+            &groups(1000, 6),
+            Level::LARGE_CLUSTERS.previous(),
+        );
         assert_eq!(placed, expected.map(|set| set.map(NodeId)));
     };
 

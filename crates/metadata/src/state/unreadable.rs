@@ -24,7 +24,7 @@ impl State {
 
     /// Widens a partition's range so that it includes `offsets`. Older feature levels cannot store it.
     pub fn mark_unreadable(&mut self, group: RaftGroupId, offsets: Range<Offset>) {
-        if offsets.is_empty() || self.level() < Level::CONSISTENT_BACKUPS {
+        if offsets.is_empty() || self.level() < Level::UNREADABLE_RANGES {
             return;
         }
 

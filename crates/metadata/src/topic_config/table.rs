@@ -160,7 +160,7 @@ pub const SETTINGS: &[Setting] = &[
         LEVEL,
     ),
     since(
-        Level::CONSISTENT_BACKUPS,
+        Level::SCHEMA_VALIDATION,
         topic_only(honoured(
             KEY_VALIDATION,
             "",
@@ -170,7 +170,7 @@ pub const SETTINGS: &[Setting] = &[
         )),
     ),
     since(
-        Level::CONSISTENT_BACKUPS,
+        Level::SCHEMA_VALIDATION,
         topic_only(honoured(
             KEY_STRATEGY,
             "",
@@ -180,7 +180,7 @@ pub const SETTINGS: &[Setting] = &[
         )),
     ),
     since(
-        Level::CONSISTENT_BACKUPS,
+        Level::SCHEMA_VALIDATION,
         topic_only(honoured(
             VALUE_VALIDATION,
             "",
@@ -190,7 +190,7 @@ pub const SETTINGS: &[Setting] = &[
         )),
     ),
     since(
-        Level::CONSISTENT_BACKUPS,
+        Level::SCHEMA_VALIDATION,
         topic_only(honoured(
             VALUE_STRATEGY,
             "",

@@ -270,7 +270,7 @@ fn requiring_a_schema_needs_its_level_and_excludes_dead_letters() {
         let key = key.to_owned();
         assert_eq!(at(Level::SCHEMAS), Err(ConfigError::UnknownKey { key }));
         assert_eq!(
-            at(Level::CONSISTENT_BACKUPS).unwrap().check_dead_letters(),
+            at(Level::SCHEMA_VALIDATION).unwrap().check_dead_letters(),
             Err("it requires a schema")
         );
     }

@@ -216,7 +216,7 @@ async fn small_appends_a_single_group_and_an_older_peer_need_no_extra_connection
     for (level, groups, size_bytes) in [
         (Level::NEWEST, &GROUPS[..], 100),
         (Level::NEWEST, &GROUPS[..1], LARGE_BYTES),
-        (Level::CONSISTENT_BACKUPS, &GROUPS[..], LARGE_BYTES),
+        (Level::LARGE_CLUSTERS.previous(), &GROUPS[..], LARGE_BYTES),
     ] {
         let pair = Pair::start(level, 3, limits()).await;
         pair.load(groups, size_bytes, pair.received(100)).await;

@@ -120,7 +120,7 @@ impl Backups {
             .store()
             .ok_or_else(|| Error::invalid_request(NO_BUCKET))?;
 
-        if core.feature_level() < Level::CONSISTENT_BACKUPS {
+        if core.feature_level() < Level::BACKUPS_ON_REQUEST {
             return Err(Error::invalid_request(
                 "a backup on request requires feature level 17; upgrade all nodes, and run floe cluster upgrade",
             ));

@@ -32,7 +32,7 @@ pub(super) async fn mark(
         .unreadable(group)
         .is_some_and(|known| known.start <= offsets.start && offsets.end <= known.end);
 
-    if !is_marked && state.level() >= Level::CONSISTENT_BACKUPS {
+    if !is_marked && state.level() >= Level::UNREADABLE_RANGES {
         let command = Command::MarkUnreadable { group, offsets };
         core.propose_once(&command, METADATA_TIMEOUT).await?;
     }
@@ -57,7 +57,7 @@ pub(super) async fn mark_failed_reads(backups: Arc<Backups>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
 
-        if core.feature_level() >= Level::CONSISTENT_BACKUPS
+        if core.feature_level() >= Level::UNREADABLE_RANGES
             && let Some(failed) = backups.unmarked_failure()
         {
             let offsets = failed.object.base_offset..failed.object.next_offset;

@@ -111,9 +111,7 @@ impl Link {
             let topic = layout.topics.get(&name)?;
             let found = match settings.remove(name.as_str()) {
                 // An older leader would not find the topic at the source.
-                _ if name.as_str().starts_with("__")
-                    && state.level() < Level::CONSISTENT_BACKUPS =>
-                {
+                _ if name.as_str().starts_with("__") && state.level() < Level::MIRROR_PATTERNS => {
                     Err(format!(
                         "copying the topic '{name}' requires feature level 17"
                     ))

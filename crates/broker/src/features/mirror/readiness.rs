@@ -146,7 +146,7 @@ impl Mirroring {
         name: &MirrorName,
         topics: &[&Topic],
     ) -> Result<Option<String>, Error> {
-        if state.level() < Level::CONSISTENT_BACKUPS
+        if state.level() < Level::MIRRORED_SCHEMAS
             || matches!(self.source_registry(name).await, Ok(None))
         {
             return Ok(None);

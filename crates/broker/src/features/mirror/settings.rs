@@ -216,7 +216,7 @@ impl Settings {
                 return;
             }
             Ok(_) => "until this cluster's registry has a subject for it",
-            Err(_) if state.level() < Level::CONSISTENT_BACKUPS => "below feature level 17",
+            Err(_) if state.level() < Level::SCHEMA_VALIDATION => "below feature level 17",
             Err(_) => "with a strategy that Floe does not support",
         };
 

@@ -136,10 +136,10 @@ impl Mirroring {
 
     /// What the mirror does not even try to copy. That is no fault, because the source may have none of it.
     pub(crate) async fn omissions(&self, name: &MirrorName) -> Vec<String> {
-        if self.core.metadata.state().level() < Level::CONSISTENT_BACKUPS {
+        let required = Level::MIRRORED_QUEUES.max(Level::MIRRORED_SCHEMAS);
+        if self.core.metadata.state().level() < required {
             return vec![format!(
-                "queues and schemas are not copied below feature level {}",
-                Level::CONSISTENT_BACKUPS
+                "queues and schemas are not copied below feature level {required}"
             )];
         }
 
@@ -293,8 +293,8 @@ async fn examine_queue(
     let Ok(name) = GroupName::new(queue.name.clone()) else {
         return Err(QueueObstacle::InvalidName);
     };
-    if state.level() < Level::CONSISTENT_BACKUPS {
-        return Err(QueueObstacle::RequiresLevel(Level::CONSISTENT_BACKUPS));
+    if state.level() < Level::MIRRORED_QUEUES {
+        return Err(QueueObstacle::RequiresLevel(Level::MIRRORED_QUEUES));
     }
 
     let mut remarks = Vec::new();

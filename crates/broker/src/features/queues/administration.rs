@@ -23,7 +23,7 @@ impl Queues {
         let settings = state.shares().settings(&group);
         heartbeat.client.session_timeout_ms = settings.session_timeout_ms;
         // An older coordinator cannot read a stored assignment.
-        heartbeat.is_assignable &= state.level() >= Level::CONSISTENT_BACKUPS;
+        heartbeat.is_assignable &= state.level() >= Level::SHARE_ASSIGNMENTS;
         let interval_ms = settings.heartbeat_interval_ms;
         drop(state);
 

@@ -21,7 +21,7 @@ impl Queues {
         group: RaftGroupId,
     ) -> Option<BoxFuture<'static, ()>> {
         let leader = self.find_leader_state(group)?;
-        if self.core.metadata.state().level() < Level::CONSISTENT_BACKUPS || !leader.is_current() {
+        if self.core.metadata.state().level() < Level::QUEUE_HANDOVERS || !leader.is_current() {
             return None;
         }
 

@@ -46,7 +46,7 @@ impl Queues {
         self: &Arc<Self>,
         request: &QueueRedrive,
     ) -> Result<QueueRedriven, Error> {
-        if self.core.metadata.state().level() < Level::CONSISTENT_BACKUPS {
+        if self.core.metadata.state().level() < Level::REDRIVE_POSITIONS {
             return Err(ShareError::RedriveBelowLevel.into());
         }
 

@@ -5,7 +5,7 @@
 //!   imports. Changing how it is computed requires a feature level.
 //! - Protobuf texts that give a message different indexes do not share an id, because Java's deserializer counts the
 //!   messages in the text of the id. The *numbered* fingerprint of such a schema also covers its indexes.
-//! - Below [`Level::CONSISTENT_BACKUPS`], the first of those texts gets the plain fingerprint, by which older nodes find it. A plain
+//! - Below [`Level::NUMBERED_FINGERPRINTS`], the first of those texts gets the plain fingerprint, by which older nodes find it. A plain
 //!   fingerprint therefore says nothing about the indexes, and the stored text decides.
 
 use std::cmp::Reverse;
@@ -42,7 +42,7 @@ pub(super) struct NewSchema {
     pub(super) deleted: Option<Version>,
     /// A live version that differs only in its message indexes.
     renumbered: Option<Version>,
-    /// The version to use if none can be added. Below [`Level::CONSISTENT_BACKUPS`], a descriptor gets the one that older nodes
+    /// The version to use if none can be added. Below [`Level::NUMBERED_FINGERPRINTS`], a descriptor gets the one that older nodes
     /// return, so that its producer survives a rolling upgrade.
     pub(super) substitute: Option<Version>,
     is_descriptor: bool,
@@ -429,7 +429,7 @@ impl Registry {
     }
 
     fn may_have_older_nodes(&self) -> bool {
-        self.core.metadata.state().level() < Level::CONSISTENT_BACKUPS
+        self.core.metadata.state().level() < Level::NUMBERED_FINGERPRINTS
     }
 
     fn check_search_time(&self, started: Duration) -> Result<(), RegistryError> {

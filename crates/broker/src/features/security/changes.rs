@@ -62,7 +62,7 @@ impl Security {
     ) -> Result<(), Error> {
         for part in edits.chunks(COPIED_ACLS_PER_COMMAND) {
             let changes = part.iter().cloned().map(Into::into).collect();
-            let remembers = self.core.metadata.state().level() >= Level::CONSISTENT_BACKUPS;
+            let remembers = self.core.metadata.state().level() >= Level::MIRRORED_ACLS;
             let copy = remembers.then(|| Command::CopyAcls {
                 source_cluster: source_cluster.to_owned(),
                 edits: part.to_vec(),

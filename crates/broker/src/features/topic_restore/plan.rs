@@ -188,7 +188,7 @@ pub(crate) async fn expire_backups(
     known: &State,
     oldest: Stamp,
 ) -> Result<Vec<Spared>, Error> {
-    if core.confirmer.confirm(METADATA_TIMEOUT).await?.level() < Level::CONSISTENT_BACKUPS {
+    if core.confirmer.confirm(METADATA_TIMEOUT).await?.level() < Level::TOPIC_RESTORES {
         return Ok(Vec::new());
     }
 

@@ -97,7 +97,7 @@ impl TopicRestores {
         let state = self.metadata_for(request).await?;
         let wanted = match request.new_name {
             Some(_) => Level::LIVE_RESTORES,
-            None => Level::CONSISTENT_BACKUPS,
+            None => Level::TOPIC_RESTORES,
         };
         let current = state.level();
         if current < wanted {

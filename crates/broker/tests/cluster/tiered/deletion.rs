@@ -244,7 +244,7 @@ async fn a_deletion_outlives_its_request_its_controller_and_its_leader() {
 async fn below_its_feature_level_a_deletion_writes_no_backup_and_the_loss_is_unknown() {
     let cluster = Cluster::start_with(1, |config| {
         tiered(config);
-        config.level_newest = Level::CONSISTENT_BACKUPS;
+        config.level_newest = Level::LIVE_RESTORES.previous();
     })
     .await;
     let admin = admin_of(&cluster).await;

@@ -282,7 +282,7 @@ async fn a_restored_cluster_copies_topics_from_the_backups_of_its_ancestor() {
 async fn a_copy_names_its_feature_level() {
     let cluster = Cluster::start_with(1, |config| {
         backed_up(config);
-        config.level_newest = Level::CONSISTENT_BACKUPS;
+        config.level_newest = Level::LIVE_RESTORES.previous();
     })
     .await;
 

@@ -330,14 +330,14 @@ fn the_limits_on_metadata_and_assignments_rise_with_the_feature_level() {
     let too_large = refused(MemberRefusal::AssignmentsTooLarge);
     let mut group = group(0);
 
-    group.set_level(Level::CONSISTENT_BACKUPS);
+    group.set_level(Level::LARGE_GROUPS.previous());
     let answers = settle(&mut group, 0, large.clone());
     assert_eq!(answers, refused(MemberRefusal::GroupFull));
     group.set_level(Level::LARGE_GROUPS);
     joined(&settle(&mut group, 0, large)[0].1);
 
     assert_eq!(settle(&mut group, 0, assigning(5 << 20)), too_large);
-    group.set_level(Level::CONSISTENT_BACKUPS);
+    group.set_level(Level::LARGE_GROUPS.previous());
     assert_eq!(settle(&mut group, 0, assigning(1 << 20)), too_large);
     group.set_level(Level::LARGE_GROUPS);
     assert!(settle(&mut group, 0, assigning(4 << 20))[0].1.is_ok());

@@ -184,12 +184,12 @@ fn a_mixed_group_refuses_classic_members_that_do_not_fit() {
 #[test]
 fn below_feature_level_18_a_group_with_members_keeps_its_protocol() {
     let mut world = World::of(2, &[Eager]);
-    world.group.set_level(Level::CONSISTENT_BACKUPS);
+    world.group.set_level(Level::LARGE_GROUPS.previous());
     let refusal = MemberRefusal::CannotUpgrade(Obstacle::FeatureLevel);
     assert_eq!(upgrade(&mut world), Err(refusal));
 
     let mut world = World::of(2, &[Modern]);
-    world.group.set_level(Level::CONSISTENT_BACKUPS);
+    world.group.set_level(Level::LARGE_GROUPS.previous());
     let answer = world.ask(MemberRequest::Join(join("a", "range", PLAIN)));
     assert_eq!(
         answer,

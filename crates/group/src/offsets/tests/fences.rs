@@ -140,7 +140,7 @@ fn a_delta_has_these_bytes_and_applies_only_to_its_base_or_its_result() {
     let third = state_at(3).fenced(&group()).unwrap().clone();
     let command = |base, level| third.clone().into_command(&state_at(base), level);
 
-    assert_eq!(command(2, Level::CONSISTENT_BACKUPS), fence_at(3));
+    assert_eq!(command(2, Level::LARGE_GROUPS.previous()), fence_at(3));
     assert_eq!(command(1, Level::LARGE_GROUPS), fence_at(3));
     let delta = command(2, Level::LARGE_GROUPS);
     assert_eq!(

@@ -63,7 +63,7 @@ fn a_late_consumer_reads_no_more_than_it_lags_after_each_restart() {
 
 #[test]
 fn no_older_points_are_saved_while_the_previous_release_may_open_the_directory() {
-    let vfs = stopped_disk(Level::CONSISTENT_BACKUPS, true);
+    let vfs = stopped_disk(Level::LARGE_CLUSTERS.previous(), true);
     let [first_bytes, _] = bytes_read_after_restart(&vfs, 150);
     assert!(first_bytes > 16_000_000, "{first_bytes}");
 }

@@ -377,7 +377,7 @@ fn the_size_of_records_excludes_commands_also_after_a_crash_and_without_an_index
     let vfs = disk();
     life(&vfs, async |env| {
         let journal = open(env).await;
-        journal.seal(Level::CONSISTENT_BACKUPS).await.unwrap();
+        journal.seal(Level::EXTENDED_CHECKPOINTS).await.unwrap();
         let log = create(&journal, GROUP).await;
         for index in 0..64 {
             match index % 2 {

@@ -88,9 +88,13 @@ fn damaged_groups(vfs: &SimVfs) -> Vec<RaftGroupId> {
 #[test]
 fn a_damaged_bundle_affects_only_the_groups_that_may_need_it() {
     for (level, vote, expected) in [
-        (Level::CONSISTENT_BACKUPS, "obsolete", vec![]),
-        (Level::CONSISTENT_BACKUPS, "needed by one", vec![WAITING]),
-        (Level::CONSISTENT_BACKUPS, "uncovered", vec![GROUP, WAITING]),
+        (Level::EXTENDED_CHECKPOINTS, "obsolete", vec![]),
+        (Level::EXTENDED_CHECKPOINTS, "needed by one", vec![WAITING]),
+        (
+            Level::EXTENDED_CHECKPOINTS,
+            "uncovered",
+            vec![GROUP, WAITING],
+        ),
         (Level::SCHEMAS, "obsolete", vec![GROUP, WAITING]),
     ] {
         let vfs = history(level);
@@ -105,7 +109,7 @@ fn a_damaged_bundle_affects_only_the_groups_that_may_need_it() {
 
 #[test]
 fn an_obsolete_payload_may_be_wrong_or_unreadable() {
-    let vfs = history(Level::CONSISTENT_BACKUPS);
+    let vfs = history(Level::EXTENDED_CHECKPOINTS);
     let (path, at) = find(&vfs, "obsolete");
 
     assert!(vfs.flip_bit(&path, at, 0));
@@ -118,7 +122,7 @@ fn an_obsolete_payload_may_be_wrong_or_unreadable() {
 
 #[test]
 fn a_journal_that_ends_within_its_obsolete_part_may_have_lost_more() {
-    let vfs = history(Level::CONSISTENT_BACKUPS);
+    let vfs = history(Level::EXTENDED_CHECKPOINTS);
     let (path, at) = find(&vfs, "obsolete");
     vfs.open(&path, OpenMode::WRITE)
         .unwrap()

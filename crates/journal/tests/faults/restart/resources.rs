@@ -26,8 +26,8 @@ async fn open(env: &Env) -> Journal {
         ..config()
     };
     let journal = Journal::open(config, NodeId(1), env).await.unwrap();
-    if journal.level() < Level::CONSISTENT_BACKUPS {
-        journal.seal(Level::CONSISTENT_BACKUPS).await.unwrap();
+    if journal.level() < Level::CHECKPOINT_RESERVE {
+        journal.seal(Level::CHECKPOINT_RESERVE).await.unwrap();
         until(|| journal.metrics().checkpoints > 0 && journal.metrics().free_journal_segments >= 2)
             .await;
     }

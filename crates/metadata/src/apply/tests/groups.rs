@@ -284,7 +284,7 @@ fn a_delta_needs_its_feature_level_and_a_base_that_cannot_change() {
 
     for (level, stored, proposed, generation, is_delta) in [
         (Level::LARGE_GROUPS, Consumer, Consumer, 1, true),
-        (Level::CONSISTENT_BACKUPS, Consumer, Consumer, 1, false),
+        (Level::LARGE_GROUPS.previous(), Consumer, Consumer, 1, false),
         (Level::LARGE_GROUPS, Consumer, Consumer, 2, false),
         (Level::LARGE_GROUPS, Classic, Consumer, 1, false),
         (Level::LARGE_GROUPS, Classic, Classic, 1, false),

@@ -140,7 +140,7 @@ fn with_copied_queue() -> State {
     ));
 
     let raise = Command::RaiseLevel {
-        level: Level::CONSISTENT_BACKUPS,
+        level: Level::MIRRORED_QUEUES,
         at_ms: 9,
     };
     apply(&mut state, raise).unwrap();

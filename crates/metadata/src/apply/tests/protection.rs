@@ -283,7 +283,7 @@ fn a_protected_topic_is_not_closed_and_reopens_if_it_was_protected_during_its_cl
 
 #[test]
 fn below_its_level_the_setting_is_refused_as_by_older_releases() {
-    let mut state = at_level(Level::CONSISTENT_BACKUPS);
+    let mut state = at_level(Level::PROTECTED_TOPICS.previous());
     create(&mut state, 1, 1).unwrap();
 
     for command in [edit(false, ON), defaults(false, ON)] {

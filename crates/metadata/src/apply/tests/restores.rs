@@ -15,7 +15,7 @@ fn after_deletion() -> State {
     apply(
         &mut state,
         Command::RaiseLevel {
-            level: Level::CONSISTENT_BACKUPS,
+            level: Level::TOPIC_RESTORES,
             at_ms: 1,
         },
     )

@@ -333,7 +333,7 @@ proptest! {
 
 #[test]
 fn undeleting_needs_its_level_and_the_id_of_the_version() {
-    let mut state = at_level(Level::CONSISTENT_BACKUPS);
+    let mut state = at_level(Level::SCHEMA_UNDELETION);
     register(&mut state, new(0, 1)).unwrap();
     delete(&mut state, 0, None, false).unwrap();
     let undelete = |id| SchemaEdit::Undelete {
@@ -344,7 +344,7 @@ fn undeleting_needs_its_level_and_the_id_of_the_version() {
 
     assert_eq!(
         Command::EditSchemas(Box::new(undelete(1))).level(),
-        Level::CONSISTENT_BACKUPS
+        Level::SCHEMA_UNDELETION
     );
     assert_eq!(edit(&mut state, undelete(2)), Err(Kind::Outdated));
     assert_eq!(edit(&mut state, undelete(1)), Ok(1));

@@ -130,7 +130,7 @@ fn a_lost_rack_is_removed_one_node_at_a_time_also_in_the_middle_of_a_drain() {
 #[test]
 fn below_level_18_any_removal_of_an_unreachable_node_gives_up_its_rack() {
     let racks = [1, 2, 3, 1, 3].map(Some);
-    let mut world = World::at_level(&racks, Level::CONSISTENT_BACKUPS);
+    let mut world = World::at_level(&racks, Level::LARGE_CLUSTERS.previous());
     world.add_topic(1, &[&[1, 2, 3]], GIB);
     world.silence(3, MINUTE);
     world.silence(5, MINUTE);

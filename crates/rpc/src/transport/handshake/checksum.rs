@@ -20,7 +20,7 @@ const ALGORITHM: &str = "crc32c";
 
 /// The framing that the node `me` offers to a peer. TLS detects altered bytes by itself.
 pub(crate) fn offered_framing(me: &PeerIdentity, is_encrypted: bool) -> Framing {
-    if is_encrypted || me.levels.newest < Level::CONSISTENT_BACKUPS {
+    if is_encrypted || me.levels.newest < Level::PEER_CHECKSUMS {
         Framing::Plain
     } else {
         Framing::Checksummed

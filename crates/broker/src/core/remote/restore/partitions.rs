@@ -134,7 +134,7 @@ fn initial_state(target: &Target<'_>, saved: &GroupBackup) -> PartitionState {
         next_offset: offsets.end,
         ..PartitionState::default()
     };
-    if target.level >= Level::CONSISTENT_BACKUPS {
+    if target.level >= Level::RESTORED_TERMS {
         state.restored_from = target.known;
     }
     state

@@ -196,7 +196,7 @@ impl AclDifferences {
             problems.push(problem("acl", !self.has_copies, text));
         }
 
-        if state.level() < Level::CONSISTENT_BACKUPS && !self.missing.is_empty() {
+        if state.level() < Level::MIRRORED_ACLS && !self.missing.is_empty() {
             let text = "ACLs that are copied below feature level 17 count as local, so a revocation does not remove them";
             problems.push(problem("acl", false, text));
         }

@@ -42,7 +42,7 @@ impl Standby {
             at_ms: 1,
         });
         standby.apply(Command::RaiseLevel {
-            level: Level::CONSISTENT_BACKUPS,
+            level: Level::MIRRORED_ACLS,
             at_ms: 1,
         });
         standby

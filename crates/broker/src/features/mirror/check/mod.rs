@@ -224,9 +224,7 @@ fn examine_patterns(state: &State, layout: &Layout, patterns: Patterns<'_>) -> V
 
     // An older controller would ignore the exclusion.
     let mut all = patterns.topics.iter().chain(patterns.groups);
-    if state.level() < Level::CONSISTENT_BACKUPS
-        && all.any(|pattern| excluded_by(pattern).is_some())
-    {
+    if state.level() < Level::MIRROR_PATTERNS && all.any(|pattern| excluded_by(pattern).is_some()) {
         let text = "a pattern with ! requires feature level 17";
         problems.push(problem("source", true, text));
     }

@@ -107,7 +107,7 @@ async fn copy_queue(view: &View<'_>, found: SourceGroup) -> Result<MirrorOutcome
     if !view.is_at_level() {
         return Err(Error::invalid_request(format!(
             "copying a queue requires feature level {}",
-            Level::CONSISTENT_BACKUPS
+            Level::MIRRORED_QUEUES
         )));
     }
 

@@ -273,7 +273,7 @@ async fn follow_once(
 
     // At a lower level, no pattern could select or exclude these topics.
     if let Some(mirror) = state.mirrors().get(name)
-        && state.level() >= Level::CONSISTENT_BACKUPS
+        && state.level() >= Level::MIRROR_PATTERNS
     {
         let patterns = Vec::from_iter(mirror.topics.iter().cloned());
         unfollowed.topics.extend(omissions(&layout, &patterns));

@@ -48,7 +48,7 @@ impl<'a> View<'a> {
 
     /// Whether all nodes know how to copy queues, trims and deletions.
     pub(super) fn is_at_level(&self) -> bool {
-        self.state.level() >= Level::CONSISTENT_BACKUPS
+        self.state.level() >= Level::MIRRORED_QUEUES.max(Level::MIRRORED_TRIMS)
     }
 
     pub(super) fn includes(&self, topic_id: &TopicId) -> bool {

@@ -35,7 +35,7 @@ impl MirroredPartition {
         source_start: Offset,
     ) -> Result<(), Error> {
         // An older controller sends no trims.
-        if mirroring.core.metadata.state().level() < Level::CONSISTENT_BACKUPS {
+        if mirroring.core.metadata.state().level() < Level::MIRRORED_TRIMS {
             return self.trim_before(source_start).await;
         }
 

@@ -28,7 +28,7 @@ pub(crate) async fn run(queues: Arc<Queues>) {
     let interval = core.config.retention_check.min(INTERVAL_MAX);
     loop {
         tokio::time::sleep(interval).await;
-        if core.metadata.state().level() < Level::CONSISTENT_BACKUPS {
+        if core.metadata.state().level() < Level::DEAD_LETTER_WARNINGS {
             continue;
         }
 

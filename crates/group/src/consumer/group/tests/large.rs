@@ -51,7 +51,7 @@ fn the_limit_on_subscriptions_rises_with_the_feature_level() {
     let mut group = group(&[1]);
     let full = Err(MemberRefusal::GroupFull);
 
-    group.set_level(Level::CONSISTENT_BACKUPS);
+    group.set_level(Level::LARGE_GROUPS.previous());
     said(&mut group, 0, bulky("a", 500)).unwrap();
     assert_eq!(said(&mut group, 0, bulky("b", 20)), full);
 

@@ -152,7 +152,7 @@ async fn values_are_validated_together_with_the_defaults_of_the_node() {
 
 #[tokio::test]
 async fn the_settings_require_their_feature_level() {
-    let older = |config: &mut NodeConfig| config.level_newest = Level::CONSISTENT_BACKUPS;
+    let older = |config: &mut NodeConfig| config.level_newest = Level::LARGE_GROUPS.previous();
     let cluster = Cluster::start_with(1, older).await;
     let mut client = cluster.connect(1).await;
 

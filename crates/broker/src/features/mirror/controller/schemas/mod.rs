@@ -173,7 +173,7 @@ async fn pass(
     known: &mut Known,
 ) -> Result<Vec<String>, SourceRegistryError> {
     let core = &mirroring.core;
-    if core.metadata.state().level() < Level::CONSISTENT_BACKUPS {
+    if core.metadata.state().level() < Level::MIRRORED_SCHEMAS {
         return Ok(Vec::new());
     }
     let Some(source) = mirroring.source_registry(name).await? else {
