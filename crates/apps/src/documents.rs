@@ -87,9 +87,3 @@ pub(crate) fn event_of(topic: &str, change: &Change, decoded: Option<&str>) -> E
         _ => Event::json("restart", &json!({ "topic": topic })),
     }
 }
-
-pub(crate) fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte_at =
-        |start: usize| floe_model::from_hex::<1>(text.get(start..start + 2)?).map(|[byte]| byte);
-    (0..text.len()).step_by(2).map(byte_at).collect()
-}

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_client::TopicName;
+use floe_model::bytes_from_hex;
 use floe_web::header::{CACHE_CONTROL, HeaderValue};
 use floe_web::public::{Headers, PublicHandler, Reply};
 use floe_web::{Document, Method, Request, StatusCode};
 use futures::future::BoxFuture;
 
 use crate::config::KEY_BYTES_MAX;
-use crate::documents::from_hex;
 use crate::refusal::Refusal;
 use crate::service::Service;
 use crate::stream::Selection;
@@ -301,7 +301,8 @@ fn deadline_of_post(head: &Request) -> Result<Option<i64>, Refusal> {
 fn key_of_get(head: &Request) -> Result<Vec<u8>, Refusal> {
     // Invalid hexadecimal text becomes `None`, so that it still counts as a parameter.
     let mut keys: Vec<_> = head.parameter_bytes("key").map(Some).collect();
-    keys.extend(head.parameters("key_hex").iter().map(|text| from_hex(text)));
+    let hex_keys = head.parameters("key_hex");
+    keys.extend(hex_keys.iter().map(|text| bytes_from_hex(text)));
 
     match keys.pop() {
         Some(Some(key)) if keys.is_empty() => Ok(key),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_access::Principal;
 use floe_client::{Error, ErrorKind, PartitionIndex, Table};
-use floe_model::Level;
+use floe_model::{Level, bytes_from_hex};
 use floe_web::{Answer, Document, Request, StatusCode};
 use serde::Serialize;
 use serde_json::json;
@@ -19,7 +19,7 @@ use crate::api::Api;
 use crate::decoding::Decoding;
 use crate::documents::RecordRow;
 use crate::error::ApiError;
-use crate::query::{flag, from_hex, number};
+use crate::query::{flag, number};
 use crate::records::shown;
 use crate::snapshot::Poller;
 
@@ -52,7 +52,7 @@ impl Selection {
         let mut keys: Vec<_> = texts.into_iter().map(Bytes::from).collect();
         for hex in request.parameters("key_hex") {
             let invalid = || ApiError::invalid("key_hex must be hexadecimal");
-            keys.push(from_hex(&hex).ok_or_else(invalid)?);
+            keys.push(bytes_from_hex(&hex).ok_or_else(invalid)?.into());
         }
         match (keys.is_empty(), request.parameter("prefix")) {
             (true, prefix) => Ok(Self::Prefix(prefix.unwrap_or_default())),

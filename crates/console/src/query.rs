@@ -1,6 +1,5 @@
 //! Parameters in the query of a request.
 
-use bytes::Bytes;
 use floe_web::Request;
 
 use crate::LogPosition;
@@ -45,10 +44,4 @@ pub(crate) fn position(
         Ok(position) => Ok(Some(position.at(now_ms))),
         Err(error) => Err(ApiError::invalid(format!("{name}: {error}"))),
     }
-}
-
-/// Decodes pairs of hexadecimal digits.
-pub(crate) fn from_hex(text: &str) -> Option<Bytes> {
-    let byte = |start| floe_model::from_hex::<1>(text.get(start..start + 2)?).map(|[byte]| byte);
-    (0..text.len()).step_by(2).map(byte).collect()
 }

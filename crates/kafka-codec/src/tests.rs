@@ -47,7 +47,6 @@ fn versions_of<M: Message>() -> std::ops::RangeInclusive<i16> {
 }
 
 fn from_hex(text: &str) -> Bytes {
-    let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-    digits.chunks(2).map(byte).collect()
+    let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
+    floe_model::bytes_from_hex(&digits).unwrap().into()
 }

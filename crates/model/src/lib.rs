@@ -23,6 +23,7 @@ pub mod ordering;
 pub mod replicated;
 pub mod schema;
 mod selection;
+mod text;
 pub mod timeouts;
 mod transaction;
 pub mod units;
@@ -32,7 +33,7 @@ pub use backoff::Backoff;
 pub use cluster::{Acks, MembershipKind, NodeAddress, TopicIdPartition, TopicPartition};
 pub use delta::MapDelta;
 pub use error_code::ErrorCode;
-pub use hex::{from_hex, to_hex};
+pub use hex::{bytes_from_hex, from_hex, to_hex};
 pub use id::{
     ClusterId, FencingToken, Generation, Incarnation, NodeId, NodeUuid, PartitionIndex,
     ProducerEpoch, ProducerId, RaftGroupId, ReplicaId, RequestId, Sequence, SubscriptionId,
@@ -45,6 +46,7 @@ pub use mirror::{InvalidMirrorName, MirrorName, matches_any};
 pub use name::{GroupName, InvalidName, MemberId, TopicName, TransactionalId};
 pub use offset::{LeaderEpoch, LogId, LogIndex, Offset, Term};
 pub use selection::{excluded_by, selects, selects_topic};
+pub use text::truncated;
 pub use transaction::{
     Participant, ProducerIdentity, TransactionError, TransactionMarker, TransactionOutcome,
 };

@@ -13,12 +13,8 @@ const BATCH: &str = "0000000000000000 00000056 ffffffff 02 8628660f \
     2a000000066334320a6c61743d3104026802310268010c0005020101000e00d80404000000";
 
 fn unhex(text: &str) -> Bytes {
-    let digits: Vec<u8> = text
-        .bytes()
-        .filter(|byte| !byte.is_ascii_whitespace())
-        .collect();
-    let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-    digits.chunks(2).map(byte).collect()
+    let digits: String = text.split_ascii_whitespace().collect();
+    floe_model::bytes_from_hex(&digits).unwrap().into()
 }
 
 fn encoded(entry: &Entry) -> Bytes {

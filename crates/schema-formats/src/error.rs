@@ -83,6 +83,5 @@ pub(crate) fn clipped(text: String) -> String {
         return text;
     }
 
-    let end = (0..=PART_BYTES_MAX).rfind(|end| text.is_char_boundary(*end));
-    format!("{}...", &text[..end.unwrap_or(0)])
+    format!("{}...", floe_model::truncated(&text, PART_BYTES_MAX))
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use floe_access::Secret;
 use floe_env::Env;
-use floe_model::to_hex;
+use floe_model::{bytes_from_hex, to_hex};
 use floe_process::failure::CommandError;
 use floe_process::program::quoted;
 use floe_process::whole_file::replace;
@@ -149,7 +149,7 @@ impl LocalKey {
         let written: KeyFileContents = toml::from_str(&text).map_err(|_| damaged())?;
         let certificate = written
             .certificate
-            .map(|hex| from_hex(&hex).ok_or_else(damaged));
+            .map(|hex| bytes_from_hex(&hex).ok_or_else(damaged));
         Ok(Self {
             address: written.address,
             password: Secret::new(written.password),
@@ -164,12 +164,6 @@ fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.set_permissions(fs::Permissions::from_mode(OWNER_ONLY))?;
     file.write_all(bytes)?;
     file.set_len(bytes.len() as u64)
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let pairs = text.as_bytes().chunks(2);
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    pairs.map(byte).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use floe_client::{Change, LeaderEpoch, Message, Offset, PartitionIndex, TopicName};
+use floe_model::bytes_from_hex;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::fixture::ALL;
 use crate::Grant;
-use crate::documents::{event_of, from_hex};
+use crate::documents::event_of;
 use crate::tokens::grants::{Grants, Target};
 use crate::writing::body;
 
@@ -91,7 +92,7 @@ fn only_event(name: &str, change: &Change, decoded: Option<&str>) -> Value {
 fn bytes_in(data: &Value, field: &str) -> Vec<u8> {
     match data[field].as_str() {
         Some(text) => text.into(),
-        None => from_hex(data[format!("{field}_hex")].as_str().unwrap()).unwrap(),
+        None => bytes_from_hex(data[format!("{field}_hex")].as_str().unwrap()).unwrap(),
     }
 }
 

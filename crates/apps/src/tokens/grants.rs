@@ -4,11 +4,11 @@
 //! - Topics, keys and prefixes are compared as bytes. No byte is a wildcard or a separator.
 //! - Anything unknown or ambiguous invalidates the token, so that a mistake never widens a grant.
 
+use floe_model::bytes_from_hex;
 use floe_web::StatusCode;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use crate::documents::from_hex;
 use crate::refusal::Refusal;
 
 /// What a grant allows. None implies another.
@@ -142,8 +142,8 @@ impl Grant {
                     ))
                 }
                 "prefix" => text.map(Vec::from).map(Scope::Prefix),
-                "key_hex" => text.and_then(from_hex).map(Scope::Key),
-                "prefix_hex" => text.and_then(from_hex).map(Scope::Prefix),
+                "key_hex" => text.and_then(bytes_from_hex).map(Scope::Key),
+                "prefix_hex" => text.and_then(bytes_from_hex).map(Scope::Prefix),
                 _ => return Err(format!("has the unknown field '{name}'")),
             };
             scopes.push(scope.ok_or_else(|| format!("needs a valid string as '{name}'"))?);

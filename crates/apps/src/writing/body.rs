@@ -6,12 +6,12 @@
 
 use bytes::Bytes;
 use floe_client::{Header, Record};
+use floe_model::bytes_from_hex;
 use floe_web::StatusCode;
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;
 
 use crate::config::KEY_BYTES_MAX;
-use crate::documents::from_hex;
 use crate::refusal::Refusal;
 
 /// The header with the id by which consumers recognize a repeated record.
@@ -139,7 +139,7 @@ fn bytes_of(field: &str, json: &str) -> Result<Option<Bytes>, Refusal> {
         return Ok(Some(text.into()));
     }
 
-    let bytes = from_hex(&text)
+    let bytes = bytes_from_hex(&text)
         .ok_or_else(|| Refusal::bad_request(format!("'{field}' must be hexadecimal")))?;
     Ok(Some(bytes.into()))
 }

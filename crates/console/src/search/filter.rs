@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use floe_client::Message;
+use floe_model::bytes_from_hex;
 use floe_registry::DecodedRecord;
 use floe_web::Request;
 use memchr::memmem::Finder;
 
 use super::field::FieldCondition;
 use crate::error::ApiError;
-use crate::query::from_hex;
 
 /// The conditions that a record must meet.
 #[derive(Clone, Debug, Default)]
@@ -65,7 +65,7 @@ impl Filter {
         let mut keys: Vec<_> = text("key").map(Bytes::from).into_iter().collect();
         for hex in request.parameters("key_hex") {
             let invalid = || ApiError::invalid("key_hex must be pairs of hexadecimal digits");
-            keys.push(from_hex(&hex).ok_or_else(invalid)?);
+            keys.push(bytes_from_hex(&hex).ok_or_else(invalid)?.into());
         }
         let ignores_case = request.parameter("ignore_case").is_some();
         let contains = text("contains").map(|text| Text::new(&text, ignores_case));

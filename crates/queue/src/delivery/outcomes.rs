@@ -3,9 +3,8 @@
 //! Invariant: a list of acknowledgements takes effect completely or not at all.
 
 use std::ops::Range;
-use std::sync::Arc;
 
-use floe_model::Offset;
+use floe_model::{Offset, truncated};
 
 use super::{Becoming, Delivery, Holder, Lock, Now, Rules};
 use crate::Step;
@@ -48,14 +47,6 @@ pub struct Acknowledgement {
 /// The consumer does not hold the lock of a record that it has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotLocked;
-
-fn shortened(reason: &str) -> Arc<str> {
-    let mut end = REASON_BYTES_MAX.min(reason.len());
-    while !reason.is_char_boundary(end) {
-        end -= 1;
-    }
-    reason[..end].into()
-}
 
 impl Delivery {
     /// Applies acknowledgements, whose ranges must not overlap. Records that a trim has removed are ignored.
@@ -205,7 +196,7 @@ impl Delivery {
         Step::Dead {
             offsets,
             failures,
-            reason: shortened(reason),
+            reason: truncated(reason, REASON_BYTES_MAX).into(),
         }
     }
 

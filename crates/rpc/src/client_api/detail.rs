@@ -201,13 +201,8 @@ impl Excerpt {
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
         let mut text = text.into();
-        if text.len() > Self::BYTES_MAX {
-            let mut end = Self::BYTES_MAX;
-            while !text.is_char_boundary(end) {
-                end -= 1;
-            }
-            text.truncate(end);
-        }
+        let end = floe_model::truncated(&text, Self::BYTES_MAX).len();
+        text.truncate(end);
         Self(text)
     }
 

@@ -109,8 +109,8 @@ fn join_in_parts(entries: &[String]) -> Vec<String> {
 
 /// Truncates a field. An empty field is omitted.
 fn field(text: &str) -> Option<&str> {
-    let end = (0..=text.len().min(FIELD_BYTES_MAX)).rfind(|&end| text.is_char_boundary(end))?;
-    (end > 0).then(|| &text[..end])
+    let text = floe_model::truncated(text, FIELD_BYTES_MAX);
+    (!text.is_empty()).then_some(text)
 }
 
 /// The kinds of rate-limited events.

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use floe_client::{Header, PartitionIndex, Record};
-use floe_model::from_hex;
+use floe_model::bytes_from_hex;
 use floe_model::limits::BATCH_BYTES_MAX;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
@@ -140,9 +140,9 @@ fn bytes(
     if text.is_some() {
         return Err(InvalidLine::BothForms(field));
     }
-    let byte = |at: usize| from_hex::<1>(hex.get(at..at + 2)?).map(|[byte]| byte);
-    let decoded: Option<Bytes> = (0..hex.len()).step_by(2).map(byte).collect();
-    decoded.map(Some).ok_or(InvalidLine::NotHex(field))
+
+    let decoded = bytes_from_hex(&hex).ok_or(InvalidLine::NotHex(field))?;
+    Ok(Some(Bytes::from(decoded)))
 }
 
 /// Whether a line is a record as `floe consume -o json` prints it, with its topic and offset.

@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 use floe_access::Resource;
 use floe_model::ordering::CollectMap as _;
-use floe_model::{Acks, GroupName, TopicId, TopicName};
+use floe_model::{Acks, GroupName, TopicId, TopicName, truncated};
 use floe_rpc::{
     ClientReport, ObservedGroup, ObservedPosition, ObservedProducer, ObservedRebalances,
     PartitionKey, UnreadQuery, UnreadRecord,
 };
 use parking_lot::Mutex;
 
-use self::weak_producers::{WeakProducers, WeakWrite, shortened};
+use self::weak_producers::{CLIENT_ID_BYTES_MAX, WeakProducers, WeakWrite};
 use crate::core::Core;
 use crate::error::Error;
 use crate::features::groups::Groups;
@@ -157,7 +157,8 @@ impl Advice {
         let described = coordinator.ask(|reply| CoordinatorRequest::Describe { group, reply });
         for member in described.await?.members {
             let client_id = Some(&member.client.client_id).filter(|id| !id.is_empty());
-            let client_id = shortened(client_id.unwrap_or(&member.member_id)).to_owned();
+            let client_id = client_id.unwrap_or(&member.member_id);
+            let client_id = truncated(client_id, CLIENT_ID_BYTES_MAX).to_owned();
             for key in self.groups.group_member(member).partitions {
                 members.owners.insert(key, client_id.clone());
             }

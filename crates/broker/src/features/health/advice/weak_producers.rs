@@ -6,20 +6,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use floe_model::{Acks, TopicId};
+use floe_model::{Acks, TopicId, truncated};
 
 const ENTRIES_MAX: usize = 1024;
 const WINDOW: Duration = Duration::from_secs(15 * 60);
-const CLIENT_ID_BYTES_MAX: usize = 128;
+pub(super) const CLIENT_ID_BYTES_MAX: usize = 128;
 /// A full table of producers is searched for old entries at most this often.
 const PURGE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Truncates a long client id.
-pub(crate) fn shortened(client_id: &str) -> &str {
-    let mut ends = (0..=client_id.len().min(CLIENT_ID_BYTES_MAX)).rev();
-    ends.find_map(|end| client_id.get(..end))
-        .unwrap_or_default()
-}
 
 /// The latest request of a producer for one topic.
 #[derive(Clone, Copy)]
@@ -40,7 +33,7 @@ pub(crate) struct WeakProducers {
 impl WeakProducers {
     /// Allocates only for a new producer, and ignores it if the table is full.
     pub(crate) fn note(&mut self, topic: TopicId, client_id: &str, write: WeakWrite) {
-        let client_id = shortened(client_id);
+        let client_id = truncated(client_id, CLIENT_ID_BYTES_MAX);
         let clients = self.topics.get_mut(&topic);
         if let Some(known) = clients.and_then(|clients| clients.get_mut(client_id)) {
             *known = write;
