@@ -356,15 +356,18 @@ impl Leaders<'_> {
                 led[leader].push(index);
             }
         }
+
         // For each node that the search has visited: the replica set whose leadership the node would take over, and the
         // current leader of that set.
         let mut reached: BTreeMap<usize, (usize, usize)> = BTreeMap::new();
         let mut queue = VecDeque::from([start]);
         while let Some(node) = queue.pop_front() {
+            // With a difference of one, the two nodes would only swap their counts.
             if self.given[node] + 2 <= self.given[start] {
                 self.shift(start, node, &reached);
                 return true;
             }
+
             for &index in &led[node] {
                 for &next in &self.sets[index][1..] {
                     if next != start && !reached.contains_key(&next) {
@@ -374,6 +377,7 @@ impl Leaders<'_> {
                 }
             }
         }
+
         false
     }
 

@@ -327,12 +327,15 @@ impl From<BTreeMap<String, String>> for ShareSettings {
             consumer_heartbeat_interval_ms: None,
             consumer_session_timeout_ms: None,
         };
+
+        // The default is stored first, so that it remains if the group's own value is invalid.
         for setting in SHARE_SETTINGS.iter().chain(CONSUMER_SETTINGS) {
             let own = overrides.get(setting.key).map(String::as_str);
             for value in [Some(setting.default), own].into_iter().flatten() {
                 drop(setting.store(&mut settings, value));
             }
         }
+
         settings.backoff_max_ms = settings.backoff_max_ms.max(settings.backoff_ms);
         Self {
             overrides,

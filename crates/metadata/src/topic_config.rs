@@ -198,6 +198,7 @@ impl TopicConfig {
                 left.join(",")
             }
         };
+
         let value = canonical(row, &value, replication, level)?;
         self.overrides.insert(row.key.to_owned(), value);
         Ok(())
@@ -320,6 +321,7 @@ impl TopicConfig {
     pub fn compaction(&self) -> CompactionSettings {
         let ratio = self.value(table::MIN_CLEANABLE_DIRTY_RATIO);
         CompactionSettings {
+            // The fallback is Kafka's default, as in the table of settings.
             dirty_ratio: ratio.and_then(|ratio| ratio.parse().ok()).unwrap_or(0.5),
             lag_min_ms: self.number(table::MIN_COMPACTION_LAG_MS, 0),
             lag_max_ms: self.number(table::MAX_COMPACTION_LAG_MS, i64::MAX),
@@ -446,23 +448,29 @@ fn canonical(
         let max = LEGACY_BATCH_BYTES_MAX as i32;
         row.kind = SettingKind::Int { min: 0, max };
     }
-    if row.key == table::REMOTE_STORAGE
-        && level < Level::TIERED
-        && value.trim().eq_ignore_ascii_case("true")
-    {
-        let (key, value) = (row.key.to_owned(), value.trim().to_owned());
-        return Err(ConfigError::NotAChoice { key, value });
+
+    let enables_tiering =
+        row.key == table::REMOTE_STORAGE && value.trim().eq_ignore_ascii_case("true");
+    if enables_tiering && level < Level::TIERED {
+        return Err(ConfigError::NotAChoice {
+            key: row.key.to_owned(),
+            value: value.trim().to_owned(),
+        });
     }
+
     let value = row.canonical(value)?;
+
+    // Raft commits a record once a majority has it, so a higher minimum could not be honored.
     let majority = replication / 2 + 1;
-    match value.parse::<i64>() {
-        Ok(value) if row.key == table::MIN_INSYNC_REPLICAS && value > majority.into() => {
-            Err(ConfigError::AboveMajority {
-                value,
-                replication,
-                majority,
-            })
-        }
-        Ok(_) | Err(_) => Ok(value),
+    if row.key == table::MIN_INSYNC_REPLICAS
+        && let Ok(value) = value.parse::<i64>()
+        && value > i64::from(majority)
+    {
+        return Err(ConfigError::AboveMajority {
+            value,
+            replication,
+            majority,
+        });
     }
+    Ok(value)
 }

@@ -16,7 +16,7 @@ use floe_model::NodeId;
 
 use crate::State;
 
-/// Most voters.
+/// Five voters tolerate a failure while another voter restarts. More would only enlarge the quorum of every commit.
 const VOTERS_MAX: usize = 5;
 
 /// A node as a voter.

@@ -26,6 +26,7 @@ pub(super) fn report(
     replicas: &[(RaftGroupId, ReplicaId)],
 ) -> Change {
     check_process(state, node_id, node_uuid, given)?;
+
     let fresh: Vec<_> = replicas
         .iter()
         .copied()
@@ -36,6 +37,8 @@ pub(super) fn report(
     if fresh.is_empty() {
         return Ok((MetadataEffect::Done, Reach::Nothing));
     }
+
+    // Marking can fail, and a refused command must leave the state unchanged.
     let mut changed = state.clone();
     for (raft_group, replica) in fresh {
         mark(&mut changed, raft_group, replica)?;
@@ -82,6 +85,7 @@ pub(super) fn replace_removed(
     let Some(membership) = newest.or(set.membership.as_ref()) else {
         return Ok(());
     };
+
     let removed: Vec<ReplicaId> = set
         .replicas
         .iter()
@@ -91,6 +95,7 @@ pub(super) fn replace_removed(
     if removed.is_empty() {
         return Ok(());
     }
+
     let first = reserve_replicas(state, removed.len() as u64)?;
     let successors = (first.0..).map(ReplicaId);
     for (removed, successor) in removed.into_iter().zip(successors) {
@@ -101,6 +106,7 @@ pub(super) fn replace_removed(
                 replica.replica_id = successor;
             }
         });
+
         let mut nodes = state.nodes.values_mut();
         if let Some(node) = nodes.find(|node| node.metadata_replica == removed)
             && raft_group == RaftGroupId::METADATA
@@ -108,6 +114,7 @@ pub(super) fn replace_removed(
             Arc::make_mut(node).metadata_replica = successor;
         }
     }
+
     Ok(())
 }
 

@@ -18,9 +18,10 @@ use super::{Change, Reach};
 use crate::state::group_record::RetiredGroup;
 use crate::{GroupRecord, MetadataEffect, MetadataRefusal, Rebalance, RebalanceDelta, State};
 
-/// Most producer ids in one block.
+/// The most producer ids in one block. Ids are never reused, so one faulty request must not use up many.
 const PRODUCER_IDS_MAX: u32 = 1_000_000;
-/// How many deleted groups keep their own counters, from feature level 10 on.
+/// How many deleted groups keep their own counters, from feature level 10 on. Without a limit, clients that use a new
+/// group at every start would grow the metadata forever.
 pub(super) const RETIRED_GROUPS_MAX: usize = 10_000;
 /// The first token of every group.
 const TOKENS_FIRST: FencingToken = FencingToken(1);
@@ -185,11 +186,13 @@ fn assign_tokens(
         .map(|record| record.next_token)
         .or_else(retired)
         .unwrap_or(TOKENS_FIRST);
+
     let mut owned = BTreeMap::new();
     for (partition, member_id) in owners {
         if state.partition(&partition).is_none() {
             continue;
         }
+
         let kept = record
             .and_then(|record| record.owners.get(&partition))
             .filter(|former| former.member_id == member_id)
@@ -204,6 +207,7 @@ fn assign_tokens(
         };
         owned.insert(partition, PartitionOwner { member_id, token });
     }
+
     Ok((owned, next))
 }
 
@@ -218,6 +222,7 @@ pub(super) fn store_assignment(
     let Some(record) = state.groups.get_mut(&group) else {
         return Err(MetadataRefusal::UnknownGroup { group });
     };
+
     let current = record.generation;
     if current != given {
         return Err(MetadataRefusal::GenerationMismatch {
@@ -237,6 +242,7 @@ pub(super) fn store_assignment(
             member_id: member_id.clone(),
         });
     }
+
     if record.assignments == assignments {
         return Ok((MetadataEffect::Done, Reach::Nothing));
     }
@@ -262,6 +268,7 @@ pub(super) fn replace_member(
     let Some(known) = state.groups.get_mut(&group) else {
         return Err(MetadataRefusal::UnknownGroup { group });
     };
+
     let current = known.generation;
     if current != given {
         return Err(MetadataRefusal::GenerationMismatch {
@@ -273,6 +280,7 @@ pub(super) fn replace_member(
     if known.kind != MembershipKind::Classic {
         return Err(MetadataRefusal::WrongKind);
     }
+
     let Replacement {
         former,
         heir,
@@ -281,6 +289,7 @@ pub(super) fn replace_member(
     if !known.members.contains_key(&former) {
         return Err(MetadataRefusal::UnknownMember { member_id: former });
     }
+
     let known = Arc::make_mut(known);
     known.members.remove(&former);
     known.members.insert(heir.clone(), record);
@@ -298,29 +307,27 @@ pub(super) fn delete(
     coordinator_epoch: LeaderEpoch,
 ) -> Change {
     check_coordinator(state, &group, coordinator_epoch)?;
-    let (generation, next_token) = match state.groups.get(&group) {
+
+    let last = match state.groups.get(&group) {
         Some(record) if !record.members.is_empty() => {
             let members = u32::try_from(record.members.len()).unwrap_or(u32::MAX);
             return Err(MetadataRefusal::GroupNotEmpty { group, members });
         }
-        Some(record) => (record.generation, record.next_token),
-        None => {
-            let retired = state.retired_group(&group);
-            retired.map_or((Generation::default(), TOKENS_FIRST), |retired| {
-                (retired.generation, retired.next_token)
-            })
-        }
+        Some(record) => Some(RetiredGroup {
+            generation: record.generation,
+            next_token: record.next_token,
+        }),
+        None => state.retired_group(&group),
     };
-    let generation = following(generation)?;
+    let retired = RetiredGroup {
+        generation: following(last.map_or(Generation::default(), |last| last.generation))?,
+        next_token: last.map_or(TOKENS_FIRST, |last| last.next_token),
+    };
+
     state.groups.remove_mut(&group);
     state.unsubscribe_group(&group);
-    state.retired_groups.insert_mut(
-        group,
-        RetiredGroup {
-            generation,
-            next_token,
-        },
-    );
+    state.retired_groups.insert_mut(group, retired);
+
     if state.level() >= Level::BUDGETS_AND_REPAIR
         && state.retired_groups.size() > RETIRED_GROUPS_MAX
     {

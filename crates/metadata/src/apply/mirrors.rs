@@ -15,8 +15,11 @@ use crate::{
     MetadataEffect, MetadataRefusal, Mirror, MirroredTopic, NewTopic, Promotion, State, TopicPhase,
 };
 
+/// Every mirror is stored on every node, so the number of mirrors and the size of each are limited.
 const MIRRORS_MAX: usize = 16;
+/// With [`PATTERN_BYTES_MAX`], this keeps the patterns of a mirror below 512 KiB.
 const PATTERNS_MAX: usize = 2_000;
+/// Room for the longest topic name, which has 249 bytes.
 const PATTERN_BYTES_MAX: usize = 255;
 
 /// One change of a mirror. Variants are stored in the log, so they may only be appended.
@@ -103,10 +106,12 @@ fn apply(
             nodes,
             source_id,
         } => {
-            let (topic_id, listed) = (topic.topic_id, (name.clone(), topic.name.clone()));
+            let topic_id = topic.topic_id;
+            let listed = (name.clone(), topic.name.clone());
             if state.topic_named(&topic.name).is_some() {
                 return Err(MetadataRefusal::TopicExists { name: topic.name });
             }
+
             topics::create(state, topic, nodes.as_deref())?;
             Arc::make_mut(&mut state.mirrors)
                 .deleted
@@ -122,16 +127,14 @@ fn apply(
             let topic = state
                 .topic(&topic_id)
                 .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
-            if let Some(other) = state
-                .mirrors
-                .topic(&topic_id)
-                .and_then(|it| it.mirror.as_ref())
-            {
+            let mirrored = state.mirrors.topic(&topic_id);
+            if let Some(other) = mirrored.and_then(|it| it.mirror.as_ref()) {
                 return Err(refused(format!(
                     "the topic '{}' belongs to the mirror '{other}'; delete that mirror first",
                     topic.name
                 )));
             }
+
             begin(state, name, (topic_id, source_id), Some(at), at_ms);
         }
         MirrorEdit::DeleteTopic(topic_id) => return Ok(topics::delete(state, topic_id, at_ms)?.1),
@@ -156,11 +159,13 @@ fn apply(
                 .insert_mut(topic_id, topic);
         }
     }
+
     Ok(Reach::Facts)
 }
 
 fn next_phase(topic: &MirroredTopic, edit: MirrorEdit) -> Result<TopicPhase, MetadataRefusal> {
     use {MirrorEdit as E, TopicPhase as P};
+
     Ok(match (edit, &topic.phase) {
         (E::BeginPromotion(_, promotion), P::Mirroring { .. }) => P::Promoting(promotion),
         (E::CancelPromotion(_, meant, reason), P::Promoting(it)) if meant == *it => P::Mirroring {
@@ -187,6 +192,7 @@ fn next_phase(topic: &MirroredTopic, edit: MirrorEdit) -> Result<TopicPhase, Met
             is_forced,
             cutover: Some(offsets),
         },
+        // A repeated or outdated step changes nothing.
         (_, phase) => phase.clone(),
     })
 }
@@ -264,20 +270,21 @@ fn delete(state: &mut State, name: &MirrorName) -> Result<(), MetadataRefusal> {
                 topic.name
             )));
         }
-        mirrors.topics.insert_mut(
-            topic.topic_id,
-            MirroredTopic {
-                mirror: None,
-                ..record.clone()
-            },
-        );
+
+        let detached = MirroredTopic {
+            mirror: None,
+            ..record.clone()
+        };
+        mirrors.topics.insert_mut(topic.topic_id, detached);
     }
+
     mirrors.deleted = mirrors
         .deleted
         .iter()
         .filter(|it| it.0 != *name)
         .cloned()
         .collect();
+
     mirrors.mirrors.remove_mut(name);
     state.mirrors = Arc::new(mirrors);
     Ok(())

@@ -61,6 +61,7 @@ pub(super) fn begin_group(
     let (Some(owner), Some(set)) = (owner, set) else {
         return Err(MetadataRefusal::UnknownRaftGroup { raft_group });
     };
+
     let index = match owner {
         // The metadata group cannot be reassigned, because every node has a replica of it.
         RaftGroupOwner::Metadata => return Err(MetadataRefusal::UnknownRaftGroup { raft_group }),
@@ -72,6 +73,7 @@ pub(super) fn begin_group(
             id.partition.0
         }
     };
+
     if !set.replicas.iter().map(|one| &one.node_id).eq(from) {
         return Err(MetadataRefusal::ReplicasElsewhere { raft_group });
     }
@@ -79,6 +81,7 @@ pub(super) fn begin_group(
         partition: index,
         fault,
     })?;
+
     relocate(state, raft_group, to)
 }
 

@@ -15,10 +15,11 @@ use crate::{
     NodeRegistration, OffsetsPartition, Replica, State,
 };
 
-/// The maximum number of metadata voters. In a cluster with fewer seed nodes, the number of voters is the largest odd
-/// number that does not exceed the number of seed nodes.
+/// The maximum number of metadata voters, as in `voters.rs`. In a cluster with fewer seed nodes, the number of voters
+/// is the largest odd number that does not exceed the number of seed nodes.
 const VOTERS_MAX: usize = 5;
-/// The replication factor of offsets partitions, if the cluster has enough nodes.
+/// The replication factor of offsets partitions, if the cluster has enough nodes. It is the lowest that tolerates a
+/// failure.
 const OFFSETS_REPLICATION: usize = 3;
 
 pub(super) fn form(
@@ -31,13 +32,16 @@ pub(super) fn form(
     if state.formation.is_some() {
         return Err(MetadataRefusal::AlreadyFormed);
     }
+
     seeds.order_by_key(|seed| seed.node_id);
     let ids: BTreeSet<_> = seeds.iter().map(|seed| seed.node_id).collect();
     let disks: BTreeSet<_> = seeds.iter().map(|seed| seed.node_uuid).collect();
-    let distinct = ids.len() == seeds.len() && disks.len() == seeds.len();
-    if seeds.is_empty() || !distinct || !ids.iter().all(|&id| is_node_id(id)) {
+    let are_distinct = ids.len() == seeds.len() && disks.len() == seeds.len();
+    if seeds.is_empty() || !are_distinct || !ids.iter().all(|&id| is_node_id(id)) {
         return Err(MetadataRefusal::InvalidSeeds);
     }
+
+    // An even number of voters tolerates no more failures than one voter fewer.
     let voters = match seeds.len().min(VOTERS_MAX) {
         even if even % 2 == 0 => even - 1,
         odd => odd,
@@ -52,10 +56,12 @@ pub(super) fn form(
         voters: voters as u32,
         formed_at_ms: at_ms,
     });
+
     for (index, registration) in seeds.into_iter().enumerate() {
         admit(state, registration, ReplicaId(index as u64 + 1), at_ms);
     }
     state.metadata_set.founding = state.metadata_set.replicas[..voters].to_vec();
+
     let raft_groups: Vec<_> = (0..OFFSETS_PARTITIONS).map(RaftGroupId::offsets).collect();
     let replication = OFFSETS_REPLICATION.min(state.nodes.len());
     for replica_set in place(state, replication, &raft_groups)? {
@@ -68,15 +74,18 @@ pub(super) fn form(
     for raft_group in raft_groups {
         state.log_group(raft_group);
     }
+
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
 pub(super) fn register(state: &mut State, node: NodeRegistration, at_ms: i64) -> Change {
-    let (node_id, node_uuid) = (node.node_id, node.node_uuid);
+    let node_id = node.node_id;
+    let node_uuid = node.node_uuid;
     if !is_node_id(node_id) {
         return Err(MetadataRefusal::InvalidNodeId { node_id });
     }
     check_not_retired(state, node_id, node_uuid)?;
+
     let has_disk = move |other: &&NodeRecord| other.registration.node_uuid == node_uuid;
     let owner = state.nodes().find(has_disk).cloned();
     match owner {
@@ -87,6 +96,7 @@ pub(super) fn register(state: &mut State, node: NodeRegistration, at_ms: i64) ->
         Some(known) => return restart(state, &known, node),
         None => {}
     }
+
     let metadata_replica = match state.node(node_id).map(|node| node.registration.node_uuid) {
         None => {
             let metadata_replica = reserve_replicas(state, 1)?;
@@ -95,13 +105,12 @@ pub(super) fn register(state: &mut State, node: NodeRegistration, at_ms: i64) ->
         }
         Some(former) => replace_disk(state, former, node, at_ms)?,
     };
-    Ok((
-        MetadataEffect::NodeRegistered {
-            metadata_replica,
-            new_disk: true,
-        },
-        Reach::Layout,
-    ))
+
+    let effect = MetadataEffect::NodeRegistered {
+        metadata_replica,
+        new_disk: true,
+    };
+    Ok((effect, Reach::Layout))
 }
 
 fn check_not_retired(
@@ -133,6 +142,7 @@ pub(super) fn report_restored(
 ) -> Change {
     let node_id = node.node_id;
     check_not_retired(state, node_id, node.node_uuid)?;
+
     let known = state.node(node_id);
     let known = known.filter(|known| known.registration.node_uuid == node.node_uuid);
     let known = known
@@ -145,6 +155,8 @@ pub(super) fn report_restored(
             given: node.incarnation,
         });
     }
+
+    // Marking can fail, and a refused command must leave the state unchanged.
     let mut changed = state.clone();
     let mut reach = Reach::Nothing;
     if node != known.registration {
@@ -160,6 +172,7 @@ pub(super) fn report_restored(
         reach = Reach::Layout;
     }
     *state = changed;
+
     let current = state.node(node_id).map(|node| node.metadata_replica);
     let metadata_replica = current.unwrap_or(known.metadata_replica);
     let effect = MetadataEffect::NodeRegistered {
@@ -219,12 +232,8 @@ fn is_node_id(node_id: NodeId) -> bool {
 /// Updates the registration of a known node that still has the same disk, after the node has restarted or changed its
 /// addresses.
 fn restart(state: &mut State, known: &NodeRecord, node: NodeRegistration) -> Change {
-    let (node_id, given) = (node.node_id, node.incarnation);
-    let metadata_replica = known.metadata_replica;
-    let applied = MetadataEffect::NodeRegistered {
-        metadata_replica,
-        new_disk: false,
-    };
+    let node_id = node.node_id;
+    let given = node.incarnation;
     if given < known.registration.incarnation {
         let known = known.registration.incarnation;
         return Err(MetadataRefusal::StaleIncarnation {
@@ -233,14 +242,21 @@ fn restart(state: &mut State, known: &NodeRecord, node: NodeRegistration) -> Cha
             given,
         });
     }
+
+    let applied = MetadataEffect::NodeRegistered {
+        metadata_replica: known.metadata_replica,
+        new_disk: false,
+    };
     if node == known.registration {
         return Ok((applied, Reach::Nothing));
     }
+
     let record = NodeRecord {
         registration: node,
         ..known.clone()
     };
     state.nodes.insert(node_id, Arc::new(record));
+
     let reach = if given == known.registration.incarnation {
         Reach::Facts
     } else {
@@ -275,9 +291,11 @@ fn replace_disk(
     node: NodeRegistration,
     at_ms: i64,
 ) -> Result<ReplicaId, MetadataRefusal> {
-    let (node_id, node_uuid) = (node.node_id, node.node_uuid);
+    let node_id = node.node_id;
+    let node_uuid = node.node_uuid;
     let hosted: Vec<_> = state.hosted_by(node_id).map(|set| set.raft_group).collect();
     let metadata_replica = reserve_replicas(state, hosted.len() as u64 + 1)?;
+
     let successors = (metadata_replica.0..).map(ReplicaId);
     let raft_groups = std::iter::once(RaftGroupId::METADATA).chain(hosted);
     for (raft_group, replica_id) in raft_groups.zip(successors) {
@@ -290,6 +308,7 @@ fn replace_disk(
         let Some(dead) = dead.flatten() else {
             continue;
         };
+
         let record = DeadReplica {
             raft_group,
             node_id,
@@ -297,8 +316,10 @@ fn replace_disk(
         };
         state.add_dead_replica(dead.replica_id, record);
     }
+
     damage::forget_unwanted(state);
     retire_disk(state, node_id, former);
+
     let record = NodeRecord {
         registration: node,
         metadata_replica,

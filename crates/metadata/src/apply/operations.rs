@@ -82,11 +82,13 @@ pub(super) fn set_desired_state(
 pub(super) fn remove_node(state: &mut State, node_id: NodeId, node_uuid: NodeUuid) -> Change {
     let known = state.node(node_id).map(|node| node.registration.node_uuid);
     if known != Some(node_uuid) {
-        return match state.is_retired(&node_uuid) {
-            true => Ok((MetadataEffect::Done, Reach::Nothing)),
-            false => Err(MetadataRefusal::UnknownNode { node_id }),
-        };
+        // A repeated removal succeeds.
+        if state.is_retired(&node_uuid) {
+            return Ok((MetadataEffect::Done, Reach::Nothing));
+        }
+        return Err(MetadataRefusal::UnknownNode { node_id });
     }
+
     let replicas = state.hosted_by(node_id).count() as u32;
     let mut voters = state
         .metadata_set
@@ -101,12 +103,14 @@ pub(super) fn remove_node(state: &mut State, node_id: NodeId, node_uuid: NodeUui
             votes,
         });
     }
+
     state
         .metadata_set
         .replicas
         .retain(|one| one.node_id != node_id);
     state.nodes.remove(&node_id);
     retire_disk(state, node_id, node_uuid);
+
     let operations = Arc::make_mut(&mut state.operations);
     operations.desired_states.remove(&node_id);
     operations.move_rates.remove(&Some(node_id));

@@ -26,12 +26,13 @@ use crate::{
 
 /// An address on which nothing can listen.
 const NOWHERE: &str = "127.0.0.1:0";
-/// The jump of every 64-bit counter.
+/// The jump of every 64-bit counter. It is far more than lost commands can have used, and a tiny part of the range.
 const IDS_AHEAD: u64 = 1 << 32;
 /// The amount by which disaster recovery advances the producer id counter. It is smaller than for the other counters,
 /// because producer ids must be unique in their low 32 bits.
 const PRODUCER_IDS_AHEAD: i64 = 1 << 28;
-/// The amount by which a consumer group's generation, which has 31 bits, is advanced.
+/// The amount by which a consumer group's generation is advanced. It has only 31 bits, which last for about 2,000 such
+/// jumps.
 const GENERATIONS_AHEAD: i32 = 1_000_000;
 
 impl State {
@@ -107,12 +108,14 @@ impl State {
         for name in self.groups.keys().chain(self.retired_groups.keys()) {
             names.entry(name.clone()).or_default();
         }
+
         for (name, fenced) in names {
             let newest = self.generation_of(&name).max(fenced);
             let generation = Generation(newest.0.saturating_add(GENERATIONS_AHEAD));
             let retired = self.retired_group(&name).map(|one| one.next_token);
             let token = self.group(&name).map(|one| one.next_token).or(retired);
             let next_token = FencingToken(token.unwrap_or_default().0.saturating_add(IDS_AHEAD));
+
             let Some(kind) = self.group(&name).map(|record| record.kind) else {
                 let retired = RetiredGroup {
                     generation,
@@ -121,6 +124,7 @@ impl State {
                 self.retired_groups.insert_mut(name, retired);
                 continue;
             };
+
             let record = GroupRecord {
                 generation,
                 kind,
@@ -132,6 +136,7 @@ impl State {
             };
             self.groups.insert_mut(name, Arc::new(record));
         }
+
         if let Some(forgotten) = &mut self.forgotten_groups {
             forgotten.generation.0 = forgotten.generation.0.saturating_add(GENERATIONS_AHEAD);
             forgotten.next_token.0 = forgotten.next_token.0.saturating_add(IDS_AHEAD);
@@ -155,14 +160,19 @@ impl State {
         let (node_id, node_uuid) = disk;
         for record in self.nodes.values_mut() {
             let node = &mut Arc::make_mut(record).registration;
-            (node.client_addr, node.peer_addr) = (NOWHERE.to_owned(), NOWHERE.to_owned());
-            (node.kafka_addr, node.http_addr) = (None, None);
+            node.client_addr = NOWHERE.to_owned();
+            node.peer_addr = NOWHERE.to_owned();
+            node.kafka_addr = None;
+            node.http_addr = None;
         }
-        (self.listeners, self.answered) = Default::default();
+        self.listeners = Arc::default();
+
+        self.answered = Arc::default();
         if let Some(formation) = &mut self.formation {
             let former = std::mem::replace(&mut formation.cluster_id, cluster_id);
             self.descend_from(former);
         }
+
         let known = self
             .node(node_id)
             .ok_or(MetadataRefusal::UnknownNode { node_id })?;
@@ -172,12 +182,11 @@ impl State {
             ..known.registration.clone()
         };
         super::nodes::register(self, node, at_ms)?;
+
         let sets = self.replica_sets().chain([&self.metadata_set]);
         let sets = sets.map(|set| {
-            (
-                set.raft_group,
-                set.replica_on(node_id).map(|it| it.replica_id),
-            )
+            let replica_id = set.replica_on(node_id).map(|it| it.replica_id);
+            (set.raft_group, replica_id)
         });
         for (group, replica_id) in sets.collect::<Vec<_>>() {
             let replica_id = replica_id.unwrap_or_else(|| self.host_temporarily(group, disk));
@@ -196,6 +205,7 @@ impl State {
             });
         }
         damage::forget_unwanted(self);
+
         self.node(node_id)
             .map(|node| node.metadata_replica)
             .ok_or(MetadataRefusal::UnknownNode { node_id })
@@ -242,6 +252,7 @@ impl State {
         self.next_replica = self
             .next_replica
             .max(ReplicaId(replica_id.0.saturating_add(1)));
+
         let replica = Replica {
             replica_id,
             node_id,
@@ -251,6 +262,7 @@ impl State {
         if set.is_none_or(|set| set.kept_on(node_id) == Some(&replica)) {
             return replica_id;
         }
+
         self.update_replica_set(raft_group, |set| {
             set.replace_on(node_id, replica);
             if set.replica_on(node_id).is_none()
@@ -258,6 +270,7 @@ impl State {
             {
                 *first = replica;
             }
+
             let known = set.membership.as_ref().map(|known| known.epoch);
             set.membership = Some(MembershipReport {
                 epoch: known.unwrap_or(LeaderEpoch(0)),
@@ -266,6 +279,7 @@ impl State {
                 learners: Vec::new(),
             });
         });
+
         damage::forget_unwanted(self);
         replica_id
     }

@@ -21,8 +21,9 @@ use crate::{
     ShareStart, State, Subscription, Topic, TopicConfig,
 };
 
+/// The limit on concurrent restores. Each downloads a whole topic to all of its replicas, beside the clients' traffic.
 const RUNNING_MAX: usize = 16;
-/// The limit on the restores that no sweep has released yet.
+/// The limit on the restores that no sweep has released yet. Each stays in the metadata until then.
 const ENDED_MAX: usize = 10_000;
 
 /// One step of a restore. Variants are stored in the log, so they may only be appended.

@@ -135,6 +135,7 @@ fn apply(
         ShareEdit::Reset(offsets) => {
             check_empty(state, group)?;
             state.take_over_queue(group);
+
             for of_topic in offsets.chunk_by(|one, other| one.0.topic_id == other.0.topic_id) {
                 let topic_id = of_topic[0].0.topic_id;
                 let mut subscription =
@@ -148,11 +149,9 @@ fn apply(
                         .resets
                         .insert(partition.partition, (number, offset));
                 }
-                Arc::make_mut(&mut state.shares).set_subscription(
-                    group,
-                    topic_id,
-                    Some(subscription),
-                );
+
+                let shares = Arc::make_mut(&mut state.shares);
+                shares.set_subscription(group, topic_id, Some(subscription));
             }
         }
         ShareEdit::Unsubscribe(topic_id) => {
@@ -168,6 +167,7 @@ fn apply(
             Arc::make_mut(&mut state.shares).set_dead_letter_owner(group, owner)
         }
     }
+
     Ok(())
 }
 
@@ -262,6 +262,7 @@ fn subscription(
     if let Some(known) = state.shares.subscription(group, &topic_id) {
         return Ok(known.clone());
     }
+
     let topic = state
         .topic(&topic_id)
         .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
@@ -270,6 +271,7 @@ fn subscription(
             topic: topic.name.clone(),
         });
     }
+
     let settings = state.shares.settings(group);
     let start = if settings.has_start() {
         settings.start

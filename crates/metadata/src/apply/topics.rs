@@ -15,7 +15,7 @@ use crate::{
     Tombstone, Topic, TopicConfig,
 };
 
-/// The replication factor of a topic that does not specify one.
+/// The replication factor of a topic that does not specify one. It is the lowest that tolerates a failure.
 const REPLICATION_DEFAULT: u32 = 3;
 
 /// Creates a topic. If `nodes` is given, it is the replica assignment of each partition.
@@ -30,31 +30,35 @@ pub(super) fn create(
         // is no longer cached.
         let is_ours = existing.topic_id == topic_id;
         if new.if_not_exists || is_ours {
-            let topic_id = existing.topic_id;
-            return Ok((
-                MetadataEffect::TopicCreated {
-                    topic_id,
-                    created: false,
-                },
-                Reach::Nothing,
-            ));
+            let effect = MetadataEffect::TopicCreated {
+                topic_id: existing.topic_id,
+                created: false,
+            };
+            return Ok((effect, Reach::Nothing));
         }
         return Err(MetadataRefusal::TopicExists { name: new.name });
     }
+
+    // A topic that is being restored has reserved its name and its id.
     if state.restores.running_named(&new.name).is_some() {
         return Err(MetadataRefusal::TopicExists { name: new.name });
     }
     if state.topics.contains_key(&topic_id) || state.restores.is_running(&topic_id) {
         return Err(MetadataRefusal::TopicIdUsed { topic_id });
     }
+
     if let Some(nodes) = nodes {
         new.partitions = nodes.len() as u32;
         new.replication = Some(nodes.first().map_or(0, Vec::len) as u32);
     }
     if !(1..=TOPIC_PARTITIONS_MAX).contains(&new.partitions) {
-        let (given, max) = (new.partitions, TOPIC_PARTITIONS_MAX);
-        return Err(MetadataRefusal::InvalidPartitions { given, min: 1, max });
+        return Err(MetadataRefusal::InvalidPartitions {
+            given: new.partitions,
+            min: 1,
+            max: TOPIC_PARTITIONS_MAX,
+        });
     }
+
     let (replication, replication_max) = replication_of(state, new.replication);
     if !(1..=replication_max).contains(&replication) {
         return Err(MetadataRefusal::InvalidReplication {
@@ -62,6 +66,7 @@ pub(super) fn create(
             max: replication_max,
         });
     }
+
     let config = TopicConfig::new(new.configs, replication, state.level())?;
     config.check_tiering(&TopicConfig::default())?;
     let mut topic = Topic {
@@ -76,16 +81,16 @@ pub(super) fn create(
         Some(nodes) => grow_at(state, &mut topic, nodes)?,
         None => grow(state, &mut topic, new.partitions)?,
     }
+
     state.set_base_term(&topic, state.next_base_term(&topic.name));
     state.resubscribe_new_topic(topic_id, &topic.name, new.at_ms);
     state.store_topic(topic);
-    Ok((
-        MetadataEffect::TopicCreated {
-            topic_id,
-            created: true,
-        },
-        Reach::Layout,
-    ))
+
+    let effect = MetadataEffect::TopicCreated {
+        topic_id,
+        created: true,
+    };
+    Ok((effect, Reach::Layout))
 }
 
 /// Returns the replication factor to use (`given`, or else the default), and the highest replication factor that the
@@ -158,6 +163,7 @@ pub(super) fn edit_config(
         .topics
         .get(&topic_id)
         .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
+
     let former = if replace {
         &known.config.cleared()
     } else {
@@ -169,6 +175,7 @@ pub(super) fn edit_config(
     if config == known.config {
         return Ok((MetadataEffect::Done, Reach::Nothing));
     }
+
     let mut topic = Topic::clone(known);
     topic.config = config;
     state.check_protected_change(known, &topic)?;
@@ -270,7 +277,8 @@ fn extend(
     count: u32,
     nodes: Option<&[Vec<NodeId>]>,
 ) -> Result<(), MetadataRefusal> {
-    let (first, max) = (topic.partitions.len() as u32, TOPIC_PARTITIONS_MAX);
+    let first = topic.partitions.len() as u32;
+    let max = TOPIC_PARTITIONS_MAX;
     if !(first + 1..=max).contains(&count) {
         return Err(MetadataRefusal::InvalidPartitions {
             given: count,
@@ -281,16 +289,20 @@ fn extend(
     if topic.config.has_key_index() {
         return Err(MetadataRefusal::PartitionsOfIndexedTopic);
     }
+
     let Some(nodes) = nodes else {
         return grow(state, topic, count);
     };
-    let (given, wanted) = (nodes.len() as u32, count - first);
+
+    let given = nodes.len() as u32;
+    let wanted = count - first;
     if given != wanted {
         return Err(MetadataRefusal::InvalidAssignment {
             partition: first,
             fault: AssignmentFault::Count { given, wanted },
         });
     }
+
     grow_at(state, topic, nodes)
 }
 
@@ -391,6 +403,7 @@ pub(super) fn assign_replicas(
 ) -> Result<Vec<ReplicaSet>, MetadataRefusal> {
     let count = placed.iter().map(|nodes| nodes.len() as u64).sum();
     let mut replica_ids = (reserve_replicas(state, count)?.0..).map(ReplicaId);
+
     let mut sets = Vec::with_capacity(placed.len());
     for (&raft_group, node_ids) in raft_groups.iter().zip(placed) {
         let nodes = node_ids

@@ -26,9 +26,10 @@ use super::cluster_view::{
 };
 use super::constraints::TargetLimits;
 
-/// Disks count as equally full if their usage, in millionths of each disk's size, differs by at most this value.
+/// Disks count as equally full if their usage, in millionths of each disk's size, differs by at most this value (2%).
+/// Sizes change all the time, so without a tolerance every plan would find something to move.
 pub(super) const EVEN: u64 = 20_000;
-/// Replicas smaller than this are ignored when disk usage is balanced.
+/// Replicas smaller than this are ignored when disk usage is balanced, because moving one frees almost nothing.
 pub(super) const BYTES_MIN: u64 = 1 << 20;
 /// Bounds the time for one plan. The next plan continues with whatever is left.
 const PASSES_MAX: usize = 32;
@@ -199,9 +200,12 @@ impl ClusterView {
             return false;
         };
 
-        // A replica that reverses the gap must at least halve it.
         let gained = parts(group.bytes, self.nodes[target].size_bytes);
-        let shift = gained + parts(group.bytes, self.nodes[source].size_bytes);
+        let freed = parts(group.bytes, self.nodes[source].size_bytes);
+        let shift = gained + freed;
+
+        // The target must stay emptier than the source was. A move that reverses the gap leaves one of `shift - gap`,
+        // which must be less than half of the old gap.
         gained < gap && 2 * shift < 3 * gap && self.may_receive(group, source, target)
     }
 }

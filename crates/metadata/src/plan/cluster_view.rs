@@ -20,16 +20,20 @@ use crate::{DesiredNodeState, Replica, ReplicaSet, State};
 
 /// Disk usage is measured in millionths of the disk's size.
 const WHOLE: u64 = 1_000_000;
-/// Replicas are moved off a disk that is fuller than this, and no move may fill a disk beyond it.
+/// Replicas are moved off a disk that is fuller than this, and no move may fill a disk beyond it. The rest of the disk
+/// takes the writes that arrive while the replicas move.
 pub(super) const NEARLY_FULL: u64 = WHOLE / 100 * 90;
-/// A reassignment that is not mandatory, such as one for balancing, may fill the destination disk up to this usage.
+/// A reassignment that is not mandatory, such as one for balancing, may fill the destination disk up to this usage. It
+/// lies below [`NEARLY_FULL`], so that a little growth does not force the replica to move again.
 pub(super) const OPTIONAL_MOVE_MAX: u64 = WHOLE / 100 * 80;
-/// Below this disk usage, balancing gives replica counts priority over disk usage.
+/// Below this disk usage, space is not scarce, so balancing gives replica counts priority over disk usage.
 pub(super) const HALF_FULL: u64 = WHOLE / 2;
-/// If the disk that a replica is moving to gets fuller than this, the replica is sent to another node instead.
+/// If the disk that a replica is moving to gets fuller than this, the replica is sent to another node instead. It lies
+/// above [`NEARLY_FULL`], so that a little growth does not discard what has been copied.
 pub(super) const FULL: u64 = WHOLE / 100 * 95;
 
-/// The replication factor of an offsets partition, once the cluster has enough nodes.
+/// The replication factor of an offsets partition, once the cluster has enough nodes. It is the lowest that tolerates a
+/// failure.
 pub(super) const COORDINATOR_REPLICAS: usize = 3;
 
 /// A position in [`ClusterView::nodes`].

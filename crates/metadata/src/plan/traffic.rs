@@ -35,7 +35,8 @@ struct Tolerance {
     gain_percent: u64,
 }
 
-/// Decides on the first move of a plan.
+/// Decides on the first move of a plan. Traffic fluctuates, so only a clear imbalance and a clear gain start one (ADR
+/// 28).
 const TO_BEGIN: Tolerance = Tolerance {
     hot_percent: 130,
     copy_percent: 130,

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{State, Topic};
 
+/// Keeps short-lived topics from growing the metadata forever. Beyond it, new names merely start at a higher epoch.
 const NAMES_MAX: usize = 1024;
 /// The allowance for elections that were not reported before the deletion.
 const UNREPORTED_TERMS: u64 = 16;
@@ -90,6 +91,7 @@ impl State {
 fn base_above(reached: Term) -> u64 {
     match reached.0 + UNREPORTED_TERMS {
         BASE_MAX.. => 0,
+        // At least four fifths of the interval remain for elections before the term passes the next multiple.
         base if base % HISTORY_TERMS > HISTORY_TERMS / 5 => base.next_multiple_of(HISTORY_TERMS),
         base => base,
     }

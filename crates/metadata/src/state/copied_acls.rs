@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::State;
 
-/// An ACL that more sources have in common becomes local.
+/// An ACL that more sources have in common becomes local. A cluster cannot have more mirrors than this at once.
 const SOURCES_MAX: usize = 16;
 
 /// The copied ACLs, each with the clusters that it came from.

@@ -19,7 +19,7 @@ use rpds::RedBlackTreeMapSync;
 use crate::{State, Topic};
 
 /// The maximum number of entries in the log of recent changes to topics and Raft groups. A task that has missed more
-/// changes than this must scan the whole metadata.
+/// changes than this must scan the whole metadata, so the limit bounds memory and can cost only time.
 pub(crate) const ENTRIES_MAX: usize = 8192;
 
 #[derive(Clone, Debug)]

@@ -18,9 +18,10 @@ use crate::State;
 
 /// What a subject or a reference costs besides its names.
 const ENTRY_BYTES: usize = 32;
-/// The permanently deleted ids whose fingerprints are kept, so that the same schema can be imported again.
+/// The permanently deleted ids whose fingerprints are kept, so that the same schema can be imported again. The limit
+/// keeps deletions from growing the metadata forever.
 const RETIRED_MAX: usize = 10_000;
-/// The ids that disaster recovery skips.
+/// The ids that disaster recovery skips, because lost commands may have allocated them.
 const IDS_AHEAD: u32 = 100_000;
 /// A recovery skips fewer than this many further ids at random. A wider range would use up the ids after fewer recoveries.
 const SPREAD_IDS: u32 = 10_000_000;

@@ -26,7 +26,7 @@ const GROUP_BYTES: usize = 2 << 10;
 const SETTING_BYTES: usize = 128;
 const SUBSCRIPTION_BYTES: usize = 1 << 10;
 const RESET_BYTES: usize = 96;
-/// How many deleted topics a group remembers.
+/// How many deleted topics a group remembers. The limit keeps short-lived topics from growing the metadata forever.
 const DELETED_TOPICS_MAX: usize = 256;
 
 /// One group's interest in one topic.
@@ -196,15 +196,18 @@ impl ShareGroups {
         let Some(group) = self.groups.get(name) else {
             return 0;
         };
+
         let settings = group.settings.overrides().iter();
         let settings =
             settings.map(|(key, value)| SETTING_BYTES + STATE_COPIES * (key.len() + value.len()));
+
         let subscriptions = group
             .topics
             .iter()
             .filter_map(|topic| self.subscription(name, topic));
         let subscriptions =
             subscriptions.map(|it| SUBSCRIPTION_BYTES + RESET_BYTES * it.resets.len());
+
         let owner = group
             .dead_letter_owner
             .iter()
@@ -215,6 +218,7 @@ impl ShareGroups {
             .map(|it| it.as_str().len() + name.as_str().len())
             .chain(owner);
         let names = names.map(|bytes| SETTING_BYTES + STATE_COPIES * bytes);
+
         GROUP_BYTES + settings.chain(subscriptions).chain(names).sum::<usize>()
     }
 
@@ -398,24 +402,23 @@ impl State {
     ) {
         let topics = &self.topics;
         Arc::make_mut(&mut self.shares).change_subscriptions(|topic_id, subscription| {
-            for partition in topics
-                .get(&topic_id)
-                .iter()
-                .flat_map(|it| &it.partitions)
-                .map(|it| it.index)
-            {
-                let start = start_of(
-                    TopicIdPartition {
-                        topic_id,
-                        partition,
-                    },
-                    subscription.id,
-                );
-                let current =
-                    start.filter(|(number, _)| *number == subscription.start_of(partition).0);
-                subscription
-                    .resets
-                    .extend(current.map(|it| (partition, it)));
+            let Some(topic) = topics.get(&topic_id) else {
+                return;
+            };
+
+            for partition in topic.partitions.iter().map(|it| it.index) {
+                let id = TopicIdPartition {
+                    topic_id,
+                    partition,
+                };
+                let Some((number, offset)) = start_of(id, subscription.id) else {
+                    continue;
+                };
+
+                // A partition with another number has not applied the latest reset, which must remain.
+                if number == subscription.start_of(partition).0 {
+                    subscription.resets.insert(partition, (number, offset));
+                }
             }
         });
     }

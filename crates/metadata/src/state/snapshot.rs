@@ -8,16 +8,25 @@
 //! - Every build can read all earlier formats, at any size.
 //! - Equal states give equal bytes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use floe_access::{Access, Acl};
-use floe_model::Level;
+use floe_access::{Access, Acl, Fingerprint};
+use floe_model::{Level, NodeId};
 
+use crate::state::answered_requests::AnsweredRequests;
 use crate::state::base_terms::BaseTerms;
 use crate::state::bucket::BucketRecord;
+use crate::state::group_record::RetiredGroup;
 use crate::state::layout_log::LayoutLog;
+use crate::state::listeners::NodeListeners;
+use crate::state::share_groups::ShareOrigins;
+use crate::state::token_keys::TokenKeys;
 use crate::versioned::{self, DecodeError};
-use crate::{Operations, ShareGroups, State};
+use crate::{
+    CopiedAcls, Deletions, Mirrors, Operations, Restores, Schemas, ShareGroups, State,
+    TopicDefaults,
+};
 
 /// The first byte of a snapshot in the format that ends with the outcomes of recent requests. Older snapshots start
 /// with their format version.
@@ -73,12 +82,13 @@ impl State {
             bytes.extend(versioned::encode(&(self, &self.answered)));
             return bytes;
         }
-        let mut bytes = vec![IN_SECTIONS];
+
         let mut sections = vec![
             (STATE, versioned::encode(self)),
             (ANSWERED, versioned::encode(&self.answered)),
             (OPERATIONS, versioned::encode(&self.operations)),
         ];
+
         if self.level() >= Level::ACCESS {
             sections.push((ACCESS, versioned::encode(&self.access)));
         }
@@ -97,6 +107,7 @@ impl State {
         if self.level() >= Level::BUDGETS_AND_REPAIR {
             sections.push((TOKEN_KEYS, versioned::encode(&*self.token_keys)));
         }
+
         if let Some(forgotten) = &self.forgotten_groups {
             sections.push((FORGOTTEN_GROUPS, versioned::encode(forgotten)));
         }
@@ -109,25 +120,29 @@ impl State {
         if *self.shares != ShareGroups::default() {
             sections.push((SHARE_GROUPS, versioned::encode(&*self.shares)));
         }
+
         let origins = self.shares.origins();
         if !origins.is_empty() {
             sections.push((SHARE_ORIGINS, versioned::encode(&origins)));
         }
-        if *self.mirrors != crate::Mirrors::default() {
+
+        if *self.mirrors != Mirrors::default() {
             sections.push((MIRRORS, versioned::encode(&*self.mirrors)));
         }
-        if *self.schemas != crate::Schemas::default() {
+        if *self.schemas != Schemas::default() {
             sections.push((SCHEMAS, versioned::encode(&*self.schemas)));
         }
-        if self.restores != crate::Restores::default() {
+        if self.restores != Restores::default() {
             sections.push((RESTORES, versioned::encode(&self.restores)));
         }
-        if self.copied_acls != crate::CopiedAcls::default() {
+        if self.copied_acls != CopiedAcls::default() {
             sections.push((COPIED_ACLS, versioned::encode(&self.copied_acls)));
         }
-        if self.deletions != crate::Deletions::default() {
+        if self.deletions != Deletions::default() {
             sections.push((DELETIONS, versioned::encode(&self.deletions)));
         }
+
+        let mut bytes = vec![IN_SECTIONS];
         let lengths = sections
             .iter()
             .map(|(_, body)| SECTION_HEAD_BYTES + body.len());
@@ -146,7 +161,7 @@ impl State {
     /// The bytes have a newer format or are malformed.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut state = match bytes.split_first() {
-            Some((&IN_SECTIONS, sections)) => from_sections(sections)?,
+            Some((&IN_SECTIONS, sections)) => Sections::decode(sections)?.into_state()?,
             Some((&WITH_ANSWERS, rest)) => {
                 let (state, answered) = versioned::decode_any_size::<(Self, _)>(rest)?;
                 Self { answered, ..state }
@@ -180,76 +195,115 @@ fn take_section<'a>(bytes: &mut &'a [u8]) -> Result<Option<(u16, &'a [u8])>, Dec
     Ok(Some((u16::from_le_bytes([n0, n1]), body)))
 }
 
-fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
-    let (mut state, mut answered, mut operations) = (None, None, None);
-    let (mut access, mut range_acls, mut compaction) = (None, None, None);
-    let (mut listeners, mut token_keys, mut forgotten_groups) = (None, None, None);
-    let (mut topic_defaults, mut bucket, mut mirrors) = (None, None, None);
-    let (mut base_terms, mut shares) = (BaseTerms::default(), ShareGroups::default());
-    let mut schemas = crate::Schemas::default();
-    let mut restores = crate::Restores::default();
-    let mut copied_acls = crate::CopiedAcls::default();
-    let mut deletions = crate::Deletions::default();
-    let mut origins = Vec::new();
-    while let Some((number, body)) = take_section(&mut bytes)? {
+/// The decoded sections of a snapshot. An absent section leaves its field at the default.
+#[derive(Default)]
+struct Sections {
+    state: Option<State>,
+    answered: Option<Arc<AnsweredRequests>>,
+    operations: Option<Operations>,
+    access: Option<Access>,
+    range_acls: Option<Vec<Acl>>,
+    compaction: Option<u64>,
+    listeners: Option<BTreeMap<NodeId, NodeListeners>>,
+    token_keys: Option<BTreeMap<Fingerprint, TokenKeys>>,
+    forgotten_groups: Option<RetiredGroup>,
+    topic_defaults: TopicDefaults,
+    base_terms: BaseTerms,
+    bucket: BucketRecord,
+    share_groups: ShareGroups,
+    share_origins: ShareOrigins,
+    mirrors: Mirrors,
+    schemas: Schemas,
+    restores: Restores,
+    copied_acls: CopiedAcls,
+    deletions: Deletions,
+}
+
+impl Sections {
+    fn decode(mut bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut sections = Self::default();
+        while let Some((number, body)) = take_section(&mut bytes)? {
+            sections.decode_one(number, body)?;
+        }
+
+        if !bytes.is_empty() {
+            return Err(DecodeError::Trailing {
+                excess: bytes.len(),
+            });
+        }
+        Ok(sections)
+    }
+
+    fn decode_one(&mut self, number: u16, body: &[u8]) -> Result<(), DecodeError> {
         match number {
-            STATE => state = Some(versioned::decode_any_size::<State>(body)?),
-            ANSWERED => answered = Some(versioned::decode_any_size(body)?),
-            OPERATIONS => operations = Some(versioned::decode_any_size::<Operations>(body)?),
-            ACCESS => access = Some(versioned::decode_any_size::<Access>(body)?),
-            RANGE_ACLS => range_acls = Some(versioned::decode_any_size::<Vec<Acl>>(body)?),
-            COMPACTION => compaction = Some(versioned::decode_any_size::<u64>(body)?),
-            LISTENERS => listeners = Some(versioned::decode_any_size(body)?),
-            TOPIC_DEFAULTS => topic_defaults = Some(versioned::decode_any_size(body)?),
-            TOKEN_KEYS => token_keys = Some(versioned::decode_any_size(body)?),
-            FORGOTTEN_GROUPS => forgotten_groups = Some(versioned::decode_any_size(body)?),
-            BASE_TERMS => base_terms = versioned::decode_any_size(body)?,
-            BUCKET => bucket = Some(versioned::decode_any_size(body)?),
-            MIRRORS => mirrors = Some(versioned::decode_any_size(body)?),
-            SCHEMAS => schemas = versioned::decode_any_size(body)?,
-            COPIED_ACLS => copied_acls = versioned::decode_any_size(body)?,
-            DELETIONS => deletions = versioned::decode_any_size(body)?,
-            RESTORES => restores = versioned::decode_any_size(body)?,
-            SHARE_GROUPS => shares = versioned::decode_any_size(body)?,
-            SHARE_ORIGINS => origins = versioned::decode_any_size(body)?,
+            STATE => self.state = Some(versioned::decode_any_size(body)?),
+            ANSWERED => self.answered = Some(versioned::decode_any_size(body)?),
+            OPERATIONS => self.operations = Some(versioned::decode_any_size(body)?),
+            ACCESS => self.access = Some(versioned::decode_any_size(body)?),
+            RANGE_ACLS => self.range_acls = Some(versioned::decode_any_size(body)?),
+            COMPACTION => self.compaction = Some(versioned::decode_any_size(body)?),
+            LISTENERS => self.listeners = Some(versioned::decode_any_size(body)?),
+            TOKEN_KEYS => self.token_keys = Some(versioned::decode_any_size(body)?),
+            FORGOTTEN_GROUPS => self.forgotten_groups = Some(versioned::decode_any_size(body)?),
+            TOPIC_DEFAULTS => self.topic_defaults = versioned::decode_any_size(body)?,
+            BASE_TERMS => self.base_terms = versioned::decode_any_size(body)?,
+            BUCKET => self.bucket = versioned::decode_any_size(body)?,
+            SHARE_GROUPS => self.share_groups = versioned::decode_any_size(body)?,
+            SHARE_ORIGINS => self.share_origins = versioned::decode_any_size(body)?,
+            MIRRORS => self.mirrors = versioned::decode_any_size(body)?,
+            SCHEMAS => self.schemas = versioned::decode_any_size(body)?,
+            RESTORES => self.restores = versioned::decode_any_size(body)?,
+            COPIED_ACLS => self.copied_acls = versioned::decode_any_size(body)?,
+            DELETIONS => self.deletions = versioned::decode_any_size(body)?,
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
+
+        Ok(())
     }
-    match (bytes.len(), state, answered, operations) {
-        (0, Some(_), Some(_), Some(operations))
-            if (access.is_none() && operations.level >= Level::ACCESS)
-                || (range_acls.is_none() && operations.level >= Level::ACL_RANGES)
-                || (listeners.is_none() && operations.level >= Level::LISTENERS)
-                || (token_keys.is_none() && operations.level >= Level::BUDGETS_AND_REPAIR)
-                || (compaction.is_none() && operations.level >= Level::TABLES) =>
-        {
-            Err(DecodeError::Empty)
+
+    /// Whether every section is present that a snapshot always has at `level`.
+    fn is_complete_for(&self, level: Level) -> bool {
+        (self.access.is_some() || level < Level::ACCESS)
+            && (self.range_acls.is_some() || level < Level::ACL_RANGES)
+            && (self.compaction.is_some() || level < Level::TABLES)
+            && (self.listeners.is_some() || level < Level::LISTENERS)
+            && (self.token_keys.is_some() || level < Level::BUDGETS_AND_REPAIR)
+    }
+
+    fn into_state(mut self) -> Result<State, DecodeError> {
+        let state = self.state.take().ok_or(DecodeError::Empty)?;
+        let answered = self.answered.take().ok_or(DecodeError::Empty)?;
+        let operations = self.operations.take().ok_or(DecodeError::Empty)?;
+        if !self.is_complete_for(operations.level) {
+            return Err(DecodeError::Empty);
         }
-        (0, Some(state), Some(answered), Some(operations)) => Ok(State {
+
+        let range_acls = self.range_acls.unwrap_or_default();
+        let access = self.access.unwrap_or_default().with_range_acls(range_acls);
+        let shares = self
+            .share_groups
+            .measured()
+            .with_origins(self.share_origins);
+
+        Ok(State {
             answered,
             operations: Arc::new(operations),
-            access: Arc::new(
-                access
-                    .unwrap_or_default()
-                    .with_range_acls(range_acls.unwrap_or_default()),
-            ),
-            compacted_groups_from: compaction.unwrap_or_default(),
-            listeners: Arc::new(listeners.unwrap_or_default()),
-            topic_defaults: Arc::new(topic_defaults.unwrap_or_default()),
-            token_keys: Arc::new(token_keys.unwrap_or_default()),
-            forgotten_groups,
-            base_terms,
-            bucket: Arc::new(bucket.unwrap_or_default()),
-            shares: Arc::new(shares.measured().with_origins(origins)),
-            mirrors: Arc::new(mirrors.unwrap_or_default()),
-            schemas: Arc::new(schemas.indexed()),
-            restores,
-            copied_acls,
-            deletions,
+            access: Arc::new(access),
+            compacted_groups_from: self.compaction.unwrap_or_default(),
+            listeners: Arc::new(self.listeners.unwrap_or_default()),
+            topic_defaults: Arc::new(self.topic_defaults),
+            token_keys: Arc::new(self.token_keys.unwrap_or_default()),
+            forgotten_groups: self.forgotten_groups,
+            base_terms: self.base_terms,
+            bucket: Arc::new(self.bucket),
+            shares: Arc::new(shares),
+            mirrors: Arc::new(self.mirrors),
+            schemas: Arc::new(self.schemas.indexed()),
+            restores: self.restores,
+            copied_acls: self.copied_acls,
+            deletions: self.deletions,
             ..state
-        }),
-        (0, ..) => Err(DecodeError::Empty),
-        (excess, ..) => Err(DecodeError::Trailing { excess }),
+        })
     }
 }

@@ -17,7 +17,8 @@ use crate::State;
 
 /// The maximum size of one source's keys in bytes. It holds more than 150 RSA keys.
 pub const TOKEN_KEYS_BYTES_MAX: usize = 64 << 10;
-/// The maximum number of sources. A further one replaces the source with the oldest download.
+/// The maximum number of sources. Nodes normally share one, and have two during a rolling change of their settings. A
+/// further one replaces the source with the oldest download.
 const SOURCES_MAX: usize = 4;
 
 /// The stored keys of one source.

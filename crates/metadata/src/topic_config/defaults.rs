@@ -85,10 +85,12 @@ impl TopicDefaults {
             overrides: self.values.clone(),
             ..TopicConfig::default()
         };
+
         for (key, edit) in edits {
             let row = Self::settings().find(|row| row.key == key && row.since <= level);
             let row = row.ok_or(ConfigError::UnknownKey { key })?;
             config.edit(row, edit, REPLICATION, level)?;
+
             // A fraction is the only valid value that can have any length.
             if row.kind == SettingKind::Fraction
                 && let Some(value) = config.overrides.get_mut(row.key)
@@ -97,6 +99,7 @@ impl TopicDefaults {
                 *value = format!("{number:?}");
             }
         }
+
         Ok(Self {
             values: config.overrides,
         })

@@ -88,7 +88,9 @@ impl Setting {
     /// # Errors
     /// The value has the wrong type or is out of range.
     pub fn canonical(&self, value: &str) -> Result<String, ConfigError> {
-        let (key, value) = (self.key.to_owned(), value.trim().to_owned());
+        let key = self.key.to_owned();
+        let value = value.trim().to_owned();
+
         match self.kind {
             SettingKind::Int { min, max } => whole(key, value, min.into(), max.into()),
             SettingKind::Long { min, max } => whole(key, value, min, max),

@@ -90,15 +90,16 @@ impl TopicConfig {
     /// Checks the settings of a topic that had the settings `former`.
     pub(crate) fn check_tiering(&self, former: &Self) -> Result<(), ConfigError> {
         if !self.is_on(table::REMOTE_STORAGE) {
-            let is_confirmed =
-                !former.is_on(table::REMOTE_STORAGE) || self.discards_remote_records();
-            return is_confirmed
-                .then_some(())
-                .ok_or(ConfigError::RemoteRecordsWouldBeLost);
+            if former.is_on(table::REMOTE_STORAGE) && !self.discards_remote_records() {
+                return Err(ConfigError::RemoteRecordsWouldBeLost);
+            }
+            return Ok(());
         }
+
         if !self.can_be_tiered() {
             return Err(ConfigError::NotTierable);
         }
+
         let local = self.local_retention();
         let pairs = [
             (table::LOCAL_RETENTION_MS, local.age_ms, self.retention_ms()),
