@@ -9,7 +9,8 @@ use floe_model::{Level, MemberId, MemberRecord};
 
 use crate::{Departure, MemberRefusal};
 
-/// The limit on the ids and records of a group's members together, and also on the assignments of a classic group.
+/// The limit on the ids and records of a group's members together, and also on the assignments of a classic group. A
+/// group's record must fit into one Raft entry (ADR 9).
 const GROUP_BYTES_MAX: usize = 4 << 20;
 /// The limit without the ids below feature level 18, where a coordinator may be unable to propose more than 1 MiB.
 const LEGACY_GROUP_BYTES_MAX: usize = 512 << 10;

@@ -21,7 +21,8 @@ use floe_model::{
 use crate::offsets::Fence;
 use crate::{Action, Event, Failure};
 
-/// The pause before retrying an unconfirmed write to the cluster metadata or the offsets log.
+/// The pause before retrying an unconfirmed write to the cluster metadata or the offsets log. An immediate retry would
+/// spin during an election, and a long pause would delay the members that wait for the write.
 const RETRY_MS: u64 = 100;
 
 /// A group's record in the cluster metadata.
@@ -223,6 +224,7 @@ impl Replication {
                 Some(fence)
             }
         };
+
         actions.push(Action::Propose(proposal.clone()));
         self.step = Step::Proposed { proposal, fence };
     }
@@ -246,17 +248,17 @@ impl Replication {
                 _ => return self.committed(tokens, actions),
             },
             Event::RecordRead(record) => {
-                if let Step::Proposed { proposal, .. } = &self.step {
-                    match () {
-                        () if record.has(proposal) => {
-                            return self.committed(record.tokens(), actions);
-                        }
-                        () if record.awaits(proposal) => {
-                            actions.push(Action::Propose(proposal.clone()));
-                        }
-                        () => return self.close(),
-                    }
+                let Step::Proposed { proposal, .. } = &self.step else {
+                    return None;
+                };
+
+                if record.has(proposal) {
+                    return self.committed(record.tokens(), actions);
                 }
+                if !record.awaits(proposal) {
+                    return self.close();
+                }
+                actions.push(Action::Propose(proposal.clone()));
             }
             Event::FenceApplied(generation) => return self.fenced(generation),
             Event::ProposalFailed(Failure::Unknown) | Event::FenceFailed(Failure::Unknown) => {
@@ -265,6 +267,7 @@ impl Replication {
             Event::ProposalFailed(Failure::NotCoordinator)
             | Event::FenceFailed(Failure::NotCoordinator) => return self.close(),
         }
+
         None
     }
 

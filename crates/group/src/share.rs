@@ -31,7 +31,8 @@ use crate::{
 pub const SHARE: &str = "share";
 /// Kafka's name for the assignor of share groups.
 pub const ASSIGNOR: &str = "simple";
-/// How many requests may wait for a change. Further ones are refused with `Loading`.
+/// How many requests may wait for a change: one for each member of the largest group. Further ones are refused with
+/// `Loading`.
 const DEFERRED_MAX: usize = 10_000;
 /// The memory of one assigned partition, in all copies of the group.
 const PARTITION_BYTES: usize = 32;

@@ -13,6 +13,7 @@ use crate::{MemberRequest, consumer, share};
 pub(crate) const MEMBER_COPIES: usize = STATE_COPIES + 1;
 /// What a group takes in addition once it has members.
 pub(crate) const OCCUPIED_BYTES: usize = 4 << 10;
+/// The fixed parts of a group, a member and a committed offset.
 const GROUP_BYTES: usize = 2 << 10;
 const MEMBER_BYTES: usize = 512;
 const OFFSET_BYTES: usize = 192;

@@ -18,8 +18,8 @@ use crate::{
     MemberRequest, Membership, Record, Replication, Ticket,
 };
 
-/// The maximum number of requests that may wait while a change to the group is being replicated. Further
-/// requests are refused with `Loading`.
+/// The maximum number of requests that may wait while a change to the group is being replicated: one for each member of
+/// the largest group. Further requests are refused with `Loading`.
 const DEFERRED_MAX: usize = 10_000;
 
 /// The node's settings for classic groups.
@@ -142,22 +142,27 @@ impl ClassicGroup {
         request: MemberRequest,
         actions: &mut Vec<Action>,
     ) {
+        if self.replication.is_closed() {
+            refuse(actions, ticket, MemberRefusal::NotCoordinator);
+            return;
+        }
+
         let is_change = matches!(
             request,
             MemberRequest::Join(_) | MemberRequest::Sync(_) | MemberRequest::Leave(_)
         );
-        let is_commit = matches!(request, MemberRequest::Commit(..));
         let is_loading = self.replication.is_loading();
-        let waits = is_loading || (is_change && !self.replication.is_idle());
-        match () {
-            () if self.replication.is_closed() => {
-                refuse(actions, ticket, MemberRefusal::NotCoordinator)
-            }
-            () if !waits => self.ask(now_ms, ticket, request, actions),
-            () if is_commit || self.deferred.len() >= DEFERRED_MAX => {
-                refuse(actions, ticket, MemberRefusal::Loading);
-            }
-            () => self.deferred.push_back((ticket, request)),
+        let must_wait = is_loading || (is_change && !self.replication.is_idle());
+        if !must_wait {
+            self.ask(now_ms, ticket, request, actions);
+            return;
+        }
+
+        let is_commit = matches!(request, MemberRequest::Commit(..));
+        if is_commit || self.deferred.len() >= DEFERRED_MAX {
+            refuse(actions, ticket, MemberRefusal::Loading);
+        } else {
+            self.deferred.push_back((ticket, request));
         }
     }
 
@@ -181,10 +186,12 @@ impl ClassicGroup {
             | MemberRequest::ShareHeartbeat(_)
             | MemberRequest::NativeLeave(_) => Err(MemberRefusal::Invalid),
         };
+
         // If `answer` is `None`, the request is answered later, when the new generation or the assignment is
         // ready.
-        let answer = answer.transpose();
-        actions.extend(answer.map(|answer| Action::Answer(ticket, answer)));
+        if let Some(answer) = answer.transpose() {
+            actions.push(Action::Answer(ticket, answer));
+        }
     }
 }
 
@@ -201,20 +208,26 @@ impl Membership for ClassicGroup {
             if let Some(assignment) = record.assignments.get(member_id) {
                 member.assignment.clone_from(assignment);
             }
+
             self.protocol_type = protocol_type;
             if is_leader {
                 self.leader = Some(member_id.clone());
             }
             self.members.insert(member_id.clone(), member);
         }
-        self.phase = match () {
-            () if self.members.is_empty() => Phase::Empty,
-            // A stored assignment has an entry for every member, so equal counts mean that the group leader has
-            // already sent the assignment.
-            () if record.assignments.len() == record.members.len() => Phase::Stable,
-            () => Phase::Completing,
+
+        // A stored assignment has an entry for every member, so equal counts mean that the group leader has
+        // already sent the assignment.
+        let is_assigned = record.assignments.len() == record.members.len();
+        self.phase = if self.members.is_empty() {
+            Phase::Empty
+        } else if is_assigned {
+            Phase::Stable
+        } else {
+            Phase::Completing
         };
         self.assigned_bytes = record.assignments.values().map(Vec::len).sum();
+
         let fence = self.replication.load(&record);
         self.protocol = record.protocol;
         vec![fence]
@@ -324,13 +337,16 @@ impl Membership for ClassicGroup {
 
     fn describe(&self) -> Description {
         let is_chosen = matches!(self.phase, Phase::Completing | Phase::Stable);
+
         let describe = |(member_id, member): (&MemberId, &Member)| {
             let preferred = member.protocols.first();
-            let metadata = match is_chosen {
-                true => member.metadata(&self.protocol),
-                false => preferred.map_or_else(Vec::new, |one| one.metadata.clone()),
+            let metadata = if is_chosen {
+                member.metadata(&self.protocol)
+            } else {
+                preferred.map_or_else(Vec::new, |one| one.metadata.clone())
             };
             let topics = super::subscribed_topics(&metadata).unwrap_or_default();
+
             MemberDescription {
                 topics: topics
                     .into_iter()
@@ -344,15 +360,17 @@ impl Membership for ClassicGroup {
                 ..MemberDescription::new(member_id, &member.client)
             }
         };
+
         Description {
             kind: MembershipKind::Classic,
             state: self.state(),
             generation: self.replication.generation(),
             epoch: 0,
             protocol_type: self.protocol_type.clone(),
-            protocol: match is_chosen {
-                true => self.protocol.clone(),
-                false => String::new(),
+            protocol: if is_chosen {
+                self.protocol.clone()
+            } else {
+                String::new()
             },
             assignor: None,
             members: self.members.iter().map(describe).collect(),

@@ -12,7 +12,8 @@ use super::{Join, JoinReply, Protocol, vote};
 use crate::client::{self, Footprint};
 use crate::{Action, Answer, CONSUMER, MemberRefusal, Proposal, Ticket};
 
-/// The maximum number of protocols that one member may list.
+/// The maximum number of protocols that one member may list. Clients list one for each of their few assignors, and the
+/// limit bounds the work of choosing a common one.
 const PROTOCOLS_MAX: usize = 64;
 
 impl Limits {
@@ -107,6 +108,7 @@ impl ClassicGroup {
     ) -> Option<Answer> {
         let is_leader = self.leader.as_ref() == Some(member_id);
         let member = self.members.get_mut(member_id)?;
+
         let is_same = member.protocols == now.protocols;
         let stays = match self.phase {
             Phase::Preparing | Phase::Empty => false,
@@ -120,6 +122,7 @@ impl ClassicGroup {
             member.last_seen_ms = now_ms;
             return Some(Answer::Join(self.join_reply(member_id)));
         }
+
         member.update(now);
         if let Some(former) = member.joining.replace(ticket) {
             refuse(actions, former, MemberRefusal::RebalanceInProgress);
@@ -148,6 +151,7 @@ impl ClassicGroup {
             };
             return self.replication.propose(proposal, actions);
         }
+
         if let Some(mut member) = self.members.remove(former) {
             fence_former(&mut member, actions);
             member.update(now);

@@ -31,6 +31,7 @@ impl client::Member for Member {
 
 /// An approximate upper bound on the size of a member's record.
 pub(super) fn record_bytes(client: &Client, protocols: &[Protocol]) -> usize {
+    // The name and the metadata are each stored with a length, for which 8 bytes are counted.
     let bytes = |one: &Protocol| one.name.len() + one.metadata.len() + 16;
     client.size_bytes() + protocols.iter().map(bytes).sum::<usize>() + FIXED_BYTES
 }

@@ -103,17 +103,20 @@ impl ClassicGroup {
             member.update(returned);
         }
         self.members.insert(heir.clone(), member);
+
         let was_leader = self.leader.as_ref() == Some(&former);
         if was_leader {
             self.leader = Some(heir.clone());
         }
+
         let Some((ticket, may_skip)) = self.returning.take() else {
             return;
         };
         let mut reply = self.join_reply(heir);
         reply.skips_assignment = was_leader && may_skip;
         if was_leader && !may_skip {
-            (reply.leader, reply.members) = (Some(former), Vec::new());
+            reply.leader = Some(former);
+            reply.members = Vec::new();
         }
         actions.push(Action::Answer(ticket, Ok(Answer::Join(reply))));
     }

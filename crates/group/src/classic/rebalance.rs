@@ -117,12 +117,14 @@ impl ClassicGroup {
 
     fn end_preparing(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         self.gathering = None;
+
         let keeps_static = self.inherited_epoch.is_none();
         let is_out = |member: &Member| {
             let may_stay = keeps_static && member.client.instance_id.is_some();
             member.joining.is_none() && !may_stay
         };
         self.remove_those(is_out, actions);
+
         let has_joined = |id: &MemberId| {
             let member = self.members.get(id);
             member.is_some_and(|member| member.joining.is_some())
@@ -137,6 +139,7 @@ impl ClassicGroup {
             return;
         }
         self.leader = leader;
+
         let protocols: Vec<_> = self
             .members
             .values()

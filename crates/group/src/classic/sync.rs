@@ -23,6 +23,7 @@ impl ClassicGroup {
     ) -> Result<Option<Answer>, MemberRefusal> {
         self.check_generation(&sync.claim)?;
         let member_id = sync.claim.member_id;
+
         let differs = |given: Option<String>, own: &str| given.is_some_and(|given| given != own);
         if differs(sync.protocol_type, &self.protocol_type) {
             return Err(MemberRefusal::InconsistentProtocol);
@@ -35,18 +36,22 @@ impl ClassicGroup {
         if differs(sync.protocol, &self.protocol) {
             return Err(MemberRefusal::InconsistentProtocol);
         }
+
         let is_stable = self.phase == Phase::Stable;
         let is_leader = self.leader.as_ref() == Some(&member_id);
-        let assignments = match is_leader && !is_stable {
-            true => Some(self.assignments(sync.assignments)?),
-            false => None,
+        let assignments = if is_leader && !is_stable {
+            Some(self.assignments(sync.assignments)?)
+        } else {
+            None
         };
+
         let member = self.members.get_mut(&member_id);
         let member = member.ok_or(MemberRefusal::UnknownMember)?;
         member.last_seen_ms = now_ms;
         if is_stable {
             return Ok(Some(Answer::Sync(self.sync_reply(&member_id))));
         }
+
         if let Some(former) = member.syncing.replace(ticket) {
             refuse(actions, former, MemberRefusal::RebalanceInProgress);
         }

@@ -31,8 +31,8 @@ use crate::{
     MemberRefusal, MemberRequest, Membership, Proposal, Record, Replication, Ticket, Topics,
 };
 
-/// The maximum number of requests that may wait while a change to the group is being replicated. Further
-/// requests are refused with `Loading`.
+/// The maximum number of requests that may wait while a change to the group is being replicated: one for each member of
+/// the largest group. Further requests are refused with `Loading`.
 const DEFERRED_MAX: usize = 10_000;
 
 /// The node's settings for KIP-848 consumer groups.
@@ -189,14 +189,16 @@ impl ConsumerGroup {
                 return Some(Err(MemberRefusal::Invalid));
             }
         };
-        match () {
-            () if self.replication.is_closed() => Some(Err(MemberRefusal::NotCoordinator)),
-            () if self.deferred.len() >= DEFERRED_MAX => Some(Err(MemberRefusal::Loading)),
-            () => {
-                self.deferred.push_back((ticket, deferred));
-                None
-            }
+
+        if self.replication.is_closed() {
+            return Some(Err(MemberRefusal::NotCoordinator));
         }
+        if self.deferred.len() >= DEFERRED_MAX {
+            return Some(Err(MemberRefusal::Loading));
+        }
+
+        self.deferred.push_back((ticket, deferred));
+        None
     }
 
     /// Processes all queued requests, and proposes their combined membership changes to the cluster metadata at
@@ -279,23 +281,27 @@ impl ConsumerGroup {
         let record = |(id, member): (&MemberId, &Member)| {
             // If every record had the group's epoch, each new epoch would change all of them.
             let stores_epoch = self.level < Level::LARGE_GROUPS || Some(id) == first_id;
-            let record = match is_native {
-                true => member.native_record(),
-                false => member.record(if stores_epoch { self.epoch } else { 0 }),
+            let record = if is_native {
+                member.native_record()
+            } else {
+                member.record(if stores_epoch { self.epoch } else { 0 })
             };
             (id.clone(), record)
         };
+
         let proposal = Proposal::Rebalance {
             expected: self.replication.generation(),
             kind: self.kind,
             protocol: self.protocol().to_owned(),
             members: self.members.iter().map(record).collect_map(),
-            owners: match is_native {
-                true => self.next_owners(),
-                false => BTreeMap::new(),
+            owners: if is_native {
+                self.next_owners()
+            } else {
+                BTreeMap::new()
             },
         };
         self.replication.propose(proposal, actions);
+
         self.handover.end_pauses();
         self.is_changed = false;
     }
@@ -304,7 +310,8 @@ impl ConsumerGroup {
         match milestone {
             Milestone::Loaded => {
                 for member in self.members.values_mut() {
-                    (member.last_seen_ms, member.revoking_since_ms) = (now_ms, now_ms);
+                    member.last_seen_ms = now_ms;
+                    member.revoking_since_ms = now_ms;
                 }
             }
             Milestone::Done(proposal) => {
@@ -323,6 +330,7 @@ impl ConsumerGroup {
                 actions.push(Action::Close);
             }
         }
+
         self.take_census();
     }
 
@@ -457,25 +465,30 @@ impl ConsumerGroup {
 impl Membership for ConsumerGroup {
     fn restore(&mut self, now_ms: u64, record: Record) -> Vec<Action> {
         let fence = self.replication.load(&record);
+
         for (member_id, recorded) in &record.members {
             let session_ms = self.limits.session_timeout_ms;
-            let restored = match self.is_native() {
+            let restored = if self.is_native() {
                 // With Floe's own (native) protocol, a member's target assignment is not stored. The code below
                 // sets the target assignment to the partitions that the member owns.
-                true => Member::restored_native(recorded, now_ms).map(|one| (one, self.epoch)),
-                false => Member::restored(recorded, session_ms, &self.census, now_ms),
+                Member::restored_native(recorded, now_ms).map(|one| (one, self.epoch))
+            } else {
+                Member::restored(recorded, session_ms, &self.census, now_ms)
             };
+
             // A member whose record cannot be decoded must rejoin, and its partitions are
             // reassigned.
             let Some((member, target_epoch)) = restored else {
                 self.is_stale = true;
                 continue;
             };
+
             if target_epoch > 0 {
                 self.epoch = target_epoch;
             }
             self.put_member(member_id.clone(), member);
         }
+
         if self.is_native() {
             let owners = record.owners.into_iter();
             self.own(owners.map(|(id, owner)| (id, owner.member_id)).collect());
@@ -483,6 +496,7 @@ impl Membership for ConsumerGroup {
                 member.target.clone_from(&member.assigned);
             }
         }
+
         self.room.assigned = self.members.values().map(|one| one.target.len()).sum();
         self.is_unsure = true;
         vec![fence]

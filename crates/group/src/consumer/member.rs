@@ -285,7 +285,7 @@ impl client::Member for Member {
     }
 }
 
-/// The bytes that a list of topics takes in a member's record.
+/// The bytes that a list of topics takes in a member's record, with 8 for the length of each name.
 pub(super) fn topics_bytes(topics: &BTreeSet<TopicName>) -> usize {
     topics.iter().map(|one| one.as_str().len() + 8).sum()
 }

@@ -32,8 +32,11 @@ const GATHER_MS: u64 = 200;
 /// reassigns only the partitions that have been released. A slower member keeps its partitions until it
 /// releases them or its rebalance timeout expires.
 const PREPARE_MS: u64 = 500;
-/// The number of heartbeats per session timeout, subject to the bounds of `HEARTBEAT_INTERVAL_MS`.
+/// The number of heartbeats per session timeout, subject to the bounds of `HEARTBEAT_INTERVAL_MS`. A session thus
+/// survives several lost heartbeats.
 const HEARTBEATS_PER_SESSION: u32 = 10;
+/// The lower bound protects the coordinator from short sessions. The upper bound keeps rebalances quick, because
+/// members learn of them only through heartbeats.
 const HEARTBEAT_INTERVAL_MS: std::ops::RangeInclusive<u32> =
     50..=timeouts::GROUP_HEARTBEAT_MAX.as_millis() as u32;
 /// The maximum size of an encoded subscription, enough for thousands of topics with maximum-length
@@ -231,6 +234,7 @@ impl ConsumerGroup {
         if self.replication.is_closed() || beat.generation > self.replication.generation() {
             return Err(MemberRefusal::NotCoordinator);
         }
+
         let unknown_member = self.unknown_member();
         let member = self
             .members
@@ -240,11 +244,13 @@ impl ConsumerGroup {
         if self.replication.is_loading() {
             return Err(MemberRefusal::Loading);
         }
+
         // A partition that the heartbeat does not list counts as released only if the member has seen the
         // generation that assigned the partition. Otherwise, the member may simply not have received the
         // assignment yet.
         let has_heard = |since: &i32| beat.generation.0 >= *since;
-        let (owed, since) = (member.revoking.len(), &member.since);
+        let owed = member.revoking.len();
+        let since = &member.since;
         member
             .revoking
             .retain(|id| beat.held.contains(id) || !since.get(id).is_some_and(has_heard));
@@ -252,6 +258,7 @@ impl ConsumerGroup {
             self.is_changed = true;
             self.prepare_more(now_ms);
         }
+
         self.advance(now_ms, actions);
         self.assignment(&beat.member_id)
     }

@@ -14,11 +14,12 @@ use std::sync::Arc;
 
 use regex::bytes::{Regex, RegexBuilder};
 
-/// Longest pattern, bytes.
+/// The maximum length of a pattern in bytes, which bounds the time to parse it. It holds four of the longest topic
+/// names.
 const PATTERN_BYTES_MAX: usize = 1024;
-/// The maximum size of a compiled pattern, in bytes.
+/// The maximum size of a compiled pattern, in bytes. Counted repetitions can make even a short pattern huge.
 const PROGRAM_BYTES_MAX: usize = 64 << 10;
-/// Deepest nesting of groups.
+/// The deepest nesting of groups, which bounds the stack that compiling a pattern takes.
 const NESTING_MAX: u32 = 32;
 /// The wrapper of a dormant pattern, which requires a character after the end of the name.
 const DORMANT: (&str, &str) = (r"\z.(?:", ")");

@@ -81,6 +81,7 @@ impl ConsumerGroup {
             _ if !self.members.contains_key(&beat.member_id) => return 0,
             _ => self.members.get_key_value(&beat.member_id),
         };
+
         // A field that the heartbeat omits keeps its value.
         let known = former.map(|(_, member)| member);
         let known = known.filter(|_| beat.member_epoch != JOIN_EPOCH);
@@ -90,12 +91,14 @@ impl ConsumerGroup {
         let pattern = beat.pattern.as_deref();
         let pattern = pattern.or_else(|| Some(known?.pattern.as_ref()?.as_str()));
         let topics = beat.topics.as_ref().or(known.map(|known| &known.topics));
+
         let texts = [instance_id, rack, pattern].into_iter().flatten();
         let record = FIXED_BYTES
             + beat.client_id.len()
             + beat.client_host.len()
             + texts.map(str::len).sum::<usize>()
             + topics.map_or(0, topics_bytes);
+
         let is_new = |text: &str| is_compiled(text) && !self.census.patterns.contains_key(text);
         let compiled = usize::from(pattern.is_some_and(is_new)) * PATTERN_BYTES;
         let added = estimate(&beat.member_id, record) + compiled;

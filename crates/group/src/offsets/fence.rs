@@ -100,6 +100,7 @@ impl Fence {
             };
             self.members.get(member_id).copied().ok_or_else(unknown)
         };
+
         match (committer, self.kind) {
             (_, kind @ MembershipKind::Share) => Err(OffsetsRefusal::WrongKind { kind }),
             (Committer::Standalone, _) if self.members.is_empty() => Ok(()),
@@ -112,7 +113,8 @@ impl Fence {
                 MembershipKind::Classic,
             ) => {
                 listed(member_id)?;
-                let (current, given) = (self.generation, *generation);
+                let current = self.generation;
+                let given = *generation;
                 if current == given {
                     Ok(())
                 } else {
@@ -126,7 +128,8 @@ impl Fence {
                 },
                 MembershipKind::Consumer,
             ) => {
-                let (current, given) = (listed(member_id)?, *member_epoch);
+                let current = listed(member_id)?;
+                let given = *member_epoch;
                 // A static member that left temporarily has a negative epoch and must not commit.
                 if current == given && given > 0 {
                     Ok(())

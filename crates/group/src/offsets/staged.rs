@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use super::{CommittedOffset, OffsetCommit};
 use crate::size;
 
-/// How long the number of a producer's last transaction is remembered.
+/// How long the number of a producer's last transaction is remembered, so that its delayed requests are refused.
+/// Partitions remember a producer for a day as well (ADR 60).
 const ENDED_KEPT_MS: u64 = 86_400_000;
 /// The estimated memory of an entry in [`Staged::ended`].
 const ENDED_BYTES: usize = 80;
@@ -86,12 +87,14 @@ impl Staged {
     ) {
         self.writes += 1;
         let write = self.writes;
+
         let open = self.open.entry(producer_id).or_default();
         if open.number != number {
             self.open_bytes -= open.size_bytes();
             let groups = GroupsOffsets::new();
             *open = OpenTransaction { number, groups };
         }
+
         if !open.groups.contains_key(&group) {
             self.open_bytes += size::of_group(&group);
         }

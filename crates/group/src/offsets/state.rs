@@ -87,6 +87,7 @@ struct StoredOffset {
 /// computes the same refusal.
 pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome {
     state.changes.0.now_ms = at_ms;
+
     match command {
         Command::Commit {
             group,
@@ -120,10 +121,10 @@ pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome 
         }
         Command::DeleteUnused { group, generation } => {
             let has_offsets = state.committed_by(&group).next().is_some();
-            match has_offsets || state.has_staged(&group) {
-                true => Err(OffsetsRefusal::HasOffsets),
-                false => state.delete_group(&group, generation),
+            if has_offsets || state.has_staged(&group) {
+                return Err(OffsetsRefusal::HasOffsets);
             }
+            state.delete_group(&group, generation)
         }
         Command::Stage(stage) => state.stage(stage),
         Command::EndTransaction {
@@ -282,6 +283,7 @@ impl OffsetsState {
         if let Some(committer) = committer {
             fence.admits(committer)?;
         }
+
         let too_long =
             |commit: &&OffsetCommit| commit.committed.metadata.len() > OFFSET_METADATA_BYTES_MAX;
         if let Some(commit) = offsets.iter().find(too_long) {
@@ -289,11 +291,13 @@ impl OffsetsState {
             let limit = OFFSET_METADATA_BYTES_MAX as u32;
             return Err(OffsetsRefusal::MetadataTooLong { length, limit });
         }
+
         // Refuse the whole commit if the fencing token of any partition is outdated, so that the member learns
         // that its assignment is stale.
         if matches!(committer, Some(Committer::Native | Committer::Owner { .. })) {
             offsets.iter().try_for_each(|commit| fence.owned(commit))?;
         }
+
         if let Some(Committer::Owner { number }) = committer {
             let newest = self.newest.entry(group.clone()).or_default();
             let newest = Arc::make_mut(newest);
@@ -327,10 +331,13 @@ impl OffsetsState {
         offsets: Vec<OffsetCommit>,
     ) -> Outcome {
         let offsets = self.admit(group, committer, offsets)?;
+
+        // The last write wins, so a transaction that commits later must not replace these offsets.
         if self.has_staged(group) {
             let newer: BTreeSet<_> = offsets.iter().map(|commit| commit.partition).collect();
             self.staged.remove(group, |id| newer.contains(id));
         }
+
         let known = self
             .groups
             .get_mut(group)
@@ -357,10 +364,12 @@ impl OffsetsState {
         if given < current {
             return Err(OffsetsRefusal::StaleGeneration { current, given });
         }
+
         let in_force = known.and_then(|group| group.fence.as_ref());
         if given == current && in_force.is_some_and(|in_force| !in_force.may_become(&fence)) {
             return Err(OffsetsRefusal::FenceConflict { generation: given });
         }
+
         if let Some(newest) = self.newest.get_mut(&fence.group) {
             // A partition's new owner has its own commit sequence numbers. Discard the stored sequence number
             // of each partition whose fencing token changed, because that partition has changed owner.
@@ -373,12 +382,15 @@ impl OffsetsState {
                 self.newest.remove(&fence.group);
             }
         }
+
         let had_members = in_force.is_some_and(|in_force| !in_force.members.is_empty());
         let name = fence.group.clone();
         if let Some(known) = known {
             self.totals.uncount_group(&name, known);
         }
         let group = Arc::make_mut(self.groups.entry(name.clone()).or_default());
+
+        // The retention period of the offsets starts again when the group becomes empty.
         if had_members && fence.members.is_empty() {
             for stored in group.committed.values_mut() {
                 stored.aging_since_ms = stored.aging_since_ms.max(at_ms);
@@ -387,6 +399,7 @@ impl OffsetsState {
         if !had_members {
             group.recency.0.since_ms = at_ms;
         }
+
         group.generation = given;
         group.fence = Some(Arc::new(fence));
         self.totals.count_group(&name, group);
@@ -459,6 +472,7 @@ impl OffsetsState {
         if given < current {
             return Err(OffsetsRefusal::StaleGeneration { current, given });
         }
+
         // Check that the group is empty only if the command has the generation that is stored here. A higher
         // generation in the command means that the group became empty after the stored member list (the fence)
         // was written.
@@ -466,6 +480,7 @@ impl OffsetsState {
         if let Some(fence) = fence.filter(|_| given == current) {
             fence.admits(&Committer::Standalone)?;
         }
+
         let deleted = GroupOffsets {
             generation: given,
             ..GroupOffsets::default()
@@ -478,6 +493,7 @@ impl OffsetsState {
             self.changes.0.delete(group, gone.chain([None]));
             self.totals.remove(committed, |_, _| true);
         }
+
         self.newest.remove(group);
         self.staged.remove(group, |_| true);
         Ok(OffsetsEffect::Done)

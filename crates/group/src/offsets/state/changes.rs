@@ -12,7 +12,8 @@ use floe_model::{GroupName, TopicIdPartition};
 use super::{GroupOffsets, OffsetsState, StoredOffset};
 use crate::offsets::CommittedOffset;
 
-/// How many of the latest deletions are remembered.
+/// How many of the latest deletions are remembered. A deletion leaves nothing else in the state, so this list needs a
+/// bound.
 const DELETIONS_MAX: usize = 2048;
 
 /// A value in which replicas may differ, and which comparisons therefore ignore.
@@ -158,6 +159,7 @@ impl OffsetsState {
                 kind: ChangeKind::Offset(*id, Some(&stored.committed)),
             })
         });
+
         let deletions = self.changes.0.deletions.iter().rev();
         let deletions = deletions.take_while(move |one| one.number >= from);
         let deletions = deletions.filter(move |one| is_shown(&one.group));
@@ -169,6 +171,7 @@ impl OffsetsState {
                 .partition
                 .map_or(ChangeKind::GroupDeleted, |id| ChangeKind::Offset(id, None)),
         });
+
         commits
             .filter(move |one| one.number >= from)
             .chain(deletions)

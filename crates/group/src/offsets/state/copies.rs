@@ -29,20 +29,24 @@ impl OffsetsState {
                 .groups
                 .get(group)
                 .and_then(|it| it.committed.get(&commit.partition));
-            !self.staged.contains(group, &commit.partition)
-                && stored.is_none_or(|stored| match stored.copied_at_ms {
-                    Some(copied_ms) => {
-                        copied_ms <= read_at_ms
-                            || copied_ms > at_ms.saturating_add(CLOCK_ERROR_MAX_MS)
-                    }
-                    None => stored.aging_since_ms < *since_ms,
-                })
+            if self.staged.contains(group, &commit.partition) {
+                return false;
+            }
+
+            stored.is_none_or(|stored| match stored.copied_at_ms {
+                Some(copied_ms) => {
+                    let is_from_wrong_clock = copied_ms > at_ms.saturating_add(CLOCK_ERROR_MAX_MS);
+                    copied_ms <= read_at_ms || is_from_wrong_clock
+                }
+                None => stored.aging_since_ms < *since_ms,
+            })
         };
         let offsets: Vec<_> = offsets
             .into_iter()
             .filter(is_allowed)
             .map(|it| it.0)
             .collect();
+
         let copied: Vec<_> = offsets
             .iter()
             .map(|it| (it.partition, read_at_ms))

@@ -68,6 +68,7 @@ impl OffsetsState {
         if outcome == TransactionOutcome::Abort {
             return;
         }
+
         for (group, offsets) in staged {
             let Some(known) = self.groups.get_mut(&group) else {
                 continue;
