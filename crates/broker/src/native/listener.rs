@@ -176,98 +176,33 @@ fn answer(
 }
 
 /// The error of a response, if the request failed as a whole.
-#[expect(clippy::too_many_lines, reason = "one line for each response")]
 pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
-    use ClientApiResponse as R;
-    match response {
-        R::DescribeCluster(answer) => answer.as_ref().err(),
-        R::Topics(answer) => answer.as_ref().err(),
-        R::CreateTopic(answer) | R::AlterTopic(answer) => answer.as_ref().err(),
-        R::CurrentTopic(answer) => answer.as_ref().err(),
-        R::DeleteTopic(answer) => answer.as_ref().err(),
-        R::ElectLeaders(answer) | R::SetReplication(answer) => answer.as_ref().err(),
-        R::InitProducer(answer) | R::InitTransactions(answer) | R::EndTransaction(answer) => {
-            answer.as_ref().err()
-        }
-        R::Produce(answer) | R::ProduceInTransaction(answer) => answer.as_ref().err(),
-        R::Fetch(answer) => answer.as_ref().err(),
-        R::FetchInSession(answer) => answer.as_ref().err(),
-        R::ListOffsets(answer) => answer.as_ref().err(),
-        R::FindCoordinator(answer) | R::FindTransactionCoordinator(answer) => answer.as_ref().err(),
-        R::JoinGroup(answer) => answer.as_ref().err(),
-        R::GroupHeartbeat(answer) => answer.as_ref().err(),
-        R::FetchOffsets(answer) => answer.as_ref().err(),
-        R::ListGroups(answer) => answer.as_ref().err(),
-        R::DescribeGroup(answer) => answer.as_ref().err(),
-        R::NodeStats(answer) => answer.as_ref().err(),
-        R::Chaos(answer) => answer.as_ref().err(),
-        R::UpgradeCluster(answer) => answer.as_ref().err(),
-        R::Findings(answer) => answer.as_ref().err(),
-        R::RackTolerance(answer) => answer.as_ref().err(),
-        R::Mirrors(answer) => answer.as_ref().err(),
-        R::SchemaRegistry(answer) => answer.as_ref().err(),
-        R::CheckSource(answer) => answer.as_ref().err(),
-        R::MirrorAccess(answer) | R::ReconcileAcls(answer) => answer.as_ref().err(),
-        R::MirrorOmissions(answer) => answer.as_ref().err(),
-        R::ChangeMirror(answer) => answer.as_ref().err(),
-        R::NodeStates(answer) => answer.as_ref().err(),
-        R::OrderMoves(answer) | R::DrainRack(answer) => answer.as_ref().err(),
-        R::GroupPositions(answer) => answer.as_ref().err(),
-        R::RecordTimes(answer) => answer.as_ref().err(),
-        R::DescribeAccess(answer) | R::DescribeUser(answer) => answer.as_ref().err(),
-        R::ReplicationThrottle(answer) => answer.as_ref().err(),
-        R::Latest(answer) => answer.as_ref().err(),
-        R::LatestInHistory(answer) => answer.as_ref().err(),
-        R::LocateKeys(answer) => answer.as_ref().err(),
-        R::CompactionBounds(answer) => answer.as_ref().err(),
-        R::ListAcls(answer) => answer.as_ref().err(),
-        R::ListTransactions(answer) => answer.as_ref().err(),
-        R::DescribeTransaction(answer) => answer.as_ref().err(),
-        R::AbortTransaction(answer) | R::AbortInPartition(answer) => answer.as_ref().err(),
-        R::OpenTransactions(answer) => answer.as_ref().err(),
-        R::ReplicaSizes(answer) => answer.as_ref().err(),
-        R::TopicSettings(answer) => answer.as_ref().err(),
-        R::StopTurn(answer) => answer.as_ref().err(),
-        R::Readiness(answer) => answer.as_ref().err(),
-        R::NodeSettings(answer) => answer.as_ref().err(),
-        R::SavedOffsets(answer) => answer.as_ref().err(),
-        R::MemberHosts(answer) => answer.as_ref().err(),
-        R::ClientReport(answer) => answer.as_ref().err(),
-        R::UnreadRecords(answer) => answer.as_ref().err(),
-        R::RemoteStatus(answer) => answer.as_ref().err(),
-        R::WriteBackup(answer) | R::DescribeBackup(answer) => answer.as_ref().err(),
-        R::NodeTraffic(answer) => answer.as_ref().err(),
-        R::InitCluster(answer) => answer.as_ref().err(),
-        R::TopicDefaults(answer) | R::AlterTopicDefaults(answer) => answer.as_ref().err(),
-        R::ValidateTopic(answer) => answer.as_ref().err(),
-        R::PreviewAlterTopic(answer) => answer.as_ref().err(),
-        R::PreviewTopicDefaults(answer) => answer.as_ref().err(),
-        R::QueueHeartbeat(answer) => answer.as_ref().err(),
-        R::QueueFetch(answer) => answer.as_ref().err(),
-        R::QueueAcknowledge(answer) => answer.as_ref().err(),
-        R::QueueClaim(answer) => answer.as_ref().err(),
-        R::QueueRedrive(answer) => answer.as_ref().err(),
-        R::MarkRedrive(answer) => answer.as_ref().err(),
-        R::LookUpRecords(answer) => answer.as_ref().err(),
-        R::QueuePurge(answer) => answer.as_ref().err(),
-        R::QueueReopen(answer) => answer.as_ref().err(),
-        R::RestoreTopic(answer) => answer.as_ref().err(),
-        R::RestoreTopicWith(answer) => answer.as_ref().err(),
-        R::AwaitTopicRestore(answer) => answer.as_ref().err(),
-        R::RemoveQueueTopics(answer) => answer.as_ref().err(),
-        R::ListQueues(answer) => answer.as_ref().err(),
-        R::DescribeQueue(answer) => answer.as_ref().err(),
-        R::Trim(answer)
-        | R::AlterQueue(answer)
-        | R::ResetQueue(answer)
-        | R::AcceptLargeFrames(answer)
-        | R::TakeOverBucket(answer)
-        | R::StageOffsets(answer)
-        | R::AlterAcls(answer)
-        | R::LeaveGroup(answer)
-        | R::CommitOffsets(answer)
-        | R::ReplaceOffsets(answer)
-        | R::DeleteGroup(answer)
-        | R::AlterAccess(answer) => answer.as_ref().err(),
+    // The variants hold different types, so they cannot share an arm. Without a wildcard, the compiler finds an omission.
+    macro_rules! failure_in {
+        ($($variant:ident,)*) => {
+            match response {
+                $(ClientApiResponse::$variant(answer) => answer.as_ref().err(),)*
+            }
+        };
+    }
+
+    failure_in! {
+        AbortInPartition, AbortTransaction, AcceptLargeFrames, AlterAccess, AlterAcls, AlterQueue,
+        AlterTopic, AlterTopicDefaults, AwaitTopicRestore, ChangeMirror, Chaos, CheckSource,
+        ClientReport, CommitOffsets, CompactionBounds, CreateTopic, CurrentTopic, DeleteGroup,
+        DeleteTopic, DescribeAccess, DescribeBackup, DescribeCluster, DescribeGroup, DescribeQueue,
+        DescribeTransaction, DescribeUser, DrainRack, ElectLeaders, EndTransaction, Fetch,
+        FetchInSession, FetchOffsets, FindCoordinator, FindTransactionCoordinator, Findings,
+        GroupHeartbeat, GroupPositions, InitCluster, InitProducer, InitTransactions, JoinGroup,
+        Latest, LatestInHistory, LeaveGroup, ListAcls, ListGroups, ListOffsets, ListQueues,
+        ListTransactions, LocateKeys, LookUpRecords, MarkRedrive, MemberHosts, MirrorAccess,
+        MirrorOmissions, Mirrors, NodeSettings, NodeStates, NodeStats, NodeTraffic,
+        OpenTransactions, OrderMoves, PreviewAlterTopic, PreviewTopicDefaults, Produce,
+        ProduceInTransaction, QueueAcknowledge, QueueClaim, QueueFetch, QueueHeartbeat, QueuePurge,
+        QueueRedrive, QueueReopen, RackTolerance, Readiness, ReconcileAcls, RecordTimes,
+        RemoteStatus, RemoveQueueTopics, ReplaceOffsets, ReplicaSizes, ReplicationThrottle,
+        ResetQueue, RestoreTopic, RestoreTopicWith, SavedOffsets, SchemaRegistry, SetReplication,
+        StageOffsets, StopTurn, TakeOverBucket, TopicDefaults, TopicSettings, Topics, Trim,
+        UnreadRecords, UpgradeCluster, ValidateTopic, WriteBackup,
     }
 }
