@@ -32,7 +32,7 @@ use crate::features::security::authorization::{Authorization, Denial};
 use crate::features::security::sessions::{OpenSession, SESSION_ENDED};
 use crate::metadata::METADATA_TIMEOUT;
 use crate::native::frame_limit::FrameLimit;
-use crate::native::queues::QueueSession;
+use crate::native::service::QueueSession;
 use crate::partition::ProducerAccount;
 
 /// Handles the requests of one connection of Floe's own (native) protocol, on behalf of the principal that the client

@@ -1,7 +1,7 @@
-//! Serves the native protocol's produce requests, with and without a transaction.
+//! Serves the native protocol's produce requests, with and without a transaction, and allocates producer ids.
 
 use floe_access::{Operation, RequiredPermission, Resource, ResourceKind};
-use floe_rpc::{Failure, Produce, ProducePartReply};
+use floe_rpc::{Failure, Produce, ProducePartReply, ProducerIdentity};
 
 use crate::broker::Broker;
 use crate::features::produce;
@@ -11,7 +11,7 @@ use crate::native::requests::produced_bytes;
 
 /// The permissions that allow requesting a producer id. Any one of them is enough. If the client has none, the error
 /// names the first permission in this list.
-pub(super) const TO_PRODUCE: [RequiredPermission<'static>; 2] = [
+const TO_PRODUCE: [RequiredPermission<'static>; 2] = [
     RequiredPermission::OnAny(Operation::Write, ResourceKind::Topic),
     RequiredPermission::On(Operation::IdempotentWrite, Resource::Cluster),
 ];
@@ -70,5 +70,9 @@ impl ClientService {
         };
         self.by_part(Operation::Write, parts, |part| part.key, produce, refuse)
             .await
+    }
+
+    pub(super) async fn allocate_producer_id(&self) -> Result<ProducerIdentity, Failure> {
+        Ok(self.with_one(&TO_PRODUCE).await?.init_producer().await?)
     }
 }

@@ -1,11 +1,13 @@
-//! Authorizes the requests that purge or reset a queue, or move the position of its redrives.
+//! Authorizes the requests that purge or reset a queue, look up its dead letters, or move the position of its redrives.
 //!
 //! They need only the ACLs to consume, as Kafka's reset does, because a consumer can finish any record too.
 
 use floe_access::{Operation, Resource};
 use floe_metadata::ShareEdit;
 use floe_model::Offset;
-use floe_rpc::{MarkRedrive, QueuePurge, RedriveMark, ResetQueue};
+use floe_rpc::{
+    Failure, LookUpRecords, MarkRedrive, QueuePurge, RecordLookup, RedriveMark, ResetQueue,
+};
 
 use crate::error::Error;
 use crate::features::topics::plan::Intent;
@@ -61,5 +63,14 @@ impl ClientService {
             .await?;
 
         broker.mark_redrive(request).await
+    }
+
+    pub(super) async fn records_at_offsets(
+        &self,
+        request: LookUpRecords,
+    ) -> Result<Vec<RecordLookup>, Failure> {
+        let topics = [request.key.topic_id];
+        let broker = self.with_topics(Operation::Read, topics).await?;
+        Ok(Box::pin(broker.look_up_records(&request)).await?)
     }
 }

@@ -1,10 +1,10 @@
-//! Authorizes the native requests that change the cluster-wide topic defaults.
+//! Authorizes the native requests that read or change the cluster-wide topic defaults.
 
 use std::collections::BTreeMap;
 
 use floe_access::{Operation, Resource};
 use floe_metadata::ConfigEdit;
-use floe_rpc::{StricterCleanups, TopicDefault, TopicDefaultEdits};
+use floe_rpc::{Failure, StricterCleanups, TopicDefault, TopicDefaultEdits};
 
 use crate::error::Error;
 use crate::features::topics::plan::Intent;
@@ -44,6 +44,13 @@ impl ClientService {
             .edit_topic_defaults(false, decode(edits), intent)
             .await?;
         Ok(broker.defaults_in(&broker.metadata_state()))
+    }
+
+    pub(super) async fn read_defaults(&self) -> Result<Vec<TopicDefault>, Failure> {
+        let broker = self
+            .with(Operation::DescribeConfigs, Resource::Cluster)
+            .await?;
+        Ok(Box::pin(broker.topic_defaults()).await?)
     }
 }
 

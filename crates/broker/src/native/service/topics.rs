@@ -1,17 +1,18 @@
-//! Authorizes the native requests that describe or alter topics, or delete their records.
+//! Authorizes the native requests that create, describe, alter or delete topics, or delete their records.
 
 use std::collections::BTreeMap;
 
 use floe_access::{Operation, RequiredPermission, Resource};
-use floe_model::TopicId;
+use floe_model::{TopicId, TopicName};
 use floe_rpc::{
-    AlterTopic, Failure, ReplicaSize, TopicInfo, TopicSetting, TopicSettingsRequest, Topics,
-    TopicsRequest, Trim,
+    AlterTopic, CreateTopic, Failure, ReplicaSize, TopicInfo, TopicRemovals, TopicSetting,
+    TopicSettingsRequest, Topics, TopicsRequest, Trim,
 };
 
 use crate::broker::Broker;
 use crate::error::Error;
-use crate::native::authorization::ClientService;
+use crate::features::topics::plan::Intent;
+use crate::native::authorization::{ClientService, to_create};
 
 impl ClientService {
     pub(super) async fn visible_topics(&self, request: TopicsRequest) -> Result<Topics, Failure> {
@@ -30,7 +31,7 @@ impl ClientService {
         Ok(self.shown(self.admin(broker).alter_topic(request).await?))
     }
 
-    pub(super) async fn for_topic_change(&self, request: &AlterTopic) -> Result<&Broker, Error> {
+    async fn for_topic_change(&self, request: &AlterTopic) -> Result<&Broker, Error> {
         let topic = Resource::Topic(request.name.as_str());
         let configs = RequiredPermission::On(Operation::AlterConfigs, topic);
         let partitions = RequiredPermission::On(Operation::Alter, topic);
@@ -72,5 +73,37 @@ impl ClientService {
         Ok(self
             .sees(Operation::DescribeConfigs, topic)
             .then_some(settings))
+    }
+
+    pub(super) async fn add_topic(&self, request: CreateTopic) -> Result<TopicInfo, Failure> {
+        let broker = self.with_one(&to_create(&request.name)).await?;
+        broker.core().check_controller().await?;
+        Ok(self.shown(self.admin(broker).create_topic(request).await?))
+    }
+
+    pub(super) async fn check_new_topic(&self, request: CreateTopic) -> Result<(), Failure> {
+        let broker = self.with_one(&to_create(&request.name)).await?;
+        Box::pin(self.admin(broker).make_topic(request.into(), Intent::Check)).await?;
+        Ok(())
+    }
+
+    pub(super) async fn preview_topic_change(
+        &self,
+        request: AlterTopic,
+    ) -> Result<TopicRemovals, Failure> {
+        let broker = self.for_topic_change(&request).await?;
+        Ok(Box::pin(broker.preview_alter_topic(request)).await?)
+    }
+
+    pub(super) async fn current_topic_id(&self, name: TopicName) -> Result<TopicId, Failure> {
+        let topic = Resource::Topic(name.as_str());
+        let broker = self.with(Operation::Describe, topic).await?;
+        broker.core().check_serving()?;
+        Ok(broker.core().current_topic(&name).await?)
+    }
+
+    pub(super) async fn remove_topic(&self, topic_id: TopicId) -> Result<TopicName, Failure> {
+        let broker = self.for_topic_deletion(topic_id).await?;
+        Ok(self.admin(broker).delete_topic_with_id(topic_id).await?)
     }
 }

@@ -1,10 +1,11 @@
 //! Authorizes the native requests about consumer groups, and hides what the client may not see.
 
 use floe_access::{Operation, RequiredPermission, Resource};
-use floe_model::{GroupName, TopicName};
+use floe_model::{GroupName, NodeAddress, TopicName};
 use floe_rpc::{
     CommitOffsets, CommittedOffset, Failure, FetchOffsets, FindSavedOffsets, GroupDescription,
-    JoinGroup, JoinGroupReply, PositionsPage, PositionsRequest, ReplaceOffsets, SavedOffsets,
+    GroupHeartbeat, GroupHeartbeatReply, GroupListing, JoinGroup, JoinGroupReply, LeaveGroup,
+    PositionsPage, PositionsRequest, ReplaceOffsets, SavedOffsets,
 };
 
 use crate::native::authorization::ClientService;
@@ -104,5 +105,38 @@ impl ClientService {
             groups: groups.collect(),
             ..page
         })
+    }
+
+    pub(super) async fn group_coordinator(&self, group: GroupName) -> Result<NodeAddress, Failure> {
+        let named = Resource::Group(group.as_str());
+        let broker = self.with(Operation::Describe, named).await?;
+        Ok(broker.find_coordinator(group.clone()).await?)
+    }
+
+    pub(super) async fn beat_in_group(
+        &self,
+        request: GroupHeartbeat,
+    ) -> Result<GroupHeartbeatReply, Failure> {
+        let group = Resource::Group(request.group.as_str());
+        let broker = self.with(Operation::Read, group).await?;
+        Ok(broker.group_heartbeat(request.clone()).await?)
+    }
+
+    pub(super) async fn leave(&self, request: LeaveGroup) -> Result<(), Failure> {
+        let group = Resource::Group(request.group.as_str());
+        let broker = self.with(Operation::Read, group).await?;
+        Ok(broker.leave_group(request.clone()).await?)
+    }
+
+    pub(super) async fn visible_groups(&self) -> Result<Vec<GroupListing>, Failure> {
+        let mut groups = self.for_all().list_groups().await?;
+        groups.retain(|listing| self.sees_group(&listing.group));
+        Ok(groups)
+    }
+
+    pub(super) async fn remove_group(&self, group: GroupName) -> Result<(), Failure> {
+        let named = Resource::Group(group.as_str());
+        let broker = self.with(Operation::Delete, named).await?;
+        Ok(self.admin(broker).delete_group(group).await?)
     }
 }

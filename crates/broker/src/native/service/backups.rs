@@ -1,0 +1,72 @@
+//! Authorizes the native requests about backups and restores, and hides the topics that the client may not see.
+
+use floe_access::{Operation, Resource};
+use floe_model::{RequestId, TopicId};
+use floe_rpc::{
+    BackupSummary, Failure, RemoteStatus, RestoreTopic, RestoreTopicWith, TopicRestore,
+    TopicRestoreDetails,
+};
+
+use crate::native::authorization::ClientService;
+
+impl ClientService {
+    pub(super) async fn visible_new_backup(
+        &self,
+        id: RequestId,
+    ) -> Result<Option<BackupSummary>, Failure> {
+        let broker = self.with(Operation::Alter, Resource::Cluster).await?;
+
+        let mut backup = self.admin(broker).write_backup(id).await?;
+        if let Some(backup) = &mut backup {
+            backup.lacking.retain(|topic| self.sees_topic(&topic.name));
+        }
+        Ok(backup)
+    }
+
+    pub(super) async fn visible_backup(
+        &self,
+        before_ms: i64,
+    ) -> Result<Option<BackupSummary>, Failure> {
+        let broker = self.with(Operation::Describe, Resource::Cluster).await?;
+
+        let mut backup = broker.describe_backup(before_ms).await?;
+        if let Some(backup) = &mut backup {
+            backup.lacking.retain(|topic| self.sees_topic(&topic.name));
+        }
+        Ok(backup)
+    }
+
+    pub(super) async fn visible_remote_status(&self) -> Result<RemoteStatus, Failure> {
+        let broker = self.with(Operation::Describe, Resource::Cluster).await?;
+        let mut status = Box::pin(broker.remote_status()).await;
+        status.topics.retain(|topic| self.sees_topic(&topic.name));
+        Ok(status)
+    }
+
+    pub(super) async fn claim_bucket(&self) -> Result<(), Failure> {
+        let broker = self.as_superuser("take_over_bucket")?;
+        Ok(self.admin(broker).take_over_bucket().await?)
+    }
+
+    pub(super) async fn begin_restore(
+        &self,
+        request: RestoreTopic,
+    ) -> Result<TopicRestore, Failure> {
+        let broker = self.as_superuser("restore_topic")?;
+        let details = self.admin(broker).restore_topic(&request.into()).await?;
+        Ok(details.restore)
+    }
+
+    pub(super) async fn begin_restore_with(
+        &self,
+        request: RestoreTopicWith,
+    ) -> Result<TopicRestoreDetails, Failure> {
+        let broker = self.as_superuser("restore_topic")?;
+        Ok(self.admin(broker).restore_topic(&request).await?)
+    }
+
+    pub(super) async fn await_restore(&self, topic_id: TopicId) -> Result<bool, Failure> {
+        let broker = self.as_superuser("restore_topic")?;
+        Ok(broker.await_topic_restore(topic_id).await?)
+    }
+}
