@@ -69,13 +69,18 @@ const _: () = {
 const _: () = assert!(RaftConfig::SUSPECT_AFTER.as_millis() <= RaftConfig::FENCE_AFTER.as_millis());
 
 impl RaftConfig {
-    /// The default of `beat_interval`.
+    /// The default of `beat_interval`. Beats cost an idle node CPU time, and three of them still fit into
+    /// `SUSPECT_AFTER`.
     pub const BEAT_INTERVAL: Duration = Duration::from_millis(150);
-    /// The default of `suspect_after`.
+    /// The default of `suspect_after`. A failover from a node that falls silent takes at least this long, but one late
+    /// beat must not start an election.
     pub const SUSPECT_AFTER: Duration = Duration::from_millis(500);
-    /// The default of `fence_after`.
+    /// The default of `fence_after`. It is a little above `SUSPECT_AFTER`, so a leader serves until its followers may
+    /// replace it.
     pub const FENCE_AFTER: Duration = Duration::from_millis(600);
+    /// Two beat intervals, because a new leader announces itself in a beat, and one beat may be late.
     const CLAIM_GRACE: Duration = Duration::from_millis(300);
+    /// A quarter of the lease, so that the lease survives a lost heartbeat while idle groups stay almost silent.
     pub(crate) const IDLE_HEARTBEAT: Duration = Duration::from_secs(6 * 3600);
 
     /// The defaults for `node_id`.
@@ -88,14 +93,18 @@ impl RaftConfig {
             fence_after: Self::FENCE_AFTER,
             disk_hangs_after: disk::HANGING_WRITE,
             claim_grace: Self::CLAIM_GRACE,
+            // As long as `CLAIM_GRACE`, so that the winner of the last election can announce itself first.
             election_retry: Duration::from_millis(300),
             idle_heartbeat: Self::IDLE_HEARTBEAT,
+            // One partition may take a sixteenth of the node's budget, so a stuck partition does not block the others.
             group_proposal_bytes: 8 << 20,
             node_proposal_bytes: 128 << 20,
+            // At a round trip of 100 ms, this allows 160 MiB/s.
             recovery_window_bytes: 16 << 20,
             link_append_bytes: LinkLimits::default().append_bytes,
             connection_fill_bytes: LinkLimits::default().connection_fill_bytes,
             handshakes_max: None,
+            // This and `state_bytes` bound the log that a restart replays.
             state_entries: 1000,
             checks_start: false,
             state_bytes: 64 << 20,

@@ -21,6 +21,8 @@ use std::time::Duration;
 
 use floe_rpc::{DiskSpeed, LinkLimits};
 
+/// An election awaits up to six writes. At this latency they take 300 ms, after which an election is retried by
+/// default.
 const ELECTION_DELAYING_WRITE: Duration = Duration::from_millis(50);
 const SATURATED_WRITE: Duration = Duration::from_millis(100);
 /// A write has at most 4 MiB, so load alone does not make it this slow.
@@ -31,14 +33,17 @@ const ALMOST_HANGING_WRITE: Duration = Duration::from_secs(5);
 /// The default of [`RaftConfig::disk_hangs_after`](crate::RaftConfig::disk_hangs_after).
 pub const HANGING_WRITE: Duration = Duration::from_secs(7);
 
-/// How many times slower than another disk a disk must be for the other one to replace it.
+/// How many times slower than another disk a disk must be for the other one to replace it. Disks that are merely under
+/// different loads must not reach this factor.
 const MUCH_SLOWER_FACTOR: u32 = 8;
-/// A journal that writes at least this much is under load.
+/// A journal that writes at least this much is under load. This tells a busy disk from one that is slow without any
+/// work.
 const LOADED_BYTES_PER_S: u128 = 2 << 20;
 
 /// How much earlier than its leader a follower gives up an append, so that its reply still arrives.
 const REPLY_MARGIN: Duration = Duration::from_millis(500);
-/// How long a follower with a fast disk waits for an append to become durable.
+/// How long a follower with a fast disk waits for an append to become durable. It is far below the leader's timeout,
+/// because one stuck group delays all replies of its call.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest wait that the leader's usual timeout allows.
 const APPEND_TIMEOUT_SLOW_DISK: Duration = LinkLimits::APPEND_TIMEOUT.saturating_sub(REPLY_MARGIN);
@@ -160,6 +165,7 @@ pub fn outlasts_append_timeout(latency: Duration) -> bool {
 pub(crate) fn follower_append_timeout(latency: Option<Duration>) -> Duration {
     match latency {
         Some(latency) if outlasts_append_timeout(latency) => latency
+            // An append waits for up to two writes, and the third is a margin.
             .saturating_mul(3)
             .clamp(APPEND_TIMEOUT_EXTENDED_MIN, APPEND_TIMEOUT_EXTENDED_MAX),
         Some(_) => APPEND_TIMEOUT_SLOW_DISK,

@@ -30,9 +30,11 @@ use crate::{
     ProposeError, ReadIndexError, Role, RoleState, Voter,
 };
 
-/// The timeout for a majority to confirm the leader for a linearizable read.
+/// The timeout for a majority to confirm the leader for a linearizable read. That normally takes one round trip. A
+/// leader that has no majority is fenced well within this time.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often the proposer at the head of the waiting queue checks whether storage can accept proposals again.
+/// How often the proposer at the head of the waiting queue checks whether storage can accept proposals again. Only that
+/// proposer polls, so a short interval is cheap.
 pub(crate) const CAPACITY_POLL: Duration = Duration::from_millis(2);
 /// After this many failed checks for storage capacity, a proposer goes to the back of the waiting queue, because the
 /// shortage may affect only the proposer's own Raft group.

@@ -100,6 +100,7 @@ impl Links {
     pub(crate) fn set(&self, targets: BTreeMap<NodeId, PeerTarget>) -> LinkChanges {
         let mut changes = LinkChanges::default();
         let mut links = self.links.lock();
+
         let before = std::mem::take(&mut *links);
         for (node, (target, link)) in before {
             if targets.get(&node) == Some(&target) {
@@ -108,6 +109,7 @@ impl Links {
                 changes.stopped.push((node, link));
             }
         }
+
         for (node, target) in targets {
             links.entry(node).or_insert_with(|| {
                 let me = self.me.subscribe();
@@ -117,6 +119,7 @@ impl Links {
             });
         }
         drop(links);
+
         if !changes.started.is_empty() || !changes.stopped.is_empty() {
             self.changed.send_replace(());
         }

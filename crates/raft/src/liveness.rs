@@ -46,14 +46,16 @@ use start_checks::StartChecks;
 
 use crate::RaftConfig;
 
-/// How long a candidate waits for each higher-ranked candidate before it starts an election.
+/// How long a candidate waits for each higher-ranked candidate before it starts an election. That is enough for a whole
+/// election, so candidates do not split the vote.
 const STAGGER: Duration = Duration::from_secs(1);
 /// The delay between the elections of successive candidates in a newly created Raft group. It is longer than `STAGGER`
 /// because the preferred leader may still be opening its replica.
 const FOUNDING_STAGGER: Duration = Duration::from_secs(3);
 const _: () = assert!(STAGGER.as_millis() < FOUNDING_STAGGER.as_millis());
 /// Before an election, a candidate asks the voters whether the leader has failed. If they reply that the leader is
-/// alive, the candidate asks again after this delay, which doubles with each attempt.
+/// alive, the candidate asks again after this delay, which doubles with each attempt. It is a fraction of the beat
+/// interval, because the voters may be about to notice the failure.
 const ASK_AGAIN: Duration = Duration::from_millis(30);
 /// Random jitter for the first election attempt, so that a failed node's groups do not all elect at
 /// once.

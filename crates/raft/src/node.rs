@@ -109,6 +109,7 @@ impl RaftNode {
             config.extra_connections_max(),
         );
         let core = Arc::new(NodeCore::new(config, env, journal, links, cluster)?);
+
         core.spawn(peer_listener::accept_peers(core.clone(), listener));
         core.spawn(beats::run_ticks(core.clone()));
         core.spawn(elections::elect_leaders(core.clone()));
@@ -117,6 +118,7 @@ impl RaftNode {
         core.spawn_until_stop(demand::forward_requests(core.clone()));
         let wake_queue = core.wake_queue.clone();
         core.spawn_until_stop(async move { wake_queue.run().await });
+
         Ok(Self { core })
     }
 
@@ -140,6 +142,7 @@ impl RaftNode {
             (node_id, target)
         });
         let changes = self.core.links.set(targets.collect());
+
         let now = self.core.now();
         for (node, link) in changes.stopped {
             if self.core.links.get(node).is_none() {
@@ -148,6 +151,7 @@ impl RaftNode {
             }
             self.core.spawn(link.shutdown());
         }
+
         for (node, link) in changes.started {
             self.core.liveness.lock().add_peer(node, now);
             self.core
@@ -430,6 +434,7 @@ impl RaftNode {
                     .map_err(|_| CallError::NoAnswer(to))?
                     .map_err(failed);
             }
+
             let link = self.core.links.get(to).ok_or(CallError::NotAPeer(to))?;
             let channel = channel_for(&request);
             let method =
@@ -439,6 +444,7 @@ impl RaftNode {
                 Channel::Data | Channel::ExtraData(_) => link.data(timeout, method).await,
                 Channel::Bulk => link.bulk(timeout, method).await,
             };
+
             match reply {
                 Ok(reply) => reply.map_err(failed),
                 Err(LinkError::Down | LinkError::Full | LinkError::TooLarge) => {

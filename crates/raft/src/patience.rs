@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
-/// How often the extension is read again.
+/// How often the extension is read again. The extension changes with the disks' reports, which arrive once a second.
 const RECHECK: Duration = Duration::from_millis(250);
 
 /// Waits for `work` for `limit` plus the current `patience`, which is usually a group's

@@ -15,7 +15,8 @@ use std::time::Duration;
 use floe_model::{NodeId, RaftGroupId};
 use parking_lot::Mutex;
 
-/// The shortest interval between two removals of expired records.
+/// The shortest interval between two removals of expired records. An expired record only takes a little memory, and a
+/// removal visits all records.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The followers with readers: those on this node, and those of the groups that this node leads.

@@ -33,10 +33,12 @@ pub(crate) use throttle::Throttle;
 /// The size of a chunk (the entries in one append to a recovering replica) while producers are active. It is small
 /// because the producers' appends may have to wait until the chunk has been sent.
 pub(crate) const CHUNK_BYTES: usize = 240 << 10;
-/// The size of one append to a recovering replica while no producers are writing to this node.
+/// The size of one append to a recovering replica while no producers are writing to this node. Nobody waits behind it
+/// then, and larger chunks need fewer reads and calls.
 const LARGE_CHUNK_BYTES: usize = 1000 << 10;
 
-/// The initial and minimum size of the window, which limits the unacknowledged recovery bytes sent to one peer.
+/// The initial and minimum size of the window, which limits the unacknowledged recovery bytes sent to one peer. It
+/// holds two large chunks, so that one is sent while the other is stored.
 const WINDOW_BYTES_MIN: usize = 2 << 20;
 /// If a replica takes this long to acknowledge a chunk of entries, the network link counts as saturated. The window
 /// then shrinks, because chunks that queue on the link delay heartbeats and the appends of other partitions.
@@ -121,23 +123,30 @@ impl Recovery {
     {
         let flow = self.flow(peer, is_throttled);
         let reading = flow.reading.lock().await;
-        let turn = match is_throttled {
-            true => Some(self.throttle.turn().await),
-            false => None,
+        let turn = if is_throttled {
+            Some(self.throttle.turn().await)
+        } else {
+            None
         };
-        let chunk_bytes = match self.throttle.has_producers() {
-            true => CHUNK_BYTES,
-            false => LARGE_CHUNK_BYTES,
+
+        let chunk_bytes = if self.throttle.has_producers() {
+            CHUNK_BYTES
+        } else {
+            LARGE_CHUNK_BYTES
         };
         let entries = read(chunk_bytes.min(self.window_bytes)).await?;
         let size_bytes = size_bytes(&entries);
         if let Some(turn) = turn {
             turn.charge(size_bytes);
         }
-        let (current, max) = (*flow.window_bytes.lock() as u64, self.window_bytes as u64);
+
+        // The semaphore always has `max` permits. A smaller window therefore takes more permits for the same bytes.
+        let current = *flow.window_bytes.lock() as u64;
+        let max = self.window_bytes as u64;
         let share = u32::try_from(size_bytes.min(current) * max / current).unwrap_or(u32::MAX);
         let bytes = Arc::clone(&flow.window).acquire_many_owned(share).await;
         drop(reading);
+
         Ok(Chunk {
             entries,
             is_throttled,

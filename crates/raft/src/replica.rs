@@ -236,6 +236,7 @@ impl Replica {
         let term = metrics.vote.leader_id.term;
         let epoch = LeaderEpoch::from_term(Term(term));
         let stopped = self.is_stopped() || metrics.state == ServerState::Shutdown;
+
         // Derive the leader from the durable vote, like the epoch. Openraft's `current_leader` and
         // server state run ahead while a vote is being written.
         let voted_for = metrics.vote.leader_id.voted_for;
@@ -251,6 +252,7 @@ impl Replica {
                 .and_then(|id| membership.get_node(&id))
                 .map(|location| location.node_id)
         };
+
         let votes = membership
             .voter_ids()
             .any(|id| id == self.spec.replica_id.0);
@@ -261,6 +263,7 @@ impl Replica {
             (false, false, true) => RoleState::Follower,
             (false, false, false) => RoleState::Learner,
         };
+
         let newest = epoch.unwrap_or(LeaderEpoch(i32::MAX));
         let role = Role {
             leader,
@@ -271,7 +274,15 @@ impl Replica {
             },
             state,
         };
+
         let configs = membership.membership().get_joint_config();
+        let replica_ids = |config: &BTreeSet<u64>| {
+            config
+                .iter()
+                .copied()
+                .map(ReplicaId)
+                .collect::<BTreeSet<_>>()
+        };
         let facts = RaftGroupFacts {
             replica_id: self.spec.replica_id,
             leader,
@@ -279,18 +290,10 @@ impl Replica {
             base_term: self.spec.base_term,
             leads,
             may_campaign: votes && !stopped && epoch.is_some(),
-            configs: configs
-                .iter()
-                .map(|config| {
-                    config
-                        .iter()
-                        .copied()
-                        .map(ReplicaId)
-                        .collect::<BTreeSet<_>>()
-                })
-                .collect(),
+            configs: configs.iter().map(replica_ids).collect(),
             members: members(membership),
         };
+
         ReplicaReading { role, facts }
     }
 }

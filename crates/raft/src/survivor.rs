@@ -253,6 +253,7 @@ async fn take_over(
         node_uuid: identity.node_uuid,
     };
     let me = replica_of(log)?.0;
+
     let vote = log
         .vote()
         .map(|vote| layout::decode_vote(&vote))
@@ -265,9 +266,11 @@ async fn take_over(
         term: Term(term),
         index: last.map_or(LogIndex(0), |last| last.index.next()),
     };
+
     let locations = BTreeMap::from([(me, location)]);
     let membership = RaftMembership::new(vec![BTreeSet::from([me])], locations);
     let membership = membership.map_err(invalid_data)?;
+
     vote_for_itself(log, term).await?;
     Ok((id, membership))
 }

@@ -30,18 +30,21 @@ use super::type_config::{
 use crate::survivor::is_after_loss;
 use crate::{AppliedEntry, CorruptState, ReportedVoters, StateMachine};
 
-/// The maximum bytes of entries per read when the log is replayed.
+/// The maximum bytes of entries per read when the log is replayed. With larger reads, the decoded entries make a
+/// restart take more memory than the running node.
 const REPLAY_BYTES: usize = 1 << 20;
 
 /// For every this many bytes in the last snapshot, one entry must be applied before the next snapshot is due. A large
 /// state machine is thus saved less often, and the average cost of an entry does not grow with its size.
 const SNAPSHOT_BYTES_PER_ENTRY: u64 = 256;
 
-/// The delay before a snapshot is saved again after the disk was full.
+/// The delay before a snapshot is saved again after the disk was full. Openraft would stop the replica on an error, and
+/// freeing disk space takes a while.
 const FULL_RETRY: Duration = Duration::from_millis(500);
 
-/// How often, and at which interval, a damaged state file is read again before the replica stops.
+/// How often a damaged state file is read again before the replica stops. The peers thus get five seconds to heal it.
 const HEALING_POLLS: u32 = 50;
+/// The interval between those reads. It is short, because a replica may be waiting for the snapshot.
 const HEALING_POLL: Duration = Duration::from_millis(100);
 
 /// An observer that is notified of every applied entry, in order to detect when a new leader is ready to serve.
@@ -100,6 +103,7 @@ impl Applier {
         if log.lacks_state() {
             return Err(io::Error::other("a state file is damaged and is being healed").into());
         }
+
         let (membership, next_offset) = match state {
             Some(state) => (state.membership, state.next_offset),
             None => (StoredMembership::default(), Offset::ZERO),
@@ -117,6 +121,7 @@ impl Applier {
             state_bytes,
         };
         applier.replay().await?;
+
         Ok(applier)
     }
 
@@ -152,12 +157,13 @@ impl Applier {
     /// Applies one entry and reports it to the journal. Returns the state machine's result.
     fn apply_one(&mut self, entry: &Entry) -> io::Result<Bytes> {
         let id = entry.log_id();
-        if self
+        let follows_loss = self
             .applied
-            .is_some_and(|applied| is_after_loss(applied.term, id.term))
-        {
+            .is_some_and(|applied| is_after_loss(applied.term, id.term));
+        if follows_loss {
             self.machine.get_mut().reconcile_after_loss();
         }
+
         // If all records of the partition have been deleted, close the active segment so that its file can be deleted
         // too. Closing had to wait for this new entry, because a log always keeps the segment that holds its last
         // entry.
@@ -170,6 +176,7 @@ impl Applier {
         {
             self.close_segment();
         }
+
         let outcome = match &entry.body {
             EntryBody::Membership(bytes) => {
                 let membership = layout::decode_membership(bytes).map_err(invalid_data)?;
@@ -182,16 +189,19 @@ impl Applier {
                 applied.map_err(invalid_data)?
             }
         };
+
         self.applied = Some(id);
         self.next_offset = entry.next_offset();
         self.offer_state(|log, state| log.applied(id, state));
         self.watch.applied(id);
+
         if self.log.kind() == LogKind::State {
             self.logged_bytes += entry.encoded_len() as u64;
             if self.has_log_grown() {
                 self.watch.log_has_grown();
             }
         }
+
         Ok(outcome)
     }
 
@@ -299,19 +309,23 @@ impl RaftStateMachine<Types> for Applier {
             return Err(io::Error::from(io::ErrorKind::InvalidData));
         };
         let state = layout::decode_state(&snapshot).map_err(invalid_data)?;
+
         let starts_there = self.log.log_start() == Some(id);
         if !starts_there && self.log.log_id_at(id.index) == Some(id) {
             // The local log already contains the snapshot's last entry. Applying the log up to that entry gives the
             // same state as installing the snapshot, and keeps the later entries that this replica has acknowledged.
             return self.apply_log(id.index.0 + 1).await;
         }
+
         // Reset the log so that it starts at the snapshot. Skip the reset if the log already starts there.
         if !starts_there {
             let reset = self.log.reset(id, state.next_offset, snapshot).await;
             reset.map_err(io::Error::other)?;
         }
+
         let restored = self.machine.get_mut().restore(Some(&state.machine));
         restored.map_err(invalid_data)?;
+
         self.applied = Some(id);
         self.membership = state.membership;
         self.next_offset = state.next_offset;

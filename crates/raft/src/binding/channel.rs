@@ -19,7 +19,8 @@ use openraft::async_runtime::{
 use parking_lot::{Mutex, MutexGuard};
 use tokio::task::coop;
 
-/// An empty channel keeps at most this many slots.
+/// An empty channel keeps at most this many slots. A channel rarely holds more than one message, so the memory of a
+/// burst is given back.
 const KEPT_SLOTS: usize = 16;
 
 /// Creates the channels.

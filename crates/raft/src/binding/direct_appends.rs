@@ -169,7 +169,8 @@ impl DirectState {
         done: OnDurable,
         now: Duration,
     ) -> Option<Report> {
-        let (prev, last) = (header.prev?, entries.last()?.log_id());
+        let prev = header.prev?;
+        let last = entries.last()?.log_id();
         log.append(entries, done).ok()?;
         let unreported = self.unreported.insert(Unreported {
             vote: header.vote,
@@ -177,6 +178,7 @@ impl DirectState {
             last,
             commit: header.commit,
         });
+
         let committed = header.commit?.index.0;
         let is_due = now >= self.reported_at + REPORT_AFTER
             || committed >= unreported.prev.index.0 + REPORT_ENTRIES
@@ -184,6 +186,7 @@ impl DirectState {
         if !is_due {
             return None;
         }
+
         // Reporting an entry that is not durable yet would cost an additional journal write.
         let upto = LogIndex(committed).min(log.durable_log_id()?.index);
         self.reported_at = now;

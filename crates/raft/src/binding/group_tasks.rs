@@ -27,11 +27,13 @@ use tokio::sync::oneshot;
 
 use super::wake_queue::WakeQueue;
 
-/// The maximum number of tasks per group. Additional tasks are spawned on the Tokio runtime.
+/// The maximum number of tasks per group. Additional tasks are spawned on the Tokio runtime. Each task needs a bit of
+/// the 64-bit `ready` mask, and [`SPAWNED`] takes the last one.
 const TASKS_MAX: usize = 63;
 /// The bit in the `ready` mask that signals newly spawned tasks, which have not been assigned their own bit yet.
 const SPAWNED: u64 = 1 << TASKS_MAX;
-/// The number of polling rounds after which the group yields to other Tokio tasks.
+/// The number of polling rounds after which the group yields to other Tokio tasks. Tasks that keep waking each other
+/// would otherwise hold the thread.
 const ROUNDS_MAX: usize = 32;
 
 thread_local! {
@@ -193,6 +195,7 @@ impl RaftGroupTasks {
             spawned: Mutex::default(),
             is_opening: AtomicBool::new(true),
         });
+
         let tasks = Self {
             shared: Arc::clone(&shared),
             slots: Vec::new(),
@@ -219,6 +222,7 @@ impl RaftGroupTasks {
                 spawn_alone(task);
                 continue;
             }
+
             let bit = 1 << index;
             if index == self.slots.len() {
                 let waker = TaskWaker {
@@ -230,9 +234,11 @@ impl RaftGroupTasks {
                     task: None,
                 });
             }
+
             self.slots[index].task = Some(task);
             bits |= bit;
         }
+
         bits
     }
 
@@ -268,6 +274,7 @@ impl Future for RaftGroupTasks {
         let _entered = CurrentRaftGroup::new(&shared);
         shared.whole.register(context.waker());
         shared.is_polled.store(true, Ordering::SeqCst);
+
         for _ in 0..ROUNDS_MAX {
             let ready = shared.ready.swap(0, Ordering::SeqCst);
             if ready != 0 {
@@ -277,6 +284,9 @@ impl Future for RaftGroupTasks {
                 }
                 continue;
             }
+
+            // A task that is woken while `is_polled` is set does not wake the group, so read `ready` again after
+            // clearing it.
             let is_over = self.is_over();
             shared.is_polled.store(false, Ordering::SeqCst);
             if shared.ready.load(Ordering::SeqCst) == 0 {
@@ -288,6 +298,7 @@ impl Future for RaftGroupTasks {
             }
             shared.is_polled.store(true, Ordering::SeqCst);
         }
+
         shared.is_polled.store(false, Ordering::SeqCst);
         context.waker().wake_by_ref();
         Poll::Pending

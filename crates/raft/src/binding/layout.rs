@@ -54,6 +54,7 @@ fn version(bytes: &mut &[u8], what: &'static str) -> Result<(), LayoutError> {
 }
 
 pub(crate) fn encode_vote(vote: &RaftVote) -> Bytes {
+    // The version, the term, the candidate and the flag take 1 + 8 + 8 + 1 bytes.
     let mut out = Vec::with_capacity(18);
     out.push(VERSION);
     out.extend_from_slice(&vote.leader_id.term().to_le_bytes());

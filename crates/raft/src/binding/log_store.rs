@@ -33,7 +33,8 @@ use super::type_config::{
 };
 use crate::{LocallyDurableEntry, RaftGroupSpec};
 
-/// The maximum bytes of entries that one read loads into memory.
+/// The maximum bytes of entries that one read loads into memory. Openraft asks for a number of entries, which says
+/// nothing about their size.
 const READ_BYTES_MAX: usize = 4 << 20;
 /// The delay before an append is retried when the store is full. Returning an error instead would
 /// stop the replica.
@@ -94,11 +95,13 @@ impl LogStore {
         if self.last_log_id().is_some() {
             return Ok(());
         }
+
         // The vote precedes the entry, so that a crash cannot leave a founder below the base term.
         if spec.base_term > Term(0) && self.log.vote().is_none() {
             let vote = RaftVote::new(spec.base_term.0, spec.replica_id.0);
             self.clone().save_vote(&vote).await?;
         }
+
         let locations = spec.founders.iter().map(|founder| {
             let location = ReplicaLocation {
                 node_id: founder.node_id,
@@ -109,11 +112,13 @@ impl LogStore {
         let locations: BTreeMap<u64, ReplicaLocation> = locations.collect();
         let voters = locations.keys().copied().collect();
         let membership = RaftMembership::new(vec![voters], locations).map_err(invalid_data)?;
+
         let first = LogId {
             term: Term(0),
             index: LogIndex(0),
         };
         let entry = LogEntry::new(to_raft(first), EntryPayload::Membership(membership));
+
         let (done, founded) = oneshot::channel();
         let done = Box::new(move |result| drop(done.send(result)));
         self.append_all(vec![entry.into_entry()?], done).await?;
@@ -266,12 +271,14 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         range: RangeInclusive<RaftLogId>,
     ) -> io::Result<Vec<RaftLogId>> {
-        let (first, last) = (from_raft(range.start()), from_raft(range.end()));
+        let first = from_raft(range.start());
+        let last = from_raft(range.end());
         let mut keys = Vec::new();
         let mut low = first;
         while low.term < last.term {
             // Binary-search between `low` and `last` for the last index whose term is `low.term`.
-            let (mut here, mut beyond) = (low, last);
+            let mut here = low;
+            let mut beyond = last;
             while here.index.next() < beyond.index {
                 let middle = LogIndex(here.index.0.midpoint(beyond.index.0));
                 let id = self.log.log_id_at(middle).ok_or_else(|| missing(middle))?;
@@ -281,9 +288,11 @@ impl RaftLogReader<Types> for LogStore {
                     beyond = id;
                 }
             }
+
             keys.push(to_raft(here));
             low = beyond;
         }
+
         keys.push(to_raft(last));
         Ok(keys)
     }
@@ -356,6 +365,7 @@ impl RaftLogStorage<Types> for LogStore {
         let mut entries: Vec<_> = entries.into_iter().collect();
         let last = entries.last().map(LogEntry::id);
         let _storing = self.direct.begin_storing(&mut entries)?;
+
         let mut next_offset = self.log.next_offset();
         let mut local = Vec::new();
         let entries = entries.into_iter().map(|mut entry| {
@@ -371,12 +381,14 @@ impl RaftLogStorage<Types> for LogStore {
             Ok(entry)
         });
         let entries: Vec<_> = entries.collect::<io::Result<_>>()?;
+
         let waiting = AppendWaiters { callback, local };
         // Without entries, the append below only waits for the direct appends that openraft has just learned of.
         if entries.is_empty() && self.log.durable_log_id() >= last {
             waiting.complete(Ok(()));
             return Ok(());
         }
+
         let durable = Box::new(move |result| waiting.complete(result));
         self.append_all(entries, durable).await
     }

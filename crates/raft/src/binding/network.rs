@@ -56,11 +56,13 @@ use crate::node::rejoin::term_of;
 use crate::readers::Readers;
 use crate::recovery::Recovery;
 
-/// The minimum timeout of a vote request or a leadership transfer request.
+/// The minimum timeout of a vote request or a leadership transfer request. Openraft derives its timeouts from the
+/// election settings, which may be too short for a round trip and a disk write.
 const CONTROL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How often a replication stream that waits for a connection to its follower checks whether it is blocking a purge of
-/// the log, or is no longer needed.
+/// the log, or is no longer needed. Neither is urgent, and an unreachable node has such a stream for each of its
+/// replicas.
 const PARKED_CHECK: Duration = Duration::from_secs(3);
 
 /// A condition on the local replica that is evaluated on demand.
@@ -327,8 +329,11 @@ impl ReplicaClient {
             .last()
             .map(|entry| to_raft(entry.0.log_id()));
         let last = last.or(prev);
-        let (acknowledged, to) = (self.acknowledged.clone(), self.route.to);
+
+        let acknowledged = self.acknowledged.clone();
+        let to = self.route.to;
         let asked = acknowledged.ask(to);
+
         move |reply| {
             let result = append_result(reply, prev, last)?;
             if !matches!(result, Err(AppendError::HigherVote(_))) {
@@ -340,6 +345,7 @@ impl ReplicaClient {
                     return Err(stale_acknowledgement());
                 }
             }
+
             Ok(result)
         }
     }
@@ -434,15 +440,17 @@ impl RaftNetworkV2<Types> for ReplicaClient {
             vote: layout::encode_vote(request.from_leader()).into(),
             last_log_id: request.last_log_id().map(from_raft),
         };
+
         let timeout = option.hard_ttl().max(CONTROL_TIMEOUT);
         let link = self.link()?;
         let call = link.control(timeout, |api, ctx| async move {
             api.transfer_leader(ctx, message).await
         });
         let reply = call.await;
-        match reply
-            .map_err(|error| failed(&error, RPCTypes::TransferLeader, self.route, timeout))?
-        {
+        let reply =
+            reply.map_err(|error| failed(&error, RPCTypes::TransferLeader, self.route, timeout))?;
+
+        match reply {
             TransferReply::Accepted => Ok(Ok(())),
             TransferReply::Refused => Err(unreachable(&AnyError::error(
                 "the target refused the transfer",

@@ -24,6 +24,7 @@ pub(crate) fn restore(
     while let Some((id, bytes)) = candidate {
         let state = layout::decode_state(&bytes).map_err(invalid_data)?;
         machine.restore(Some(&state.machine))?;
+
         let older = &files[..files.partition_point(|(file, _)| *file < id)];
         let Some(lost_before) = complete(log, older, machine)? else {
             if files.iter().any(|(file, _)| *file == id) {
@@ -31,6 +32,7 @@ pub(crate) fn restore(
             }
             return Ok(Some((id, state)));
         };
+
         tracing::warn!(
             group = %log.id(),
             %lost_before,
@@ -42,6 +44,7 @@ pub(crate) fn restore(
             // This read marks the log as damaged if the state at its start is lost too.
             .or_else(|| log.state_at_log_start().filter(|(start, _)| *start < id));
     }
+
     machine.restore(None)?;
     Ok(None)
 }

@@ -22,12 +22,15 @@ use super::RaftGroup;
 use crate::binding::type_config::{RaftVote, to_raft};
 use crate::{ChangeError, Role, RoleState, Voter};
 
-/// How long the leader waits for the target to take over before it repeats the request.
+/// How long the leader waits for the target to take over before it repeats the request. A target that lags ignores the
+/// request, and writes are blocked until one succeeds.
 const TRANSFER_RETRY: Duration = Duration::from_millis(100);
-/// How long each phase of a transfer may take on fast disks.
+/// How long each phase of a transfer may take on fast disks. Writes are blocked during the last phase, so this bounds
+/// the interruption.
 const TRANSFER_LIMIT: Duration = Duration::from_secs(1);
 const _: () = assert!(TRANSFER_RETRY.as_millis() < TRANSFER_LIMIT.as_millis());
-/// How often the leader checks whether the target has caught up.
+/// How often the leader checks whether the target has caught up. It is short, because the target usually lacks only the
+/// appends that are in flight.
 const CATCH_UP_POLL: Duration = Duration::from_millis(2);
 /// The maximum number of attempts that a leader makes to step down. An attempt is a vote request, which openraft may
 /// reject if the request's last log id is outdated.
@@ -47,6 +50,7 @@ impl RaftGroup {
             let voter = self.voter_on(node)?;
             let turn = Arc::clone(&self.replica.transfer).try_acquire_owned();
             let turn = turn.map_err(|_| ChangeError::InProgress)?;
+
             let mut role = self.watch_role();
             let before = *role.borrow_and_update();
             if !matches!(before.state, RoleState::Leader { .. }) {
@@ -55,6 +59,7 @@ impl RaftGroup {
             if node == self.core.config.node_id {
                 return Ok(());
             }
+
             let (done, outcome) = oneshot::channel();
             let group = self.clone();
             // Run the transfer in its own task. If it were cancelled halfway, the leader would
@@ -64,6 +69,7 @@ impl RaftGroup {
                 drop(turn);
                 drop(done.send(handed_over));
             });
+
             outcome.await.unwrap_or(Err(ChangeError::ShuttingDown))
         })
     }
@@ -79,18 +85,24 @@ impl RaftGroup {
             if target == self.replica_id() {
                 return Ok(());
             }
+
             // The permit also lifts the recovery throttle.
             let _turn = self
                 .replica
                 .transfer
                 .try_acquire()
                 .map_err(|_| ChangeError::InProgress)?;
-            let (begun, term) = (self.core.now(), self.role().epoch.term());
+
+            let begun = self.core.now();
+            let term = self.role().epoch.term();
             let acknowledged = &self.replica.acknowledged;
-            let (round, end) = (acknowledged.begin_round(), self.log().last_log_id());
+            let round = acknowledged.begin_round();
+            let end = self.log().last_log_id();
+
             while matches!(self.role().state, RoleState::Leader { .. }) {
                 let beat = self.replica.raft.trigger().heartbeat().await;
                 beat.map_err(|_| ChangeError::ShuttingDown)?;
+
                 let caught_up = async {
                     acknowledged
                         .confirmed(round, term, |followers| followers.contains(&target))
@@ -99,14 +111,15 @@ impl RaftGroup {
                         tokio::time::sleep(CATCH_UP_POLL).await;
                     }
                 };
-                if tokio::time::timeout(TRANSFER_RETRY, caught_up)
-                    .await
-                    .is_ok()
-                {
+
+                let outcome = tokio::time::timeout(TRANSFER_RETRY, caught_up).await;
+                if outcome.is_ok() {
                     return Ok(());
                 }
+
                 self.check_deadline(node, begun)?;
             }
+
             Err(self.no_leader())
         })
     }
@@ -145,6 +158,7 @@ impl RaftGroup {
         // would not start an election, and openraft sends no heartbeats during a transfer.
         let beat = self.replica.raft.trigger().heartbeat().await;
         beat.map_err(|_| ChangeError::ShuttingDown)?;
+
         let begun = self.core.now();
         loop {
             // Repeat the transfer request in each iteration, because openraft sends the request only once, and a
@@ -152,6 +166,7 @@ impl RaftGroup {
             let asked = self.replica.raft.trigger();
             let asked = asked.transfer_leader(voter.replica_id.0).await;
             asked.map_err(|_| ChangeError::ShuttingDown)?;
+
             // Each request waits for the target's disk, so frequent ones would only pile up there.
             let pause = (self.disk_patience() / 10).clamp(TRANSFER_RETRY, TRANSFER_LIMIT / 2);
             let over = role.wait_for(|role| role.epoch > epoch);
@@ -161,11 +176,13 @@ impl RaftGroup {
                 Ok(false) => return Err(ChangeError::ShuttingDown),
                 Err(_) => {}
             }
+
             // The role changes only when the new term is on the local disk, which may be the reason for the transfer.
             let claim = self.core.liveness.lock().claimant(self.id());
             if claim.is_some_and(|(node, claimed)| node == voter.node_id && claimed > epoch) {
                 return Ok(());
             }
+
             if let Err(timeout) = self.check_deadline(voter.node_id, begun) {
                 self.step_down().await?;
                 return Err(timeout);

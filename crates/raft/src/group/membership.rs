@@ -18,7 +18,8 @@ use crate::binding::type_config::{ReplicaLocation, Types, from_raft};
 use crate::replica::members;
 use crate::{ChangeError, Voter};
 
-/// The timeout for committing a membership change.
+/// The timeout for committing a membership change. It is generous, because a change of voters takes two commits, which
+/// queue behind the group's records.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl RaftGroup {

@@ -15,7 +15,8 @@ use floe_model::{Incarnation, NodeId, NodeUuid};
 
 use crate::RaftConfig;
 
-/// A peer that has answered no beat for this long is not expected to answer soon.
+/// A peer that has answered no beat for this long is not expected to answer soon. Several beats in a row have timed out
+/// by then.
 const ANSWERLESS_AFTER: Duration = Duration::from_secs(4);
 
 /// What is known of one peer.
@@ -173,13 +174,11 @@ impl Detector {
         let Some(peer) = self.peers.get_mut(&node) else {
             return changes;
         };
-        if peer
-            .health
-            .incarnation
-            .is_some_and(|known| incarnation < known)
-        {
+        let known = peer.health.incarnation;
+        if known.is_some_and(|known| incarnation < known) {
             return changes;
         }
+
         peer.heard = now;
         if let Some(before) = peer.health.incarnation.replace(incarnation)
             && before != incarnation
@@ -189,6 +188,7 @@ impl Detector {
         if std::mem::take(&mut peer.health.suspected) {
             changes.push(HealthChange::Heard(node));
         }
+
         changes
     }
 
@@ -238,31 +238,36 @@ impl Detector {
         // peers' messages.
         let last = self.last_tick.unwrap_or(now);
         let elapsed = now.saturating_sub(last);
-        let (elapsed, starved) = match elapsed > self.beat_interval * 2 {
-            true => (Duration::ZERO, elapsed),
-            false => (elapsed, Duration::ZERO),
-        };
-        (self.last_tick, self.own_pause) = (Some(now), starved);
+        let was_paused = elapsed > self.beat_interval * 2;
+        let starved = if was_paused { elapsed } else { Duration::ZERO };
+        let elapsed = if was_paused { Duration::ZERO } else { elapsed };
+        self.last_tick = Some(now);
+        self.own_pause = starved;
+
         let mut changes = Vec::new();
         for (&node, peer) in &mut self.peers {
             peer.heard = (peer.heard + starved).min(now);
             let silent = now.saturating_sub(peer.heard) >= self.suspect_after;
+
             // Reset the timer of an unreachable peer, so that it gets the full time to answer when
             // it returns.
-            peer.answerless = match silent {
-                true => Duration::ZERO,
-                false => peer.answerless + elapsed,
+            peer.answerless = if silent {
+                Duration::ZERO
+            } else {
+                peer.answerless + elapsed
             };
             if silent && !std::mem::replace(&mut peer.health.suspected, true) {
                 peer.suspected_at = now;
                 changes.push(HealthChange::Suspected(node));
             }
+
             let since = peer.reached.map(|reached| now.saturating_sub(reached));
             let unreached = since.is_none_or(|since| since >= self.fence_after);
             if unreached && std::mem::take(&mut peer.health.reached) {
                 changes.push(HealthChange::Reach);
             }
         }
+
         changes
     }
 }

@@ -19,6 +19,7 @@ impl Liveness {
         if restarted_with.is_some() {
             self.check_by_all(group);
         }
+
         self.groups.insert(
             group,
             RaftGroupView {
@@ -40,6 +41,7 @@ impl Liveness {
                 longer_logs: LongerLogs::default(),
             },
         );
+
         self.check_invariants(group);
     }
 
@@ -79,7 +81,9 @@ impl Liveness {
         if view.facts == facts {
             return view.fenced;
         }
-        let (before, leader) = (view.facts.leader, facts.leader);
+
+        let before = view.facts.leader;
+        let leader = facts.leader;
         let moved = (before, view.facts.epoch) != (leader, facts.epoch);
         view.facts = facts;
         if moved {
@@ -102,9 +106,11 @@ impl Liveness {
             }
         }
         view.fresh = false;
+
         let leads = view.facts.leads;
         let next_heartbeat = match (leads, view.heartbeat_at) {
             (true, None) => {
+                // Groups that were elected together must not all send their heartbeats at the same moment.
                 let half = self.config.idle_heartbeat / 2;
                 Some(now + self.rng.jitter(half, half))
             }
@@ -112,6 +118,7 @@ impl Liveness {
             (false, _) => None,
         };
         schedule_heartbeat(&mut self.heartbeats, group, view, next_heartbeat);
+
         if before != leader {
             if let Some(before) = before {
                 self.unindex(before, group);
@@ -123,10 +130,12 @@ impl Liveness {
         if moved {
             self.note_former_leaders(group);
         }
+
         let fenced = self.update_fence(group, now);
         if !leads {
             self.doubt(group, now);
         }
+
         self.check_invariants(group);
         fenced
     }

@@ -84,6 +84,7 @@ impl Liveness {
         let Some(view) = self.groups.get(&group) else {
             return false;
         };
+
         let is_better = |(node, log): &&(NodeId, LogEnd)| {
             let mut configs = view.facts.configs.iter();
             log.last_log_id > end
@@ -97,16 +98,12 @@ impl Liveness {
             let latency = latency.filter(|latency| !disk::is_hanging(*latency, hangs_after));
             patience_with(latency.unwrap_or_default()).max(self.patience_for(view))
         };
-        let Some(patience) = view
-            .longer_logs
-            .ends
-            .iter()
-            .filter(is_better)
-            .map(patience)
-            .max()
-        else {
+
+        let better_logs = view.longer_logs.ends.iter().filter(is_better);
+        let Some(patience) = better_logs.map(patience).max() else {
             return true;
         };
+
         let wait_max = WAIT_MAX + patience;
         self.groups.get_mut(&group).is_some_and(|view| {
             now >= *view.longer_logs.waiting_since.get_or_insert(now) + wait_max

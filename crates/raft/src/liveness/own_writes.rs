@@ -11,7 +11,8 @@ use floe_journal::WorkTime;
 
 use crate::disk;
 
-/// How long a slow write is remembered.
+/// How long a slow write is remembered. Until the peers' reports arrive, which they send once a second, it stands in
+/// for their latency.
 const REMEMBERED_FOR: Duration = Duration::from_secs(2);
 /// The time in which every node has reported a write that is still in progress.
 const REPORTED_WITHIN: Duration = Duration::from_secs(3);

@@ -82,6 +82,7 @@ impl Liveness {
     pub(crate) fn must_beat(&self, node: NodeId, told: PeerKnowledge, now: Duration) -> bool {
         let claims = self.peer_claims.get(&node);
         let exchanged = claims.and_then(PeerClaims::confirmed_at);
+        // Half an interval of slack keeps a slightly late beat from making both nodes send.
         let lately = self.config.beat_interval * 3 / 2;
         let is_beaten = exchanged.is_some_and(|at| now.saturating_sub(at) <= lately);
         self.me < node
@@ -105,12 +106,14 @@ impl Liveness {
         if known.is_some_and(|known| beat.incarnation < known) {
             return (BeatReply::Restart, Effects::default());
         }
+
         let mut withdrawn = Vec::new();
         let Some(claims) = self.peer_claims.get_mut(&from) else {
             return (BeatReply::Restart, Effects::default());
         };
         let reply = claims.take(beat, &mut withdrawn);
         let answer_heard = claims.answered(beat, &reply, now);
+
         // The peer's leadership claims are recorded before the failure detector is updated. If the detector finds that
         // the peer has restarted, the restart is thus handled with the claims of the new process.
         let mut changes = self.detector.heard(from, beat.incarnation, now);
@@ -120,6 +123,7 @@ impl Liveness {
             changes.extend(self.detector.reached(from, sent));
         }
         let mut effects = self.after(changes, now);
+
         for claim in &beat.claims {
             let Some(view) = self.groups.get(&claim.group) else {
                 continue;
@@ -133,16 +137,15 @@ impl Liveness {
                 self.doubt(claim.group, now);
             }
         }
+
         for group in withdrawn {
-            if self
-                .groups
-                .get(&group)
-                .is_some_and(|view| view.facts.leader == Some(from))
-            {
+            let view = self.groups.get(&group);
+            if view.is_some_and(|view| view.facts.leader == Some(from)) {
                 self.await_confirmation(group, now);
                 self.doubt(group, now);
             }
         }
+
         let successors = self.successors_of(from);
         if reply == BeatReply::Heard && !successors.is_empty() {
             return (BeatReply::Succeeded(successors), effects);

@@ -53,11 +53,9 @@ impl Liveness {
     fn leadership_doubt(&self, group: RaftGroupId, view: &RaftGroupView, now: Duration) -> Doubt {
         let epoch = view.facts.epoch;
         let settled = view.since + self.config.claim_grace + self.patience_for(view);
-        if view
-            .facts
-            .leader
-            .is_some_and(|leader| self.claims(leader, group, epoch))
-        {
+
+        let is_claimed = |leader| self.claims(leader, group, epoch);
+        if view.facts.leader.is_some_and(is_claimed) {
             let former = self.claimed_by_a_former_leader(group, epoch);
             return former.map_or(Doubt::None, Doubt::Outdated);
         }
@@ -65,6 +63,7 @@ impl Liveness {
             // A peer claims to lead the group, but that peer's first append has not reached this replica yet.
             return Doubt::Until(now + self.config.claim_grace);
         }
+
         let gone = match view.facts.leader {
             Some(node) if node == self.me => {
                 if view.facts.leads && !view.fenced {
@@ -80,6 +79,7 @@ impl Liveness {
             // A new group has never had a leader, so there is no reason to wait.
             None => view.facts.is_new(),
         };
+
         // After a recent vote or leader change, give the new leader time to announce its leadership.
         if gone || now >= settled {
             Doubt::Leaderless
@@ -134,6 +134,7 @@ impl Liveness {
         if view.facts.configs.is_empty() {
             return;
         }
+
         let turn = match self.turn(group, view) {
             // A new group needs no jitter, because the turns of its candidates are seconds apart.
             turn if view.facts.is_new() => turn,
@@ -146,6 +147,7 @@ impl Liveness {
             Doubt::Until(at) => at + turn,
             Doubt::Leaderless => now + turn,
         };
+
         if let Some(view) = self.groups.get_mut(&group) {
             if view.queued.is_none() {
                 view.refusals = 0;
@@ -174,6 +176,7 @@ impl Liveness {
         } else {
             STAGGER
         };
+        // Half the patience is the three writes of one election.
         let stagger = stagger + self.patience_for(view) / 2;
         stagger.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX))
     }
@@ -286,11 +289,13 @@ impl Liveness {
         let Some(view) = self.groups.get_mut(&group) else {
             return false;
         };
+
         let avoids_split_vote = view.facts.leader.is_none() && !view.has_yielded;
         view.has_yielded = is_log_shorter && (!has_majority || avoids_split_vote);
         if has_majority && !view.has_yielded {
             view.longer_logs.campaigned_at = Some(now);
         }
+
         if view.has_yielded {
             self.yield_turn(group, now);
             return false;
@@ -304,6 +309,7 @@ impl Liveness {
     /// Postpones this node's election, because another voter has a longer log and should go first.
     fn yield_turn(&mut self, group: RaftGroupId, now: Duration) {
         if let Some(view) = self.groups.get_mut(&group) {
+            // Twice the retry delay is the latest time at which the other voter tries again.
             let at = now + self.rng.jitter(2 * self.config.election_retry, STAGGER);
             self.queue.schedule(group, view, at, now);
         }

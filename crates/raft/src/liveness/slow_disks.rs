@@ -19,7 +19,7 @@ use super::{Liveness, RaftGroupFacts, RaftGroupView, SPREAD};
 
 /// An election takes three consecutive writes, and each of them may wait for another one that is in progress.
 const WRITES_AWAITED: u32 = 6;
-/// The limit for extending a timeout.
+/// The limit for extending a timeout. Without it, one very slow write would postpone failovers for minutes.
 const PATIENCE_MAX: Duration = Duration::from_secs(20);
 
 /// What a node knows about the slow disks in its cluster, including its own.
@@ -78,6 +78,7 @@ impl Liveness {
         if !patience.is_zero()
             && let Some(view) = self.groups.get_mut(&group)
         {
+            // Half the patience is three writes (ADR 65).
             view.since = view.since.max(now.saturating_sub(patience / 2));
         }
     }

@@ -10,7 +10,7 @@ use floe_rpc::Claim;
 use super::Liveness;
 
 /// The maximum number of Raft groups for which one reply tells a former leader that it has been replaced. The remaining
-/// groups follow in later replies.
+/// groups follow in later replies. This keeps the reply far below the size limit of a control frame.
 const SUCCESSORS_MAX: usize = 1000;
 
 impl Liveness {
@@ -29,9 +29,12 @@ impl Liveness {
 
     /// The newer leader epochs of the Raft groups that the replaced leader `former` still claims to lead.
     pub(super) fn successors_of(&mut self, former: NodeId) -> Vec<Claim> {
-        let (first, last) = (RaftGroupId(0), RaftGroupId(u64::MAX));
+        let first = RaftGroupId(0);
+        let last = RaftGroupId(u64::MAX);
         let noted = self.former_leaders.range((former, first)..=(former, last));
-        let (mut successors, mut settled) = (Vec::new(), Vec::new());
+
+        let mut successors = Vec::new();
+        let mut settled = Vec::new();
         for &(_, group) in noted.take(SUCCESSORS_MAX) {
             let claimed = self.peer_claims.get(&former);
             let claimed = claimed.and_then(|claims| claims.epoch(group));
@@ -49,6 +52,7 @@ impl Liveness {
                 _ => settled.push((former, group)),
             }
         }
+
         for settled in settled {
             self.former_leaders.remove(&settled);
         }

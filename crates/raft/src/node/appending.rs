@@ -25,8 +25,8 @@ use crate::binding::type_config::{LogEntry, Types, to_raft};
 use crate::disk;
 use crate::replica::Replica;
 
-/// An append counts as replica recovery if it ends more than this many entries before the leader's
-/// commit position.
+/// An append counts as replica recovery if it ends more than this many entries before the leader's commit position. A
+/// follower that keeps up lags by no more than the few appends in flight.
 const RECOVERY_LAG_ENTRIES: u64 = 64;
 
 /// The state of an append after it has arrived.
@@ -57,6 +57,7 @@ pub(super) fn begin_appends(
     let begin = |request: AppendEntries| (request.route.group, begin(core, sender, request, now));
     let attempts: Vec<_> = requests.into_iter().map(begin).collect();
     let timeout = disk::follower_append_timeout(core.liveness.lock().write_latency());
+
     async move {
         // One deadline covers the whole call, so that a stuck group cannot delay the other replies for long.
         let mut deadline = std::pin::pin!(tokio::time::sleep(timeout));
@@ -173,6 +174,7 @@ fn queue(
     });
     // The first poll puts both messages into openraft's queue, which preserves their order even when it is full.
     let early = tokio::task::unconstrained(&mut answer).now_or_never();
+
     AppendAttempt::Queued(Box::pin(async move {
         let answer = match early {
             Some(answer) => answer,
@@ -183,6 +185,7 @@ fn queue(
         {
             replica.signals.note_leader_append();
         }
+
         match answer {
             Ok(Ok(_)) if left_out => AppendOutcome::Busy,
             Ok(Ok(_)) => {

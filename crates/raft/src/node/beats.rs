@@ -24,13 +24,16 @@ use crate::RoleState;
 use crate::liveness::PeerKnowledge;
 use crate::replica::Replica;
 
-/// The timeout for a peer's reply to a beat.
+/// The timeout for a peer's reply to a beat. The next beat to that peer waits for the reply, and after this time the
+/// peer counts as unreachable by default.
 const BEAT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout for asking a peer to check that this node's logs lost no acknowledged data in a restart.
+/// The timeout for asking a peer to check that this node's logs lost no acknowledged data in a restart. It is longer
+/// than that of a beat, because one call covers many logs.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-/// The minimum time between beats that are sent ahead of the regular interval.
+/// The minimum time between beats that are sent ahead of the regular interval. Replicas that open together thus share a
+/// beat.
 const EARLY_PACE: Duration = Duration::from_millis(10);
-/// Logs checked in one call.
+/// The number of logs that one call checks, which keeps it below the size limit of a control frame.
 const CHECK_MAX: usize = 1000;
 
 /// Runs the node's periodic timer until the node stops. Each tick drives the failure detector and triggers the beats
@@ -40,21 +43,26 @@ pub(crate) async fn run_ticks(core: Arc<NodeCore>) {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut heartbeat_at = Duration::ZERO;
+
     loop {
         tokio::select! {
             () = core.stop.cancelled() => return,
             _ = ticks.tick() => {}
         }
+
         let now = core.now();
         let effects = core.liveness.lock().tick(now);
         core.carry_out(&effects);
+
         let writing_for = core.journal.writing_for();
         let effects = core.liveness.lock().set_writing_for(writing_for, now);
         core.carry_out(&effects);
+
         let writes = core.journal.disk_work().journal;
         if core.liveness.lock().sample_writes(writes, now) {
             core.queue_wake.notify_one();
         }
+
         core.beat_turn.send_replace(());
         // Send the heartbeats half a tick early rather than a whole tick late.
         if now + period / 2 >= heartbeat_at {
@@ -107,6 +115,7 @@ pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
     let mut state = link.state();
     let mut early = core.beat_early.subscribe();
     let mut told = PeerKnowledge::default();
+
     loop {
         tokio::select! {
             () = core.stop.cancelled() => return,
@@ -139,6 +148,7 @@ pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
                 tokio::time::sleep(EARLY_PACE).await;
             }
         }
+
         if matches!(*state.borrow(), LinkState::Down { .. }) {
             continue;
         }
@@ -182,10 +192,12 @@ async fn beat(
         Ok(BeatReply::Succeeded(successors)) => successors,
         Ok(BeatReply::Restart) | Err(_) => return PeerKnowledge::default(),
     };
+
     let now = core.now();
     link.note_round_trip(now.saturating_sub(sent));
     let effects = core.liveness.lock().reached(node, sent, now);
     core.carry_out(&effects);
+
     for Claim { group, epoch } in successors {
         let mut liveness = core.liveness.lock();
         let effects = liveness.note_unaware_voter(group, Some(epoch), now);
@@ -193,6 +205,7 @@ async fn beat(
         core.carry_out(&effects);
         core.queue_wake.notify_one();
     }
+
     check_logs(core, node, link).await;
     next
 }

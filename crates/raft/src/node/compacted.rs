@@ -29,6 +29,7 @@ async fn store(
     request: CompactedTransfer,
 ) -> Result<CompactedReply, CompactionError> {
     let transfer = (request.route.from.0, request.transfer_id);
+
     match request.step {
         CompactedStep::Offer {
             manifest,
@@ -45,6 +46,7 @@ async fn store(
             if !log.has_space_for_snapshot(data.0.len() as u64) {
                 return Err(StoreError::Full.into());
             }
+
             let chunk = SegmentChunk {
                 segment,
                 position: offset_bytes,
@@ -54,5 +56,6 @@ async fn store(
         }
         CompactedStep::Commit => log.commit_received(transfer).await?,
     }
+
     Ok(CompactedReply::Done)
 }

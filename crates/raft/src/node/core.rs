@@ -105,8 +105,10 @@ impl NodeCore {
                 openraft_configs.insert((kind, timers), Arc::new(settings));
             }
         }
+
         let incarnation = links.me().incarnation;
         let recovery = Recovery::new(env.clock.clone(), config.recovery_window_bytes);
+
         Ok(Self {
             liveness: Mutex::new(Liveness::new(&config, incarnation, env.rng.fork())),
             budget: Arc::new(Semaphore::new(config.node_proposal_bytes)),
@@ -242,7 +244,9 @@ impl NodeCore {
     pub(crate) fn refresh(&self, replica: &Replica) {
         let metrics = replica.raft.server_metrics();
         let reading = replica.read(&metrics.borrow_watched(), self.config.node_id);
-        let (mut role, group) = (reading.role, replica.spec.group);
+        let mut role = reading.role;
+        let group = replica.spec.group;
+
         let is_unready = role.state == RoleState::Leader { ready: false };
         replica
             .signals
@@ -251,11 +255,13 @@ impl NodeCore {
         if is_unready {
             self.note_waiting(replica);
         }
+
         let now = self.now();
         let fenced = self.liveness.lock().update(group, reading.facts, now);
         if fenced && matches!(role.state, RoleState::Leader { .. }) {
             role.state = RoleState::Fenced;
         }
+
         let changed = replica.role.send_if_modified(|before| {
             let changed = *before != role;
             *before = role;
@@ -265,6 +271,7 @@ impl NodeCore {
             tracing::debug!(%group, ?role, "role changed");
             self.mark_changed(group);
         }
+
         self.queue_wake.notify_one();
     }
 

@@ -7,6 +7,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+/// A faulty link corrupts many messages, and the counter records each of them anyway.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]

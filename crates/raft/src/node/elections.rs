@@ -21,11 +21,13 @@ use super::core::NodeCore;
 use crate::RoleState;
 use crate::liveness::{ActionBatch, DueAction, Priority, RunningActions};
 
-/// The timeout for asking a voter whether a group is leaderless.
+/// The timeout for asking a voter whether a group is leaderless. It is short, because the voter answers from memory,
+/// and the partition is unavailable meanwhile.
 const AGREE_TIMEOUT: Duration = Duration::from_millis(200);
-/// The timeout of one heartbeat, leadership confirmation or election.
+/// The timeout of one heartbeat, leadership confirmation or election. Only a limited number of them run at once, so a
+/// stuck one must soon make room.
 const WORK_TIMEOUT: Duration = Duration::from_millis(500);
-/// Longest sleep without anything due.
+/// The longest sleep while nothing is due. Any long time will do, because new work wakes the task.
 const IDLE: Duration = Duration::from_secs(3600);
 
 /// The running actions. Each has a timeout, so that a stuck group does not block the others.

@@ -72,6 +72,7 @@ impl NodeCore {
         if self.stop.is_cancelled() {
             return Err(OpenRaftGroupError::ShuttingDown);
         }
+
         self.close(group).await;
         let former = self.journal.group(group);
         let ours = former.as_ref().map(stored_replica).transpose()?;
@@ -88,6 +89,7 @@ impl NodeCore {
             }
             Some((_, Ordering::Less)) | None => {}
         }
+
         if let Some(former) = &former {
             former.mark_damaged();
         }
@@ -95,6 +97,7 @@ impl NodeCore {
         let log = log.await;
         let log = log.map_err(|source| OpenRaftGroupError::Store { group, source })?;
         tracing::info!(%group, replica = %spec.replica_id, "replacing the replica with an empty one");
+
         self.repaired.lock().remove(&group);
         self.run(spec, log, false, machine).await
     }
@@ -115,17 +118,17 @@ impl NodeCore {
         } else {
             None
         };
+
         // No state, key index or cleaner may see a gap that a peer can fill.
         let has_open_gaps = !log.gaps_settled() && self.repaired.lock().contains_key(&group);
         let is_held = log
             .reading_states(RaftGroupLog::hold_for_damaged_snapshot)
             .await;
-        if is_held.map_err(|_| OpenRaftGroupError::ShuttingDown)?
-            || log.awaits_healing()
-            || has_open_gaps
-        {
+        let is_held = is_held.map_err(|_| OpenRaftGroupError::ShuttingDown)?;
+        if is_held || log.awaits_healing() || has_open_gaps {
             return Err(OpenRaftGroupError::Healing { group });
         }
+
         let started = self.start_raft(spec, log.clone(), machine).await;
         let replica = Arc::new(started.inspect_err(|_| log.note_failed_opening())?);
         // A restore may have been detected during the replay. The metadata replica is needed to report it (ADR 63).
@@ -136,6 +139,7 @@ impl NodeCore {
             stop_raft(&replica).await;
             return Err(OpenRaftGroupError::ShuttingDown);
         }
+
         self.liveness.lock().open(group, restarted_with);
         self.insert(replica.clone());
         self.refresh(&replica);
@@ -145,6 +149,7 @@ impl NodeCore {
         if existed {
             self.beat_early.send_replace(());
         }
+
         self.spawn(watch_role(self.clone(), replica.clone()));
         let assumed_at = *replica.signals.restraint.assumed_at.lock();
         if let Some(id) = assumed_at {
@@ -157,7 +162,8 @@ impl NodeCore {
         let group = spec.group;
         let log = match self.journal.group(group) {
             Some(log) => {
-                let (ours, asked) = (stored_replica(&log)?, spec.replica_id);
+                let ours = stored_replica(&log)?;
+                let asked = spec.replica_id;
                 if ours != asked {
                     return Err(OpenRaftGroupError::OtherReplica { group, ours, asked });
                 }
@@ -173,6 +179,7 @@ impl NodeCore {
                 })?
             }
         };
+
         match log.is_damaged() {
             Some(damage) => Err(OpenRaftGroupError::Damaged { group, damage }),
             None => Ok(log),
@@ -189,7 +196,10 @@ impl NodeCore {
         let signals = self.signals_of(group);
         let applier = self.restored(&log, machine, &signals).await?;
         let acknowledged = Arc::new(Acknowledgements::default());
-        let (core, own_signals, own_log) = (Arc::downgrade(self), signals.clone(), log.clone());
+
+        let core = Arc::downgrade(self);
+        let own_signals = signals.clone();
+        let own_log = log.clone();
         let may_request_votes = move |node| {
             let end = own_log.last_log_id();
             core.upgrade()
@@ -201,9 +211,11 @@ impl NodeCore {
             Some(core) => core.quorum_role_of(group, node),
             None => QuorumRole::Learner,
         };
+
         let config = self.openraft_config(spec.kind, spec.timers);
         let kept = config.max_in_snapshot_log_to_keep;
-        let (store, closed) = (LogStore::new(log.clone()), self.stop.child_token());
+        let store = LogStore::new(log.clone());
+        let closed = self.stop.child_token();
         let network = RaftGroupNetwork {
             group,
             replica_id: spec.replica_id,
@@ -221,21 +233,25 @@ impl NodeCore {
             retry_turn: self.retry_turn_of(group),
             closed: closed.clone(),
         };
+
         if !spec.founders.is_empty() {
             let founded = store.found(&spec).await;
             founded.map_err(|source| OpenRaftGroupError::Log { group, source })?;
         }
+
         let direct = store.direct_appends();
         let raft = Raft::new(spec.replica_id.0, config, network, store, applier);
         // The metadata and committed offsets do not wait behind partitions.
         let queue = (spec.kind == LogKind::Data).then(|| self.wake_queue.clone());
-        let (rng, patience) = (self.env.rng.fork(), self.disk_patience_of(group));
+        let rng = self.env.rng.fork();
+        let patience = self.disk_patience_of(group);
         let (tasks, raft) = RaftGroupTasks::new(rng, patience, queue, raft);
         tasks.start();
         let raft = raft.await.map_err(|error| OpenRaftGroupError::Raft {
             group,
             reason: error.to_string().into(),
         })?;
+
         Ok(Replica {
             spec,
             log,
@@ -412,6 +428,7 @@ async fn watch_role(core: Arc<NodeCore>, replica: Arc<Replica>) {
     loop {
         let seen = role_inputs(&server.borrow_and_update());
         core.refresh(&replica);
+
         let changed = async {
             loop {
                 server.changed().await?;
@@ -425,6 +442,7 @@ async fn watch_role(core: Arc<NodeCore>, replica: Arc<Replica>) {
             () = replica.signals.wake.notified() => Ok(()),
             changed = changed => changed.map_err(io::Error::other),
         };
+
         if alive.is_err() && !replica.closed.is_cancelled() {
             let state = replica
                 .raft
@@ -438,6 +456,7 @@ async fn watch_role(core: Arc<NodeCore>, replica: Arc<Replica>) {
             core.refresh(&replica);
             return;
         }
+
         if replica.signals.has_diverged() {
             tracing::error!(
                 group = %replica.spec.group,
@@ -449,6 +468,7 @@ async fn watch_role(core: Arc<NodeCore>, replica: Arc<Replica>) {
             stop_raft(&replica).await;
             return;
         }
+
         Box::pin(replica.shorten_grown_log()).await;
     }
 }

@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use super::core::NodeCore;
 use super::service::PeerService;
 
-/// Time to wait before accepting again after the listener failed.
+/// Time to wait before accepting again after the listener failed. It avoids a busy loop when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The maximum number of connections that have not completed the handshake. At the limit, the oldest such connection is
 /// closed. A handshake takes at most two seconds.
@@ -131,6 +131,7 @@ pub(crate) async fn accept_peers(core: Arc<NodeCore>, mut listener: Box<dyn List
             () = core.stop.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
+
         let stop = core.stop.child_token();
         match accepted {
             Ok(connection) => match core.connections.admit(stop.clone()) {
@@ -271,16 +272,18 @@ impl NodeCore {
                 actual: peer.node_uuid,
             });
         }
+
         // After the peer loses power, its old connection still looks open. So treat the new process as a duplicate only
         // if the failure detector also considers the old process alive.
         let is_copy = running.is_some_and(|running| {
             running.incarnation != peer.incarnation
                 && self.liveness.lock().hears(node_id, running.incarnation)
         });
-        match is_copy {
-            true => Err(Refusal::DiskInUse { node_id }),
-            false => Ok(()),
+
+        if is_copy {
+            return Err(Refusal::DiskInUse { node_id });
         }
+        Ok(())
     }
 }
 

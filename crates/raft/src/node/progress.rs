@@ -18,9 +18,11 @@ use super::core::NodeCore;
 use crate::disk;
 use crate::replica::Replica;
 
-/// How often the groups with unanswered proposals are checked.
+/// How often the groups with unanswered proposals are checked. It is a quarter of `STUCK_AFTER`, which is precise
+/// enough for that limit.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A leader counts as stuck if it has unanswered proposals and applies nothing for this long.
+/// A leader counts as stuck if it has unanswered proposals and applies nothing for this long. That is twice the time
+/// for which a follower with a fast disk waits for an append.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 const _: () = assert!(POLL_INTERVAL.as_millis() < STUCK_AFTER.as_millis());
 /// Replaces `STUCK_AFTER` for an unready leader, because thousands of elections can end at once.
@@ -28,7 +30,8 @@ const STUCK_AFTER_ELECTION: Duration = Duration::from_secs(5);
 /// Replaces `STUCK_AFTER` while the disk or a network link to a peer is saturated. Appends then wait in queues for
 /// many seconds, and an election would only discard that work.
 const STUCK_AFTER_SATURATED: Duration = Duration::from_secs(30);
-/// A link or the disk counts as saturated for this long after its last slow request.
+/// A link or the disk counts as saturated for this long after its last slow request. Slow requests complete seconds
+/// apart, and the state must last from one to the next.
 const SATURATED_FOR: Duration = Duration::from_secs(15);
 
 /// How long a leader may go without applying anything.
@@ -89,6 +92,7 @@ struct ProgressMark {
 pub(crate) async fn watch_progress(core: Arc<NodeCore>) {
     let mut marks = BTreeMap::new();
     let mut disk_saturated_at = None;
+
     loop {
         if core.waiting.lock().is_empty() {
             tokio::select! {
@@ -96,11 +100,13 @@ pub(crate) async fn watch_progress(core: Arc<NodeCore>) {
                 () = core.waiting_wake.notified() => {}
             }
         }
+
         let before_bytes = core.journal.written_bytes();
         tokio::select! {
             () = core.stop.cancelled() => return,
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
+
         let waiting: Vec<_> = core.waiting.lock().iter().copied().collect();
         // The followers take the same load, and their reported latencies omit pauses and waits for a checkpoint.
         let is_loaded = disk::is_loaded(core.journal.written_bytes() - before_bytes, POLL_INTERVAL);
@@ -108,6 +114,7 @@ pub(crate) async fn watch_progress(core: Arc<NodeCore>) {
             disk_saturated_at = Some(core.now());
         }
         let limit = patience(core.now(), core.links.saturated_at().max(disk_saturated_at));
+
         for group in waiting {
             check_progress(&core, group, limit, &mut marks);
         }
@@ -127,6 +134,7 @@ fn check_progress(
         marks.remove(&group);
         return;
     };
+
     let progress = Progress::of(&replica);
     let mark = marks.entry(group).or_insert(ProgressMark {
         progress,
@@ -136,8 +144,10 @@ fn check_progress(
     });
     let quiet = core.is_quiet(&replica);
     if quiet || mark.progress != progress {
-        (mark.progress, mark.since) = (progress, now);
+        mark.progress = progress;
+        mark.since = now;
     }
+
     let usual = match progress.caught_up {
         Some(_) => STUCK_AFTER_ELECTION,
         None => STUCK_AFTER,
@@ -147,6 +157,7 @@ fn check_progress(
     if !waited.is_zero() && core.liveness.lock().is_waiting_for_disks(group, waited) {
         mark.excused_at = now;
     }
+
     let stuck = waited >= limit && now >= mark.excused_at + STUCK_AFTER;
     if stuck != std::mem::replace(&mut mark.stuck, stuck) {
         if stuck {
@@ -156,6 +167,7 @@ fn check_progress(
         core.carry_out(&effects);
         core.queue_wake.notify_one();
     }
+
     if quiet && !stuck {
         marks.remove(&group);
         core.waiting.lock().remove(&group);

@@ -33,11 +33,14 @@ use crate::binding::type_config::{RaftMembership, RaftVote, to_raft};
 use crate::replica::Replica;
 use crate::survivor::{TERMS_AFTER_LOSS, TERMS_AHEAD};
 
+/// The pause between two rounds of questions. It is short, because a repaired replica cannot vote until its peers
+/// answer.
 const INTERVAL: Duration = Duration::from_millis(200);
+/// The timeout for a peer's answer and for the replica's own vote. The next round repeats whatever has timed out.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many logs one call asks about.
+/// How many logs one call asks about, which keeps it below the size limit of a control frame.
 const CALL_LOGS_MAX: usize = 1000;
-/// How often a replica that is still waiting is logged.
+/// How often a replica that is still waiting is logged. The wait may last until an operator starts a node.
 const REMINDER: Duration = Duration::from_secs(30);
 
 /// What a replica may do. Only repaired replicas are restricted.
@@ -113,7 +116,9 @@ pub fn term_of(log: &RaftGroupLog) -> Term {
 /// Runs until every repaired replica has caught up or has been replaced.
 pub(crate) async fn rejoin_all(core: Arc<NodeCore>) {
     let mut stored = core.repaired.lock().clone();
+    // The first reminder comes early, so that the log soon names the nodes that a replica waits for.
     let mut remind_at = core.now() + REMINDER / 6;
+
     while !stored.is_empty() {
         tokio::time::sleep(INTERVAL).await;
         let marks: RepairMarks = core.repaired.lock().clone();
@@ -121,28 +126,29 @@ pub(crate) async fn rejoin_all(core: Arc<NodeCore>) {
             .iter()
             .filter_map(|(group, mark)| Some((core.replica(*group)?, *mark)));
         let open: Vec<_> = open.collect();
+
         let is_reminder_due = core.now() >= remind_at;
         if is_reminder_due {
             remind_at = core.now() + REMINDER;
         }
+
         for some in open.chunks(CALL_LOGS_MAX) {
-            let answers = ask(
-                &core,
-                some.iter().map(|(replica, _)| replica.spec.group).collect(),
-            )
-            .await;
+            let groups = some.iter().map(|(replica, _)| replica.spec.group).collect();
+            let answers = ask(&core, groups).await;
             let steps = some.iter().zip(&answers);
             join_all(steps.map(|((replica, mark), answers)| {
                 step(&core, replica, mark, answers, is_reminder_due)
             }))
             .await;
         }
-        for group in marks
+
+        let deleted = marks
             .keys()
-            .filter(|group| core.journal.is_deleted(**group))
-        {
+            .filter(|group| core.journal.is_deleted(**group));
+        for group in deleted {
             core.repaired.lock().remove(group);
         }
+
         let marks = core.repaired.lock().clone();
         if marks != stored && core.journal.set_repair_marks(marks.clone()).await.is_ok() {
             stored = marks;
@@ -194,19 +200,22 @@ async fn step(
     answers: &Answers,
     is_reminder_due: bool,
 ) {
-    let (group, restraint) = (replica.spec.group, &replica.signals.restraint);
+    let group = replica.spec.group;
+    let restraint = &replica.signals.restraint;
     let membership = replica
         .raft
         .server_metrics()
         .borrow_watched()
         .membership_config
         .clone();
-    let (end, me) = (replica.log.last_log_id(), replica.spec.replica_id);
+    let end = replica.log.last_log_id();
+    let me = replica.spec.replica_id;
     let reported = restraint.reported.lock().clone();
     let reported = reported.and_then(|reported| reported.replacing(&membership));
     let members = reported.as_ref().unwrap_or(membership.membership());
     let mut peers: Vec<_> = core.links.addresses().into_keys().collect();
     peers.retain(|node| group == RaftGroupId::METADATA || !core.cluster.is_outside_cluster(*node));
+
     match judge(members, (me, end), mark, answers, &peers) {
         Verdict::Wait(nodes) if is_reminder_due && restraint.is_held() => {
             tracing::warn!(%group, ?nodes, "a repaired replica waits for these nodes, which may have what it has lost; \
@@ -239,6 +248,7 @@ async fn step(
             }
         }
     }
+
     if restraint.may_elect(replica.log.durable_log_id().or(replica.log.log_start())) {
         *restraint.floor.lock() = None;
         core.repaired.lock().remove(&group);
@@ -286,11 +296,11 @@ fn judge(
         |voters: &BTreeSet<u64>| 2 * voters.iter().filter(is_intact).count() >= voters.len();
     let configs = membership.get_joint_config();
     let is_covered = !configs.is_empty() && configs.iter().all(has_intact_half);
+
     let floor = reports().map(|one| one.end.last_log_id).max().flatten();
-    let is_loss_possible = !is_covered
-        && mark
-            .former_end
-            .is_none_or(|former| floor.max(end) < Some(former));
+    let falls_short = |former| floor.max(end) < Some(former);
+    let is_loss_possible = !is_covered && mark.former_end.is_none_or(falls_short);
+
     let others = membership.nodes().filter(|(id, _)| **id != me.0);
     let mut silent: BTreeSet<_> = others.map(|(_, at)| at.node_id).collect();
     // The repair confirms the membership of an only replica with an entry of a new term.
@@ -302,6 +312,7 @@ fn judge(
     if !is_covered && !silent.is_empty() {
         return Verdict::Wait(silent);
     }
+
     Verdict::Rejoin {
         floor,
         term: reports().map(|one| one.end.term).max().unwrap_or_default(),

@@ -85,19 +85,22 @@ impl PeerService {
             return VoteReply::MayNotVote;
         };
         let last_log_id = request.last_log_id.map(to_raft);
-        let (now, group) = (self.core.now(), request.route.group);
-        if !self
+
+        let now = self.core.now();
+        let group = request.route.group;
+        let may_elect = self
             .core
             .liveness
             .lock()
-            .may_elect(group, request.last_log_id, now)
-        {
+            .may_elect(group, request.last_log_id, now);
+        if !may_elect {
             return VoteReply::MayNotVote;
         }
         // In a transfer, this vote would arrive too late to count, and thousands of them would fill the connection.
         if request.leadership_transfer && self.core.liveness.lock().may_abstain(group) {
             return VoteReply::MayNotVote;
         }
+
         let passes = self
             .core
             .liveness
@@ -112,6 +115,7 @@ impl PeerService {
         } else {
             replica.raft.vote(vote_request).await
         };
+
         match decision {
             Ok(response) => VoteReply::Voted {
                 vote: layout::encode_vote(&response.vote).into(),
@@ -166,12 +170,14 @@ impl PeerService {
         let Some(replica) = self.core.addressed_replica(&chunk.route) else {
             return SnapshotReply::UnknownReplica;
         };
-        let (group, sender) = (chunk.route.group, self.peer.node_id);
+        let group = chunk.route.group;
+        let sender = self.peer.node_id;
         let unchecked = !self.core.liveness.lock().may_accept_from(group, sender);
         let full = !replica.log.has_space_for_snapshot(chunk.total_bytes);
         if unchecked || full || replica.is_stopped() || replica.signals.restraint.is_held() {
             return SnapshotReply::Failed;
         }
+
         let Ok(vote) = layout::decode_vote(&chunk.vote) else {
             return SnapshotReply::Failed;
         };
@@ -185,6 +191,7 @@ impl PeerService {
             ChunkOutcome::Restart => return SnapshotReply::Restart,
             ChunkOutcome::Whole(snapshot) => snapshot,
         };
+
         let Ok(state) = layout::decode_state(&snapshot) else {
             return SnapshotReply::Failed;
         };
@@ -193,12 +200,14 @@ impl PeerService {
             last_membership: state.membership,
         };
         let snapshot = SnapshotOf::<Types, _> { meta, snapshot };
+
         let term = vote.leader_id.term;
         let pause = replica.pause_direct_appends().await;
         let install = replica.raft.install_full_snapshot(vote, snapshot);
         let Ok(response) = pause.until(install).await else {
             return SnapshotReply::Failed;
         };
+
         // If the local log already has the snapshot's entries, openraft accepts the snapshot at once, even if those
         // entries are not synced yet. Report a failure in that case. Otherwise the leader would count the entries as
         // durable and, if this node crashed, would report this replica as damaged.

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+/// With `GROWTH` and `FIRST_S`, the buckets reach from 20 µs to over a minute.
 const BUCKETS: usize = 160;
-/// The factor by which each bucket of the histogram is wider than the previous bucket.
+/// The factor by which each bucket of the histogram is wider than the previous bucket. A percentile is thus accurate to
+/// 10%.
 const GROWTH: f64 = 1.1;
 /// The upper bound of the first bucket.
 const FIRST_S: f64 = 20e-6;

@@ -10,6 +10,7 @@ use floe_model::LogId;
 use super::CHUNK_BYTES;
 
 /// If an entry stays uncommitted for this long, the leader assumes that it cannot commit without the lagging replica.
+/// That is far above the latency of a healthy commit, and far below the time after which a leader counts as stuck.
 const STALLED_AFTER: Duration = Duration::from_millis(300);
 
 /// Tracks how much the leader's log grows while a replica catches up. For each byte of growth, one byte may be sent to

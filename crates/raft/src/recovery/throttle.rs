@@ -19,18 +19,23 @@ use tokio::sync::Notify;
 use super::latencies::Latencies;
 
 const MIB: f64 = (1 << 20) as f64;
-/// The lowest rate in bytes per second while producers are active. A recovery starts at this rate.
+/// The lowest rate in bytes per second while producers are active. A recovery starts at this rate. Two senders then
+/// move 5 GB within 90 seconds, which they did not at 24 MiB/s.
 const RATE_MIN: f64 = 36.0 * MIB;
+/// The highest rate in bytes per second. The measured throughput normally caps the rate first.
 const RATE_MAX: f64 = 4096.0 * MIB;
 /// The factor by which recovery may raise the 98th percentile of commit latency.
 const SLOWDOWN_MAX: f64 = 2.0;
-/// An increase in latency below this many seconds is always tolerated.
+/// An increase in latency below this many seconds is always tolerated. A commit that is this fast can double from noise
+/// alone.
 const UNNOTICED_S: f64 = 0.001;
-/// The rate is adjusted at most this often.
+/// The rate is adjusted at most this often. Each rate must last long enough for its effect on the latency to be
+/// sampled.
 const ADJUSTED_EVERY: Duration = Duration::from_secs(1);
 /// The minimum number of commit latencies from which a percentile is computed. If fewer commits occur within
 /// [`SAMPLED_FOR_MAX`], the recovery rate doubles.
 const SAMPLES_MIN: u32 = 100;
+/// The longest wait for those samples, so that a few rare producers do not keep a recovery at its initial rate.
 const SAMPLED_FOR_MAX: Duration = Duration::from_secs(3);
 /// The baseline (the commit latency without recovery) is recomputed at most this often. Older samples are discarded
 /// completely, because even a few samples from an earlier overload would determine the 98th percentile.
@@ -40,6 +45,7 @@ const NO_PRODUCERS_AFTER: Duration = Duration::from_secs(2);
 /// Recovery pauses for [`PAUSE`] at the start of each period of this length, so that the commit latency without
 /// recovery can be measured.
 const PERIOD: Duration = Duration::from_secs(10);
+/// A twentieth of the period, so measuring costs a recovery 5% of its time.
 const PAUSE: Duration = Duration::from_millis(500);
 const _: () = assert!(PAUSE.as_millis() < PERIOD.as_millis());
 /// If no entries have been sent to a recovering replica for this long, the throttle assumes that the recovery has
@@ -241,19 +247,24 @@ impl State {
         if sampled_for < ADJUSTED_EVERY || (!has_samples && sampled_for < SAMPLED_FOR_MAX) {
             return;
         }
+
         let tolerated_s = self
             .baseline_s
             .map(|p98_s| p98_s * SLOWDOWN_MAX + UNNOTICED_S);
+        // With few commits, there is little to protect, so the rate doubles. Otherwise it moves by a quarter. A
+        // decrease and an increase together lower it slightly, which favors the producers.
         let factor = match tolerated_s {
             _ if !has_samples => 2.0,
             None => 1.0,
             Some(tolerated_s) if self.recovering.p98_s() > tolerated_s => 0.75,
             Some(_) => 1.25,
         };
+
         // Cap the rate at twice the measured throughput. A higher rate would take too long to reduce.
         let reached = self.sent_bytes as f64 / sampled_for.as_secs_f64();
         let rate = (self.bytes_per_s * factor).min(2.0 * reached);
         self.bytes_per_s = rate.clamp(RATE_MIN, RATE_MAX);
+
         tracing::debug!(
             bytes_per_s = self.bytes_per_s,
             reached,

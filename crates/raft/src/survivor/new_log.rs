@@ -19,8 +19,11 @@ use crate::binding::layout::{self, RaftGroupState};
 use crate::binding::type_config::{StoredMembership, invalid_data, to_raft};
 use crate::{StateMachine, Voter};
 
+/// The most batches that the format of an entry allows.
 const ENTRY_BATCHES_MAX: usize = 256;
+/// The size at which an entry is closed. Entries are read and replicated whole, so they stay far below their limit.
 const ENTRY_BYTES: usize = 1 << 20;
+/// How often a full journal is asked for room. The wait is short, because the restore makes no progress meanwhile.
 const CAPACITY_RETRY: Duration = Duration::from_millis(10);
 /// A journal that makes no room within this time has a full disk.
 const CAPACITY_WAIT_MAX: Duration = Duration::from_secs(60);

@@ -38,9 +38,10 @@ const WINDOW: usize = 8;
 /// Replaces `WINDOW` for a distant follower. Each entry in flight can be followed by an append with a commit position.
 const WINDOW_PIPELINING: usize = 2 * Pace::DEPTH_MAX;
 /// While the recovery throttle delays entries for a lagging replica, the leader checks at this interval whether it now
-/// needs that replica in order to commit.
+/// needs that replica in order to commit. Commits may be waiting meanwhile, so the interval is short.
 pub(super) const RECHECK_THROTTLE: Duration = Duration::from_millis(100);
-/// A replica lags if it only now gets committed entries of this age.
+/// A replica lags if it only now gets committed entries of this age. A replica that keeps up gets entries within a few
+/// round trips of their commit.
 const OVERDUE_MS: i64 = 2000;
 
 type Reply = RpcResult<AppendResult<Types>>;
@@ -131,10 +132,12 @@ where
                 Err(error) => return Some(Err(error)),
             },
         };
+
         loop {
             let in_flight = self.in_flight.len();
             let has_room =
                 in_flight < WINDOW || (in_flight < WINDOW_PIPELINING && link.is_pipelining());
+
             tokio::select! {
                 biased;
                 Some(reply) = OptionFuture::from(self.in_flight.front_mut()) => {
@@ -182,10 +185,13 @@ where
             entries: Vec::new(),
             vote: request.vote,
         };
+
         let Some(last) = request.entries.last().map(LogEntry::id) else {
-            let (group, node) = (client.route.group, client.location.node_id);
+            let group = client.route.group;
+            let node = client.location.node_id;
             let now = client.clock.now();
             let may_wait = client.store.log().kind() == LogKind::Data && !is_alone;
+
             if may_wait && !client.readers.exist(group, node, now) {
                 let left = self.commit_delay.left(now);
                 self.commit_due.as_mut().reset(timer_deadline(left));
@@ -198,17 +204,21 @@ where
             }
             return;
         };
+
+        // Leave out the entries that the follower is known to have.
         let known = client.known_end(Term(append.vote.leader_id.term));
         append.prev = append.prev.max(known.min(Some(last)));
         let missing = request.entries.into_iter();
         let missing = missing.filter(|entry| Some(entry.id()) > append.prev);
+
         match missing.map(LogEntry::into_entry).collect() {
             Ok(entries) => {
                 append.entries = entries;
                 self.growth = LogGrowth::default();
-                match is_overdue(client, &append) {
-                    true => self.note_lagging(client, size_bytes(&append.entries)),
-                    false => self.lagging = None,
+                if is_overdue(client, &append) {
+                    self.note_lagging(client, size_bytes(&append.entries));
+                } else {
+                    self.lagging = None;
                 }
                 self.commit_delay.note_entries(client.clock.now());
                 self.send(client, link, append);
@@ -226,16 +236,19 @@ where
             is_throttled,
             share,
         } = chunk;
+
         self.note_lagging(client, size_bytes(&entries));
         if !is_throttled {
             self.growth.spend(size_bytes(&entries));
         }
+
         if !client.is_still_in(Term(append.vote.leader_id.term)) {
             // The term has changed, so the entries that were read may belong to a later leader's
             // log.
             self.open = false;
             return;
         }
+
         let read = entries.last().map(Entry::log_id);
         if read < Some(last) {
             let rest = Append {
@@ -245,8 +258,10 @@ where
             };
             self.read_next(client, rest, last);
         }
+
         let reply = client.send(link, Append { entries, ..append });
-        let (clock, sent_at) = (client.clock.clone(), client.clock.now());
+        let clock = client.clock.clone();
+        let sent_at = client.clock.now();
         self.in_flight.push_back(Box::pin(async move {
             let reply = reply.await;
             if reply.is_ok() {

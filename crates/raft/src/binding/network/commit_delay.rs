@@ -10,7 +10,8 @@ use std::time::Duration;
 /// Appends that carry only a new commit position are delayed until a multiple of this period, so that all Raft groups
 /// send them at the same time.
 const PERIOD: Duration = Duration::from_millis(200);
-/// A partition counts as steadily written if its entries are less than this far apart.
+/// A partition counts as steadily written if its entries are less than this far apart. This also bounds how long a
+/// follower waits to learn of a commit.
 const STEADY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Tracks the intervals at which entries are sent to one follower.
@@ -25,12 +26,14 @@ impl CommitDelay {
     pub(super) fn note_entries(&mut self, now: Duration) {
         let gap = self.sent_at.replace(now).map(|at| now.saturating_sub(at));
         let steady = gap.filter(|gap| *gap < STEADY_WAIT_MAX);
+        // The estimate rises at once but falls by halves, so that one short interval does not end the waiting.
         self.gap = steady.map_or(Duration::ZERO, |gap| gap.max(self.gap / 2));
     }
 
     /// How long after `now` the leader may wait for new entries to carry its commit position. After that time, the
     /// leader sends the commit position in an append without entries.
     pub(super) fn left(&self, now: Duration) -> Duration {
+        // Twice the usual interval lets a somewhat late entry still carry the commit position.
         let overdue_at = self.sent_at.unwrap_or(now) + (2 * self.gap).min(STEADY_WAIT_MAX);
         let earliest = overdue_at.max(now);
         let passed = earliest.as_micros() % PERIOD.as_micros();

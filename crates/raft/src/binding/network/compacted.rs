@@ -33,6 +33,7 @@ impl ReplicaClient {
         let Some(mut segments) = log.send_compacted() else {
             return Ok(());
         };
+
         let manifest = segments.manifest().into();
         let offer = CompactedStep::Offer {
             manifest,
@@ -41,10 +42,15 @@ impl ReplicaClient {
         let CompactedReply::Wanted(wanted) = self.call(link, transfer_id, offer).await? else {
             return Ok(());
         };
-        let (group, to, count) = (self.route.group, self.location.node_id, wanted.len());
+
+        let group = self.route.group;
+        let to = self.location.node_id;
+        let count = wanted.len();
         tracing::info!(%group, %to, count, "sending compacted segments to a replica");
         segments.select(wanted);
-        let (mut stall, mut growth) = (CommitStall::default(), LogGrowth::default());
+
+        let mut stall = CommitStall::default();
+        let mut growth = LogGrowth::default();
         while let Some(chunk) = self
             .next_chunk(&mut segments, &mut stall, &mut growth)
             .await?
@@ -58,6 +64,7 @@ impl ReplicaClient {
             self.call(link, transfer_id, step).await?;
             self.note_transferred(sent_bytes, size_bytes);
         }
+
         self.call(link, transfer_id, CompactedStep::Commit)
             .await
             .map(drop)
@@ -76,6 +83,7 @@ impl ReplicaClient {
         let Some(chunk) = chunk.map_err(|error| unreachable(&error))? else {
             return Ok(None);
         };
+
         let size_bytes = chunk.data.len() as u64;
         let mut admitted = std::pin::pin!(self.recovery.admit(size_bytes));
         while self.is_throttled(stall) {
@@ -83,13 +91,12 @@ impl ReplicaClient {
                 growth.spend(size_bytes);
                 break;
             }
-            if tokio::time::timeout(RECHECK_THROTTLE, &mut admitted)
-                .await
-                .is_ok()
-            {
+            let admission = tokio::time::timeout(RECHECK_THROTTLE, &mut admitted).await;
+            if admission.is_ok() {
                 break;
             }
         }
+
         Ok(Some(chunk))
     }
 
@@ -116,9 +123,11 @@ impl ReplicaClient {
             transfer_id,
             step,
         };
+
         let call = link.bulk(CHUNK_TIMEOUT, |api, ctx| async move {
             api.compacted_transfer(ctx, request).await
         });
+
         match call.await {
             Ok(CompactedReply::Failed) => Err(unreachable(&AnyError::error(
                 "the replica did not accept the compacted segments",

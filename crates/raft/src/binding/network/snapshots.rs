@@ -17,7 +17,7 @@ use crate::binding::type_config::{RaftVote, Types, from_raft};
 
 /// The size of one snapshot chunk. A chunk must fit into one frame of the bulk channel.
 pub(super) const CHUNK_BYTES: usize = 512 << 10;
-/// The timeout for sending one snapshot chunk. For the last chunk it includes the installation.
+/// The timeout for sending one snapshot chunk. It is long, because for the last chunk it includes the installation.
 pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl ReplicaClient {
@@ -37,15 +37,19 @@ impl ReplicaClient {
             return Err(unreachable(&AnyError::error("empty snapshot")));
         };
         let data = snapshot.snapshot;
+
         // Wait without a timeout: sending a snapshot does not block a purge.
         let link = self.links.up(self.location.node_id).await;
         let transfer_id = self.transfers.fetch_add(1, Ordering::Relaxed);
+
         let state = layout::decode_state(&data).map_err(|error| unreachable(&error))?;
         let mut sent_bytes = 0;
         Box::pin(self.send_compacted(&link, transfer_id, state.next_offset, &mut sent_bytes))
             .await?;
+
         let term = Term(vote.leader_id.term);
-        let (to, asked) = (self.route.to, self.acknowledged.ask(self.route.to));
+        let to = self.route.to;
+        let asked = self.acknowledged.ask(self.route.to);
         let mut offset = 0;
         loop {
             let end = data.len().min(offset + CHUNK_BYTES);
@@ -58,12 +62,14 @@ impl ReplicaClient {
                 offset_bytes: offset as u64,
                 data: data.slice(offset..end).into(),
             };
+
             let call = link.bulk(CHUNK_TIMEOUT, |api, ctx| async move {
                 api.snapshot_chunk(ctx, chunk).await
             });
             let reply = call.await.map_err(|error| {
                 failed(&error, RPCTypes::InstallSnapshot, self.route, CHUNK_TIMEOUT)
             })?;
+
             match reply {
                 SnapshotReply::Accepted(vote) if end == data.len() => {
                     let vote = read_vote(&vote)?;

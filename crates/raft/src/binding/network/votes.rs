@@ -26,15 +26,18 @@ impl ReplicaClient {
             last_log_id: request.last_log_id.as_ref().map(from_raft),
             leadership_transfer: request.leadership_transfer_from.is_some(),
         };
+
         // A restarted replica may request votes only after its peers have checked that its log has lost no data.
         // Openraft's election timer does not know this rule, so enforce it here.
         if !(self.may_request_votes)(self.location.node_id) {
             return Err(unreachable(&AnyError::error("log check pending")));
         }
+
         let timeout = option.hard_ttl().max(CONTROL_TIMEOUT) + disk_patience();
         let term = Term(request.vote.leader_id.term);
         let asked = self.acknowledged.ask(self.route.to);
         let link = self.link()?;
+
         let reply = if pre_vote {
             let call = link.control(timeout, |api, ctx| async move {
                 api.pre_vote(ctx, message).await
@@ -47,6 +50,7 @@ impl ReplicaClient {
             );
             call.await
         };
+
         match reply.map_err(|error| failed(&error, RPCTypes::Vote, self.route, timeout))? {
             VoteReply::Voted {
                 vote,
