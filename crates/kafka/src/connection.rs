@@ -81,22 +81,26 @@ pub(crate) async fn serve(
     let Some(_guard) = ConnectionGuard::take(&shared, peer_addr) else {
         return;
     };
+
     // The `end` token is cancelled on shutdown. It is also cancelled if this connection is still
     // unauthenticated and is evicted in favour of a newer connection.
     let end = setting.draining.child_token();
     let now = shared.env.clock.now();
     let must_authenticate = listener.requires_authentication(&shared.broker);
     let slot = must_authenticate.then(|| shared.unauthenticated.enter(end.clone()));
-    let handshake_limit = match must_authenticate {
-        true => limits.login_limit,
-        false => limits.first_request_limit,
+    let handshake_limit = if must_authenticate {
+        limits.login_limit
+    } else {
+        limits.first_request_limit
     };
+
     // Boxed, because the handshake's state would otherwise occupy memory for as long as the connection is open.
     let securing =
         Box::pin(end.run_until_cancelled(secure(&shared, connection, listener, handshake_limit)));
     let Some(Some(secured)) = securing.await else {
         return;
     };
+
     let mut cx = RequestContext::new(Arc::clone(&shared), peer_addr, listener);
     // If the client presented a TLS certificate, the certificate's user is the connection's principal until the
     // client authenticates with SASL.
@@ -106,11 +110,13 @@ pub(crate) async fn serve(
         cx.open_session(user, None, None);
     }
     let login = Login::new(secured.uris.is_some(), slot, now + limits.login_limit);
+
     let memory = Arc::clone(&cx.connection);
     let (from, to) = split(secured.stream);
     let pipeline = Pipeline::new(limits.pipeline_max);
     let writing = pin!(write_answers(to, &pipeline, limits, &shared));
     let mut writing = pin!(pipeline.with_queries(writing));
+
     let read_end = {
         let mut reading = pin!(read_requests(from, &pipeline, cx, login, setting, &end));
         // In a `FuturesUnordered`, the tokens are polled only when they are cancelled, and not for every request.
@@ -126,27 +132,27 @@ pub(crate) async fn serve(
             if let Poll::Ready(read_end) = reading.as_mut().poll(context) {
                 return Poll::Ready(ControlFlow::Continue(Some(read_end)));
             }
-            match pipeline.has_work_for_writer() {
-                true => writing.as_mut().poll(context).map(ControlFlow::Break),
-                false => Poll::Pending,
+            if !pipeline.has_work_for_writer() {
+                return Poll::Pending;
             }
+            writing.as_mut().poll(context).map(ControlFlow::Break)
         })
         .await
     };
     let ControlFlow::Continue(read_end) = read_end else {
         return;
     };
+
     record_end(&shared, peer_addr, read_end);
     memory.reading_ended.cancel();
     pipeline.close();
+
     let session_end = Box::pin(async {
         memory.session_ended.cancelled().await;
         tokio::time::sleep(SESSION_END_GRACE).await;
     });
-    if within(limits.drain_limit, select(session_end, writing))
-        .await
-        .is_err()
-    {
+    let drained = within(limits.drain_limit, select(session_end, writing));
+    if drained.await.is_err() {
         tracing::debug!(%peer_addr, "closed a Kafka connection with unsent responses");
     }
 }
@@ -160,6 +166,7 @@ async fn secure(
     handshake_limit: Duration,
 ) -> Option<SecuredStream> {
     let Connection { stream, peer_addr } = connection;
+
     if shared.broker.has_quotas() {
         let wait = shared.broker.charge_connection(peer_addr.ip());
         if !wait.is_zero() {
@@ -170,6 +177,7 @@ async fn secure(
             return None;
         }
     }
+
     let audit = |reason: &str| {
         let broker = &shared.broker;
         broker.audit_failed_authentication(Protocol::Kafka, peer_addr.ip(), None, reason);
@@ -177,6 +185,7 @@ async fn secure(
     let Some(tls) = shared.env.net.tls(listener.tls_port) else {
         return Some(stream.into());
     };
+
     let accepted = timeout(handshake_limit, tls.accept(stream)).await;
     let error = match accepted.unwrap_or(Err(TlsError::Timeout)) {
         Ok(AcceptedConnection::Ready(secured)) => return Some(secured),
@@ -190,6 +199,7 @@ async fn secure(
         }
         Err(error) => error,
     };
+
     match &error {
         TlsError::Certificate(_) => audit(&error.to_string()),
         // Port scanners and health checks.
@@ -269,7 +279,9 @@ async fn read_requests<R: AsyncRead + Unpin>(
     let producer = Producer::new(setting.budget.clone());
     let mut commits = CommitBatches::default();
     let mut reader = FrameReader::new(stream, setting.budget, limits);
-    let (mut wait, mut size_max) = (limits.first_request_limit, limits.first_frame_bytes_max);
+    let mut wait = limits.first_request_limit;
+    let mut size_max = limits.first_frame_bytes_max;
+
     loop {
         pipeline.wait_for_space().await;
         login.update_login_deadline(&cx, end, limits.login_limit);
@@ -290,6 +302,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
             Err(end) => return end,
             Ok(frame) => frame,
         };
+
         if !frame.throttled.is_zero() {
             cx.broker().note_produce_wait(frame.throttled);
         }
@@ -298,6 +311,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
+
         let mut query = None;
         let answer = match login.admit(&mut cx, &frame.bytes, frame.batches).await {
             Admission::Request(received) if received.is_commit() => {
@@ -317,12 +331,14 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 Box::pin(std::future::ready(answer))
             }
         };
+
         pipeline.push(PendingAnswer {
             answer,
             query,
             _budget: frame.budget,
         });
-        (wait, size_max) = (limits.idle_limit, limits.frame_bytes_max);
+        wait = limits.idle_limit;
+        size_max = limits.frame_bytes_max;
     }
 }
 
@@ -356,6 +372,7 @@ async fn write_answers<W: AsyncWrite + Unpin>(
                 break;
             }
         };
+
         shared.broker.gateway_metrics().sent(frame.size_bytes());
         let too_slow = async {
             tokio::time::sleep(limits.taking_limit).await;
@@ -377,10 +394,12 @@ async fn write_answers<W: AsyncWrite + Unpin>(
                 return;
             }
         }
+
         if is_last {
             break;
         }
     }
+
     // The peer may be gone already.
     drop(within(limits.stall_limit, stream.shutdown()).await);
 }

@@ -237,12 +237,14 @@ pub(crate) async fn begin(
     producer: &Producer,
     turn: Option<CancellationToken>,
 ) -> BoxFuture<'static, Answer> {
-    let (number, version) = (received.header.api_key, received.header.api_version);
+    let number = received.header.api_key;
+    let version = received.header.api_version;
     let served = received.header.api().filter(|api| SERVED.contains(api));
     let Some(api) = served else {
         refuse(&cx, number, version);
         return std::future::ready(Answer::Close).boxed();
     };
+
     count(&cx, api, &received);
     if !api.versions().serves(version) {
         let answer = if api == ApiKey::ApiVersions {
@@ -253,6 +255,7 @@ pub(crate) async fn begin(
         };
         return std::future::ready(answer).boxed();
     }
+
     // If this node's metadata is no longer being updated, the client must send these lookups to another node.
     // Their responses have no error code for that, so close the connection instead.
     let is_lookup = matches!(
@@ -267,6 +270,7 @@ pub(crate) async fn begin(
     if knows_no_broker || (is_lookup && cx.broker().is_metadata_frozen()) {
         return std::future::ready(Answer::Close).boxed();
     }
+
     if api == ApiKey::Produce {
         // Boxed, because the state of a validation would otherwise enlarge every idle connection.
         return Box::pin(begin_produce(&cx, received, producer)).await;

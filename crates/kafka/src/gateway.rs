@@ -21,7 +21,8 @@ use crate::connection::{ConnectionSetting, serve};
 use crate::context::{GatewayCore, KafkaListener};
 use crate::lookup::missing_topics::MissingTopics;
 
-/// How many requests may list or describe groups at the same time.
+/// How many requests may list or describe groups at the same time. Coordinators build these responses before they count
+/// against the memory budget.
 const GROUP_DESCRIPTIONS_MAX: usize = 32;
 /// The pause after a failed accept, which avoids a busy loop when file descriptors run out.
 const ACCEPT_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
@@ -58,6 +59,7 @@ impl Gateway {
         let local_addr = first.1.local_addr();
         let mut ports = vec![first];
         ports.extend(others);
+
         let draining = CancellationToken::new();
         let fetch_sessions = Arc::new(FetchSessions::new(broker.config().memory));
         fetch_sessions.report_to(&broker, &env.clock);
@@ -74,12 +76,14 @@ impl Gateway {
             addresses: Addresses::default(),
             share_sessions: Arc::default(),
         });
+
         let setting = ConnectionSetting {
             shared,
             limits,
             budget: RequestBudget::new(&limits),
             draining: draining.clone(),
         };
+
         let acceptor = env.spawn.task(accept(ports, setting));
         Self {
             local_addr,
@@ -117,6 +121,7 @@ async fn accept(ports: Vec<BoundPort>, setting: ConnectionSetting) {
     let mut connections = JoinSet::new();
     let broker = &setting.shared.broker;
     let descriptors = &broker.config().client_descriptors;
+
     loop {
         let accepted = tokio::select! {
             biased;
@@ -125,6 +130,7 @@ async fn accept(ports: Vec<BoundPort>, setting: ConnectionSetting) {
             Some(_) = connections.join_next() => continue,
             accepted = incoming.next() => accepted,
         };
+
         match accepted {
             None => break,
             Some((id, Ok(connection))) => {
@@ -135,17 +141,14 @@ async fn accept(ports: Vec<BoundPort>, setting: ConnectionSetting) {
                         .take(ClientPriority::Application)
                         .filter(|_| has_room)
                 };
-                if let Some(permit) = setting
-                    .shared
-                    .unauthenticated
-                    .admit_or_displace(admit)
-                    .await
-                {
+                let unauthenticated = &setting.shared.unauthenticated;
+                if let Some(permit) = unauthenticated.admit_or_displace(admit).await {
                     let listener = KafkaListener::of(id, broker.config());
                     let serving = serve(connection, listener, setting.clone());
                     connections.spawn(serving.map(move |()| drop(permit)));
                     continue;
                 }
+
                 broker.gateway_metrics().connection_refused();
                 if let Some(left_out) = setting.shared.may_warn() {
                     let peer_addr = connection.peer_addr;
@@ -161,7 +164,9 @@ async fn accept(ports: Vec<BoundPort>, setting: ConnectionSetting) {
             }
         }
     }
+
     drop(incoming);
+    // Each connection ends itself within `drain_limit`, so only one that is stuck is aborted.
     let limit = setting.limits.drain_limit * 2;
     let drained = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(limit, drained).await.is_err() {

@@ -65,6 +65,7 @@ async fn answer(
         Err(Refusal::All(error)) => (Vec::new(), error),
         Err(Refusal::Each(errors)) => (errors, KafkaError::OPERATION_NOT_ATTEMPTED),
     };
+
     let mut errors = errors.into_iter();
     let mut result = |partition_index| AddPartitionsToTxnPartitionResult {
         partition_index,
@@ -75,6 +76,7 @@ async fn answer(
         name: topic.name,
         results_by_partition: topic.partitions.into_iter().map(&mut result).collect(),
     });
+
     AddPartitionsToTxnResult {
         transactional_id: request.transactional_id,
         topic_results: topics.collect(),

@@ -33,13 +33,16 @@ pub(crate) async fn handle(
         }
         Err(error) => vec![Err(denied(error)); request.entries.len()],
     };
+
     // The valid entries are applied atomically. Each invalid entry gets its own error.
     let good: Vec<_> = edits.iter().flatten().flatten().cloned().collect();
-    let altered = match good.is_empty() || request.validate_only {
-        true => Ok(()),
-        false => cx.broker().alter_access(&cx.principal, good).await,
+    let altered = if good.is_empty() || request.validate_only {
+        Ok(())
+    } else {
+        cx.broker().alter_access(&cx.principal, good).await
     };
     let altered = altered.map_err(AdminError::from);
+
     let result = |(entry, edits): (AlteredClientQuota, Result<Vec<_>, _>)| {
         let (error_code, error_message) = code_and_text(&edits.and(altered.clone()));
         AlteredClientQuotaResult {
@@ -66,6 +69,7 @@ fn edits(entries: &[AlteredClientQuota]) -> Vec<Result<Vec<AccessEdit>, AdminErr
         if repeated.contains(&entity) {
             return Err(AdminError::duplicate("the entity"));
         }
+
         let ops = entry.ops.iter();
         let ops = ops.filter(|op| !(op.remove && op.key == CONTROLLER_MUTATION_RATE));
         let edits = ops.map(|op| {
@@ -74,15 +78,17 @@ fn edits(entries: &[AlteredClientQuota]) -> Vec<Result<Vec<AccessEdit>, AdminErr
                 let text = format!("{} cannot be limited for this entity", op.key);
                 return Err(AdminError::invalid(text));
             }
-            let rate = match op.remove {
-                true => None,
-                false => Some(quota_entity::rate(key, op.value.get())?),
+            let rate = if op.remove {
+                None
+            } else {
+                Some(quota_entity::rate(key, op.value.get())?)
             };
             let entity = entity.clone();
             Ok(AccessEdit::SetQuota { entity, key, rate })
         });
         edits.collect()
     };
+
     entries.iter().zip(entities).map(of_entry).collect()
 }
 

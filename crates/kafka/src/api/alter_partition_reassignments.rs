@@ -17,7 +17,8 @@ use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, partition_index, topic_name};
 use crate::security::permissions::denied;
 
-/// The number of partitions processed concurrently.
+/// The number of partitions processed concurrently. Each waits for the controller, so they overlap their waits, but one
+/// request cannot flood it.
 const CONCURRENT: usize = 64;
 
 pub(crate) async fn handle(
@@ -33,8 +34,10 @@ pub(crate) async fn handle(
             ..AlterPartitionReassignmentsResponse::default()
         };
     }
+
     let limit = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let may_change_count = request.allow_replication_factor_change;
+
     let mut responses = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let name = topic.name.as_str();
@@ -54,6 +57,7 @@ pub(crate) async fn handle(
             name: topic.name,
         });
     }
+
     AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: may_change_count,
         responses,
@@ -70,13 +74,16 @@ async fn reassign(
 ) -> Result<(), AdminError> {
     let invalid =
         |error: &AdminError| cx.audit_refusal("reassign_replicas", Resource::Topic(topic), error);
+
     let topic = topic_name(topic).inspect_err(invalid)?;
     let index = partition_index(wanted.partition_index).inspect_err(invalid)?;
     let nodes = wanted.replicas.map(|ids| node_ids(&ids)).transpose();
     let nodes = nodes.inspect_err(invalid)?;
+
     if let Some(nodes) = nodes.as_ref().filter(|_| !may_change_count) {
         check_count(cx, &topic, index, nodes.len()).inspect_err(invalid)?;
     }
+
     match cx.admin().move_replicas(&topic, index, nodes, limit).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(AdminError::new(

@@ -17,6 +17,7 @@ pub(crate) async fn handle(
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
     let allowed = cx.may_use(ApiKey::AlterReplicaLogDirs).await;
+
     let mut response = AlterReplicaLogDirsResponse::default();
     for dir in request.dirs {
         let error_code = match allowed {
@@ -24,6 +25,7 @@ pub(crate) async fn handle(
             Ok(()) if Path::new(&dir.path) == cx.broker().config().data_dir => KafkaError::NONE,
             Ok(()) => KafkaError::LOG_DIR_NOT_FOUND,
         };
+
         let result = |partition_index| AlterReplicaLogDirPartitionResult {
             partition_index,
             error_code,
@@ -35,5 +37,6 @@ pub(crate) async fn handle(
             });
         }
     }
+
     response
 }

@@ -52,7 +52,9 @@ async fn alter(
 ) -> Result<Vec<AlterShareOffsetsTopicResponse>, ErrorReply> {
     let names = request.topics.iter().map(|it| it.topic_name.as_str());
     let (group, ids) = resolve(cx, API, &request.group_id, names.collect()).await?;
-    let (mut responses, mut offsets) = (Vec::new(), Vec::new());
+
+    let mut responses = Vec::new();
+    let mut offsets = Vec::new();
     for (topic, found) in request.topics.into_iter().zip(ids) {
         let partitions = topic
             .partitions
@@ -72,11 +74,13 @@ async fn alter(
             partitions,
         });
     }
+
     if !offsets.is_empty() {
         // Sorting keeps the partitions of a topic together, which makes the command cheap to apply.
         offsets.sort_by_key(|it| it.0);
         let edits = vec![ShareEdit::Create, ShareEdit::Reset(offsets)];
         edit(cx, group, edits).await?;
     }
+
     Ok(responses)
 }

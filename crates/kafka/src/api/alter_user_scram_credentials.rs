@@ -29,6 +29,7 @@ pub(crate) async fn handle(
     let deleted = request.deletions.iter().map(|one| one.name.clone());
     let set = request.upsertions.iter().map(|one| one.name.clone());
     let users: BTreeSet<String> = deleted.chain(set).collect();
+
     let outcomes = match alter(cx, request).await {
         Ok(outcomes) => outcomes,
         Err(error) => users
@@ -36,6 +37,7 @@ pub(crate) async fn handle(
             .map(|user| (user, Err(error.clone())))
             .collect_map(),
     };
+
     let result = |(user, outcome)| {
         let (error_code, error_message) = code_and_text(&outcome);
         AlterUserScramCredentialsResult {
@@ -59,11 +61,14 @@ async fn alter(
     if !is_own_password(cx, &request) {
         cx.may_use(api).await.map_err(denied)?;
     }
+
     // Only a deletion depends on the stored credentials, so only a deletion waits for their newest version.
-    let access = match request.deletions.is_empty() {
-        true => cx.broker().access(),
-        false => cx.broker().newest_access().await?,
+    let access = if request.deletions.is_empty() {
+        cx.broker().access()
+    } else {
+        cx.broker().newest_access().await?
     };
+
     let mut outcomes = Outcomes::new();
     let mut seen = BTreeSet::new();
     let deletions = request.deletions.iter().map(|one| {
@@ -74,13 +79,16 @@ async fn alter(
         let edit = upsertion(one);
         (one.name.clone(), one.mechanism, edit)
     });
+
     for (name, mechanism, edit) in deletions.chain(upsertions) {
-        let edit = match seen.insert((name.clone(), mechanism)) {
-            true => edit,
-            false => Err(AdminError::new(
+        let is_first = seen.insert((name.clone(), mechanism));
+        let edit = if is_first {
+            edit
+        } else {
+            Err(AdminError::new(
                 KafkaError::DUPLICATE_RESOURCE,
                 "a password cannot be altered twice in one request",
-            )),
+            ))
         };
         let outcome = outcomes.entry(name).or_insert_with(|| Ok(Vec::new()));
         match (outcome, edit) {
@@ -89,6 +97,7 @@ async fn alter(
             (Err(_), _) => {}
         }
     }
+
     let with_upsertion: BTreeSet<_> = request.upsertions.iter().map(|one| &one.name).collect();
     for (name, outcome) in &outcomes {
         if let Err(error) = outcome {
@@ -101,6 +110,7 @@ async fn alter(
             cx.audit_refusal(action, format!("user '{name}'"), error);
         }
     }
+
     let edits: Vec<_> = outcomes.values().flatten().flatten().cloned().collect();
     if !edits.is_empty() {
         cx.broker().alter_access(&cx.principal, edits).await?;

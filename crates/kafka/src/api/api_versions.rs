@@ -22,16 +22,15 @@ pub(crate) async fn handle(
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
     if version >= NAMED_FROM {
-        let (name, version) = (
-            &request.client_software_name,
-            &request.client_software_version,
-        );
+        let name = &request.client_software_name;
+        let version = &request.client_software_version;
         if !is_software_name(name) || !is_software_name(version) {
             return ApiVersionsResponse {
                 error_code: KafkaError::INVALID_REQUEST,
                 ..ApiVersionsResponse::default()
             };
         }
+
         cx.connection
             .is_java
             .store(name == JAVA_CLIENT, Ordering::Relaxed);
@@ -41,9 +40,12 @@ pub(crate) async fn handle(
         cx.connection
             .producer
             .set_resends_in_order(resends_in_order(name));
-        let (peer_addr, client_id) = (cx.peer_addr, cx.client_id.as_deref().unwrap_or(""));
+
+        let peer_addr = cx.peer_addr;
+        let client_id = cx.client_id.as_deref().unwrap_or("");
         tracing::debug!(%peer_addr, client_id, software = %name, %version, "Kafka client");
     }
+
     let response = ApiVersionsResponse {
         api_keys: SERVED.iter().map(|&api| advertised(api)).collect(),
         ..ApiVersionsResponse::default()

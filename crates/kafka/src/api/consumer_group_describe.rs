@@ -38,14 +38,9 @@ pub(crate) async fn handle(
         if !seen.insert(group_id.clone()) {
             continue;
         }
-        let described = match describe(
-            cx,
-            ApiKey::ConsumerGroupDescribe,
-            MembershipKind::Consumer,
-            &group_id,
-        )
-        .await
-        {
+
+        let api = ApiKey::ConsumerGroupDescribe;
+        let described = match describe(cx, api, MembershipKind::Consumer, &group_id).await {
             Ok(group) => hide_members(cx, group_of(cx, group)).await,
             Err((error_code, error_message)) => DescribedConsumerGroup {
                 error_code,
@@ -59,6 +54,7 @@ pub(crate) async fn handle(
             ..described
         });
     }
+
     ConsumerGroupDescribeResponse {
         groups,
         ..ConsumerGroupDescribeResponse::default()
@@ -102,6 +98,7 @@ pub(super) async fn describe(
     let may = cx.may_use_group(api, group_id).await;
     let group = may.and_then(|()| joined_group(group_id));
     let group = group.map_err(|error| (error, None))?;
+
     let not_found = |why| {
         (
             KafkaError::GROUP_ID_NOT_FOUND,

@@ -45,9 +45,11 @@ pub(crate) async fn handle(
 ) -> ConsumerGroupHeartbeatResponse {
     if version < OWN_IDS_FROM && request.member_epoch == JOIN_EPOCH && request.member_id.is_empty()
     {
-        let (high, low) = (cx.env().rng.next_u64(), cx.env().rng.next_u64());
+        let high = cx.env().rng.next_u64();
+        let low = cx.env().rng.next_u64();
         request.member_id = format!("{high:016x}{low:016x}");
     }
+
     let member_id = request.member_id.clone();
     match beat(cx, request).await {
         Ok(Accepted { reply, interval_ms }) => ConsumerGroupHeartbeatResponse {
@@ -113,6 +115,7 @@ fn validation_error(request: &ConsumerGroupHeartbeatRequest) -> Option<&'static 
     let subscribes =
         request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
     let owned = request.topic_partitions.as_deref();
+
     match () {
         () if request.group_id.is_empty() => Some("GroupId can't be empty."),
         () if request.member_id.is_empty() => Some("MemberId can't be empty."),
@@ -143,20 +146,19 @@ fn heartbeat(
         Some(name) => {
             let known = ASSIGNORS.iter().find(|(known, _)| *known == name);
             let unsupported = Some("The server assignors are uniform and range.");
-            Some(
-                known
-                    .ok_or((KafkaError::UNSUPPORTED_ASSIGNOR, unsupported))?
-                    .1,
-            )
+            let (_, assignor) = known.ok_or((KafkaError::UNSUPPORTED_ASSIGNOR, unsupported))?;
+            Some(*assignor)
         }
     };
     let owned = request.topic_partitions.map(owned_partitions).transpose()?;
+
     // Drop invalid topic names from the subscription, because a topic with such a name can never be created.
     let names = |names: Vec<String>| {
         names
             .into_iter()
             .filter_map(|name| TopicName::new(name).ok())
     };
+
     Ok(Heartbeat {
         member_id: member_id(&request.member_id).map_err(|error| (error, None))?,
         member_epoch: request.member_epoch,

@@ -23,10 +23,12 @@ pub(crate) async fn handle(
     let intent = intent(request.validate_only, request.timeout_ms);
     let names = request.topics.iter().map(|topic| topic.name.as_str());
     let allowed = cx.may_use_topics(ApiKey::CreatePartitions, names).await;
+
     let mut named = BTreeMap::new();
     for topic in &request.topics {
         *named.entry(topic.name.as_str()).or_insert(0) += 1;
     }
+
     let mut results = Vec::with_capacity(named.len());
     for topic in &request.topics {
         let may = allowed.check(&topic.name).map_err(denied);
@@ -43,6 +45,7 @@ pub(crate) async fn handle(
             error_message,
         });
     }
+
     CreatePartitionsResponse {
         results,
         ..CreatePartitionsResponse::default()
@@ -61,9 +64,11 @@ async fn add(
             .unless(matches!(intent, Intent::Check))
             .failed(&error.message);
     };
+
     if is_duplicate {
         return Err(AdminError::duplicate("the topic")).inspect_err(refused);
     }
+
     let name = topic_name(&topic.name).inspect_err(refused)?;
     let count = u32::try_from(topic.count).map_err(|_| {
         let text = format!(
@@ -80,6 +85,7 @@ async fn add(
             Some(nodes.collect::<Result<Vec<_>, _>>().inspect_err(refused)?)
         }
     };
+
     let has_assignment = nodes.is_some();
     let added = cx.admin().add_partitions(&name, count, nodes, intent).await;
     added.map_err(|failure| {

@@ -34,12 +34,14 @@ pub(crate) async fn handle(
     let intent = intent(request.validate_only, request.timeout_ms);
     let names = request.topics.iter().map(|topic| topic.name.as_str());
     let allowed = &cx.may_use_topics(ApiKey::CreateTopics, names).await;
+
     let repeated = repeated(request.topics.iter().map(|topic| topic.name.as_str()));
     let mut answered = BTreeSet::new();
     let once = request
         .topics
         .iter()
         .filter(|topic| answered.insert(topic.name.as_str()));
+
     let results = once.map(|topic| {
         let is_duplicate = repeated.contains(topic.name.as_str());
         async move {
@@ -51,6 +53,7 @@ pub(crate) async fn handle(
         }
     });
     let results: Vec<_> = results.collect();
+
     CreateTopicsResponse {
         topics: stream::iter(results).buffered(CONCURRENT).collect().await,
         ..CreateTopicsResponse::default()
@@ -67,11 +70,14 @@ async fn create(
         cx.audit("create_topic", Resource::Topic(&topic.name))
             .unless(matches!(intent, Intent::Check))
     };
-    let plan = match is_duplicate {
-        true => Err(AdminError::duplicate("the topic")),
-        false => plan(topic),
+
+    let plan = if is_duplicate {
+        Err(AdminError::duplicate("the topic"))
+    } else {
+        plan(topic)
     };
     let plan = plan.inspect_err(|error| audit().failed(&error.message))?;
+
     let has_assignment = plan.nodes.is_some();
     let made = cx.admin().make_topic(plan, intent).await;
     made.map_err(|failure| {
@@ -90,6 +96,7 @@ fn plan(topic: &CreatableTopic) -> Result<TopicPlan, AdminError> {
     } else {
         Some(assigned(topic)?)
     };
+
     let mut configs = BTreeMap::new();
     for config in &topic.configs {
         let Some(value) = &config.value else {
@@ -98,6 +105,7 @@ fn plan(topic: &CreatableTopic) -> Result<TopicPlan, AdminError> {
         };
         configs.insert(config.name.clone(), value.clone());
     }
+
     Ok(TopicPlan {
         name,
         partitions: count(
@@ -179,21 +187,23 @@ fn result(
         ..CreatableTopicResult::default()
     };
     let Ok(topic) = outcome else { return base };
+
     let topic_id = match intent {
         Intent::CarryOut { .. } => topic.topic_id,
         Intent::Check => TopicId([0; 16]),
     };
     let made = Resource::Topic(name);
-    if !cx
+    let sees_configs = cx
         .broker()
-        .sees(&cx.principal, Operation::DescribeConfigs, made)
-    {
+        .sees(&cx.principal, Operation::DescribeConfigs, made);
+    if !sees_configs {
         return CreatableTopicResult {
             topic_id,
             topic_config_error_code: KafkaError::TOPIC_AUTHORIZATION_FAILED,
             ..base
         };
     }
+
     let entries = topic_entries(cx, &topic.config);
     let configs = entries.into_iter().map(|entry| CreatableTopicConfigs {
         name: entry.name.to_owned(),

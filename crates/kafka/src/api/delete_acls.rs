@@ -44,6 +44,7 @@ async fn delete(
 ) -> Result<Vec<DeleteAclsFilterResult>, AdminError> {
     may_change_acls(cx, ApiKey::DeleteAcls).await?;
     let access = cx.broker().newest_access().await?;
+
     let mut seen = BTreeSet::new();
     let matching = filters.iter().map(|filter| {
         // The first of equal filters deletes the ACLs, so the response does not repeat them.
@@ -56,11 +57,13 @@ async fn delete(
     for error in matching.iter().filter_map(|one| one.as_ref().err()) {
         cx.audit_refusal("delete_acl", "the cluster", error);
     }
+
     let rules: BTreeSet<Acl> = matching.iter().flatten().flatten().cloned().collect();
     if !rules.is_empty() {
         let edits = rules.into_iter().map(AclEdit::Remove).collect();
         cx.broker().alter_acls(&cx.principal, edits).await?;
     }
+
     let result = |matching: Result<Vec<Acl>, AdminError>| match matching {
         Ok(rules) => DeleteAclsFilterResult {
             matching_acls: rules.iter().map(deleted).collect(),

@@ -16,10 +16,11 @@ use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, partition_error, partition_index, topic_name};
 use crate::security::permissions::denied;
 
-/// Partitions trimmed at once.
+/// The number of partitions that are trimmed concurrently, so that their commits overlap.
 const CONCURRENT: usize = 32;
-/// The bounds on the timeout of a whole request.
+/// The bounds on the timeout of a whole request. A client may send 0, which must still leave time for a commit.
 const LIMIT_MIN: Duration = Duration::from_secs(1);
+/// A request must not hold its connection for as long as a client likes.
 const LIMIT_MAX: Duration = Duration::from_secs(120);
 /// Stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -59,7 +60,9 @@ async fn delete_in(
         }),
         Err(denied) => Err(denied),
     };
-    let (topic_id, name) = (&topic_id, topic.name.as_str());
+
+    let topic_id = &topic_id;
+    let name = topic.name.as_str();
     let deleting = topic.partitions.iter().map(|partition| async move {
         let outcome = match topic_id {
             Ok(topic_id) => {
@@ -70,10 +73,12 @@ async fn delete_in(
             }
             Err(error) => Err(error.clone()),
         };
+
         let (low_watermark, error_code) = match outcome {
             Ok(log_start) => (log_start.0, KafkaError::NONE),
             Err(error) => {
                 let partition = partition.partition_index;
+                // A valid name has at most 249 bytes, so this shortens only invalid ones.
                 let topic = format!("{name:.255}");
                 tracing::info!(topic, partition, error = %error.message, "failed to delete records");
                 (NO_OFFSET, error.code)
@@ -86,6 +91,7 @@ async fn delete_in(
         }
     });
     let deleting: Vec<_> = deleting.collect();
+
     DeleteRecordsTopicResult {
         name: name.to_owned(),
         partitions: stream::iter(deleting).buffered(CONCURRENT).collect().await,

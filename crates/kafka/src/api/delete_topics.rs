@@ -37,6 +37,7 @@ pub(crate) async fn handle(
             })
             .collect();
     }
+
     let refusals = refusals(cx, &topics).await;
     let named = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
     let repeated = repeated(topics.iter().map(named));
@@ -44,6 +45,7 @@ pub(crate) async fn handle(
     let once = topics
         .into_iter()
         .filter(|topic| answered.insert(named(topic)));
+
     let results = once.map(|topic| {
         let is_duplicate = repeated.contains(&named(&topic));
         let refused = refusals.get(&named(&topic)).cloned();
@@ -63,6 +65,7 @@ pub(crate) async fn handle(
         }
     });
     let results: Vec<_> = results.collect();
+
     DeleteTopicsResponse {
         responses: stream::iter(results).buffered(CONCURRENT).collect().await,
         ..DeleteTopicsResponse::default()
@@ -78,6 +81,7 @@ async fn refusals(
     if cx.is_open() {
         return refusals;
     }
+
     let mut named = Vec::with_capacity(topics.len());
     for topic in topics {
         let key = (topic.name.clone(), topic.topic_id);
@@ -91,6 +95,7 @@ async fn refusals(
             },
         }
     }
+
     let names = named.iter().map(|(_, name)| name.as_str());
     let allowed = cx.may_use_topics(ApiKey::DeleteTopics, names).await;
     for (key, name) in named {
@@ -98,6 +103,7 @@ async fn refusals(
             refusals.insert(key, denied(error));
         }
     }
+
     refusals
 }
 

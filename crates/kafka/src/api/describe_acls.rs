@@ -41,6 +41,7 @@ async fn find(
     }
     cx.may_use(ApiKey::DescribeAcls).await.map_err(denied)?;
     filter.check()?;
+
     let access = cx.broker().newest_access().await?;
     let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
     let rules = access.acls().map(|rule| WireAcl::from(&rule));
@@ -53,6 +54,7 @@ async fn find(
             permission_type: rule.permission_type,
         });
     }
+
     let resource = |((resource_type, resource_name, pattern_type), acls)| DescribeAclsResource {
         resource_type,
         resource_name,

@@ -41,6 +41,7 @@ async fn find(
 ) -> Result<Vec<ClientQuotaEntry>, AdminError> {
     let may = cx.may_use(ApiKey::DescribeClientQuotas).await;
     may.map_err(denied)?;
+
     let components = &request.components;
     if !repeated(components.iter().map(|one| one.entity_type.as_str())).is_empty() {
         return Err(AdminError::duplicate("an entity type"));
@@ -51,6 +52,7 @@ async fn find(
         let text = format!("unknown quota entity type '{}'", unknown.entity_type);
         return Err(AdminError::invalid(text));
     }
+
     let access = cx.broker().access();
     let entries = access.quotas().map(|(entity, quotas)| ClientQuotaEntry {
         entity: parts(entity),
@@ -62,6 +64,7 @@ async fn find(
             })
             .collect(),
     });
+
     let fits = |entry: &ClientQuotaEntry| {
         let is_exact = !request.strict || entry.entity.len() == components.len();
         is_exact && components.iter().all(|one| has(&entry.entity, one))

@@ -25,6 +25,7 @@ pub(crate) async fn handle(
         endpoint_type: request.endpoint_type,
         ..DescribeClusterResponse::default()
     };
+
     match request.endpoint_type {
         BROKERS => {}
         CONTROLLERS => {
@@ -40,6 +41,7 @@ pub(crate) async fn handle(
         let text = "the node has not joined a cluster yet";
         return refused(KafkaError::BROKER_NOT_AVAILABLE, text);
     };
+
     let nodes = cx.nodes();
     let shown = nodes
         .iter()

@@ -73,6 +73,7 @@ async fn entries(
     let kind = ConfigResourceKind::of(resource.resource_type)?;
     cx.may_configure(ApiKey::DescribeConfigs, kind, name)
         .await?;
+
     match kind {
         ConfigResourceKind::Topic => {
             let mut entries = topic_entries(cx, &topic_config(cx, name).await?);

@@ -39,6 +39,7 @@ pub(crate) async fn handle(
         if !seen.insert(group_id.clone()) {
             continue;
         }
+
         let described = match describe(cx, &group_id).await {
             Ok(group) => group,
             Err(error) => undescribed(version, error),
@@ -49,6 +50,7 @@ pub(crate) async fn handle(
             ..described
         });
     }
+
     DescribeGroupsResponse {
         groups,
         ..DescribeGroupsResponse::default()
@@ -89,16 +91,14 @@ async fn describe(cx: &RequestContext, group_id: &str) -> Result<DescribedGroup,
 fn group_of(cx: &RequestContext, group: Description) -> DescribedGroup {
     let mut names = TopicNames::new(cx);
     let is_native = group.kind == MembershipKind::Native;
+
     let member_of = |member: MemberDescription| {
-        let (member_metadata, member_assignment, client_id) = match is_native {
-            true => {
-                let assignment = assignment(&mut names, &member);
-                (subscription(&member), assignment, member.member_id.clone())
-            }
-            false => {
-                let (metadata, assignment) = (member.metadata, member.assignment);
-                (metadata.into(), assignment.into(), member.client.client_id)
-            }
+        let (member_metadata, member_assignment, client_id) = if is_native {
+            let assignment = assignment(&mut names, &member);
+            (subscription(&member), assignment, member.member_id.clone())
+        } else {
+            let metadata = member.metadata.into();
+            (metadata, member.assignment.into(), member.client.client_id)
         };
         DescribedGroupMember {
             member_id: member.member_id,
@@ -109,6 +109,7 @@ fn group_of(cx: &RequestContext, group: Description) -> DescribedGroup {
             member_assignment,
         }
     };
+
     DescribedGroup {
         group_state: state_name(group.state).to_owned(),
         protocol_type: group.protocol_type,

@@ -21,6 +21,7 @@ pub(crate) async fn handle(
             ..DescribeLogDirsResponse::default()
         };
     }
+
     let data_dir = &cx.broker().config().data_dir;
     let available = cx.env().vfs.available_bytes(data_dir);
     let usable_bytes = available.ok().and_then(|bytes| i64::try_from(bytes).ok());
@@ -32,6 +33,7 @@ pub(crate) async fn handle(
         total_bytes: -1,
         usable_bytes: usable_bytes.unwrap_or(-1),
     };
+
     DescribeLogDirsResponse {
         results: vec![dir],
         ..DescribeLogDirsResponse::default()
@@ -49,6 +51,7 @@ fn topics(
         });
         named.collect()
     });
+
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for replica in cx.broker().hosted_replicas() {
         let partition_index = i32::try_from(replica.partition.0).unwrap_or(i32::MAX);
@@ -56,6 +59,7 @@ fn topics(
         if wanted.as_ref().is_some_and(|wanted| !wanted.contains(&key)) {
             continue;
         }
+
         let partition = DescribeLogDirsPartition {
             partition_index,
             partition_size: i64::try_from(replica.size_bytes).unwrap_or(i64::MAX),
@@ -68,6 +72,7 @@ fn topics(
             .or_default()
             .push(partition);
     }
+
     let topics = topics.into_iter();
     topics
         .map(|(name, partitions)| DescribeLogDirsTopic { name, partitions })

@@ -23,6 +23,7 @@ pub(crate) async fn handle(
 ) -> DescribeProducersResponse {
     let names = request.topics.iter().map(|topic| topic.name.as_str());
     let allowed = cx.may_use_topics(ApiKey::DescribeProducers, names).await;
+
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut seen = BTreeSet::new();
     for topic in request.topics {
@@ -30,6 +31,7 @@ pub(crate) async fn handle(
             Ok(()) => find(cx, &topic.name).await,
             Err(error) => Err(denied(error)),
         };
+
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for partition_index in topic.partition_indexes {
             let outcome = match &topic_id {
@@ -45,11 +47,13 @@ pub(crate) async fn handle(
                 active_producers: outcome.unwrap_or_default(),
             });
         }
+
         topics.push(DescribeProducersTopicResponse {
             name: topic.name,
             partitions,
         });
     }
+
     DescribeProducersResponse {
         topics,
         ..DescribeProducersResponse::default()

@@ -24,6 +24,7 @@ pub(crate) async fn handle(
     if let Err(error) = cx.may_use(ApiKey::DescribeQuorum).await {
         return refused(denied(error));
     }
+
     let group = match &request.topics[..] {
         [topic] if topic.topic_name == METADATA_TOPIC => cx.broker().metadata_group().await,
         _ => {
@@ -34,6 +35,7 @@ pub(crate) async fn handle(
             ));
         }
     };
+
     match group {
         Ok(group) => DescribeQuorumResponse {
             topics: vec![DescribeQuorumTopicResponse {

@@ -52,6 +52,7 @@ async fn describe(
         Err(Error::UnknownGroup) => Vec::new(),
         Err(failure) => return Err(group_error(&failure)),
     };
+
     let lists_all = queries.is_none();
     let queries = queries.unwrap_or_else(|| {
         let all = known.iter().map(|it| ShareOffsetsTopicQuery {
@@ -60,8 +61,11 @@ async fn describe(
         });
         all.collect()
     });
+
     let names: Vec<_> = queries.iter().map(|it| it.topic_name.as_str()).collect();
-    let (allowed, mut topics) = (cx.may_use_topics(API, names).await, Vec::new());
+    let allowed = cx.may_use_topics(API, names).await;
+
+    let mut topics = Vec::new();
     for ShareOffsetsTopicQuery {
         topic_name,
         partitions,
@@ -71,6 +75,7 @@ async fn describe(
         if lists_all && checked == Err(KafkaError::TOPIC_AUTHORIZATION_FAILED) {
             continue;
         }
+
         let topic = known
             .iter()
             .find(|it| checked.is_ok() && it.name.as_str() == topic_name);
@@ -84,16 +89,15 @@ async fn describe(
                 checked.err().unwrap_or_default(),
             ),
         };
-        let (topic_id, partitions) = (
-            topic.map(|it| it.topic_id).unwrap_or_default(),
-            partitions.into_iter().map(partition).collect(),
-        );
+        let topic_id = topic.map(|it| it.topic_id).unwrap_or_default();
+        let partitions = partitions.into_iter().map(partition).collect();
         topics.push(ShareOffsetsTopic {
             topic_name,
             topic_id,
             partitions,
         });
     }
+
     Ok(topics)
 }
 

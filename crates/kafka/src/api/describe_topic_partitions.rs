@@ -16,7 +16,8 @@ use crate::lookup::endpoints::Endpoints;
 use crate::offsets_topic;
 use crate::security::authorized_operations;
 
-/// The maximum number of partitions per page, regardless of the limit in the request.
+/// The maximum number of partitions per page, regardless of the limit in the request. This is the default of Kafka's
+/// `max.request.partition.size.limit`.
 const PAGE_MAX: usize = 2000;
 
 pub(crate) async fn handle(
@@ -27,6 +28,7 @@ pub(crate) async fn handle(
     if has_invalid_cursor(&request) {
         return refuse(request);
     }
+
     let endpoints = cx.endpoints();
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let mut page = PagedResponse {
@@ -34,6 +36,7 @@ pub(crate) async fn handle(
         topics: Vec::new(),
         next: None,
     };
+
     let (from_topic, from_partition) = match &request.cursor {
         Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index),
         None => ("", 0),
@@ -49,6 +52,7 @@ pub(crate) async fn handle(
     let allowed = cx
         .may_use_topics(ApiKey::DescribeTopicPartitions, named)
         .await;
+
     for name in names.range(from_topic.to_owned()..) {
         let skip = if name == from_topic {
             from_partition
@@ -65,6 +69,7 @@ pub(crate) async fn handle(
             break;
         }
     }
+
     DescribeTopicPartitionsResponse {
         topics: page.topics,
         next_cursor: page.next,
@@ -141,11 +146,13 @@ impl PagedResponse {
                 return true;
             }
         };
+
         let left = info.partitions.get(skip..).unwrap_or_default();
         if self.remaining == 0 && !left.is_empty() {
             self.end_before(name, skip);
             return false;
         }
+
         let here = &left[..left.len().min(self.remaining)];
         let partitions = here
             .iter()
@@ -158,6 +165,7 @@ impl PagedResponse {
             partitions: partitions.collect(),
             topic_authorized_operations: operations,
         });
+
         self.remaining -= here.len();
         let is_whole = here.len() == left.len();
         if !is_whole {

@@ -29,6 +29,7 @@ pub(crate) async fn handle(
         if !seen.insert(transactional_id.clone()) {
             continue;
         }
+
         transaction_states.push(match find(cx, &transactional_id).await {
             Ok(found) => described(cx, found),
             Err(error_code) => DescribedTransaction {
@@ -38,6 +39,7 @@ pub(crate) async fn handle(
             },
         });
     }
+
     DescribeTransactionsResponse {
         throttle_time_ms: 0,
         transaction_states,

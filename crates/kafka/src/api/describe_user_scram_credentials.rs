@@ -38,27 +38,29 @@ async fn describe(
 ) -> Result<Vec<DescribeUserScramCredentialsResult>, AdminError> {
     let api = ApiKey::DescribeUserScramCredentials;
     cx.may_use(api).await.map_err(denied)?;
-    let access = match cx.is_open() {
-        true => cx.broker().access(),
-        false => cx.broker().newest_access().await?,
+
+    let access = if cx.is_open() {
+        cx.broker().access()
+    } else {
+        cx.broker().newest_access().await?
     };
+
     let Some(named) = request.users.filter(|users| !users.is_empty()) else {
         let with_password = access.users().filter(|(_, user)| !user.records.is_empty());
         return Ok(with_password
             .map(|(name, user)| found(name.as_str(), user))
             .collect());
     };
+
     let repeated = repeated(named.iter().map(|user| user.name.clone()));
     let names: BTreeSet<String> = named.into_iter().map(|user| user.name).collect();
-    let named = names
-        .into_iter()
-        .map(|name| match repeated.contains(&name) {
-            true => {
-                let text = format!("user '{name}' is named more than once");
-                failed(name, KafkaError::DUPLICATE_RESOURCE, text)
-            }
-            false => one(&access, name),
-        });
+    let named = names.into_iter().map(|name| {
+        if repeated.contains(&name) {
+            let text = format!("user '{name}' is named more than once");
+            return failed(name, KafkaError::DUPLICATE_RESOURCE, text);
+        }
+        one(&access, name)
+    });
     Ok(named.collect())
 }
 

@@ -16,13 +16,14 @@ use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, partition_index, topic_name};
 use crate::security::permissions::denied;
 
-/// Elections at once.
+/// The number of concurrent elections. Each briefly interrupts writes, so a request does not start all of them at once.
 const CONCURRENT: usize = 64;
 /// Kafka's codes for the election types. Version 0 of the request always asks for a preferred leader election.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
-/// The bounds on the timeout of a whole request.
+/// The bounds on the timeout of a whole request. A client may send 0, which must still leave time for a transfer.
 const LIMIT_MIN: Duration = Duration::from_secs(1);
+/// A request must not hold its connection for as long as a client likes.
 const LIMIT_MAX: Duration = Duration::from_secs(120);
 
 pub(crate) async fn handle(
@@ -40,11 +41,13 @@ pub(crate) async fn handle(
             ..ElectLeadersResponse::default()
         };
     }
+
     let names_all = request.topic_partitions.is_none();
     let topics = request.topic_partitions.unwrap_or_else(|| all(cx));
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let limit = Duration::from_millis(timeout_ms).clamp(LIMIT_MIN, LIMIT_MAX);
     let end = cx.env().clock.now() + limit;
+
     let mut results = Vec::with_capacity(topics.len());
     for topic in topics {
         let name = topic.topic.as_str();
@@ -59,6 +62,7 @@ pub(crate) async fn handle(
         });
         let elections: Vec<_> = elections.collect();
         let outcomes = stream::iter(elections).buffered(CONCURRENT);
+
         // If the request is for all partitions, the response lists only the partitions that needed an election.
         let reported = outcomes.filter(|(_, outcome)| {
             let needless =
@@ -73,6 +77,7 @@ pub(crate) async fn handle(
             });
         }
     }
+
     ElectLeadersResponse {
         replica_election_results: results,
         ..ElectLeadersResponse::default()
@@ -117,6 +122,7 @@ async fn check(
     let topic = topic_name(topic)?;
     let partition = partition_index(index)?;
     cx.broker().known_topic(&topic).await?;
+
     let Some((preferred, is_alive)) = cx.broker().preferred_leader(&topic, partition) else {
         let text = format!("there is no partition {index}");
         return Err(AdminError::new(
@@ -124,6 +130,7 @@ async fn check(
             text,
         ));
     };
+
     if kind == UNCLEAN {
         return Err(refuse_unclean(cx, &topic, partition));
     }
@@ -134,6 +141,7 @@ async fn check(
             text,
         ));
     }
+
     Ok((topic, partition, preferred))
 }
 

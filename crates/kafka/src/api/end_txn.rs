@@ -48,12 +48,15 @@ async fn end(
     let producer = cx
         .transactional_producer(API, &request.transactional_id, identity)
         .await?;
-    let outcome = match request.committed {
-        true => TransactionOutcome::Commit,
-        false => TransactionOutcome::Abort,
+
+    let outcome = if request.committed {
+        TransactionOutcome::Commit
+    } else {
+        TransactionOutcome::Abort
     };
     let bumps_epoch = version >= BUMPS_EPOCH_FROM;
     let ended = cx.broker().end_transaction(producer, outcome, bumps_epoch);
+
     let may_be_early = bumps_epoch && request.committed;
     match ended.await.map_err(|failure| coordinator_error(&failure)) {
         Err(KafkaError::INVALID_TXN_STATE)

@@ -30,6 +30,7 @@ pub(crate) async fn handle(
             ..FindCoordinatorResponse::default()
         };
     }
+
     let found = find(cx, request.key, request.key_type).await;
     FindCoordinatorResponse {
         error_code: found.error_code,
@@ -47,6 +48,7 @@ async fn find(cx: &RequestContext, key: String, key_type: i8) -> FoundCoordinato
         TRANSACTION => transaction_coordinator(cx, &key).await,
         _ => Err(KafkaError::INVALID_REQUEST),
     };
+
     match found.and_then(|node| endpoint_of(cx, node)) {
         Ok(endpoint) => FoundCoordinator {
             key,

@@ -19,7 +19,8 @@ const ID_FIRST_FROM: i16 = 4;
 /// From this request version on, a static member that is the group leader can be told to skip computing the
 /// assignment.
 const SKIPS_FROM: i16 = 9;
-/// The maximum length of the client id or instance id that prefixes a new member id.
+/// The maximum length of the client id or instance id that prefixes a new member id. Clients choose those ids, and the
+/// member id must stay within its own limit.
 const PREFIX_BYTES_MAX: usize = 128;
 
 pub(crate) async fn handle(
@@ -39,6 +40,7 @@ pub(crate) async fn handle(
         },
         Err(error) => Err(error),
     };
+
     match outcome {
         Ok(JoinOutcome::Joined(joined)) => JoinGroupResponse {
             generation_id: joined.generation.0,
@@ -82,10 +84,12 @@ fn join(cx: &RequestContext, version: i16, request: JoinGroupRequest) -> Result<
         name: one.name,
         metadata: one.metadata.to_vec(),
     };
+
     let session_timeout_ms = u32::try_from(request.session_timeout_ms).unwrap_or_default();
     // Version 0 of the request has no rebalance timeout. A timeout of 0 is also treated as absent, because no
     // member could rejoin within 0 ms.
     let rebalance_timeout_ms = u32::try_from(request.rebalance_timeout_ms).unwrap_or_default();
+
     let client_id = cx.client_id.as_deref().unwrap_or_default();
     let prefix = request.group_instance_id.as_deref().unwrap_or(client_id);
     Ok(Join {

@@ -26,6 +26,7 @@ pub(crate) async fn handle(
         }],
         _ => request.members,
     };
+
     let outcomes = match leave(cx, &request.group_id, &members).await {
         Ok(outcomes) => outcomes,
         Err(error_code) => {
@@ -35,12 +36,14 @@ pub(crate) async fn handle(
             };
         }
     };
+
     if version <= 2 {
         return LeaveGroupResponse {
             error_code: outcomes.first().copied().unwrap_or(KafkaError::NONE),
             ..LeaveGroupResponse::default()
         };
     }
+
     let answer = |(member, error_code): (LeaveGroupMember, KafkaError)| LeaveGroupMemberResponse {
         member_id: member.member_id,
         group_instance_id: member.group_instance_id,
@@ -60,11 +63,13 @@ async fn leave(
 ) -> Result<Vec<KafkaError>, KafkaError> {
     cx.may_use_group(ApiKey::LeaveGroup, group_id).await?;
     let group = joined_group(group_id)?;
+
     let departure = |member: &LeaveGroupMember| Departure {
         member_id: MemberId::new(member.member_id.clone()).ok(),
         instance_id: member.group_instance_id.clone(),
     };
     let departures = members.iter().map(departure).collect();
+
     // Find the members that an administrator is removing. A member that leaves by itself sends its own member
     // id, whereas an admin client sends only the instance id or gives `ADMIN_REASON` as the reason.
     let removed = members.iter().filter(|member| {
@@ -77,6 +82,7 @@ async fn leave(
             .unwrap_or(&member.member_id)
     });
     let removed: Vec<_> = removed.collect();
+
     match cx.admin().remove_members(group, departures, &removed).await {
         Ok(outcomes) => Ok(outcomes
             .into_iter()

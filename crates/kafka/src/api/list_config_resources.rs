@@ -26,6 +26,7 @@ pub(crate) async fn handle(
             ..ListConfigResourcesResponse::default()
         };
     }
+
     let kinds: Result<Vec<_>, _> = if version < TYPES_FROM {
         Ok(vec![ConfigResourceKind::ClientMetrics])
     } else if request.resource_types.is_empty() {
@@ -42,6 +43,7 @@ pub(crate) async fn handle(
             ..ListConfigResourcesResponse::default()
         };
     };
+
     let resources = kinds.into_iter().flat_map(|kind| {
         let named = move |resource_name| ConfigResource {
             resource_name,

@@ -22,6 +22,7 @@ pub(crate) async fn handle(
             };
         }
     };
+
     let sees = |resource: Resource<'_>| {
         cx.broker()
             .sees(&cx.principal, Operation::Describe, resource)
@@ -32,6 +33,7 @@ pub(crate) async fn handle(
             && is_wanted(&request.states_filter, &group.group_state)
             && is_wanted(&request.types_filter, &group.group_type)
     });
+
     ListGroupsResponse {
         groups: groups.collect(),
         ..ListGroupsResponse::default()

@@ -70,11 +70,13 @@ async fn in_topic(
         None if topic.name == offsets_topic::NAME => Ok(offsets_topic::ID),
         None => topic_lookup::by_name(cx, &topic.name).await,
     };
+
     let partitions = topic.partitions.iter().map(|partition| {
         let index = partition.partition_index;
-        let key = match twice.contains(&(topic.name.as_str(), index)) {
-            true => Err(denied.unwrap_or(KafkaError::INVALID_REQUEST)),
-            false => found.and_then(|id| partition_key(id, index)),
+        let key = if twice.contains(&(topic.name.as_str(), index)) {
+            Err(denied.unwrap_or(KafkaError::INVALID_REQUEST))
+        } else {
+            found.and_then(|id| partition_key(id, index))
         };
         async move {
             match key {
@@ -84,6 +86,7 @@ async fn in_topic(
         }
     });
     let partitions = join_all(partitions).await;
+
     ListOffsetsTopicResponse {
         name: topic.name.clone(),
         partitions,
@@ -107,6 +110,7 @@ async fn find(
         at_ms if at_ms >= 0 => OffsetSought::Timestamp(at_ms),
         _ => return failed(partition, KafkaError::UNSUPPORTED_VERSION),
     };
+
     let request = ListOffset {
         key,
         current_epoch: topic_lookup::stated_epoch(partition.current_leader_epoch),
@@ -117,6 +121,7 @@ async fn find(
         offsets_topic::ID => offsets_topic::list_offset(cx, key.partition, sought),
         _ => cx.broker().list_offset(request).await,
     };
+
     match found {
         Ok(found) => offset_response(partition, found),
         Err(failure) => failed(partition, error_of(&failure, version)),

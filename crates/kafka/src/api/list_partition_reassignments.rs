@@ -35,6 +35,7 @@ pub(crate) async fn handle(
             };
         }
     };
+
     let mut topics: BTreeMap<String, Vec<OngoingPartitionReassignment>> = BTreeMap::new();
     for one in moves {
         let partition_index = i32::try_from(one.partition.0).unwrap_or(i32::MAX);
@@ -44,6 +45,7 @@ pub(crate) async fn handle(
             found.push(ongoing(&one, partition_index));
         }
     }
+
     let topics = topics.into_iter();
     ListPartitionReassignmentsResponse {
         topics: topics

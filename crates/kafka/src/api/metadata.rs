@@ -22,7 +22,8 @@ use crate::offsets_topic;
 use crate::security::authorized_operations;
 use crate::security::permissions::AllowedTopics;
 
-/// How long a response waits for new partitions to elect their first leader.
+/// How long a response waits for new partitions to elect their first leader. That normally takes one election. The
+/// limit is short, because later responses on the connection wait too.
 const LEADERS_LIMIT: Duration = Duration::from_secs(1);
 /// The id that stands for none.
 const NO_TOPIC: TopicId = TopicId([0; 16]);
@@ -38,6 +39,7 @@ pub(crate) async fn handle(
         None => true,
         Some(topics) => version == 0 && topics.is_empty(),
     };
+
     let mut topics = if wants_all {
         cx.broker().first_leaders(None, LEADERS_LIMIT).await;
         let infos = cx.broker().led_topics().await;
@@ -48,11 +50,13 @@ pub(crate) async fn handle(
     } else {
         named(cx, version, &request, &endpoints).await
     };
+
     for topic in &mut topics {
         let name = topic.name.as_deref().unwrap_or_default();
         let operations = authorized_operations::on_topic(cx, name, with_operations);
         topic.topic_authorized_operations = operations;
     }
+
     let cluster_operations = request.include_cluster_authorized_operations;
     let with_failed = !(wants_all || topics.is_empty() || cx.is_java());
     MetadataResponse {
@@ -259,6 +263,7 @@ async fn by_name(
     let Ok(topic) = TopicName::new(name) else {
         return failed(KafkaError::INVALID_TOPIC_EXCEPTION);
     };
+
     let known = match name {
         offsets_topic::NAME => offsets_topic::info(cx),
         _ => cx.broker().topic_named(&topic),
@@ -266,6 +271,7 @@ async fn by_name(
     if let Some(info) = known {
         return found(&info, endpoints);
     }
+
     if let Err(error) = confirmed {
         return failed(error);
     }
@@ -281,6 +287,7 @@ async fn by_name(
             return failed(topic_error(&failure));
         }
     }
+
     failed(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
@@ -327,6 +334,7 @@ pub(super) fn partition(info: &PartitionInfo, endpoints: &Endpoints) -> Metadata
         .replicas
         .iter()
         .filter(|&&node| !endpoints.is_alive(node));
+
     let leader = info.leader.filter(|&leader| endpoints.is_alive(leader));
     let (error_code, leader_id) = match leader {
         None => (KafkaError::LEADER_NOT_AVAILABLE, -1),
@@ -335,6 +343,7 @@ pub(super) fn partition(info: &PartitionInfo, endpoints: &Endpoints) -> Metadata
             None => (KafkaError::LISTENER_NOT_FOUND, -1),
         },
     };
+
     MetadataResponsePartition {
         error_code,
         partition_index: i32::try_from(info.partition.0).unwrap_or(i32::MAX),

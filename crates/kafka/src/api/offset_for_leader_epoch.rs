@@ -25,12 +25,14 @@ pub(crate) async fn handle(
 ) -> OffsetForLeaderEpochResponse {
     let names = request.topics.iter().map(|topic| topic.topic.as_str());
     let allowed = cx.may_use_topics(ApiKey::OffsetForLeaderEpoch, names).await;
+
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let topic_id = match allowed.check(&topic.topic) {
             Ok(()) => find(cx, &topic.topic).await,
             Err(error) => Err(denied(error)),
         };
+
         let topic_id = &topic_id;
         let ends = topic.partitions.iter().map(|wanted| async move {
             let end = match topic_id {
@@ -45,6 +47,7 @@ pub(crate) async fn handle(
             partitions: stream::iter(ends).buffered(CONCURRENT).collect().await,
         });
     }
+
     OffsetForLeaderEpochResponse {
         topics,
         ..OffsetForLeaderEpochResponse::default()

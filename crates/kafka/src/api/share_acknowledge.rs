@@ -48,6 +48,7 @@ async fn serve(
         ));
     }
     let session = sessions::advance(cx, &member, request.share_session_epoch).await?;
+
     let ids: Vec<_> = request.topics.iter().map(|it| it.topic_id).collect();
     let denied = denied_topics(cx, API, ids.into_iter()).await;
     let commits =
@@ -55,7 +56,9 @@ async fn serve(
     if request.share_session_epoch == CLOSE_EPOCH {
         session.release_all();
     }
-    let (commits, mut partitions) = (commits.await, BTreeMap::new());
+
+    let commits = commits.await;
+    let mut partitions = BTreeMap::new();
     let named = request.topics.iter().flat_map(|topic| {
         topic
             .partitions
@@ -78,6 +81,7 @@ async fn serve(
             },
         );
     }
+
     Ok(ShareAcknowledgeResponse {
         acquisition_lock_timeout_ms: cx
             .broker()

@@ -28,7 +28,8 @@ use crate::share::{Fault, acknowledgements, by_topic, denied_topics, index_of, k
 const API: ApiKey = ApiKey::ShareFetch;
 /// The acquire mode in which `MaxRecords` is a strict limit (KIP-1206).
 const RECORD_LIMIT: i8 = 1;
-/// The longest delay of a refusal that the client would repeat at once.
+/// The longest delay of a refusal that the client would repeat at once. This is the default of Kafka's
+/// `fetch.max.wait.ms`, so the client is no slower than on an empty partition.
 const REFUSAL_DELAY_MAX_MS: i32 = 500;
 
 type Reads = Vec<(PartitionKey, Result<LockedRecords, Fault>)>;
@@ -221,8 +222,10 @@ async fn read_while_allowed(
     partitions: Arc<ShareAssignment>,
     may_wait: bool,
 ) -> Reads {
-    let (broker, connection, version) =
-        (cx.broker(), &cx.connection, cx.broker().access().version());
+    let broker = cx.broker();
+    let connection = &cx.connection;
+    let version = cx.broker().access().version();
+
     let client_id = cx.client_id.as_deref().unwrap_or_default();
     let fetch = ShareFetch {
         partitions,
@@ -239,11 +242,14 @@ async fn read_while_allowed(
             .unwrap_or(0),
         is_native: false,
     };
+
     let reads = tokio::select! {
         biased;
         () = connection.reading_ended.cancelled() => Vec::new(),
         reads = broker.share_fetch(session, &fetch) => reads,
     };
+
+    // The session or the ACLs may have changed during the wait.
     let mut denied = BTreeMap::new();
     if cx.principal.has_session_ended() {
         denied.extend(
@@ -264,27 +270,23 @@ async fn read_while_allowed(
                 .map(|id| (id, Fault::Broker(Error::NotLeader(None)))),
         );
     }
+
     let mut allowed = Reads::with_capacity(reads.len());
     for (key, read) in reads {
-        allowed.push((
-            key,
-            match (read, denied.get(&key.topic_id)) {
-                (Ok(locked), Some(fault)) => {
-                    let unseen = locked.acquired.into_iter().map(|it| Acknowledgement {
-                        offsets: it.offsets,
-                        outcome: Outcome::Return,
-                    });
-                    // If this fails, the locks have ended already.
-                    drop(
-                        broker
-                            .share_acknowledge(session, key, &unseen.collect::<Vec<_>>())
-                            .await,
-                    );
-                    Err(fault.clone())
-                }
-                (read, _) => read.map_err(Fault::Broker),
-            },
-        ));
+        let read = match (read, denied.get(&key.topic_id)) {
+            (Ok(locked), Some(fault)) => {
+                let unseen = locked.acquired.into_iter().map(|it| Acknowledgement {
+                    offsets: it.offsets,
+                    outcome: Outcome::Return,
+                });
+                let unseen: Vec<_> = unseen.collect();
+                // If this fails, the locks have ended already.
+                drop(broker.share_acknowledge(session, key, &unseen).await);
+                Err(fault.clone())
+            }
+            (read, _) => read.map_err(Fault::Broker),
+        };
+        allowed.push((key, read));
     }
     allowed
 }
@@ -328,6 +330,7 @@ impl Response<'_> {
         for (key, read) in reads {
             let read = read.map_err(|fault| fault.describe(self.cx, key, &mut self.hints));
             let partition = self.of(key);
+
             match read {
                 Ok(LockedRecords { batches, acquired }) => {
                     partition.records = batches.into_iter().collect();
@@ -339,15 +342,14 @@ impl Response<'_> {
                     });
                     partition.acquired_records = acquired.collect();
                 }
-                Err(described) => {
-                    (
-                        partition.error_code,
-                        partition.error_message,
-                        partition.current_leader,
-                    ) = described
+                Err((code, message, leader)) => {
+                    partition.error_code = code;
+                    partition.error_message = message;
+                    partition.current_leader = leader;
                 }
             }
         }
+
         bytes
     }
 }

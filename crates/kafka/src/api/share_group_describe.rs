@@ -20,7 +20,8 @@ pub(crate) async fn handle(
     _version: i16,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
-    let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut groups = Vec::new();
+    let mut seen = BTreeSet::new();
     // Repeating the name of a large group must not multiply the response.
     for group_id in request.group_ids.iter().filter(|it| seen.insert(*it)) {
         let described =
@@ -41,6 +42,7 @@ pub(crate) async fn handle(
             ..described
         });
     }
+
     ShareGroupDescribeResponse {
         groups,
         ..ShareGroupDescribeResponse::default()
@@ -50,6 +52,7 @@ pub(crate) async fn handle(
 async fn group_of(cx: &RequestContext, group_id: &str) -> Result<DescribedShareGroup, ErrorReply> {
     let api = ApiKey::ShareGroupDescribe;
     let group = describe(cx, api, MembershipKind::Share, group_id).await?;
+
     let named: Vec<_> = group
         .members
         .iter()
@@ -66,6 +69,7 @@ async fn group_of(cx: &RequestContext, group_id: &str) -> Result<DescribedShareG
         .await
         .are_all()
         .map_err(hidden)?;
+
     let member = |it: MemberDescription| DescribedShareGroupMember {
         assignment: assignment(cx, &it.assigned),
         member_id: it.member_id,

@@ -30,6 +30,7 @@ pub(crate) async fn handle(
 ) -> TxnOffsetCommitResponse {
     let topics = std::mem::take(&mut request.topics);
     let topics: Vec<OffsetCommitRequestTopic> = topics.into_iter().map(plain_topic).collect();
+
     let (refusals, outcome) = match committer(cx, &request).await {
         Ok((producer, group, member)) => {
             let (offsets, refusals) = check_offsets(cx, API, &topics).await;
@@ -48,6 +49,7 @@ pub(crate) async fn handle(
         }
         Err(error) => (Refusals::new(), Err(error)),
     };
+
     let mut topics = outcomes(topics, &refusals, outcome.err().unwrap_or(KafkaError::NONE));
     for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         partition.error_code = for_version(partition.error_code, API, version);

@@ -129,6 +129,7 @@ fn topic_entry(setting: &Setting, config: &TopicConfig, node: &[NodeSetting]) ->
     let default = of_node.and_then(|other| other.value.as_deref());
     let default = default.unwrap_or(setting.default).to_owned();
     let default_source = of_node.map_or(ConfigSource::Default, |other| other.source);
+
     let mut synonyms = Vec::new();
     if let Some(value) = config.overrides().get(setting.key) {
         synonyms.push((setting.key, value.clone(), ConfigSource::Topic));
@@ -139,6 +140,7 @@ fn topic_entry(setting: &Setting, config: &TopicConfig, node: &[NodeSetting]) ->
         }
         synonyms.push((key, default.clone(), default_source));
     }
+
     let (value, source) = match synonyms.first() {
         Some((_, value, source)) => (value.clone(), *source),
         None => (default, default_source),

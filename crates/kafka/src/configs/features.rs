@@ -36,6 +36,7 @@ pub(crate) fn with_features(response: ApiVersionsResponse, level: Level) -> ApiV
         max_version_level: version,
         min_version_level: version,
     };
+
     let mut finalized_features = vec![
         finalized("metadata.version", METADATA_VERSION),
         finalized("group.version", GROUP_VERSION),
@@ -46,6 +47,7 @@ pub(crate) fn with_features(response: ApiVersionsResponse, level: Level) -> ApiV
     if level >= Level::QUEUES {
         finalized_features.push(finalized("share.version", SHARE_VERSION));
     }
+
     ApiVersionsResponse {
         supported_features: vec![
             supported("metadata.version", METADATA_VERSION_MIN, METADATA_VERSION),

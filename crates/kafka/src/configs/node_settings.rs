@@ -155,6 +155,7 @@ fn of_groups(config: &NodeConfig) -> [NodeSetting; 6] {
         source: ConfigSource::Default,
         doc,
     };
+
     [
         set(
             "group.consumer.heartbeat.interval.ms",
@@ -201,6 +202,7 @@ fn of_transactions(config: &NodeConfig) -> [NodeSetting; 2] {
         source: ConfigSource::Node,
         doc,
     };
+
     [
         set(
             "transaction.max.timeout.ms",
@@ -223,8 +225,10 @@ fn configured(cx: &RequestContext, config: &NodeConfig) -> Vec<NodeSetting> {
         source: ConfigSource::Node,
         doc,
     };
+
     let replication = cx.broker().node_ids().len().clamp(1, 3).to_string();
     let data_dir = config.data_dir.display().to_string();
+
     vec![
         set(
             "auto.create.topics.enable",
@@ -274,12 +278,14 @@ fn identity(cx: &RequestContext, config: &NodeConfig) -> [NodeSetting; 5] {
         source: ConfigSource::Node,
         doc,
     };
+
     let node_id = Some(kafka_id(config.node_id).to_string());
     let endpoints = cx.endpoints();
     let listener = endpoints.get(config.node_id).map(|endpoint| {
         let protocol = protocol(cx, cx.listener.tls_port);
         format!("{protocol}://{}:{}", endpoint.host, endpoint.port)
     });
+
     [
         set(
             "broker.id",

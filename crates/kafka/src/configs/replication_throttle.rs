@@ -74,6 +74,7 @@ pub(crate) async fn alter(
     let node = is_this_node(cx, name)
         .inspect_err(refused)?
         .then(|| cx.broker().node_id());
+
     let mut edits = Vec::new();
     for config in configs {
         if let Some(throttle) = throttle(&config.name) {
@@ -83,6 +84,7 @@ pub(crate) async fn alter(
     if validate_only || edits.is_empty() {
         return Ok(());
     }
+
     let settings: Vec<_> = edits
         .iter()
         .map(|(throttle, bytes)| (throttle.name, *bytes))

@@ -151,6 +151,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         if deadline < self.idle.deadline() {
             self.idle.as_mut().reset(deadline);
         }
+
         let mut read = loop {
             tokio::select! {
                 biased;
@@ -164,6 +165,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         if read == 0 {
             return Err(ReadEnd::Closed);
         }
+
         let rest = async {
             while read < size.len() {
                 match self.stream.read(&mut size[read..]).await? {
@@ -177,6 +179,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         within(self.limits.stall_limit, rest)
             .await
             .map_err(stalled)??;
+
         let claimed = i32::from_be_bytes(size);
         match usize::try_from(claimed) {
             Ok(size) if size > 0 && size <= max => Ok(size),

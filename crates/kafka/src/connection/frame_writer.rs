@@ -12,7 +12,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
 use crate::connection::limits::within;
 
-/// Slices in one write.
+/// The maximum number of slices in one vectored write. It is well below the limit of 1,024 on Linux and macOS.
 const SLICES_MAX: usize = 64;
 
 /// Why a response could not be written.
@@ -42,6 +42,7 @@ pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(
         if wrote == 0 {
             return Err(std::io::Error::from(std::io::ErrorKind::WriteZero).into());
         }
+
         while wrote > 0 {
             let slice: &mut Bytes = &mut slices[done];
             let taken = wrote.min(slice.len());
@@ -55,6 +56,7 @@ pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(
             }
         }
     }
+
     let flushed = within(stall_limit, stream.flush()).await;
     flushed.map_err(|_| WriteEnd::Slow(stall_limit))??;
     Ok(())

@@ -73,6 +73,8 @@ impl GatewayLimits {
     #[must_use]
     pub fn for_node(config: &NodeConfig) -> Self {
         let (defaults, bound) = (Self::default(), config.memory);
+        // Under a memory bound, the three request budgets take a sixteenth, a sixteenth and a thirty-second of it (ADR
+        // 58).
         let in_progress_bytes = bound.share_bytes(16, defaults.in_progress_bytes_max);
         let grown_bytes = defaults.in_progress_bytes_max * bound.in_flight_growth();
         Self {
@@ -94,22 +96,30 @@ impl GatewayLimits {
 impl Default for GatewayLimits {
     fn default() -> Self {
         Self {
+            // A node replaces this with the limit that it derives from its resources (ADR 74).
             connections_max: 4096,
+            // These two bound what an unauthenticated client can hold. A SASL exchange needs far less.
             login_limit: Duration::from_secs(10),
             login_frame_bytes_max: 64 << 10,
             frame_bytes_max: 100 << 20,
             first_frame_bytes_max: 2 << 20,
+            // Far more than the five requests that an idempotent producer keeps in flight.
             pipeline_max: 64,
+            // The default of `limits.produce_memory`, because a Produce request needs both budgets.
             in_progress_bytes_max: 64 << 20,
+            // One frame of the largest size.
             large_in_progress_bytes_max: 100 << 20,
             small_in_progress_bytes_max: 64 << 20,
             elements_max: 1 << 21,
+            // Kafka's clients give up on a request after 30 seconds by default.
             first_request_limit: Duration::from_secs(30),
             idle_limit: Duration::from_secs(600),
             stall_limit: Duration::from_secs(30),
+            // These two apply only while memory is short and other clients wait, so they are much shorter.
             taking_limit: Duration::from_secs(2),
             response_wait_limit: Duration::from_secs(5),
             bytes_per_second_min: 64 << 10,
+            // Enough for a commit in progress, without delaying a restart for long.
             drain_limit: Duration::from_secs(2),
         }
     }

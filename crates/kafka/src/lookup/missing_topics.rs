@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::context::RequestContext;
 
-/// The maximum number of topics that are logged.
+/// The maximum number of topics that are logged. Clients choose the names, so the set of logged ones needs a bound.
 const TOPICS_MAX: usize = 1_000;
 
 /// The missing topics that have already been logged.

@@ -10,7 +10,8 @@ use floe_model::{ProducerEpoch, ProducerId, TransactionError, TransactionalId};
 use crate::context::RequestContext;
 use crate::errors::NO_TRANSACTIONS;
 
-/// How many characters of an invalid transactional id are logged.
+/// How many characters of an invalid transactional id are logged. The client chooses the id, and its beginning is
+/// enough to recognize it.
 const LOGGED_CHARS_MAX: usize = 64;
 
 impl RequestContext {

@@ -21,6 +21,7 @@ pub(super) fn batch_of(record: &OffsetsRecord) -> Option<StampedBatch> {
         put_string(&mut key, topic.as_str())?;
         key.put_u32(index.0);
     }
+
     let mut value = None;
     if let Some(committed) = &record.committed {
         let value = value.insert(Vec::new());
@@ -30,6 +31,7 @@ pub(super) fn batch_of(record: &OffsetsRecord) -> Option<StampedBatch> {
         put_string(value, &committed.metadata)?;
         value.put_i64(record.timestamp_ms);
     }
+
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push(&Record {
         timestamp_ms: record.timestamp_ms,
@@ -37,6 +39,7 @@ pub(super) fn batch_of(record: &OffsetsRecord) -> Option<StampedBatch> {
         value: value.map(Into::into),
         headers: Vec::new(),
     });
+
     let mut batch = StampedBatch::split(builder.build()).ok()?;
     // Without an epoch, clients do not check for truncation after a failover.
     batch.stamp(record.offset, LeaderEpoch(-1));

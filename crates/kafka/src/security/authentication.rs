@@ -138,6 +138,7 @@ impl Login {
         if let Some(exchange) = self.unframed() {
             return Admission::Answered(Box::pin(self.take_token(cx, exchange, frame)).await);
         }
+
         let received = match RequestHeader::decode(frame) {
             Ok((header, body)) => RawRequest {
                 header,
@@ -152,6 +153,7 @@ impl Login {
             }
         };
         cx.note_client_id(received.header.client_id.as_deref());
+
         match (&self.stage, received.header.api()) {
             (Stage::Over, _) => Admission::Answered(Answer::Close),
             _ if cx.principal.has_session_ended() => self.reject(cx, SESSION_ENDED),
@@ -213,14 +215,15 @@ impl Login {
                 );
             }
         }
-        match self
+
+        let lacks_tls = self
             .unused_tls
             .as_ref()
-            .is_some_and(|tls| tls.is_required())
-        {
-            true => self.reject(cx, "the port now requires TLS: use SASL_SSL"),
-            false => Admission::Request(received),
+            .is_some_and(|tls| tls.is_required());
+        if lacks_tls {
+            return self.reject(cx, "the port now requires TLS: use SASL_SSL");
         }
+        Admission::Request(received)
     }
 
     fn unframed(&self) -> Option<Exchange> {
@@ -266,12 +269,14 @@ impl Login {
             self.stage = Stage::Over;
             return Answer::Close;
         };
+
         let offered = self.mechanisms(cx);
         let chosen = offered.iter().find(|one| one.name() == request.mechanism);
         let response = |error_code| SaslHandshakeResponse {
             error_code,
             mechanisms: offered.iter().map(|one| one.name().to_owned()).collect(),
         };
+
         match chosen {
             Some(&mechanism) => {
                 let answer = response(KafkaError::NONE);
@@ -296,6 +301,7 @@ impl Login {
                     }
                     _ => "PLAIN requires TLS".to_owned(),
                 };
+
                 let reason = format!("SASL mechanism '{wanted}' is not offered; {cause}");
                 cx.audit_failed_authentication(None, &reason);
                 let answer = response(KafkaError::UNSUPPORTED_SASL_MECHANISM);
@@ -320,6 +326,7 @@ impl Login {
             self.stage = Stage::Over;
             return Answer::Close;
         };
+
         let reply = self.take(cx, exchange, &request.auth_bytes.0).await;
         let (is_over, response) = match reply {
             LoginReply::Bytes(bytes) => {
@@ -346,6 +353,7 @@ impl Login {
                 (true, response)
             }
         };
+
         let answer = dispatch::encode::<SaslAuthenticateRequest>(&response, &received.header);
         if is_over { last(answer) } else { answer }
     }
@@ -380,15 +388,17 @@ impl Login {
             }
             next => next,
         };
+
         match next {
             Step::Continue(answer, server) => {
                 self.stage = Stage::Begun(exchange, server);
                 LoginReply::Bytes(answer)
             }
             Step::Done(answer, user, proof) => {
-                match self.begin_session(cx, exchange.mechanism, user, proof) {
-                    true => LoginReply::Bytes(answer),
-                    false => LoginReply::Nothing,
+                if self.begin_session(cx, exchange.mechanism, user, proof) {
+                    LoginReply::Bytes(answer)
+                } else {
+                    LoginReply::Nothing
                 }
             }
             Step::Refused { user, reason } => {
@@ -414,6 +424,7 @@ impl Login {
         proof: Proof,
     ) -> bool {
         tracing::debug!(peer_addr = %cx.peer_addr, %user, "a Kafka client authenticated");
+
         match proof {
             Proof::Password(credential) => {
                 let scram = (mechanism != SaslMechanism::Plain).then_some(credential.mechanism);
@@ -424,6 +435,7 @@ impl Login {
         if cx.principal.has_session_ended() {
             return false;
         }
+
         self.unused_tls = cx
             .env()
             .net
@@ -432,6 +444,7 @@ impl Login {
         if let Some(tls) = &self.unused_tls {
             cx.broker().note_plaintext_login(&cx.principal, &**tls);
         }
+
         let now = cx.env().clock.now();
         let lifetime = cx.broker().session_lifetime_of(&cx.principal);
         self.session = Some(Session {

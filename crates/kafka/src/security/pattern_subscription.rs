@@ -30,13 +30,15 @@ impl PatternCache {
 impl RequestContext {
     /// Replaces the member's pattern with the matching topic names while ACLs are enforced, and restores it afterwards.
     pub(crate) fn name_topics(&self, group: &GroupName, beat: &mut Heartbeat) {
-        let (broker, cache) = (self.broker(), &self.connection.pattern);
+        let broker = self.broker();
+        let cache = &self.connection.pattern;
         let state = broker.metadata_state();
         let record = state
             .group(group)
             .filter(|it| it.kind == MembershipKind::Consumer);
         let member = record.and_then(|it| it.members.get(&beat.member_id));
         let (stored, mut named) = member.and_then(stored_pattern).unwrap_or_default();
+
         let dormant = TopicPattern::inside_dormant(&stored).and_then(|text| cache.compile(text));
         if let Some(dormant) = &dormant {
             named.retain(|name| !dormant.matches(name.as_str()));
@@ -44,6 +46,7 @@ impl RequestContext {
             beat.pattern
                 .get_or_insert_with(|| dormant.as_str().to_owned());
         }
+
         let text = beat.pattern.as_deref().unwrap_or(&stored);
         if text.is_empty() || matches!(broker.access_phase(), Some(Phase::Open | Phase::Prepared)) {
             return;
@@ -52,6 +55,7 @@ impl RequestContext {
         let Some(pattern) = cache.compile(text) else {
             return;
         };
+
         let sees = |name: &&TopicName| {
             let topic = Resource::Topic(name.as_str());
             broker.sees(&self.principal, Operation::Describe, topic)

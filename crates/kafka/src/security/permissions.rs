@@ -433,6 +433,7 @@ impl RequestContext {
             TopicPermission::ToDelete => RequiredPermission::DeleteTopic(name),
         });
         let asked: Vec<_> = asked.collect();
+
         match self.broker().authorize_each(&self.principal, &asked).await {
             Authorization::All => AllowedTopics::all(),
             Authorization::Some {
@@ -443,9 +444,10 @@ impl RequestContext {
                 let denied = outcomes.filter(|(_, is_met)| !is_met);
                 AllowedTopics {
                     denied: denied.map(|(name, _)| name.to_owned()).collect(),
-                    error: match is_certain {
-                        true => KafkaError::TOPIC_AUTHORIZATION_FAILED,
-                        false => kafka_error(&Error::NotController(None), required.asked),
+                    error: if is_certain {
+                        KafkaError::TOPIC_AUTHORIZATION_FAILED
+                    } else {
+                        kafka_error(&Error::NotController(None), required.asked)
                     },
                 }
             }

@@ -14,7 +14,9 @@ pub(crate) const IP: &str = "ip";
 
 /// The entity that a client names.
 pub(crate) fn entity(parts: &[ClientQuotaEntity]) -> Result<QuotaEntity, AdminError> {
-    let (mut user, mut client_id, mut address) = (None, None, None);
+    let mut user = None;
+    let mut client_id = None;
+    let mut address = None;
     for part in parts {
         let name = part.entity_name.clone();
         let named = name.clone().map_or(QuotaName::Default, QuotaName::Named);
@@ -35,6 +37,7 @@ pub(crate) fn entity(parts: &[ClientQuotaEntity]) -> Result<QuotaEntity, AdminEr
             return Err(AdminError::duplicate("an entity type"));
         }
     }
+
     match (user, client_id, address) {
         (None, None, Some(address)) => Ok(QuotaEntity::Address(address)),
         (None, None, None) => Err(AdminError::invalid("the quota entity is empty")),

@@ -39,9 +39,11 @@ fn decode<'a>(
     batches: impl Iterator<Item = &'a AcknowledgementBatch>,
     may_renew: bool,
 ) -> Result<Vec<Acknowledgement>, &'static str> {
-    let (mut all, mut floor) = (Vec::<Acknowledgement>::new(), 0);
+    let mut all = Vec::<Acknowledgement>::new();
+    let mut floor = 0;
     for batch in batches {
-        let (first, types) = (batch.first_offset, &batch.acknowledge_types);
+        let first = batch.first_offset;
+        let types = &batch.acknowledge_types;
         if first < floor || batch.last_offset < first {
             return Err("the offsets of acknowledgements must ascend without overlapping");
         }
@@ -49,17 +51,20 @@ fn decode<'a>(
             .last_offset
             .checked_add(1)
             .ok_or("an offset is too large")?;
+
         let each = match i64::try_from(types.len()) {
             Ok(1) => floor - first,
             Ok(count) if count == floor - first => 1,
             _ => return Err("a batch of acknowledgements needs one type, or one for each offset"),
         };
+
         for (place, &kind) in (0..).zip(types) {
-            let (start, outcome) = (Offset(first + place), outcome_of(kind, may_renew)?);
-            match all
+            let start = Offset(first + place);
+            let outcome = outcome_of(kind, may_renew)?;
+            let adjacent = all
                 .last_mut()
-                .filter(|it| it.offsets.end == start && it.outcome == outcome)
-            {
+                .filter(|it| it.offsets.end == start && it.outcome == outcome);
+            match adjacent {
                 Some(last) => last.offsets.end = start + each,
                 None => all.push(Acknowledgement {
                     offsets: start..start + each,
@@ -71,6 +76,7 @@ fn decode<'a>(
             }
         }
     }
+
     Ok(all)
 }
 
@@ -101,12 +107,11 @@ pub(crate) async fn apply(
                 .extend(&partition.acknowledgement_batches);
         }
     }
+
     let mut commits = Vec::with_capacity(by_partition.len());
     for (key, batches) in by_partition {
-        let commit = match (
-            denied.get(&key.topic_id),
-            decode(batches.into_iter(), may_renew),
-        ) {
+        let decoded = decode(batches.into_iter(), may_renew);
+        let commit = match (denied.get(&key.topic_id), decoded) {
             (Some(fault), _) => Err(fault.clone()),
             (None, Err(reason)) => Err(Fault::Gateway(AdminError::invalid(reason))),
             (None, Ok(all)) => cx
@@ -117,6 +122,7 @@ pub(crate) async fn apply(
         };
         commits.push(async move { (key, async { commit?.await.map_err(Fault::Broker) }.await) });
     }
+
     join_all(commits)
 }
 

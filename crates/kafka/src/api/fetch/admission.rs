@@ -91,6 +91,7 @@ async fn find_keys(
     locality: &Locality,
 ) -> Vec<Result<PartitionKey, Fault>> {
     let allowed = allowed_topics(cx, wanted).await;
+
     let mut topics = BTreeMap::new();
     let mut keys = Vec::with_capacity(wanted.len());
     for one in wanted {
@@ -112,12 +113,14 @@ async fn find_keys(
                 found
             }
         };
+
         let key = topic_id.and_then(|topic_id| partition_key(topic_id, *index));
         keys.push(match key {
             Ok(key) => check_position(cx, one, key, locality).await.map(|()| key),
             Err(error) => Err(Fault::Here(error)),
         });
     }
+
     keys
 }
 
@@ -141,6 +144,7 @@ async fn allowed_topics(cx: &RequestContext, wanted: &[PartitionFetch]) -> Reada
     if cx.is_open() {
         return readable;
     }
+
     let state = cx.broker().metadata_state();
     let topics: BTreeSet<&FetchedTopic> = wanted.iter().map(|one| &one.partition.0).collect();
     let named = topics.into_iter().filter_map(|topic| {
@@ -153,6 +157,7 @@ async fn allowed_topics(cx: &RequestContext, wanted: &[PartitionFetch]) -> Reada
         Some((topic, name))
     });
     let named: Vec<(&FetchedTopic, &str)> = named.collect();
+
     let names = named.iter().map(|(_, name)| *name);
     let allowed = cx.may_use_topics(ApiKey::Fetch, names).await;
     for (topic, name) in named {

@@ -12,6 +12,8 @@ use floe_broker::api::PartitionKey;
 use floe_model::{NodeId, Offset};
 use parking_lot::Mutex;
 
+/// How long the leader serves such a consumer. Each failed redirect delays the consumer, so the next one must not come
+/// soon.
 const SERVED_FOR: Duration = Duration::from_secs(30);
 /// A connection forgets its redirects at this number, because entries of deleted topics are not removed otherwise.
 const PARTITIONS_MAX: usize = 16_384;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use floe_model::{GroupName, Offset, TopicIdPartition};
 use parking_lot::Mutex;
 
-/// The longest pause between two offset commits of the same series. A commit after a longer pause starts a new
-/// series.
+/// The longest pause between two offset commits of the same series. A commit after a longer pause starts a new series.
+/// Consumers commit every five seconds by default, so a running one stays well within it.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of partitions that are tracked for one series of offset commits. Beyond this number a new
 /// series starts, which bounds the memory used per connection.
@@ -52,6 +52,7 @@ impl StandaloneCommits {
             offsets: BTreeMap::new(),
         });
         series.last_at = now;
+
         let mut is_reset = false;
         for (partition, offset) in offsets {
             let before = series.offsets.insert(partition, offset);

@@ -53,6 +53,7 @@ pub(crate) fn check(
     let invalid = |text: &str| BatchRefusal::new(KafkaError::INVALID_RECORD, text);
     let records = records.filter(|records| !records.is_empty());
     let records = records.ok_or_else(|| invalid("the request contains no record batch"))?;
+
     // The magic byte has the same position in every message format.
     match records.get(16) {
         None => return Err(corrupt("the record batch is truncated")),
@@ -62,6 +63,7 @@ pub(crate) fn check(
     let Ok(header) = BatchHeader::read(&records) else {
         return Err(corrupt("the record batch is truncated"));
     };
+
     let stated = usize::try_from(header.batch_length).unwrap_or(0) + LENGTH_END;
     if stated > records.len() || stated < BATCH_HEADER_BYTES {
         return Err(corrupt("the length of the record batch is wrong"));
@@ -69,6 +71,7 @@ pub(crate) fn check(
     if stated < records.len() {
         return Err(invalid("only one record batch per partition is accepted"));
     }
+
     if header.is_control() {
         return Err(invalid("clients may not send control batches"));
     }
@@ -84,6 +87,7 @@ pub(crate) fn check(
         let text = "clients may not set the timestamp type to LogAppendTime";
         return Err(BatchRefusal::new(KafkaError::INVALID_TIMESTAMP, text));
     }
+
     match header.compression() {
         Err(_) => Err(invalid("unknown compression")),
         Ok(Compression::Zstd) if version < ZSTD_FROM => {

@@ -119,6 +119,7 @@ pub(super) async fn step(
             let access: Arc<Access> = cx.broker().access();
             let nonce = cx.broker().login_nonce();
             let find = |user: &str| (mechanism, access.scram_record(user, mechanism));
+
             match ScramServer::first(message, &nonce, find) {
                 Ok((server, answer)) => Step::Continue(answer, Box::new(server)),
                 Err(error) => Step::refused(None, error),
@@ -135,14 +136,17 @@ pub(super) async fn step(
                 )
             }
             Err(error) => {
-                let (user, found) = (server.claimed_user(), server.found());
-                match cx
+                let user = server.claimed_user();
+                let found = server.found();
+                let is_sure = cx
                     .broker()
                     .is_refused_for_sure(user, mechanism, found)
-                    .await
-                {
-                    true => Step::refused(Some(user), error),
-                    false => Step::unsure(Some(user), STALE),
+                    .await;
+
+                if is_sure {
+                    Step::refused(Some(user), error)
+                } else {
+                    Step::unsure(Some(user), STALE)
                 }
             }
         },
