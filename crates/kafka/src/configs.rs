@@ -1,5 +1,6 @@
 //! Topic and broker configuration as the Kafka admin APIs expose it.
 
+pub(crate) mod alteration;
 pub(crate) mod entries;
 pub(crate) mod features;
 pub(crate) mod node_settings;

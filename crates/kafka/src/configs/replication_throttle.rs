@@ -8,7 +8,7 @@ use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::IncrementalAlterableConfig;
 use floe_model::NodeId;
 
-use crate::api::incremental_alter_configs::{DELETE, SET};
+use crate::configs::alteration::{DELETE, SET};
 use crate::configs::entries::{ConfigSource, ConfigType};
 use crate::configs::node_settings::NodeSetting;
 use crate::configs::resource::{ConfigResourceKind, audit_refusal, is_this_node};

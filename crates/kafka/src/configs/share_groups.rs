@@ -9,7 +9,7 @@ use floe_broker::api::{
 use floe_kafka_codec::KafkaError;
 use floe_model::GroupName;
 
-use crate::api::alter_configs::TIMEOUT_MS;
+use crate::configs::alteration::TIMEOUT_MS;
 use crate::configs::entries::{ConfigEntry, ConfigSource, ConfigType, group_entries};
 use crate::configs::resource::{ConfigResourceKind, audit_refusal};
 use crate::context::RequestContext;

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use floe_broker::api::{ConfigEdit, Setting, TopicDefaults};
 use floe_kafka_codec::messages::{AlterableConfig, IncrementalAlterableConfig};
 
-use crate::api::alter_configs::TIMEOUT_MS;
-use crate::api::incremental_alter_configs::{DELETE, SET, edit};
+use crate::configs::alteration::{DELETE, SET, TIMEOUT_MS, edit};
 use crate::configs::replication_throttle;
 use crate::configs::resource::{ConfigResourceKind, audit_refusal};
 use crate::context::RequestContext;

@@ -4,7 +4,7 @@ use floe_broker::api::{Error, ShareEdit};
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{GroupName, TopicId};
 
-use crate::api::alter_configs::TIMEOUT_MS;
+use crate::configs::alteration::TIMEOUT_MS;
 use crate::context::RequestContext;
 use crate::errors::admin::intent;
 use crate::errors::group::{group_error, joined_group};
