@@ -9,6 +9,8 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, ConsumerGroupTopicPartit
 from confluent_kafka.admin import AclBindingFilter, AclOperation, AclPermissionType, AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourcePatternType, ResourceType
 
 LIMIT_S = 60
+# What a query raises while its topics or groups do not exist yet.
+NOT_YET_KNOWN = (KafkaException, KeyError)
 # The partition, key, value, headers and timestamp. Offsets differ between the clusters.
 Record = tuple[int, bytes, bytes | None, Any, int]
 

@@ -11,11 +11,11 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
-from confluent_kafka import KafkaException, Producer
+from confluent_kafka import Producer
 from confluent_kafka.admin import AclBinding, AclBindingFilter, NewTopic
 from launcher.cluster import until
 
-from .kafka_site import LIMIT_S, Site
+from .kafka_site import LIMIT_S, NOT_YET_KNOWN, Site
 from .page import PASSWORD, Page, client_settings, secured_cluster, start
 from .tools import PACKAGING, DeployTest, run
 
@@ -74,14 +74,7 @@ def values(label: str, count: int = 30) -> list[bytes | None]:
 
 def eventually(condition: Callable[[], bool], what: str) -> None:
     """Waits for a condition whose topics or groups may not exist yet."""
-
-    def holds() -> bool:
-        try:
-            return condition()
-        except (KafkaException, KeyError):
-            return False
-
-    until(holds, what, limit_s=240, pause_s=1)
+    until(condition, what, limit_s=240, pause_s=1, ignoring=NOT_YET_KNOWN)
 
 
 class Migration(DeployTest):

@@ -8,7 +8,7 @@ import subprocess
 import time
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -28,13 +28,23 @@ def check(holds: bool, otherwise: str) -> None:
         raise CheckFailure(otherwise)
 
 
-def until(condition: Callable[[], bool], what: str, limit_s: float = 120, pause_s: float = 0.1) -> float:
-    """Waits until the condition holds, and returns the elapsed seconds."""
-    begun = time.monotonic()
-    while not condition():
-        check(time.monotonic() - begun < limit_s, f"timed out after {limit_s} s waiting until {what}")
+def attempts(limit_s: float, pause_s: float) -> Iterator[None]:
+    """Paces a polling loop, which runs at least once, and ends it with the first attempt that finishes after the limit."""
+    deadline = time.monotonic() + limit_s
+    yield
+    while time.monotonic() < deadline:
         time.sleep(pause_s)
-    return time.monotonic() - begun
+        yield
+
+
+def until(condition: Callable[[], object], what: str, limit_s: float = 120, pause_s: float = 0.1, ignoring: Sequence[type[Exception]] = ()) -> float:
+    """Waits until the condition holds, and returns the elapsed seconds. The errors in `ignoring` mean that it does not hold yet."""
+    begun = time.monotonic()
+    for _ in attempts(limit_s, pause_s):
+        with suppress(*ignoring):
+            if condition():
+                return time.monotonic() - begun
+    raise CheckFailure(f"timed out after {limit_s} s waiting until {what}")
 
 
 class Cluster:

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AclBinding, AclBindingFilter, NewTopic, OffsetSpec
-from deploy.kafka_site import Site
+from deploy.kafka_site import NOT_YET_KNOWN, Site
 from launcher.cluster import check, until
 
 LIMIT_S = 90
@@ -26,14 +26,7 @@ class Record(NamedTuple):
 
 def eventually(condition: Callable[[], object], what: str, limit_s: float = LIMIT_S) -> float:
     """Waits for a condition whose topics or groups may not exist yet, and returns the elapsed seconds."""
-
-    def holds() -> bool:
-        try:
-            return bool(condition())
-        except (KafkaException, KeyError):
-            return False
-
-    return until(holds, what, limit_s)
+    return until(condition, what, limit_s, ignoring=NOT_YET_KNOWN)
 
 
 def finish(futures: dict[Any, Any]) -> None:

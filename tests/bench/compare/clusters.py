@@ -9,12 +9,13 @@ import re
 import shutil
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Protocol
 
 from launcher import LISTENERS, TIED, ScriptCluster, address, serve_command
+from launcher.cluster import until
 from launcher.kafka import CLUSTER_ID
 
 from .interruption import held_back
@@ -40,14 +41,6 @@ class Cluster(Protocol):
 
     def delete(self) -> None:
         """Ends the nodes and removes their data."""
-
-
-def wait_until(condition: Callable[[], bool], what: str, limit_s: float = SCRIPT_LIMIT_S) -> None:
-    deadline = time.monotonic() + limit_s
-    while not condition():
-        if time.monotonic() > deadline:
-            raise RuntimeError(f"timed out after {limit_s:.0f} s while waiting until {what}")
-        time.sleep(0.1)
 
 
 def running_nodes(cluster: Cluster, stopped: int = 0) -> list[int]:
@@ -168,7 +161,7 @@ class DefaultFloe(Children):
             self.await_ready()
 
     def await_ready(self, limit_s: float = SCRIPT_LIMIT_S) -> None:
-        wait_until(lambda: bool(running_nodes(self)) and all(map(self._is_ready, NODES)), "the nodes are ready", limit_s)
+        until(lambda: bool(running_nodes(self)) and all(map(self._is_ready, NODES)), "the nodes are ready", limit_s)
 
     def _peer_address(self, node: int) -> str:
         return address(self.base_port, node, "peer")

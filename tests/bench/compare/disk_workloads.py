@@ -9,8 +9,10 @@ import time
 from collections.abc import Sequence
 from dataclasses import replace
 
+from launcher.cluster import until
+
 from . import machine
-from .clusters import DefaultFloe, Kafka, running_nodes, wait_until
+from .clusters import DefaultFloe, Kafka, running_nodes
 from .generator import Result
 from .load_report import Figure
 from .load_turn import Attempt
@@ -85,7 +87,7 @@ def recovery(attempt: Attempt) -> list[Figure]:
             running_nodes(cluster)
             return cluster.has_caught_up(RECOVERING_NODE, mb)
 
-        wait_until(has_caught_up, f"node {RECOVERING_NODE} has caught up", RECOVERY_LIMIT_S)
+        until(has_caught_up, f"node {RECOVERING_NODE} has caught up", RECOVERY_LIMIT_S)
         machine.settle(volume.data)
 
     stored_mb = attempt.load(LARGE_BATCHES, warm=0, seconds=attempt.warm, is_timed=False)["acknowledged_mb"]
@@ -98,7 +100,7 @@ def recovery(attempt: Attempt) -> list[Figure]:
 
     before_mb = volume.written_mb()
     cluster.start()
-    wait_until(lambda: volume.written_mb() - before_mb >= UNTIMED_SHARE * missing_mb, "the recovery is under way")
+    until(lambda: volume.written_mb() - before_mb >= UNTIMED_SHARE * missing_mb, "the recovery is under way")
     began, began_mb, stolen_s = time.monotonic(), volume.written_mb(), machine.stolen_s()
     await_stored(stored_mb + missing_mb)
     seconds, ended_mb = time.monotonic() - began, volume.written_mb()

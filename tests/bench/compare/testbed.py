@@ -10,6 +10,7 @@ from functools import cached_property
 from pathlib import Path
 
 from launcher import LaunchError, Unavailable, free_base_port
+from launcher.cluster import CheckFailure
 from launcher.kafka import kafka_classpath, kafka_version
 
 from . import install, interruption, machine, volumes
@@ -21,7 +22,7 @@ from .volumes import Storage, Volume
 
 BASE_PORTS = range(24000, 27000, 100)
 # These end one workload. A node that has died or a full disk causes an OSError, and truncated output one of the last two.
-FAILURES = (ToolFailed, RuntimeError, subprocess.SubprocessError, OSError, LookupError, ValueError)
+FAILURES = (ToolFailed, CheckFailure, RuntimeError, subprocess.SubprocessError, OSError, LookupError, ValueError)
 SERVERS = {"floor": "floor", "kafka": "classpath", **dict.fromkeys(NATS, "nats")}
 
 

@@ -15,8 +15,9 @@ from enum import Enum, auto
 from pathlib import Path
 
 from launcher import Unavailable
+from launcher.cluster import until
 
-from .clusters import NODES, wait_until
+from .clusters import NODES
 from .interruption import held_back
 from .tools import ToolFailed
 
@@ -71,7 +72,7 @@ def _run(*command: str | Path) -> str:
 def _unmount(path: Path) -> None:
     """Retries, because a killed node and a detached loop device release their files with a delay."""
     if _try("findmnt", "--mountpoint", path).returncode == 0:
-        wait_until(lambda: _try("umount", path).returncode == 0, f"{path} can be unmounted")
+        until(lambda: _try("umount", path).returncode == 0, f"{path} can be unmounted")
 
 
 class Volume:
@@ -117,7 +118,7 @@ class Volume:
             self._server = server = subprocess.Popen(
                 [*PRIORITY, *command], stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
             )
-        wait_until(lambda: ready.exists() or server.poll() is not None, "nbdfuse has started")
+        until(lambda: ready.exists() or server.poll() is not None, "nbdfuse has started")
         if server.poll() is not None:
             raise ToolFailed(f"nbdfuse did not start: {log.read_text().strip()}")
 

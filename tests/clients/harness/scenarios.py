@@ -9,6 +9,8 @@ import random
 import time
 import uuid
 
+from launcher.cluster import attempts
+
 from .driver import Failed, Lacks, Silent
 from .records import encoded, plain
 from .wire import CODECS, Ticker, WireError
@@ -25,14 +27,12 @@ def check(condition, message):
 
 def eventually(probe, limit_s=20):
     """Repeats `probe` while it fails: what an administrator changed reaches all nodes soon, not at once."""
-    deadline = time.monotonic() + limit_s
-    while True:
+    for _ in attempts(limit_s, pause_s=0.25):
         try:
             return probe()
-        except (AssertionError, Failed, WireError):
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.25)
+        except (AssertionError, Failed, WireError) as error:
+            last_error = error
+    raise last_error
 
 
 class Bench:
