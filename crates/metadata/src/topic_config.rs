@@ -34,26 +34,19 @@ pub use setting::{Effect, Setting, SettingKind, setting, setting_at};
 pub use table::{PROTECTION, SETTINGS};
 pub use tiering::TierLimits;
 
-/// The table as Markdown, for the documentation.
+/// The table as Markdown, for the manual, which assumes the newest feature level.
 #[must_use]
 pub fn settings_table() -> String {
     let mut table = String::from("| setting | values | default | effect |\n|---|---|---|---|\n");
     for setting in SETTINGS {
         let Setting {
-            key,
-            default,
-            doc,
-            since,
-            ..
+            key, default, doc, ..
         } = setting;
         let values = setting.values();
-        let since = match *since {
-            Level::FIRST => String::new(),
-            level => format!(" Requires feature level {level}."),
-        };
-        writeln!(table, "| `{key}` | {values} | {default} | {doc}{since} |")
+        writeln!(table, "| `{key}` | {values} | {default} | {doc} |")
             .expect("writing to a String cannot fail");
     }
+
     table
 }
 

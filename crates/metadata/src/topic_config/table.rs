@@ -310,7 +310,7 @@ pub const SETTINGS: &[Setting] = &[
         "message.max.bytes",
         int(0, BATCH_BYTES_MAX as i32),
         "1048588",
-        "The maximum size of a record batch as stored, in bytes. More than 8 MiB requires feature level 11.",
+        "The maximum size of a record batch as stored, in bytes.",
     ),
     retired(kept(
         "message.downconversion.enable",
@@ -425,8 +425,7 @@ pub const SETTINGS: &[Setting] = &[
         "",
         SettingKind::Boolean,
         "false",
-        "Whether records are uploaded to the bucket of [tiered storage](tiered-storage.md). `true` \
-         requires feature level 13.",
+        "Whether records are uploaded to the bucket of [tiered storage](tiered-storage.md).",
     )),
     honoured(
         RETENTION_BYTES,
