@@ -99,11 +99,7 @@ impl ClosedNode {
 
     /// A Kafka connection of `root`, if the password is his.
     async fn kafka_login(&self, password: &str) -> Option<Stream> {
-        let mut stream = over_tls(&self.machine(), &self.kafka).await;
-        kafka_call(&mut stream, SASL_HANDSHAKE, b"\0\x05PLAIN").await;
-        let token = sized(format!("\0root\0{password}").as_bytes());
-        let answer = kafka_call(&mut stream, SASL_AUTHENTICATE, &token).await;
-        answer.starts_with(&[0, 0]).then_some(stream)
+        kafka_login(&self.machine(), &self.kafka, "root", password).await
     }
 
     /// Sends an HTTP request such as `GET /`, with more header lines.
@@ -185,14 +181,14 @@ fn revoking_superuser_status_without_a_flag_prints_a_warning() {
     }
 }
 
-async fn read_to_end(mut stream: Stream) -> String {
+pub(crate) async fn read_to_end(mut stream: Stream) -> String {
     let mut answer = Vec::new();
     // Servers end TLS as they like.
     drop(timeout(PATIENCE, stream.read_to_end(&mut answer)).await);
     String::from_utf8(answer).unwrap()
 }
 
-async fn over_tls(machine: &Env, port: &ReservedPort) -> Stream {
+pub(crate) async fn over_tls(machine: &Env, port: &ReservedPort) -> Stream {
     let addr = port.addr().to_string();
     let stream = machine.net.connect(&addr).await.unwrap().stream;
     let tls = machine.net.tls(Port::Client).unwrap();
@@ -219,8 +215,23 @@ async fn kafka_call(stream: &mut Stream, api: u8, body: &[u8]) -> Vec<u8> {
     answer.split_off(4)
 }
 
+/// A Kafka connection of `user`, if the node accepts the password.
+pub(crate) async fn kafka_login(
+    machine: &Env,
+    port: &ReservedPort,
+    user: &str,
+    password: &str,
+) -> Option<Stream> {
+    let mut stream = over_tls(machine, port).await;
+    kafka_call(&mut stream, SASL_HANDSHAKE, b"\0\x05PLAIN").await;
+
+    let token = sized(format!("\0{user}\0{password}").as_bytes());
+    let answer = kafka_call(&mut stream, SASL_AUTHENTICATE, &token).await;
+    answer.starts_with(&[0, 0]).then_some(stream)
+}
+
 /// What a Kafka client is told of all topics, as far as it is text.
-async fn kafka_topics(stream: &mut Stream) -> String {
+pub(crate) async fn kafka_topics(stream: &mut Stream) -> String {
     String::from_utf8_lossy(&kafka_call(stream, METADATA, &[0xff; 4]).await).into_owned()
 }
 

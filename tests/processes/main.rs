@@ -52,6 +52,7 @@ mod no_loss;
 mod nodes;
 mod ports;
 mod process;
+mod production;
 mod profiles;
 mod protection;
 mod queue_changes;

@@ -1,13 +1,17 @@
 //! Takes commands from the manual, so that a test runs exactly what a reader types.
 
-/// The commands of one procedure in their order, each without the word `floe`.
+/// The commands of one procedure in their order.
 pub(crate) struct Commands(std::vec::IntoIter<&'static str>);
 
 impl Commands {
-    /// Keeps those of the `texts` that are commands of Floe.
+    /// Keeps those of the `texts` that are commands of Floe, each without the word `floe`.
     pub(crate) fn among(texts: impl Iterator<Item = &'static str>) -> Self {
-        let commands = texts.filter_map(|text| text.strip_prefix("floe "));
-        Self(Vec::from_iter(commands).into_iter())
+        Self::all(texts.filter_map(|text| text.strip_prefix("floe ")))
+    }
+
+    /// Keeps all `lines` as they are, for a shell.
+    pub(crate) fn all(lines: impl Iterator<Item = &'static str>) -> Self {
+        Self(Vec::from_iter(lines).into_iter())
     }
 
     /// The next command, which must begin with `start`.

@@ -63,6 +63,11 @@ impl Node {
         Self::launch(program, &config)
     }
 
+    /// Like `start`, with a complete configuration file.
+    pub(crate) fn start_configured(config: &Path) -> Self {
+        Self::run(launcher::floe(), config)
+    }
+
     fn run(mut program: Command, config: &Path) -> Self {
         program.arg("serve");
         Self::launch(program, config)
