@@ -15,7 +15,10 @@ pub use floe_metadata::{
     ShareSettingKind, StoredCompression, TopicConfig, TopicDefaults, setting, setting_at,
     settings_table,
 };
-pub use floe_metadata::{QueueProblem, QueueSetup, ShareSettings, ShareStart, TopicFacts};
+pub use floe_metadata::{
+    DEAD_LETTER_TOPIC, DeadLetterNeeds, QueueProblem, QueueSetup, ShareSettings, ShareStart,
+    TopicFacts,
+};
 pub use floe_queue::{Acknowledgement, Acquired, Outcome};
 pub use floe_rpc::{
     AlterTopic, CheckedVersions, ClusterInfo, CreateTopic, ElectLeaders, LeaderHint,

@@ -7,9 +7,8 @@ import { accessDialogs } from "./access.js";
 import { exportDialog } from "./export.js";
 import { field, oneLine } from "./formats.js";
 import { produceDialog } from "./produce.js";
-import { redriveDialog } from "./redrive.js";
 
-const sum = (rows, column) => (rows.some((row) => row[column] === null) ? null : rows.reduce((all, row) => all + row[column], 0));
+export const sum = (rows, column) => (rows.some((row) => row[column] === null) ? null : rows.reduce((all, row) => all + row[column], 0));
 
 const Partition = ({ topic }) => html`
   <label>Partition
@@ -18,7 +17,7 @@ const Partition = ({ topic }) => html`
 
 /** Log positions, in the same syntax as on the command line. */
 const PLACES = [["start", "the earliest record"], ["@-10m", "10 minutes ago"], ["@-1h", "an hour ago"], ["@-1d", "a day ago"], ["end", "the latest offset"], ["", "a time or offset …"]];
-const Place = () => html`
+export const Place = () => html`
   <label>To
     <select name="place" onChange=${(event) => { state.dialog.place = event.target.value; state.dialog.preview = null; redraw(); }}>
       ${PLACES.map(([place, title]) => html`<option value=${place} selected=${place === (state.dialog.place ?? "@-1h")}>${title}</option>`)}
@@ -27,7 +26,7 @@ const Place = () => html`
   ${state.dialog.place === "" && html`
     <label>Time <input name="time" type="datetime-local" step="1" /></label>
     <label>or offset <input name="offset" inputmode="numeric" pattern="[0-9]*" /></label>`}`;
-const placeOf = ({ place, time, offset }) => place || (time ? `@${new Date(time).toISOString()}` : offset || "");
+export const placeOf = ({ place, time, offset }) => place || (time ? `@${new Date(time).toISOString()}` : offset || "");
 
 /** The settings of a new topic. An empty field leaves the cluster's default in effect. */
 const NewSettings = () => html`
@@ -47,7 +46,8 @@ const NewSettings = () => html`
   <label class="check"><input name="key.index.enable" type="checkbox" value="true" /> Index keys for latest values (prevents adding partitions)</label>
   <label>Other settings <textarea name="others" rows="2" placeholder="name=value, one per line"></textarea></label>`;
 
-function newSettingsOf(fields) {
+/** The settings of a form: its fields that are named after one, and the lines of its field `others`. */
+export function newSettingsOf(fields) {
   const settings = new Map(Object.entries(fields).filter(([key, value]) => key.includes(".") && value));
   for (const { key, value } of pairsOf(fields.others, "setting")) {
     if (settings.has(key.trim())) throw new Error(`The setting ${key.trim()} is given twice.`);
@@ -87,15 +87,14 @@ async function suggestTopics(event) {
 }
 
 /**
- * Each dialog has a title, a view, a button label and `send(fields, context, isPreview)`. If it has a
- * `preview`, the first submit only shows the effect, and the second applies it. If it has `load`, it
- * cannot be submitted until that request has ended.
+ * Each dialog has a title, a view, a button label and `send(fields, context, isPreview, previewed)`. If it has a
+ * `preview`, the first submit only shows the effect, and the second applies it, unless `refuses` holds for the preview.
+ * If it has `load`, it cannot be submitted until that request has ended.
  */
 const DIALOGS = {
   ...accessDialogs,
   export: exportDialog,
   produce: produceDialog,
-  redrive: redriveDialog,
   create: {
     title: () => "New topic",
     button: "Create",
@@ -249,10 +248,11 @@ const DIALOGS = {
   },
 };
 
-/** Opens a dialog; `context` is what it is about. */
+/** Opens a dialog. `kind` names one of the above, or is one that a page brings along. `context` is what it is about. */
 export async function open(kind, context = {}) {
-  const { load } = DIALOGS[kind];
-  const mine = { kind, context, isBusy: Boolean(load) };
+  const dialog = typeof kind === "string" ? DIALOGS[kind] : kind;
+  const { load } = dialog;
+  const mine = { dialog, context, isBusy: Boolean(load) };
   state.dialog = mine;
   redraw();
   if (!load) return;
@@ -270,13 +270,13 @@ function close() {
 async function submit(event) {
   event.preventDefault();
   const mine = state.dialog;
-  const dialog = DIALOGS[mine.kind];
+  const { dialog } = mine;
   const fields = Object.fromEntries(new FormData(event.target));
   const isPreview = Boolean(dialog.preview) && !mine.preview;
   Object.assign(mine, { isBusy: true, error: null });
   redraw();
   try {
-    const answer = await dialog.send(fields, mine.context, isPreview);
+    const answer = await dialog.send(fields, mine.context, isPreview, mine.preview);
     // A preview must not confirm values that were typed while it was being computed.
     const isEdited = JSON.stringify(fields) !== JSON.stringify(Object.fromEntries(new FormData(event.target)));
     if (isPreview) mine.preview = isEdited ? null : answer;
@@ -293,8 +293,9 @@ async function submit(event) {
 export function Dialog() {
   const mine = state.dialog;
   if (!mine) return null;
-  const dialog = DIALOGS[mine.kind];
+  const { dialog } = mine;
   const isPreviewed = !dialog.preview || mine.preview;
+  const isRefused = Boolean(mine.preview && dialog.refuses?.(mine.preview));
   const show = (element) => element && !element.open && element.showModal();
   const changed = () => {
     if (!mine.preview && !mine.error) return;
@@ -302,14 +303,14 @@ export function Dialog() {
     redraw();
   };
   return html`
-    <dialog ref=${show} onClose=${close} key=${mine.kind} aria-labelledby="dialog-title">
+    <dialog ref=${show} onClose=${close} key=${dialog} class=${dialog.isWide ? "wide" : null} aria-labelledby="dialog-title">
       <form onSubmit=${submit} onInput=${changed}>
         <h2 id="dialog-title">${dialog.title(mine.context)}</h2>
         ${mine.done ? html`<p role="status">${mine.done}</p>` : dialog.view(mine.context)}
         ${mine.preview && !mine.done && html`<p class="preview" role="status">${dialog.preview(mine.preview)}</p><${QueueImpact} of=${mine.preview} />`}
         ${mine.error && html`<${Refusal} error=${mine.error} />`}
         <p class="buttons">
-          ${!mine.done && html`<button class=${dialog.isDanger && isPreviewed ? "danger strong" : "strong"} disabled=${mine.isBusy}>${isPreviewed ? dialog.button : "Preview"}</button>`}
+          ${!mine.done && html`<button class=${dialog.isDanger && isPreviewed ? "danger strong" : "strong"} disabled=${mine.isBusy || isRefused}>${isPreviewed ? dialog.button : dialog.previewButton ?? "Preview"}</button>`}
           <button type="button" onClick=${close}>${mine.done ? "Close" : "Cancel"}</button>
         </p>
       </form>

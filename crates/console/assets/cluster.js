@@ -1,47 +1,17 @@
-// The cluster overview.
+// The cluster overview: what needs attention, the traffic, the busiest groups, queues and topics, and the nodes.
 
-import { count, html, url } from "./ui.js";
-import { Command, Pace, Table, groupLink, known, marks, name, nodeLink, rate, size, span, topicLink } from "./parts.js";
+import { ask, count, html, url } from "./ui.js";
+import { redraw } from "./state.js";
+import { Command, Pace, Table, groupLink, known, marks, name, rate, size, span, topicLink } from "./parts.js";
 import { Traffic } from "./chart.js";
-import { open } from "./changes.js";
+import { Nodes } from "./nodes.js";
+import { OVERVIEW_COLUMNS, queueName } from "./queues.js";
 
-/** A node's disk usage. A disk counts as full before it reaches 100 %, so the meter explains that. */
-export function Meter({ node, label, unknown = "unknown" }) {
-  if (!node.disk_size_bytes) return html`<span class="quiet">${unknown}</span>`;
-  const part = 1 - node.disk_free_bytes / node.disk_size_bytes;
-  const isFull = node.store === "full";
-  const full = Math.round(part * 100);
-  return html`<span class="meter ${part > 0.8 || isFull ? "warning" : ""}"><i aria-hidden="true"><b style=${{ width: `${full}%` }} /></i> ${full} % ${label}${isFull && full < 100 && ", the rest is reserved"}</span>`;
-}
-
-export const stateOf = (node) => {
-  if (!node.alive) return html`<span class="bad"><i aria-hidden="true">■</i> ${node.silent_ms ? `unreachable for ${span(node.silent_ms)}` : "unreachable"}</span>`;
-  if (node.store === "full") return html`<span class="bad"><i aria-hidden="true">■</i> disk full</span>`;
-  if (node.store === "failed") return html`<span class="bad"><i aria-hidden="true">■</i> disk failed</span>`;
-  if (node.store === null) return html`<span class="warning"><i aria-hidden="true">▲</i> running, not checked</span>`;
-  return html`<span class="good"><i aria-hidden="true">●</i> running</span>`;
-};
-
-/** Whether a node's failure is known to be harmless, given that none of its partitions would lose its quorum. */
-export const isPredictable = (cluster, node) =>
-  node.store !== null && node.hidden_replicas === 0 && cluster.summary.state !== "bad" && cluster.diagnosis.unknown.length === 0;
-
-export const outage = (node) => `${count(node.without_leader)} of its partitions ${node.without_leader === 1 ? "is" : "are"} unavailable`;
-
-const loss = (cluster, node) => {
-  if (node.without_leader > 0) return html`<span class="bad">${outage(node)}</span>`;
-  if (!node.alive || (node.stopped_without === 0 && !isPredictable(cluster, node))) return null;
-  if (node.stopped_without === 0) return html`<span class="quiet">all partitions stay available if it fails</span>`;
-  return html`<span class="warning">${node.hidden_replicas > 0 && "at least "}${count(node.stopped_without)} ${node.stopped_without === 1 ? "partition becomes" : "partitions become"} unavailable if it fails</span>`;
-};
-
-const NodeCard = ({ cluster, node }) => html`
-  <li class="card node">
-    <h3><a href=${nodeLink(node.id)}>Node ${node.id}</a> ${stateOf(node)}</h3>
-    <p>leads ${count(node.leaders)} of ${count(node.replicas)} partitions${node.rack ? `, rack ${marks(node.rack)}` : ""}</p>
-    <p>${html`<${Meter} node=${node} label="of disk used" unknown="disk usage unknown" />`}</p>
-    <p>${loss(cluster, node)}</p>
-  </li>`;
+/** The number of queues in the table, and of groups and queues each in the list of what needs attention. */
+const QUEUES_SHOWN = 10;
+const TROUBLES_SHOWN = 3;
+/** Each queue costs several requests in the cluster, so they are loaded less often than the rest of the page. */
+const QUEUES_AGE_MAX_MS = 10_000;
 
 /** Groups the findings that have the same remedy. Those that ask to start the same nodes differ only in further hints. */
 function byRemedy(findings) {
@@ -62,19 +32,70 @@ function Problem({ findings }) {
     </li>`;
 }
 
-const Findings = ({ findings }) => findings.length > 0 && html`
-  <ul class="findings card">${byRemedy(findings).map((group) => html`<${Problem} findings=${group} />`)}</ul>`;
+const isInTrouble = (row) => row.members > 0 && !row.unused && ["stands_still", "falls_behind"].includes(row.pace);
 
-function Rack({ rack }) {
-  const isGood = rack.alive && rack.may_fail;
-  return html`<li><i aria-hidden="true" class=${isGood ? "good" : "warning"}>${isGood ? "●" : "▲"}</i> ${marks(rack.what)}</li>`;
+function groupTrouble(row) {
+  const lag = row.lag === null ? "" : `, with a lag of ${count(row.lag)}`;
+  return html`The group ${GROUP_COLUMNS[0].cell(row)} is ${row.pace === "stands_still" ? "stalled" : "falling behind"}${lag}.`;
 }
 
-const Racks = ({ racks }) => racks?.length > 0 && html`
-  <section class="card">
-    <div class="title"><h2>Racks</h2></div>
-    <ul class="findings">${racks.map((rack) => html`<${Rack} key=${rack.rack} rack=${rack} />`)}</ul>
-  </section>`;
+/** Why a queue needs attention, if it does. The jobs of a delayed queue may not be due yet. */
+function queueTrouble(row) {
+  const letters = row.pending_dead_letters;
+  const reasons = [
+    row.members === 0 && row.lag > 0 && row.delay_ms === 0 && `a lag of ${count(row.lag)} and no consumer`,
+    letters > 0 && `${count(letters)} dead ${letters === 1 ? "letter" : "letters"}`,
+  ].filter(Boolean);
+  return reasons.length > 0 && html`The queue ${queueName(row)} has ${reasons.join(", and ")}.`;
+}
+
+const Troubles = ({ of, path, noun }) => of.length > 0 && html`
+  <li>
+    ${of.slice(0, TROUBLES_SHOWN).map((what) => html`<p><i aria-hidden="true" class="warning">▲</i> ${what}</p>`)}
+    ${of.length > TROUBLES_SHOWN && html`<p class="quiet">Further <a href=${url(path)}>${noun}</a> need attention too.</p>`}
+  </li>`;
+
+function Attention({ cluster, queues }) {
+  const { findings } = cluster.diagnosis;
+  const ofGroups = cluster.groups.filter(isInTrouble).map(groupTrouble);
+  const ofQueues = queues.map(queueTrouble).filter(Boolean);
+  if (findings.length + ofGroups.length + ofQueues.length === 0) return null;
+
+  return html`
+    <section class="card attention">
+      <h2>Needs attention</h2>
+      <ul class="findings">
+        ${byRemedy(findings).map((group) => html`<${Problem} findings=${group} />`)}
+        <${Troubles} of=${ofGroups} path="/groups" noun="groups" />
+        <${Troubles} of=${ofQueues} path="/queues" noun="queues" />
+      </ul>
+    </section>`;
+}
+
+/** Runs beside the page's refresh, so that an unreachable coordinator does not delay the health summary. */
+async function loadQueues(own) {
+  if (own.isLoading || Date.now() - own.loadedAt < QUEUES_AGE_MAX_MS) return;
+
+  own.isLoading = true;
+  const [{ value, reason }] = await Promise.allSettled([ask("/api/v1/queues?limit=100", { signal: AbortSignal.timeout(3 * QUEUES_AGE_MAX_MS) })]);
+  value?.queues.sort((a, b) => (b.lag ?? -1) - (a.lag ?? -1));
+  Object.assign(own, { page: value, error: reason, loadedAt: Date.now(), isLoading: false });
+  redraw();
+}
+
+const All = ({ path, total, shown }) => html`<a href=${url(path)}>${total > shown ? `all ${count(total)}` : "all"}</a>`;
+
+function Queues({ page, error, isRestricted }) {
+  const { queues = [], total = 0 } = page ?? {};
+  const none = isRestricted ? "There are no queues that you may describe." : "There are no queues yet.";
+  return html`
+    <section class="card first-queues">
+      <div class="title"><h2>Queues by lag</h2><${All} path="/queues" total=${total} shown=${QUEUES_SHOWN} /></div>
+      <${Table} id="first-queues" columns=${OVERVIEW_COLUMNS} rows=${queues.slice(0, QUEUES_SHOWN)} rowKey=${(row) => row.queue}
+        empty=${error ? `The queues could not be listed: ${marks(error.message)}` : page ? none : "…"} />
+      ${total > queues.length && html`<p class="quiet">This page covers the first ${queues.length} queues by name.</p>`}
+    </section>`;
+}
 
 /** The columns of a group list, shared with the groups page. */
 export const GROUP_COLUMNS = [
@@ -104,30 +125,32 @@ export const TOPIC_COLUMNS = [
 export const cluster = {
   title: () => "Cluster",
   source: () => "/api/v1/traffic",
-  view({ cluster, document, error }) {
+  view({ cluster, document, error, own }) {
     if (!cluster) return error ? null : html`<p class="quiet">…</p>`;
-    const isUneven = cluster.allows.changes && cluster.nodes.length > 1;
+    loadQueues(own);
+
     const isRestricted = document?.traffic === null || cluster.nodes.some((node) => node.hidden_replicas > 0);
     return html`
-      <${Findings} findings=${cluster.diagnosis.findings} />
-      <section>
-        <div class="title"><h1>Nodes</h1>${!isRestricted && html`<a href=${url("/backups")}>Backups</a><a href=${url("/mirrors")}>Mirrors</a>`}${isUneven && html`<button class="plain" onClick=${() => open("leaders")}>Elect preferred leaders …</button>`}</div>
-        <ul class="nodes">${cluster.nodes.map((node) => html`<${NodeCard} key=${node.id} cluster=${cluster} node=${node} />`)}</ul>
-      </section>
-      <${Racks} racks=${cluster.diagnosis.racks} />
+      <h1 class="hidden">Overview</h1>
+      <${Attention} cluster=${cluster} queues=${own.page?.queues ?? []} />
+      ${document?.traffic && html`<${Traffic} traffic=${document.traffic} />`}
       <div class="halves">
+        <div class="stack">
+          <section class="card">
+            <div class="title"><h2>Consumer groups by lag</h2><${All} path="/groups" total=${cluster.groups_total} shown=${cluster.groups.length} /></div>
+            ${cluster.groups_missing && html`<p class="warning">This list of groups may be incomplete: ${cluster.groups_missing}</p>`}
+            <${Table} id="first-groups" columns=${GROUP_COLUMNS} rows=${cluster.groups} rowKey=${(row) => row.group}
+              empty=${cluster.groups_missing ? "No consumer groups could be listed." : isRestricted ? "There are no consumer groups that you may describe." : "There are no consumer groups yet."} />
+          </section>
+          <${Queues} page=${own.page} error=${own.error} isRestricted=${isRestricted} />
+        </div>
         <section class="card">
-          <div class="title"><h2>Consumer groups by lag</h2><a href=${url("/groups")}>${cluster.groups_total > cluster.groups.length ? `all ${count(cluster.groups_total)}` : "all"}</a></div>
-          ${cluster.groups_missing && html`<p class="warning">This list of groups may be incomplete: ${cluster.groups_missing}</p>`}
-          <${Table} id="first-groups" columns=${GROUP_COLUMNS} rows=${cluster.groups} rowKey=${(row) => row.group}
-            empty=${cluster.groups_missing ? "No consumer groups could be listed." : isRestricted ? "There are no consumer groups that you may describe." : "There are no consumer groups yet."} />
-        </section>
-        <section class="card">
-          <div class="title"><h2>Topics by produce rate</h2><a href=${url("/topics")}>${cluster.status.topics > cluster.topics.length ? `all ${count(cluster.status.topics)}` : "all"}</a></div>
+          <div class="title"><h2>Topics by produce rate</h2><${All} path="/topics" total=${cluster.status.topics} shown=${cluster.topics.length} /></div>
           <${Table} id="first-topics" columns=${TOPIC_COLUMNS} rows=${cluster.topics} rowKey=${(row) => row.topic_id}
             empty=${isRestricted ? "There are no topics that you may describe." : html`There are no topics yet. Try this: <${Command} text="echo hello | floe produce greetings" />`} />
         </section>
       </div>
-      ${document && html`<${Traffic} traffic=${document.traffic} />`}`;
+      <${Nodes} cluster=${cluster} />
+      ${document?.traffic === null && html`<${Traffic} traffic=${null} />`}`;
   },
 };

@@ -2,14 +2,12 @@
 
 import { ROOT, ask, html, render, url } from "./ui.js";
 import { go, redraw, start, state } from "./state.js";
-import { Refusal, Sentence, groupLink, marks, name, span, topicLink } from "./parts.js";
+import { Refusal, Sentence, groupLink, isTeamView, marks, name, queueLink, span, topicLink } from "./parts.js";
 import { Dialog } from "./changes.js";
 import { cluster } from "./cluster.js";
 import { topic, topicDefaults, topics } from "./topics.js";
-import { group, groups } from "./groups.js";
-import { queue, queues } from "./queues.js";
 
-/** Stands in for a rarely used page, and becomes that page when it is first opened. */
+/** Stands in for a page that loads separately, which keeps every page small, and becomes that page when it is first opened. */
 const lazy = (exported, load) => ({
   title: () => "Loading",
   view: () => html`<p class="quiet">…</p>`,
@@ -26,6 +24,10 @@ const notLoaded = {
 };
 
 const node = lazy("node", () => import("./node.js"));
+const groups = lazy("groups", () => import("./groups.js"));
+const group = lazy("group", () => import("./groups.js"));
+const queues = lazy("queues", () => import("./queue.js"));
+const queue = lazy("queue", () => import("./queue.js"));
 const acls = lazy("acls", () => import("./security.js"));
 const quotas = lazy("quotas", () => import("./security.js"));
 const users = lazy("users", () => import("./security.js"));
@@ -69,45 +71,68 @@ function find(path) {
 }
 
 const NAVIGATION = [
-  ["/", "Cluster", [cluster, node, backups, mirrors]],
+  ["/", "Cluster", [cluster, node]],
   ["/topics", "Topics", [topics, topic, topicDefaults]],
   ["/groups", "Groups", [groups, group]],
   ["/queues", "Queues", [queues, queue]],
   ["/schemas", "Schemas", [schemas, schema]],
   ["/transactions", "Transactions", [transactions]],
+];
+
+/** These pages require Describe on the cluster. */
+const OPERATOR_NAVIGATION = [
+  ["/backups", "Backups", [backups]],
+  ["/mirrors", "Mirrors", [mirrors]],
   ["/users", "Security", [users, acls, quotas]],
 ];
 
+const User = ({ user }) => html`<p class="user quiet">${user ? html`Signed in as <b>${marks(user)}</b>` : "Not signed in"}</p>`;
+
 function Header() {
+  const { cluster } = state;
+  const links = isTeamView(cluster) ? NAVIGATION : [...NAVIGATION, ...OPERATOR_NAVIGATION];
   return html`
     <header>
-      <nav>
-        <a class="brand" href=${url("/")} aria-label="Floe, the cluster"><${Logo} />Floe</a>
-        ${NAVIGATION.map(([href, title, pages]) => html`<a href=${url(href)} aria-current=${pages.includes(state.page) ? "page" : null}>${title}</a>`)}
-      </nav>
+      <a class="brand" href=${url("/")}><${Logo} />Floe ${cluster && html`<span class="cluster-name">${marks(cluster.status.name)}</span>`}</a>
       <${SearchField} />
+      ${cluster && html`<${User} user=${cluster.user} />`}
+      <nav>${links.map(([href, title, pages]) => html`<a href=${url(href)} aria-current=${pages.includes(state.page) ? "page" : null}>${title}</a>`)}</nav>
     </header>`;
 }
 
 const Logo = () => html`
   <svg class="logo" viewBox="0 0 32 32" aria-hidden="true"><path d="M4 19 11 7l6 6 4.5-3.500L28 19z" /><path class="water" d="M4 24.500h24" /></svg>`;
 
+const SEARCHED = [
+  { list: "topics", kind: "topic", field: "name", link: topicLink },
+  { list: "groups", kind: "group", field: "group", link: groupLink },
+  { list: "queues", kind: "queue", field: "queue", link: queueLink },
+];
+
 let searchTurn = 0;
 
-async function search(event) {
+function search(event) {
   const text = event.target.value.trim();
   const mine = ++searchTurn;
-  if (text === "") {
-    state.found = null;
-    return redraw();
-  }
-  const of = (kind) => ask(`/api/v1/${kind}?limit=6&search=${encodeURIComponent(text)}`).catch(() => ({}));
-  const [found, read] = await Promise.all([of("topics"), of("groups")]);
-  if (mine !== searchTurn) return;
-  state.found = [
-    ...(found.topics ?? []).map((row) => ({ kind: "topic", label: row.name, href: topicLink(row.name) })),
-    ...(read.groups ?? []).map((row) => ({ kind: "group", label: row.group, href: groupLink(row.group) })),
-  ];
+  if (text === "") return endSearch();
+
+  // Each kind appears as soon as it is found, because describing queues can take seconds.
+  const lists = SEARCHED.map(() => null);
+  SEARCHED.forEach(async ({ list, kind, field, link }, index) => {
+    const page = await ask(`/api/v1/${list}?limit=6&search=${encodeURIComponent(text)}`).catch(() => ({}));
+    lists[index] = (page[list] ?? []).map((row) => ({ kind, label: row[field], href: link(row[field]) }));
+
+    const found = lists.flatMap((rows) => rows ?? []);
+    if (mine !== searchTurn || (found.length === 0 && lists.includes(null))) return;
+    state.found = found;
+    redraw();
+  });
+}
+
+/** Also drops the responses that are still on their way. */
+function endSearch() {
+  searchTurn += 1;
+  state.found = null;
   redraw();
 }
 
@@ -117,21 +142,20 @@ function SearchField() {
     const first = state.found?.[0];
     if (first) {
       event.target.reset();
+      endSearch();
       go(first.href);
     }
   };
   const leave = (event) => {
-    if (event.currentTarget.contains(event.relatedTarget)) return;
-    state.found = null;
-    redraw();
+    if (!event.currentTarget.contains(event.relatedTarget)) endSearch();
   };
   return html`
     <form class="search" role="search" onSubmit=${submit} onFocusOut=${leave}>
-      <input id="search" type="search" placeholder="Find a topic or group" aria-label="Find a topic or group" autocomplete="off" onInput=${search} />
+      <input id="search" type="search" placeholder="Find a topic, group or queue" aria-label="Find a topic, group or queue" autocomplete="off" onInput=${search} />
       ${state.found && html`
         <ul class="card">
           ${state.found.length === 0 && html`<li class="quiet">No matches</li>`}
-          ${state.found.map((one) => html`<li><a href=${one.href}>${name(one.label)} <span class="quiet">${one.kind}</span></a></li>`)}
+          ${state.found.map((one) => html`<li><a href=${one.href} onClick=${() => { searchTurn += 1; }}>${name(one.label)} <span class="quiet">${one.kind}</span></a></li>`)}
         </ul>`}
     </form>`;
 }
@@ -160,7 +184,7 @@ function App() {
       ${state.error && html`<${Refusal} error=${state.error} />`}
       ${isWaiting ? html`<p class="quiet">…</p>` : state.page.view(state)}
     </main>
-    <footer class="quiet">${state.cluster && html`${marks(state.cluster.status.name)} · served by node ${state.cluster.answered_by} · <a href=${url("/api/v1/cluster")} target="_blank">JSON</a>`}</footer>
+    <footer class="quiet">${state.cluster && html`Served by node ${state.cluster.answered_by} · <a href=${url("/api/v1/cluster")} target="_blank">JSON</a>`}</footer>
     <${Dialog} />`;
 }
 
@@ -170,10 +194,7 @@ document.addEventListener("keydown", (event) => {
     event.preventDefault();
     document.getElementById("search").focus();
   }
-  if (event.key === "Escape" && state.found) {
-    state.found = null;
-    redraw();
-  }
+  if (event.key === "Escape" && state.found) endSearch();
 });
 
 start(() => render(html`<${App} />`, document.getElementById("app")), find);

@@ -4,7 +4,7 @@ import { count, html } from "./ui.js";
 import { redraw, state } from "./state.js";
 import { Facts, Table, bytes, marks, nodeLink, size, topicLink } from "./parts.js";
 import { Traffic } from "./chart.js";
-import { Meter, isPredictable, outage, stateOf } from "./cluster.js";
+import { Meter, isPredictable, outage, stateOf } from "./nodes.js";
 import { List, PARTITION_COLUMNS, withCode } from "./topics.js";
 
 const TABS = [["", "Overview"], ["partitions", "Partitions"], ["settings", "Settings"]];

@@ -97,11 +97,20 @@ export function Pace({ behind }) {
 
 const SUMMARIES = { good: ["●", "good"], warning: ["▲", "warning"], bad: ["■", "bad"] };
 
+/** Whether the user lacks Describe on the cluster, so that no node reports its health. That is no fault of the cluster. */
+export const isTeamView = (cluster) => cluster?.diagnosis.unknown.length > 0 && cluster.diagnosis.unknown.every((node) => node.reason === "denied");
+
+function summaryOf(cluster) {
+  if (!cluster) return { text: "Loading the cluster status …" };
+  if (!isTeamView(cluster) || cluster.summary.state === "bad" || cluster.nodes.some((node) => !node.alive)) return cluster.summary;
+  return { text: "All nodes are running, and none of your partitions is unavailable." };
+}
+
 /** The cluster's health summary. Screen readers announce its changes. */
 export function Sentence() {
-  const summary = state.cluster?.summary;
-  const [shape, colour] = SUMMARIES[summary?.state] ?? ["○", "quiet"];
-  return html`<p class="sentence" aria-live="polite"><i aria-hidden="true" class=${colour}>${shape}</i> <span>${summary ? marks(summary.text) : "Loading the cluster status …"}</span></p>`;
+  const summary = summaryOf(state.cluster);
+  const [shape, colour] = SUMMARIES[summary.state] ?? ["○", "quiet"];
+  return html`<p class="sentence" aria-live="polite"><i aria-hidden="true" class=${colour}>${shape}</i> <span>${marks(summary.text)}</span></p>`;
 }
 
 const order = new Map();

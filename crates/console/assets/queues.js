@@ -1,13 +1,10 @@
-// The queues, with their waiting, locked and dead records.
+// The columns that describe a queue, which the overview and the pages of topics and queues share.
 
-import { ask, count, html } from "./ui.js";
-import { redraw, state } from "./state.js";
-import { Command, Facts, Refusal, Table, known, marks, name, queueLink, time, topicLink } from "./parts.js";
-import { Chart, Ranges } from "./chart.js";
-import { open } from "./changes.js";
-import { RecordList, place } from "./record.js";
+import { count, html } from "./ui.js";
+import { known, marks, name, queueLink, span, topicLink } from "./parts.js";
 
-const topicCell = (topic) => html`<a href=${topicLink(topic)}>${name(topic)}</a> `;
+export const queueName = (row) => html`<a href=${queueLink(row.queue)}>${name(row.queue)}</a>`;
+export const topicCell = (topic) => html`<a href=${topicLink(topic)}>${name(topic)}</a> `;
 const pending = (dead) => (dead > 0 ? html` <span class="warning">+${count(dead)} not written yet</span>` : null);
 
 function deadLetters({ dead_letter_topic, dead_letters, pending_dead_letters, dead, keeps_dead_letters }) {
@@ -16,117 +13,26 @@ function deadLetters({ dead_letter_topic, dead_letters, pending_dead_letters, de
   return html`<a href=${topicLink(dead_letter_topic)}>${known(pending_dead_letters ?? dead_letters)}</a>${pending(dead)}`;
 }
 
-const COUNTS = [
-  { title: "Lag", number: true, cell: (row) => known(row.lag) },
+/** Delayed jobs count as lag, so without this note their queue would look stuck. */
+const lag = (row) => html`${known(row.lag)}${row.delay_ms > 0 && html`<br /><small class="quiet">delayed by ${span(row.delay_ms)}</small>`}`;
+
+export const COUNTS = [
+  { title: "Lag", number: true, cell: lag },
   { title: "Locked", number: true, cell: (row) => known(row.locked) },
   { title: "Waiting", number: true, cell: (row) => known(row.waiting) },
 ];
 
-const QUEUES = [
-  { title: "Queue", cell: (row) => html`<a href=${queueLink(row.queue)}>${name(row.queue)}</a>` },
+export const QUEUES = [
+  { title: "Queue", cell: queueName },
   { title: "Topics", wide: 1, cell: (row) => row.topics?.map(topicCell) ?? marks(row.unknown) },
   { title: "Consumers", number: true, wide: 1, cell: (row) => known(row.members) },
   ...COUNTS,
   { title: "Dead letters", number: true, cell: deadLetters },
 ];
 
-export const queueLinks = (rows) => rows.map((row) => html`${QUEUES[0].cell(row)} `);
+export const queueLinks = (rows) => rows.map((row) => html`${queueName(row)} `);
 
 /** The queues on the page of a topic. */
 export const READER_COLUMNS = [QUEUES[0], QUEUES[2], ...COUNTS];
 
-const PARTITIONS = [
-  { title: "Topic", cell: (row) => topicCell(row.topic) },
-  { title: "Partition", number: true, cell: (row) => row.partition },
-  { title: "Start offset", number: true, wide: 1, cell: (row) => known(row.start_offset) },
-  ...COUNTS,
-  { title: "Awaiting DLQ", number: true, wide: 1, cell: (row) => known(row.dead) },
-  { title: "Oldest record", wide: 1, cell: (row) => (row.oldest_at_ms === null ? "" : time(row.oldest_at_ms)) },
-];
-
-const SETTINGS = [
-  { title: "Setting", cell: (row) => row.name },
-  { title: "Value", cell: (row) => html`<span class=${row.is_default ? "quiet" : null}>${marks(row.value)}</span>` },
-];
-
-const PARTITIONS_MAX = 500;
-const LEGEND = html`<p class="quiet">The lag counts all unfinished records. Consumers hold the locked ones, and the waiting ones will be retried.</p>`;
-
-export const queues = {
-  title: () => "Queues",
-  source: () => "/api/v1/queues?limit=100",
-  view({ document }) {
-    if (!document) return null;
-    const { queues: rows, total } = document;
-    return html`
-      <h1>Queues</h1>
-      ${rows.length === 0
-        ? html`<p class="card">There is no queue. To create one: <${Command} text="floe queue create NAME --topic TOPIC" /></p>`
-        : html`<section class="card"><${Table} id="queues" columns=${QUEUES} rows=${rows} rowKey=${(row) => row.queue} /></section>${LEGEND}`}
-      ${total > rows.length && html`<p class="quiet">These are the first ${count(rows.length)} of ${count(total)} queues. To list all: <${Command} text="floe queue list" /></p>`}`;
-  },
-};
-
-const reasonOf = (row) => marks(row.reason ?? "no reason given");
-const REASONS = [{ title: "Reason", cell: reasonOf }, { title: "Letters", number: true, cell: (row) => count(row.count) }];
-const LETTERS_AGE_MAX_MS = 30_000;
-
-/** Reading the letters is expensive, so they are loaded again only when their number changes, and rarely otherwise. */
-async function loadLetters(own, { queue, dead_letters, pending_dead_letters }) {
-  const stamp = `${queue}/${dead_letters}/${pending_dead_letters}`;
-  const isCurrent = (own.stamp === stamp || own.error) && Date.now() - own.loadedAt < LETTERS_AGE_MAX_MS;
-  if (own.isLoading || isCurrent) return;
-
-  own.isLoading = true;
-  const [{ value, reason }] = await Promise.allSettled([ask(`/api/v1/queue/dead-letters?decode=1&name=${encodeURIComponent(queue)}`)]);
-  Object.assign(own, { page: value, error: reason, stamp, loadedAt: Date.now(), isLoading: false });
-  redraw();
-}
-
-function Letters({ document }) {
-  if (!document.allows.records) return html`<p class="quiet">To see them here, set http.records to true.</p>`;
-
-  loadLetters(state.own, document);
-  const { page, error } = state.own;
-  if (error) return html`<${Refusal} error=${error} />`;
-  if (!page) return html`<p class="quiet">…</p>`;
-
-  const { letters, reasons, complete } = page;
-  if (complete && letters.length === 0) return html`<p class="quiet">No dead letter awaits a redrive.</p>`;
-
-  const total = reasons.reduce((sum, row) => sum + row.count, 0);
-  const note = (row) => html`${reasonOf(row)} <span class="quiet">· ${marks(row.topic)}/${row.partition}@${row.offset} · deliveries: ${known(row.deliveries)}</span>`;
-  return html`
-    <section class="card reasons"><${Table} id="reasons" columns=${REASONS} rows=${reasons.slice(0, 10)} rowKey=${reasonOf} /></section>
-    <${RecordList} rows=${letters.map((row) => [place(row.letter), row.letter, note(row)])} allows=${document.allows} />
-    ${(!complete || total > letters.length) && html`
-      <p class="quiet">The list has the first ${letters.length} letters, and the reasons cover ${count(total)}. To list more: <${Command} text="floe queue dead NAME" /></p>`}`;
-}
-
-export const queue = {
-  title: (_, query) => query.get("name") || "Queue",
-  source: (_, query) => `/api/v1/queue?name=${encodeURIComponent(query.get("name") ?? "")}`,
-  view({ document }) {
-    if (!document) return null;
-    const { partitions, settings } = document;
-    return html`
-      <h1>${name(document.queue)}</h1>
-      <div class="overview">
-        <${Facts} of=${QUEUES.slice(1).map((column) => [column.title, column.cell(document)])} />
-        <${Chart} points=${document.history} value=${known(document.lag)} label="Lag in records"><${Ranges} /><//>
-      </div>
-      ${LEGEND}
-      ${document.dead_letter_topic && html`
-        <div class="title">
-          <h2>Dead letters</h2>
-          ${document.allows.changes && html`<button disabled=${document.pending_dead_letters === 0} onClick=${() => open("redrive", document)}>Redrive …</button>`}
-        </div>
-        <${Letters} document=${document} />`}
-      <h2>Partitions</h2>
-      <section class="card">
-        <${Table} id="partitions" columns=${PARTITIONS} rows=${partitions.slice(0, PARTITIONS_MAX)} rowKey=${(row) => `${row.topic}/${row.partition}`} empty="The queue reads no topic yet." />
-      </section>
-      ${partitions.length > PARTITIONS_MAX && html`<p class="quiet">These are the first ${PARTITIONS_MAX} partitions. To list all: <${Command} text="floe queue describe NAME" /></p>`}
-      ${settings.length > 0 && html`<h2>Settings</h2><section class="card"><${Table} id="settings" columns=${SETTINGS} rows=${settings} rowKey=${(row) => row.name} /></section>`}`;
-  },
-};
+export const OVERVIEW_COLUMNS = [QUEUES[0], QUEUES[2], COUNTS[0], QUEUES.at(-1)];

@@ -1,12 +1,12 @@
 // The subjects of the schema registry, and their versions.
 
-import { count, html, url } from "./ui.js";
+import { count, html } from "./ui.js";
 import { go, state } from "./state.js";
 import { Command, Facts, Table, marks } from "./parts.js";
+import { open } from "./changes.js";
 import { diff } from "./diff.js";
 import { indented } from "./record.js";
-
-const link = (subject, version) => url(`/schema?${new URLSearchParams(version ? { subject, version } : { subject })}`);
+import { link, registerDialog } from "./register.js";
 
 const COLUMNS = [
   { title: "Subject", cell: (row) => html`<a href=${link(row.subject)}>${marks(row.subject)}</a>` },
@@ -25,7 +25,7 @@ export const schemas = {
   title: () => "Schemas",
   source: (_, query) => `/api/v1/schemas?${query}`,
   view: ({ document }) => document && html`
-    <h1>Schemas</h1>
+    <div class="title"><h1>Schemas</h1>${document.allows.changes && html`<button onClick=${() => open(registerDialog)}>Register a schema …</button>`}</div>
     ${document.external_registry && html`<p>Records are decoded with the schemas of ${document.external_registry}, which this page does not list.</p>`}
     <form class="filters card" onSubmit=${find}>
       <label>Subject prefix <input name="prefix" defaultValue=${state.query.get("prefix") ?? ""} autocomplete="off" /></label>
@@ -66,11 +66,14 @@ export const schema = {
     return html`
       <div class="title">
         <h1>${marks(subject)}</h1>
-        ${near.length > 1 && html`
-          <select aria-label="Compare with" value=${state.query.get("compare") ?? ""} onChange=${compare}>
-            <option value="">Compare with …</option>
-            ${near.filter((one) => one !== version).map((one) => html`<option value=${one}>Compare with version ${one}</option>`)}
-          </select>`}
+        <span class="buttons">
+          ${near.length > 1 && html`
+            <select aria-label="Compare with" value=${state.query.get("compare") ?? ""} onChange=${compare}>
+              <option value="">Compare with …</option>
+              ${near.filter((one) => one !== version).map((one) => html`<option value=${one}>Compare with version ${one}</option>`)}
+            </select>`}
+          ${document.allows.changes && html`<button onClick=${() => open(registerDialog, document.shown)}>New version …</button>`}
+        </span>
       </div>
       <section class="card schema">
         <${Facts} of=${[

@@ -11,7 +11,9 @@ mod list;
 mod mirrors;
 mod nodes;
 mod produce;
+pub(crate) mod queue_changes;
 mod queues;
+pub(crate) mod schema_changes;
 mod schemas;
 pub(crate) mod topic_defaults;
 mod topics;
@@ -45,7 +47,7 @@ use crate::{ConsoleOptions, search};
 const STREAMS_MAX: usize = 64;
 
 /// Every path, as `GET /api/v1` lists them.
-const PATHS: [&str; 43] = [
+const PATHS: [&str; 47] = [
     "GET /api/v1/cluster",
     "GET /api/v1/traffic",
     "GET /api/v1/nodes/N",
@@ -79,7 +81,11 @@ const PATHS: [&str; 43] = [
     "PATCH /api/v1/topic-defaults",
     "POST /api/v1/group/seek",
     "DELETE /api/v1/group?name=G",
+    "POST /api/v1/queues",
+    "POST /api/v1/queue/purge",
+    "POST /api/v1/queue/reset",
     "POST /api/v1/queue/redrive",
+    "POST /api/v1/schemas",
     "POST /api/v1/leaders",
     "POST /api/v1/users",
     "PATCH /api/v1/user?name=U",
@@ -220,7 +226,7 @@ impl Api {
         }
         let document = match path {
             [] | [""] => Document::json(StatusCode::OK, &json!({ "paths": PATHS[..] })),
-            ["cluster"] => self.cluster().boxed().await?,
+            ["cluster"] => self.cluster(principal).boxed().await?,
             ["traffic"] => self.traffic().boxed().await?,
             ["nodes", node] => self.node(node).boxed().await?,
             ["nodes", node, "partitions"] => self.node_partitions(request, node).boxed().await?,

@@ -13,7 +13,15 @@ use crate::error::ApiError;
 
 /// The fields of an HTTP request body that go into the audit log. Topic settings are left out, because they are
 /// logged with the request that the console sends to the cluster.
-const LOGGED_FIELDS: [&str; 5] = ["topic", "partition", "partitions", "replication", "to"];
+const LOGGED_FIELDS: [&str; 7] = [
+    "topic",
+    "topics",
+    "partition",
+    "partitions",
+    "replication",
+    "to",
+    "rewind_only",
+];
 
 /// Starts the audit record of a request, if it is an administrative change.
 pub(crate) fn begin(
@@ -41,6 +49,14 @@ pub(crate) fn begin(
         (&Method::POST, ["topics", topic, "trim"]) => ("delete_records", Resource::Topic(topic)),
         (&Method::POST, ["group", "seek"]) => ("reset_offsets", Resource::Group(text("group"))),
         (&Method::POST, ["queue", "redrive"]) => ("redrive_queue", Resource::Group(text("queue"))),
+        (&Method::POST, ["queues"]) => ("alter_queue", Resource::Group(text("queue"))),
+        (&Method::POST, ["queue", "purge"]) => ("purge_queue", Resource::Group(text("queue"))),
+        (&Method::POST, ["queue", "reset"]) => ("reset_offsets", Resource::Group(text("queue"))),
+        (&Method::POST, ["schemas"]) => {
+            let subject = format!("subject {}", text("subject"));
+            let change = AuditedChange::begin(principal, "register_schema", subject);
+            return Some(change.unless(body["preview"] == true));
+        }
         (&Method::DELETE, ["group"]) => ("delete_group", Resource::Group(&named)),
         (&Method::PATCH, ["topic-defaults"]) => ("alter_topic_defaults", Resource::Cluster),
         (&Method::POST, ["leaders"]) => ("elect_leaders", Resource::Cluster),
@@ -59,6 +75,8 @@ pub(crate) fn begin(
             | "alter_topic_defaults"
             | "redrive_queue"
             | "alter_topic"
+            | "alter_queue"
+            | "purge_queue"
     );
     let mut change = AuditedChange::begin(principal, action, resource);
     for name in LOGGED_FIELDS {

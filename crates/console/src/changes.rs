@@ -1,4 +1,4 @@
-//! Handles the API requests that change topics, records and group offsets. A preview only reports the effect.
+//! Handles the API requests that change topics, records, groups, queues and schemas. A preview only reports the effect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::api::{Api, no_such_path, topic_defaults};
+use crate::api::{Api, no_such_path, queue_changes, schema_changes, topic_defaults};
 use crate::documents::{QueueImpact, TopicChangeEffect, TopicDocument, TopicsChange};
 use crate::error::ApiError;
 use crate::query::parameter;
@@ -22,7 +22,7 @@ use crate::{LogPosition, find_group_offsets};
 pub(crate) const WORK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The limit of each request about queues, which only delays a change.
-const QUEUES_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const QUEUES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A topic to make.
 #[derive(Deserialize)]
@@ -94,6 +94,18 @@ impl Api {
             }
             (&Method::POST, ["group", "seek"]) => self.seek(&admin, &body(request)?).await?,
             (&Method::POST, ["queue", "redrive"]) => Box::pin(self.redrive(body(request)?)).await?,
+            (&Method::POST, ["queues"]) => {
+                Box::pin(self.create_queue(&admin, body(request)?)).await?
+            }
+            (&Method::POST, ["queue", "purge"]) => {
+                Box::pin(queue_changes::purge_queue(&admin, body(request)?)).await?
+            }
+            (&Method::POST, ["queue", "reset"]) => {
+                Box::pin(self.reset_queue(&admin, body(request)?)).await?
+            }
+            (&Method::POST, ["schemas"]) => {
+                Box::pin(schema_changes::register(&admin, body(request)?)).await?
+            }
             (&Method::DELETE, ["group"]) => {
                 let group = parameter(request, "name")?;
                 Box::pin(delete_group(&admin, group.as_str())).await?

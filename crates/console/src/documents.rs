@@ -1,4 +1,4 @@
-//! The JSON documents of `floe ... -o json` and of the HTTP API.
+//! The JSON documents of `floe ... -o json` and of the HTTP API, and the checks and plans behind them, which both share.
 //!
 //! Invariants:
 //! - Fields are only added. No field is removed or changes its meaning.
@@ -14,7 +14,9 @@ mod group;
 mod mirror;
 mod queue;
 mod queue_check;
+mod queue_creation;
 mod queue_impact;
+mod queue_moves;
 mod rack;
 mod record;
 mod remote;
@@ -37,7 +39,9 @@ pub use queue::{QueueCounts, QueueDocument, QueuePartitionRow, QueueSettingRow};
 pub use queue_check::{
     PlannedTopics, QueueChecker, QueueProblemRow, SettingEdits, count_new_jobs, queue_settings,
 };
+pub use queue_creation::{DeadLetterTopic, INITIAL_QUEUE_SETTINGS, NewQueue, UndescribedTopic};
 pub use queue_impact::{DroppedJobs, QueueImpact, Removal, TopicsChange};
+pub use queue_moves::QueueMove;
 pub use rack::RackRow;
 pub use record::{HeaderRow, RecordRow};
 pub use remote::{RemoteDocument, TopicBackupRow};

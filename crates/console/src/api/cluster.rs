@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use floe_access::{Principal, UserName};
 use floe_client::{NodeId, PartitionInfo, PartitionKey, TopicInfo};
 use floe_model::ordering::OrderBy as _;
 use floe_web::Document;
@@ -24,7 +25,7 @@ const STOPPED_NAMED: usize = 50;
 const HOSTED_NAMED: usize = 200;
 
 impl Api {
-    pub(super) async fn cluster(&self) -> Result<Document, ApiError> {
+    pub(super) async fn cluster(&self, principal: &Principal) -> Result<Document, ApiError> {
         let snapshot = self.snapshot().await?;
         let nodes = snapshot
             .nodes
@@ -46,6 +47,7 @@ impl Api {
         Ok(self.document(
             &snapshot,
             json!({
+                "user": principal.user.as_ref().map(UserName::as_str),
                 "summary": snapshot.summary,
                 "status": status,
                 "diagnosis": snapshot.diagnosis,

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use floe_broker::api::DEAD_LETTER_TOPIC;
 use floe_client::{Client, Error, QueueDescription, QueueProgress, Start, TopicPartition};
 use floe_model::PartitionIndex;
 use futures::StreamExt as _;
 use serde::Serialize;
 
-/// The setting that names a queue's dead-letter topic.
-const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+use super::queue_settings;
+
 /// The figures that need further requests are unknown if those take longer.
 const DETAIL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The age of the oldest record is looked up in at most this many partitions with a lag.
@@ -26,6 +27,8 @@ pub struct QueueDocument {
     /// The sums over its partitions.
     #[serde(flatten)]
     pub counts: QueueCounts,
+    /// How long each record counts as lag before its first delivery, or `None` if the client may not describe its settings.
+    pub delay_ms: Option<u32>,
     /// Its dead-letter topic.
     pub dead_letter_topic: Option<String>,
     /// Whether it has one, or `None` if the client may not describe its settings.
@@ -121,6 +124,7 @@ impl From<&QueueDescription> for QueueDocument {
             members: queue.members,
             topics: queue.topics.iter().map(|it| it.name.to_string()).collect(),
             counts: QueueCounts::sum(&queue.topics.iter().flat_map(|it| &it.partitions)),
+            delay_ms: (!queue.settings.is_empty()).then(|| queue_settings(queue).delay_ms),
             dead_letter_topic: target.map(|it| it.value.clone()),
             keeps_dead_letters: (!queue.settings.is_empty()).then_some(target.is_some()),
             dead_letters: None,

@@ -3,24 +3,25 @@
 use serde_json::json;
 
 use super::closed::{machines, send_as};
+use super::schema_changes::with_parsers;
 use super::security::set_up;
 use super::*;
 
-const ADMIN: &str = "admin:secret";
-const ANN: &str = "ann:secret";
+pub(super) const ADMIN: &str = "admin:secret";
+pub(super) const ANN: &str = "ann:secret";
 
 /// A node that enforces ACLs, and a browser.
-struct Site {
-    served: TestServer,
+pub(super) struct Site {
+    pub(super) served: TestServer,
     browser: Env,
     _certs: tempfile::TempDir,
 }
 
 impl Site {
-    async fn start(is_closed: bool) -> Self {
+    pub(super) async fn start(is_closed: bool) -> Self {
         let certs = tempfile::tempdir().unwrap();
         let (of_node, browser) = machines(certs.path());
-        let served = serve_in(of_node, true, true).await;
+        let served = serve_tuned(of_node, true, true, &with_parsers).await;
         served.become_ready().await;
         set_up(&served, is_closed).await;
         Self {
@@ -30,7 +31,7 @@ impl Site {
         }
     }
 
-    async fn expect(&self, code: u16, user: &str, target: &str, body: &Value) -> Value {
+    pub(super) async fn expect(&self, code: u16, user: &str, target: &str, body: &Value) -> Value {
         let target = target.replace(' ', " /api/v1/");
         let (status, answer) = send_as(
             &self.served,

@@ -13,8 +13,10 @@ mod latest_corners;
 mod latest_outages;
 mod many_users;
 mod nodes;
+mod queue_changes;
 mod queues;
 mod records;
+mod schema_changes;
 mod security;
 mod tokens;
 

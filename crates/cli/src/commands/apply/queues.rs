@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_client::{AlterQueueRequest, ErrorKind, GroupName};
-use floe_console::documents::{DroppedJobs, Removal};
+use floe_console::documents::{DroppedJobs, NewQueue, Removal};
 use floe_metadata::{DEAD_LETTER_TOPIC, ShareSetting, ShareSettingKind, ShareSettings};
 use floe_model::units::setting_value;
 use floe_process::failure::CommandError;
@@ -21,9 +21,9 @@ use super::plan::{
 use super::queue_checks::QueueChecks;
 use super::topics::{Topic, name_at, validate_creation};
 use crate::commands::queue::check::new_jobs;
-use crate::commands::queue::dead_letter_topic::{self, Needs};
+use crate::commands::queue::dead_letter_topic;
 use crate::commands::queue::explain;
-use crate::commands::queue::settings::{check_key, initial};
+use crate::commands::queue::settings::check_key;
 use crate::commands::topic::counted;
 use crate::connect::connection::Connection;
 
@@ -88,7 +88,7 @@ pub(super) fn read(entries: Vec<Entry>) -> Result<Vec<Queue>, CommandError> {
             name_at(&origin, "topics", topic)?;
         }
 
-        let mut settings = initial(&name);
+        let mut settings = NewQueue::initial_settings(&name);
         settings.extend(own);
         queues.push(Queue {
             origin,
@@ -116,7 +116,7 @@ async fn describe(connection: &Connection, name: &str) -> Result<Stored, Command
         )));
     }
 
-    let initial = initial(name);
+    let initial = NewQueue::initial_settings(name);
     let mut settings = Settings::new();
     for setting in queue.settings {
         if !setting.is_default || initial.contains_key(&setting.name) {
@@ -296,8 +296,8 @@ async fn create_target(
     target: &str,
     topics: &[String],
 ) -> Result<(), CommandError> {
-    let needs = Needs::of(connection, topics).await?;
-    let prepared = dead_letter_topic::prepare(connection, target, needs).await;
+    let letters = dead_letter_topic::suiting(connection, topics).await?;
+    let prepared = letters.prepare(&connection.working_admin(), target).await;
     outcome(connection, prepared)
 }
 
@@ -328,7 +328,7 @@ async fn validate(
 ) -> Result<Option<String>, CommandError> {
     let connection = plan.connection;
     let settled = Vec::from_iter(added.iter().filter(|it| !plan.changes_topic(it)).cloned());
-    Needs::of(connection, &settled)
+    dead_letter_topic::suiting(connection, &settled)
         .await
         .map_err(|error| error.located(queue.origin.place("topics")))?;
 
@@ -404,7 +404,7 @@ pub(super) async fn export(connection: &Connection) -> Result<Vec<Section>, Comm
 
     for name in names(connection).await? {
         let stored = describe(connection, &name).await?;
-        let initial = initial(&name);
+        let initial = NewQueue::initial_settings(&name);
 
         let mut section = Section::new("queue");
         section.put("name", name);

@@ -2,25 +2,21 @@
 //!
 //! Invariant: both print each partition's previous start offset, from which a reset brings the records back.
 
-use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 
 use clap::Args;
-use floe_client::{Error, Offset, QueueDescription, QueueProgress, QueueTopic, TopicPartition};
-use floe_console::documents::{DroppedJobs, QueueImpact, Removal};
-use floe_console::{LogPosition, find_offsets};
+use floe_client::{Error, QueueDescription, QueueTopic};
+use floe_console::LogPosition;
+use floe_console::documents::QueueMove;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::real_env;
 use floe_process::stderr::say;
-use futures::StreamExt as _;
 use serde::Serialize;
 
 use super::{QueueArgs, check, explain, or_dash};
 use crate::arguments::{ConfirmArgs, absolute_position};
 use crate::connect::connection::Connection;
 use crate::ui::output::Stdout;
-
-const CONCURRENT_PURGES: usize = 16;
 
 /// Arguments of `floe queue purge`, which `floe queue reset` shares.
 #[derive(Args, Debug)]
@@ -54,13 +50,6 @@ pub(crate) struct ResetArgs {
     rewind_only: bool,
 }
 
-/// Where the queue is in one partition, and where it goes.
-struct Move {
-    target: TopicPartition,
-    progress: Option<QueueProgress>,
-    to: Offset,
-}
-
 #[derive(Serialize)]
 struct Row {
     topic: String,
@@ -79,24 +68,17 @@ struct ResetRow {
     skipped_jobs: Option<u64>,
 }
 
-impl Move {
-    fn backlog(&self) -> Option<u64> {
-        self.progress
-            .map(|it| it.lag.saturating_sub(it.locked + it.dead))
-    }
-
-    fn row(&self, purged: Option<u64>) -> Row {
-        Row {
-            topic: self.target.topic.to_string(),
-            partition: self.target.partition.0,
-            offset: self.to.0,
-            previous_offset: self.progress.map(|it| it.start_offset.0),
+impl Row {
+    fn new(one: &QueueMove, purged: Option<u64>) -> Self {
+        Self {
+            topic: one.target.topic.to_string(),
+            partition: one.target.partition.0,
+            offset: one.to.0,
+            previous_offset: one.progress.map(|it| it.start_offset.0),
             purged,
         }
     }
-}
 
-impl Row {
     fn cells(&self, change: String) -> Vec<String> {
         vec![
             self.topic.clone(),
@@ -135,49 +117,20 @@ impl Selection {
         Ok(queue)
     }
 
-    /// The end is the last stable offset, so the jobs of an open transaction remain.
     async fn moves(
         &self,
         connection: &Connection,
         topics: &[QueueTopic],
         to: LogPosition,
-    ) -> Result<Vec<Move>, Error> {
+    ) -> Result<Vec<QueueMove>, Error> {
         let admin = connection
             .admin()
             .select_partitions(self.partition.as_slice());
-        let mut moves = Vec::new();
+        let moves = Box::pin(QueueMove::plan(&admin, topics, to)).await?;
 
-        for topic in topics {
-            let name = topic.name.as_str();
-            let starts = find_offsets(&admin, name, LogPosition::Start).await?;
-            let wanted = find_offsets(&admin, name, to).await?;
-            let ends = find_offsets(&admin, name, LogPosition::End).await?;
-
-            for (partition, wanted) in wanted {
-                let start = starts.get(&partition).copied().unwrap_or(wanted);
-                let end = ends.get(&partition).copied().unwrap_or(wanted);
-                let to = wanted.min(end).max(start);
-                if to != wanted {
-                    say(format_args!(
-                        "warning: {name}/{partition} has offsets {start} to {end}; the new offset is {to} instead of {wanted}"
-                    ));
-                }
-
-                moves.push(Move {
-                    target: TopicPartition {
-                        topic: topic.name.clone(),
-                        partition,
-                    },
-                    progress: topic
-                        .partitions
-                        .get(partition.0 as usize)
-                        .copied()
-                        .flatten(),
-                    to,
-                });
-            }
+        for warning in moves.iter().filter_map(|it| it.warning.as_ref()) {
+            say(format_args!("warning: {warning}"));
         }
-
         Ok(moves)
     }
 }
@@ -185,9 +138,9 @@ impl Selection {
 async fn confirm_purge(
     connection: &Connection,
     selection: &Selection,
-    moves: &[Move],
+    moves: &[QueueMove],
 ) -> Result<(), CommandError> {
-    let count: u64 = moves.iter().filter_map(Move::backlog).sum();
+    let count: u64 = moves.iter().filter_map(QueueMove::backlog).sum();
     let action = format!(
         "discard about {count} records of queue '{}'",
         selection.common.queue
@@ -213,21 +166,14 @@ pub(super) async fn purge(selection: Selection) -> Result<(), CommandError> {
     let mut failure = None;
     if selection.dry_run {
         say("dry run: nothing was changed");
-        rows.extend(moves.iter().map(|it| it.row(it.backlog())));
+        rows.extend(moves.iter().map(|it| Row::new(it, it.backlog())));
     } else {
         confirm_purge(&connection, &selection, &moves).await?;
 
-        let admin = connection.working_admin();
-        let purges = moves
-            .iter()
-            .map(|it| admin.purge_queue(queue, &it.target, it.to));
-        let results: Vec<_> = futures::stream::iter(purges)
-            .buffered(CONCURRENT_PURGES)
-            .collect()
-            .await;
+        let results = QueueMove::purge(&connection.working_admin(), queue, &moves).await;
         for (one, result) in moves.iter().zip(results) {
             match result {
-                Ok(count) => rows.push(one.row(Some(count))),
+                Ok(count) => rows.push(Row::new(one, Some(count))),
                 Err(error) => failure = Some(error),
             }
         }
@@ -249,34 +195,6 @@ pub(super) async fn purge(selection: Selection) -> Result<(), CommandError> {
     })
 }
 
-/// Keeps each move from passing its partition's first unfinished record.
-fn keep_unfinished(moves: &mut [Move]) -> Result<(), CommandError> {
-    for one in moves {
-        let Some(progress) = one.progress else {
-            let what = format!(
-                "the leader of {}/{} has not reported its unfinished jobs; nothing was changed",
-                one.target.topic, one.target.partition
-            );
-            return Err(CommandError::new(ExitStatus::Unavailable, what));
-        };
-        one.to = one.to.min(progress.start_offset);
-    }
-    Ok(())
-}
-
-/// The unfinished jobs that the moves pass.
-fn skipped(queue: &QueueDescription, moves: &[Move]) -> QueueImpact {
-    let mut impact = QueueImpact::default();
-
-    for topic in &queue.topics {
-        let own = moves.iter().filter(|it| it.target.topic == topic.name);
-        let offsets = BTreeMap::from_iter(own.map(|it| (it.target.partition, it.to)));
-        let dropped = DroppedJobs::count(queue.group.as_str(), topic, &Removal::Before(offsets));
-        impact.dropped_jobs.extend(dropped);
-    }
-    impact
-}
-
 pub(super) async fn reset(args: ResetArgs) -> Result<(), CommandError> {
     let ResetArgs {
         selection,
@@ -291,10 +209,11 @@ pub(super) async fn reset(args: ResetArgs) -> Result<(), CommandError> {
     let moves = selection.moves(&connection, &described.topics, to).await;
     let mut moves = moves.map_err(|error| connection.explain(&error))?;
     if rewind_only {
-        keep_unfinished(&mut moves)?;
+        QueueMove::keep_unfinished(&mut moves)
+            .map_err(|what| CommandError::new(ExitStatus::Unavailable, what))?;
     }
 
-    let impact = skipped(&described, &moves);
+    let impact = QueueMove::skipped(queue, &described.topics, &moves);
     check::announce(&connection, &impact, selection.dry_run);
 
     if selection.dry_run {
@@ -309,19 +228,14 @@ pub(super) async fn reset(args: ResetArgs) -> Result<(), CommandError> {
             .confirm(selection.confirm, &format!("reset queue '{queue}'"))
             .await?;
 
-        let offsets: Vec<_> = moves.iter().map(|it| (it.target.clone(), it.to)).collect();
-        if let Err(error) = connection
-            .working_admin()
-            .reset_queue(queue, &offsets)
-            .await
-        {
+        if let Err(error) = QueueMove::reset(&connection.working_admin(), queue, &moves).await {
             return Err(explain(&connection, &error, queue).unknown_if(error.is_outcome_unknown()));
         }
     }
 
     let mut rows = Vec::new();
     for one in &moves {
-        let row = one.row(None);
+        let row = Row::new(one, None);
         let skipped_jobs = impact.jobs_in(&row.topic, row.partition);
         rows.push(ResetRow { row, skipped_jobs });
     }

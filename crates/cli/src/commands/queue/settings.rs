@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use floe_client::{AlterQueueRequest, TopicName};
+use floe_client::AlterQueueRequest;
+use floe_console::documents::NewQueue;
 use floe_metadata::{DEAD_LETTER_TOPIC, SHARE_SETTINGS};
 use floe_model::units::parse_duration;
 use floe_process::failure::CommandError;
@@ -13,20 +14,11 @@ use floe_process::stderr::say;
 use serde::Serialize;
 use serde_json::json;
 
-use super::dead_letter_topic::{self, Needs};
-use super::explain;
 use super::review::{Planned, Review};
+use super::{dead_letter_topic, explain};
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::commands::topic::settings::checked_pairs;
 use crate::connect::connection::Connection;
-
-/// Where a new queue differs from the defaults, which are Kafka's.
-pub(super) const INITIAL: [(&str, &str); 4] = [
-    ("share.auto.offset.reset", "earliest"),
-    ("share.isolation.level", "read_committed"),
-    ("share.retry.backoff.ms", "1000"),
-    ("errors.deadletterqueue.copy.record.enable", "true"),
-];
 
 /// The settings that have flags of their own.
 #[derive(Args, Debug)]
@@ -100,17 +92,6 @@ struct Created<'a> {
     review: Review,
 }
 
-/// The settings of a new queue, including its dead-letter topic.
-pub(crate) fn initial(queue: &str) -> BTreeMap<String, String> {
-    let mut settings =
-        BTreeMap::from(INITIAL.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    settings.insert(
-        DEAD_LETTER_TOPIC.to_owned(),
-        dead_letter_topic::default_name(queue),
-    );
-    settings
-}
-
 pub(crate) fn check_key(key: &str) -> Result<(), CommandError> {
     let keys = SHARE_SETTINGS.iter().map(|setting| setting.key);
     if keys.clone().any(|known| known == key) {
@@ -150,26 +131,15 @@ pub(super) fn announce_creation(queue: &str, target: &str) {
 
 pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
     let CreateArgs { queue, topics, .. } = &args;
-    let mut settings = initial(queue);
-    settings.extend(args.timing.joined_with(&args.settings)?);
-    let target = settings.remove(DEAD_LETTER_TOPIC).unwrap_or_default();
-    if !target.is_empty() && TopicName::new(target.as_str()).is_err() {
-        let error = CommandError::usage(format!(
-            "'{target}' cannot be the name of the dead-letter topic"
-        ));
-        return Err(error.next(format!("name another:  --config {DEAD_LETTER_TOPIC}=TOPIC")));
-    }
+    let chosen = args.timing.joined_with(&args.settings)?;
+    let new = NewQueue::new(queue, topics, chosen).map_err(|what| {
+        CommandError::usage(what).next(format!("name another:  --config {DEAD_LETTER_TOPIC}=TOPIC"))
+    })?;
+
     let connection = Connection::open(&args.connect).await?;
-    let (admin, explain) = (connection.working_admin(), |error| {
-        explain(&connection, &error, queue)
-    });
-    if admin
-        .queues()
-        .await
-        .map_err(explain)?
-        .iter()
-        .any(|it| it.as_str() == queue)
-    {
+    let admin = connection.working_admin();
+    let explain = |error| explain(&connection, &error, queue);
+    if new.exists(&admin).await.map_err(explain)? {
         let error = CommandError::failed(format!("queue '{queue}' already exists"));
         let error = error.next(format!(
             "change it:  floe queue alter {queue} --set KEY=VALUE{}",
@@ -186,24 +156,13 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
         };
     }
 
-    let needs = Needs::of(&connection, topics).await?;
-    // A mistake must not leave a dead-letter topic behind.
-    let request = || with(admin.alter_queue(queue).create(), topics, &settings);
-    request().validate_only().send().await.map_err(explain)?;
-    if !target.is_empty() {
-        dead_letter_topic::prepare(&connection, &target, needs)
-            .await
-            .map_err(explain)?;
-    }
-    request()
-        .config(DEAD_LETTER_TOPIC, &target)
-        .send()
+    let letters = dead_letter_topic::suiting(&connection, topics).await?;
+    Box::pin(new.create(&admin, letters))
         .await
         .map_err(explain)?;
 
-    announce_creation(queue, &target);
-    settings.insert(DEAD_LETTER_TOPIC.to_owned(), target);
-    let created = Planned::created(&connection, queue, settings, topics).await;
+    announce_creation(queue, new.dead_letter_topic().unwrap_or_default());
+    let created = Planned::created(&connection, queue, new.settings, topics).await;
     args.output.json_only(&Created {
         queue,
         created: true,

@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 
 use floe_client::{AccessFault, Admin, Error, ErrorKind, QueueDescription};
+use floe_console::documents::{DeadLetterTopic, INITIAL_QUEUE_SETTINGS};
 use floe_metadata::DEAD_LETTER_TOPIC;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 
-use crate::commands::queue::dead_letter_topic::{self, Needs};
 use crate::commands::queue::review::Planned;
-use crate::commands::queue::settings::{INITIAL, announce_creation, with};
-use crate::commands::queue::{explain, similar_queue};
+use crate::commands::queue::settings::{announce_creation, with};
+use crate::commands::queue::{dead_letter_topic, explain, similar_queue};
 use crate::connect::connection::Connection;
 
 /// Whether the queue has only been created, and has no settings, topics or members yet.
@@ -44,7 +44,7 @@ pub(super) async fn create(
         Ok(_) | Err(_) => {}
     }
 
-    let needs = Needs::of(connection, topics).await?;
+    let letters = dead_letter_topic::suiting(connection, topics).await?;
     if let Some(meant) = similar_queue(connection, queue).await {
         say(format_args!(
             "warning: there is no queue '{queue}' yet; did you mean '{meant}'?"
@@ -52,7 +52,7 @@ pub(super) async fn create(
     }
 
     match admin.alter_queue(queue).create().send().await {
-        Ok(()) => configure(connection, queue, topics, needs)
+        Ok(()) => configure(connection, queue, topics, letters)
             .await
             .map_err(explain),
         Err(error) if error.access() == Some(AccessFault::Denied) => {
@@ -89,26 +89,27 @@ async fn configure(
     connection: &Connection,
     queue: &str,
     topics: &[String],
-    needs: Needs,
+    letters: DeadLetterTopic,
 ) -> Result<(), Error> {
     let admin = connection.working_admin();
     let stored = stored_settings(&admin, queue).await?;
-    let mut settings =
-        BTreeMap::from(INITIAL.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let mut settings = BTreeMap::from(
+        INITIAL_QUEUE_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())),
+    );
     settings.retain(|key, _| !stored.contains_key(key));
 
     if stored.contains_key(DEAD_LETTER_TOPIC) {
         // Whoever has chosen that topic has also decided what it receives.
         settings.retain(|key, _| !key.starts_with("errors.deadletterqueue."));
     } else {
-        let target = dead_letter_topic::default_name(queue);
+        let target = DeadLetterTopic::default_name(queue);
         let naming = admin.alter_queue(queue).config(DEAD_LETTER_TOPIC, &target);
         let prepared = async {
             with(naming, topics, &settings)
                 .validate_only()
                 .send()
                 .await?;
-            dead_letter_topic::prepare(connection, &target, needs).await
+            letters.prepare(&admin, &target).await
         };
 
         match prepared.await {
