@@ -68,7 +68,7 @@ impl Site {
         fs::write(site.path("s3.keys"), "").unwrap();
 
         for id in IDS {
-            fs::create_dir_all(site.path(&format!("db{id}/etc"))).unwrap();
+            fs::create_dir_all(site.path(&format!("db{id}/config"))).unwrap();
             fs::create_dir_all(site.path(&format!("db{id}/data"))).unwrap();
             fs::write(site.path(&format!("db{id}.toml")), configuration(id)).unwrap();
         }
@@ -99,12 +99,12 @@ impl Site {
 
         let root = self.path(&format!("db{id}"));
         let root = root.display();
-        text.replace("/etc/floe", &format!("{root}/etc"))
+        text.replace("/etc/floe", &format!("{root}/config"))
             .replace("/var/lib/floe", &format!("{root}/data"))
     }
 
     fn installed_configuration(&self, id: usize) -> PathBuf {
-        self.path(&format!("db{id}/etc/floe.toml"))
+        self.path(&format!("db{id}/config/floe.toml"))
     }
 
     /// Makes a machine's installed configuration use this machine's ports, a folder as its bucket, and little space.
