@@ -229,31 +229,48 @@ fn of(api: ApiKey) -> ApiPermissions {
     }
 }
 
-/// Returns the Markdown table of required permissions in `docs/security-reference.md`.
+/// Returns the Markdown table of required permissions in `docs/security-reference.md`. APIs with equal requirements
+/// share a row.
 #[must_use]
 pub fn permissions_table() -> String {
     let mut table = "| API | on the cluster | on the transactional id | on each group | on each topic | notes |\n\
                      |---|---|---|---|---|---|\n"
         .to_owned();
-    let name = |operation: Option<Operation>| operation.map_or("", Operation::name);
-    for &api in SERVED {
-        let required = of(api);
-        let topic = match required.topic {
-            None => String::new(),
-            Some(TopicPermission::OnTopic(operation)) => operation.name().to_owned(),
-            Some(TopicPermission::OnTopicOrCluster(operation)) => {
-                format!("{operation}, or {operation} on the cluster")
-            }
-            Some(TopicPermission::ToDelete) => {
-                "Delete and Describe, or Delete on the cluster".to_owned()
-            }
-        };
-        let (cluster, group) = (name(required.cluster), name(required.group));
-        let (id, notes) = (name(required.transactional_id), required.notes);
-        let row = format!("| {api:?} | {cluster} | {id} | {group} | {topic} | {notes} |\n");
+
+    let mut listed = BTreeSet::new();
+    for cells in SERVED.iter().map(|&api| table_cells(api)) {
+        if !listed.insert(cells.clone()) {
+            continue;
+        }
+
+        let apis = SERVED.iter().filter(|&&api| table_cells(api) == cells);
+        let names: Vec<_> = apis.map(|api| format!("{api:?}")).collect();
+        let row = format!("| {} | {cells} |\n", names.join(", "));
         table.push_str(&row);
     }
+
     table
+}
+
+/// The cells that follow an API's name in the table of permissions.
+fn table_cells(api: ApiKey) -> String {
+    let required = of(api);
+    let topic = match required.topic {
+        None => String::new(),
+        Some(TopicPermission::OnTopic(operation)) => operation.name().to_owned(),
+        Some(TopicPermission::OnTopicOrCluster(operation)) => {
+            format!("{operation}, or {operation} on the cluster")
+        }
+        Some(TopicPermission::ToDelete) => {
+            "Delete and Describe, or Delete on the cluster".to_owned()
+        }
+    };
+
+    let name = |operation: Option<Operation>| operation.map_or("", Operation::name);
+    let cluster = name(required.cluster);
+    let id = name(required.transactional_id);
+    let group = name(required.group);
+    format!("{cluster} | {id} | {group} | {topic} | {}", required.notes)
 }
 
 /// The authorization result for the topics in one request.
