@@ -19,6 +19,7 @@ that directory inside another data directory, or a data directory around it.
 - Any key can be set with `--set section.key=value` or with the environment variable `FLOE_SECTION__KEY`.
   In both forms, list items are separated by commas. `log.level` can also be set with `FLOE_LOG`.
 - [Broker settings](kafka-compatibility.md#broker-settings) maps Kafka's `server.properties` to these keys.
+- [Production setup](production.md#2-write-the-configuration) has a complete file.
 
 ";
 
@@ -58,33 +59,6 @@ The retention of records and offsets depends on the nodes' clocks.
 - If the clocks of a two-node cluster differ, retention uses the earlier time.
 - If a clock jumps by more than an hour, the jump does not count towards the age of existing data until
   the process restarts.
-
-";
-
-const EXAMPLE: &str = "\
-## Example: the first of three nodes
-
-```toml
-[node]
-id = 1
-
-[cluster]
-name = \"orders\"
-seeds = [\"1@db1:9292\", \"2@db2:9292\", \"3@db3:9292\"]
-# Create the cluster once with `floe cluster init`.
-bootstrap = \"manual\"
-
-[listeners]
-client = \"0.0.0.0:9192\"
-client_advertised = \"db1:9192\"
-peer = \"0.0.0.0:9292\"
-peer_advertised = \"db1:9292\"
-kafka = \"0.0.0.0:9092\"
-kafka_advertised = \"db1:9092\"
-
-[storage]
-data_dir = \"/var/lib/floe\"
-```
 ";
 
 /// The page.
@@ -112,7 +86,6 @@ pub fn page() -> String {
     page.push('\n');
     page.push_str(PLACEHOLDERS);
     page.push_str(CLOCKS);
-    page.push_str(EXAMPLE);
     page
 }
 
@@ -123,18 +96,4 @@ fn row(key: &Key) -> String {
     };
     let (name, kind) = (last_part(key), key.kind.describe());
     format!("| `{name}` | {kind} | {default} | {} |\n", key.doc)
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_example_of_the_page_is_a_legal_file() {
-        let toml = super::EXAMPLE
-            .split("```")
-            .nth(1)
-            .unwrap()
-            .strip_prefix("toml")
-            .unwrap();
-        assert!(crate::config::file::read(toml).is_ok());
-    }
 }
