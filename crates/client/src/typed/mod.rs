@@ -24,6 +24,28 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # Avro's types in Rust
+//!
+//! When a record has another schema than the codec, defaults, aliases and Avro's promotions apply. A new symbol, decimal scale
+//! or time unit makes it incompatible. Write out referenced types in the text of the codec's schema.
+//!
+//! | Avro | Rust |
+//! |---|---|
+//! | Numbers, dates and times | Any number type that holds the value exactly, except a float for `int` and `long`, and an integer that reads a `float` or `double` |
+//! | `string`, `uuid` | `String`, `Uuid`, or another type that serializes as text. A `fixed` with `uuid` is read as `Uuid`. |
+//! | `bytes`, `fixed`, `decimal` | `Vec<u8>`, `[u8; N]`, `Bytes`, or the helpers of `apache-avro`. The whole schema cannot be `bytes`. |
+//! | `record` | A struct with the record's name. It may omit fields, but writing then needs their defaults. |
+//! | `enum` | An enum of unit variants, or `String` |
+//! | Union | `Option` for `null`, and an enum with variants named after the branches, such as `Paid(Paid)` and `Long(i64)`. A newtype variant with another name stands for the branch at its position. So does a unit variant at the position of `null`, unless it could be a symbol or an optional string. Then use `Option`, or name it `Null`. |
+//! | Any type | A newtype, or `serde_json::Value`. There, bytes are arrays of numbers, and a union's value is `{"BRANCH": value}` if another branch looks alike. |
+//!
+//! Serde hides some values from the codec:
+//!
+//! - `skip_serializing_if` asks for the field's default, so skip only the value that equals it. As a safeguard, the write fails unless that
+//!   default is null for an optional field, and otherwise empty, zero, false or the first symbol. So does omitting a field beside `#[serde(flatten)]`.
+//! - Inside `flatten` and untagged or internally tagged enums, reading fails for an enum that stands for a union, and for bytes as `Vec<u8>` or `[u8; N]`.
+//!   Use a nested struct there. Rounding is detected there only in fields that are also serialized.
 
 #[cfg(feature = "avro")]
 mod avro;
