@@ -155,7 +155,7 @@ fn check_access(site: &Site) {
 
 fn check_protection_and_backup(site: &Site) {
     let deletion = site.attempt("floe topic delete invoices --yes");
-    refused(&deletion, 1, &["deletion.protection"]);
+    refused(&deletion, 2, &["is protected"]);
 
     site.run("floe topic restore invoices --as restored");
     assert_eq!(site.run("floe consume restored --until-end"), "paid\n");
