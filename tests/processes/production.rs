@@ -179,7 +179,8 @@ fn check_without_first_zone(site: &Site) {
     let subjects = caller(site, "billing").get(site.port(2, REGISTRY), "/subjects");
     assert_response(&subjects, 200, "invoices-value");
 
-    eventually_blocking("a finding for the lost zone", || {
-        stdout(&site.attempt("floe doctor -o json")).contains("rack_unreachable")
+    let verdict = "rack 'zone-a' is down, which the cluster tolerates";
+    eventually_blocking(verdict, || {
+        stdout(&site.attempt("floe doctor")).contains(verdict)
     });
 }
