@@ -22,9 +22,14 @@ PAGES = [
     "/topics/orders?tab=groups",
     "/topics/orders?tab=settings",
     "/groups",
+    "/queues",
+    "/queue?name=mailer",
     "/schemas",
     "/transactions",
     "/group?name=analytics",
+    "/backups",
+    "/mirrors",
+    "/topic-defaults",
     "/users",
     "/acls",
     "/quotas",
@@ -39,6 +44,8 @@ class ConsoleTest(unittest.TestCase):
         cls.dev = cls.enterClassContext(Dev(FLOE))
         cls.dev.fill()
         cls.dev.await_groups(4)
+        cls.dev.command("topic", "create", "emails")
+        cls.dev.command("queue", "create", "mailer", "--topic", "emails", "--delay", "15m")
 
     def test_a_record_is_found_and_sent_again_and_a_group_is_set_back(self) -> None:
         with chromium() as browser:

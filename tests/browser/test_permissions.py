@@ -73,5 +73,26 @@ class PermissionsTest(unittest.TestCase):
         self.assertEqual(page.count("start node 3"), 1, page)
 
 
+class TeamTest(unittest.TestCase):
+    def test_a_user_without_describe_on_a_healthy_cluster_is_named_and_sees_no_warning(self) -> None:
+        directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        cluster = secured_cluster(directory, (1, 2, 3))
+        os.chmod(directory / "password", 0o600)
+        cluster.base_port = free_base_port() - PORTS_PER_NODE
+        self.addCleanup(cluster.end)
+        start(cluster, (1, 2, 3))
+        cluster.run("user", "create", "ann", "--new-password-file", directory / "password")
+
+        browser = self.enterContext(chromium())
+        visitor = Visitor(browser, ignore_https_errors=True, http_credentials={"username": "ann", "password": PASSWORD})
+        for path in ("/", "/topics", "/queues"):
+            visitor.page.goto(f"https://{cluster.address(1, 'http')}{path}")
+            visitor.page.get_by_text("All nodes are running").wait_for()
+            visitor.page.locator("main h1").wait_for()
+            self.assertEqual(visitor.text("header .user"), "Signed in as ann")
+            self.assertEqual(visitor.page.locator(".warning, .bad, .refusal").count(), 0, visitor.text("body"))
+            self.assertNotRegex(visitor.text("body"), "Healthy|tolerates|Backups")
+
+
 if __name__ == "__main__":
     unittest.main()

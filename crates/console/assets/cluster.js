@@ -27,7 +27,7 @@ function Problem({ findings }) {
   const { advice, command } = findings.reduce((fullest, one) => (one.advice.length > fullest.advice.length ? one : fullest));
   return html`
     <li>
-      ${findings.map((one) => html`<p><i aria-hidden="true" class=${one.severity === "error" ? "bad" : "warning"}>${one.severity === "error" ? "■" : "▲"}</i> ${marks(one.what)}</p>`)}
+      ${findings.map((one) => html`<p><i aria-hidden="true" class=${one.severity === "error" ? "bad" : "warning"}>${one.severity === "error" ? "■" : "▲"}</i>${marks(one.what)}</p>`)}
       <p class="quiet">${marks(advice)}${command && html`: <${Command} text=${command} />`}</p>
     </li>`;
 }
@@ -51,7 +51,7 @@ function queueTrouble(row) {
 
 const Troubles = ({ of, path, noun }) => of.length > 0 && html`
   <li>
-    ${of.slice(0, TROUBLES_SHOWN).map((what) => html`<p><i aria-hidden="true" class="warning">▲</i> ${what}</p>`)}
+    ${of.slice(0, TROUBLES_SHOWN).map((what) => html`<p><i aria-hidden="true" class="warning">▲</i>${what}</p>`)}
     ${of.length > TROUBLES_SHOWN && html`<p class="quiet">Further <a href=${url(path)}>${noun}</a> need attention too.</p>`}
   </li>`;
 

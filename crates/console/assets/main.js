@@ -129,9 +129,12 @@ function search(event) {
   });
 }
 
-/** Also drops the responses that are still on their way. */
+/** Closes the list of matches, and drops the responses that are still on their way. */
 function endSearch() {
   searchTurn += 1;
+  // Removing a focused match calls this function again, and drawing within a drawing would freeze the page.
+  if (!state.found) return;
+
   state.found = null;
   redraw();
 }
@@ -155,7 +158,7 @@ function SearchField() {
       ${state.found && html`
         <ul class="card">
           ${state.found.length === 0 && html`<li class="quiet">No matches</li>`}
-          ${state.found.map((one) => html`<li><a href=${one.href} onClick=${() => { searchTurn += 1; }}>${name(one.label)} <span class="quiet">${one.kind}</span></a></li>`)}
+          ${state.found.map((one) => html`<li><a href=${one.href} onClick=${endSearch}>${name(one.label)} <span class="quiet">${one.kind}</span></a></li>`)}
         </ul>`}
     </form>`;
 }

@@ -64,7 +64,7 @@ function Partitions({ node }) {
   const ofTopic = (title, wide) => ({ ...PARTITION_COLUMNS.find((column) => column.title === title), wide });
   const columns = [
     { title: "Partition", cell: (row) => html`<a href=${topicLink(row.topic)}>${row.topic}</a> ${row.partition}` },
-    { title: "Role", cell: role },
+    { title: "Role", cell: (row) => html`<span class="words">${role(row)}</span>` },
     ofTopic("Leader", 1),
     ofTopic("Replicas", 2),
     ofTopic("End offset", 1),

@@ -120,6 +120,6 @@ export const queue = {
         <${Table} id="partitions" columns=${PARTITIONS} rows=${partitions.slice(0, PARTITIONS_MAX)} rowKey=${(row) => `${row.topic}/${row.partition}`} empty="The queue reads no topic yet." />
       </section>
       ${partitions.length > PARTITIONS_MAX && html`<p class="quiet">These are the first ${PARTITIONS_MAX} partitions. To list all: <${Command} text="floe queue describe NAME" /></p>`}
-      ${settings.length > 0 && html`<h2>Settings</h2><section class="card"><${Table} id="settings" columns=${SETTINGS} rows=${settings} rowKey=${(row) => row.name} /></section>`}`;
+      ${settings.length > 0 && html`<h2>Settings</h2><section class="card settings"><${Table} id="settings" columns=${SETTINGS} rows=${settings} rowKey=${(row) => row.name} /></section>`}`;
   },
 };

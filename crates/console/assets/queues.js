@@ -4,7 +4,7 @@ import { count, html } from "./ui.js";
 import { known, marks, name, queueLink, span, topicLink } from "./parts.js";
 
 export const queueName = (row) => html`<a href=${queueLink(row.queue)}>${name(row.queue)}</a>`;
-export const topicCell = (topic) => html`<a href=${topicLink(topic)}>${name(topic)}</a> `;
+export const topicCell = (topic) => html`<a href=${topicLink(topic)}>${name(topic)}</a>`;
 const pending = (dead) => (dead > 0 ? html` <span class="warning">+${count(dead)} not written yet</span>` : null);
 
 function deadLetters({ dead_letter_topic, dead_letters, pending_dead_letters, dead, keeps_dead_letters }) {
@@ -18,13 +18,13 @@ const lag = (row) => html`${known(row.lag)}${row.delay_ms > 0 && html`<br /><sma
 
 export const COUNTS = [
   { title: "Lag", number: true, cell: lag },
-  { title: "Locked", number: true, cell: (row) => known(row.locked) },
-  { title: "Waiting", number: true, cell: (row) => known(row.waiting) },
+  { title: "Locked", number: true, wide: 1, cell: (row) => known(row.locked) },
+  { title: "Waiting", number: true, wide: 1, cell: (row) => known(row.waiting) },
 ];
 
 export const QUEUES = [
   { title: "Queue", cell: queueName },
-  { title: "Topics", wide: 1, cell: (row) => row.topics?.map(topicCell) ?? marks(row.unknown) },
+  { title: "Topics", wide: 1, cell: (row) => row.topics?.map((topic, place) => html`${place > 0 && ", "}${topicCell(topic)}`) ?? marks(row.unknown) },
   { title: "Consumers", number: true, wide: 1, cell: (row) => known(row.members) },
   ...COUNTS,
   { title: "Dead letters", number: true, cell: deadLetters },
