@@ -1,7 +1,8 @@
-//! A new cluster has its final feature level before it serves anything.
+//! A new cluster has its final feature level and access mode before it serves anything.
 
 use std::time::Duration;
 
+use floe_access::{AccessEdit, Phase, Principal, UserName};
 use floe_broker::NodeConfig;
 use floe_client::Client;
 use floe_env::Env;
@@ -173,5 +174,40 @@ async fn neither_an_upgrade_nor_a_wiped_seed_makes_an_empty_cluster_new() {
     }
 
     assert_level(&cluster, Level::FIRST);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_early_first_user_does_not_leave_the_cluster_open() {
+    let closed: fn(&mut NodeConfig) = |config| config.starts_closed = true;
+    let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 3, closed);
+    for id in (1..=3).map(NodeId) {
+        cluster.start_node(id).await;
+        cluster.slow_disk(id, DISK_DELAY);
+    }
+
+    let owner = Principal {
+        is_local_administrator: true,
+        ..Principal::anonymous([127, 0, 0, 1].into())
+    };
+    let superuser = AccessEdit::SetSuperuser {
+        user: UserName::new("admin").unwrap(),
+        is_superuser: true,
+    };
+    let attempts = cluster.brokers().into_iter().map(async |broker| {
+        while broker
+            .alter_access(&owner, vec![superuser.clone()])
+            .await
+            .is_err()
+        {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
+    let created = futures::future::join_all(attempts);
+    tokio::time::timeout(PATIENCE, created).await.unwrap();
+
+    for broker in cluster.brokers() {
+        assert_eq!(broker.known_access_phase().await, Phase::Closed);
+    }
     cluster.stop().await;
 }

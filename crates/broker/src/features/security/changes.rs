@@ -82,6 +82,11 @@ impl Security {
         copy: Option<Command>,
     ) -> Result<(), Error> {
         self.core.check_serving_metadata()?;
+        let is_setup = edits.contains(&AccessEdit::OnlyFirst.into());
+        if !is_setup {
+            self.await_founding().await?;
+        }
+
         let confirmed = self.confirmed_for(principal, &edits).await;
         let access = confirmed.inspect_err(|failure| {
             // Any client can cause this failure to confirm the metadata. The failure is therefore written to the audit

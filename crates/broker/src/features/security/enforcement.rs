@@ -4,6 +4,7 @@
 //! Invariants:
 //! - Until a restarted node has current metadata, anonymous clients can at most describe the cluster, and only if
 //!   it was not closed before and no peer reports that it is now.
+//! - A node that closes a new cluster accepts no other change of users, ACLs or quotas before that.
 //! - In a closed cluster every peer port is protected, because peers have full access. Closing is refused while a
 //!   node's peer port is unprotected, and such a node stops if it joins later.
 
@@ -22,6 +23,7 @@ use super::Security;
 use crate::core::Core;
 use crate::error::{Error, NodeFailure};
 use crate::features::security::audit::AuditedChange;
+use crate::metadata::METADATA_TIMEOUT;
 
 /// How long a starting node waits for the controller to confirm its metadata, if that metadata has no users. After this
 /// time the node trusts its local metadata.
@@ -31,6 +33,7 @@ const RETRY: Duration = Duration::from_millis(200);
 /// A node that restarts within this time after the cluster was created still completes the initial setup of
 /// authentication, even if there are topics already.
 const FOUNDING_MS: i64 = 600_000;
+const LEVEL_TOO_LOW: &str = "no user can be created below feature level 4; upgrade all nodes, and run floe cluster upgrade --local DATA_DIR";
 /// An `AccessReport` cannot represent an address range. Omitting such an ACL, or showing only its network address,
 /// would misstate who has access, so the request fails instead.
 const RANGES_NOT_LISTED: &str = "the cluster has ACLs for address ranges, which this request cannot list: \
@@ -89,9 +92,7 @@ async fn set_up(security: &Security, closes: bool) {
     let core = &security.core;
     let can_be_written = |level: Level| level >= Level::ACCESS;
     if !can_be_written(core.feature_level()) {
-        tracing::warn!(
-            "no user can be created below feature level 4; upgrade all nodes, and run floe cluster upgrade --local DATA_DIR"
-        );
+        tracing::warn!("{LEVEL_TOO_LOW}");
     }
 
     core.metadata
@@ -147,6 +148,28 @@ enum PeerPortError {
 }
 
 impl Security {
+    /// Waits until a new cluster is closed, if this node is to close it. An earlier change would make the cluster look
+    /// as if it had been set up, and it would stay open.
+    ///
+    /// # Errors
+    /// The cluster was not closed in time.
+    pub(super) async fn await_founding(&self) -> Result<(), Error> {
+        if !is_founding(&self.core) {
+            return Ok(());
+        }
+
+        let metadata = &self.core.metadata;
+        let set_up = metadata.wait_for(|view| view.state.access().version() > 0);
+        if tokio::time::timeout(METADATA_TIMEOUT, set_up).await.is_ok() {
+            return Ok(());
+        }
+
+        if self.core.feature_level() < Level::ACCESS {
+            return Err(refused(LEVEL_TOO_LOW));
+        }
+        Err(Error::NotController(None))
+    }
+
     /// Waits until the cluster's access control matches `is_closed`. A closed cluster requires authentication and
     /// enforces ACLs, so `true` waits until enforcement is on and `false` waits until it is off.
     pub(crate) async fn until_closed(&self, is_closed: bool) {
