@@ -209,5 +209,6 @@ async fn an_early_first_user_does_not_leave_the_cluster_open() {
     for broker in cluster.brokers() {
         assert_eq!(broker.known_access_phase().await, Phase::Closed);
     }
+    cluster.heal();
     cluster.stop().await;
 }

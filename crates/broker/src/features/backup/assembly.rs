@@ -23,7 +23,9 @@ use super::new_readers::note_new_readers;
 use super::protocol::Request;
 use crate::core::remote::store::BackupStore;
 use crate::error::Error;
-use crate::features::queues::{ShareStarts, saved_share_starts, with_share_starts};
+use crate::features::queues::{
+    ShareStarts, include_reopened, saved_share_starts, with_share_starts,
+};
 use crate::metadata::METADATA_TIMEOUT;
 
 /// How often a backup goes back for the partitions that were created while it waited.
@@ -82,6 +84,7 @@ pub(super) async fn assemble(
 
     let lacking = newest.lacking(&covered);
     let newest_offsets = newest.offsets.clone();
+    let newest_shares = newest.shares.clone();
     let newest = Pending {
         draft: newest,
         begun_at_ms: collector.round.stamp.at_ms,
@@ -98,6 +101,7 @@ pub(super) async fn assemble(
         choose_fallback(newest, pending, previous, &covered)
     };
 
+    include_reopened(&state, &mut chosen.shares, &newest_shares);
     Box::pin(note_new_readers(
         store,
         &state,

@@ -41,7 +41,9 @@ use self::decoded::DecodedBatches;
 use self::leader::LeaderState;
 use self::report::Counters;
 use self::sessions::Sessions;
-pub(crate) use self::starts::{ShareStarts, saved_share_starts, with_share_starts};
+pub(crate) use self::starts::{
+    ShareStarts, include_reopened, saved_share_starts, with_share_starts,
+};
 use crate::core::{Core, Feature};
 use crate::error::{Error, ShareError};
 use crate::features::fetch::Fetching;

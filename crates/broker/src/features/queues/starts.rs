@@ -70,6 +70,27 @@ pub(crate) fn saved_share_starts(state: &State) -> ShareStarts {
         .collect()
 }
 
+/// Lowers the older `starts` to the `newest` ones where a redrive has reopened records below them since.
+pub(crate) fn include_reopened(state: &State, starts: &mut ShareStarts, newest: &ShareStarts) {
+    let configured = configured_starts(state);
+
+    for (key, now) in newest {
+        // A start from before a reset does not apply, so a restore would use the one of the reset.
+        let candidates = [
+            starts.get(key),
+            configured.get(key).and_then(Option::as_ref),
+        ];
+        let effective = candidates
+            .into_iter()
+            .flatten()
+            .find(|it| it.number == now.number);
+
+        if effective.is_some_and(|it| now.offset < it.offset) {
+            starts.insert(*key, *now);
+        }
+    }
+}
+
 /// Returns a copy of the metadata from which a restore continues the share groups at `starts`.
 pub(crate) fn with_share_starts(state: Arc<State>, starts: &ShareStarts) -> Arc<State> {
     if starts.is_empty() {

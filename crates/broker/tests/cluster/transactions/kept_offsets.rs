@@ -2,8 +2,8 @@
 
 use floe_broker::Broker;
 use floe_broker::api::Claimant;
-use floe_client::{Admin, BackupState, Client, TopicRestoreDetails};
-use floe_model::{GroupName, NodeId, Offset, TransactionOutcome};
+use floe_client::{Admin, BackupState, Client, TopicPartition, TopicRestoreDetails};
+use floe_model::{GroupName, NodeId, Offset, PartitionIndex, TransactionOutcome};
 use floe_rpc::TopicInfo;
 
 use super::backups::back_up;
@@ -131,6 +131,39 @@ async fn positions_from_a_lagging_backup_are_reported_and_a_new_queue_skips_noth
         progress.is_some_and(|it| it.start_offset <= Offset(20) && it.lag >= 5)
     })
     .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lagging_backup_keeps_the_jobs_that_were_reopened_during_its_lag() {
+    let cluster = Cluster::start_with(1, tiered).await;
+    let admin = admin_of(&cluster).await;
+    let orders = orders(&cluster).await;
+    let partition = PartitionIndex(0);
+    let target = TopicPartition {
+        topic: orders.name.clone(),
+        partition,
+    };
+
+    let queue = admin.alter_queue("jobs").create().topic("orders");
+    let queue = queue.config("share.auto.offset.reset", "earliest");
+    queue.send().await.unwrap();
+    let purged = admin.purge_queue("jobs", &target, Offset(20)).await;
+    assert_eq!(purged.unwrap(), 20);
+    hold_backups_back(&cluster).await;
+
+    let topic = ("orders", orders.topic_id);
+    let gone = admin.reopen_records("jobs", topic, partition, &[Offset(3)]);
+    assert_eq!(gone.await.unwrap(), []);
+    admin.delete_topic("orders").await.unwrap();
+    assert!(restore(&admin).await.earlier_queues_at_ms.is_some());
+
+    let progress = async || {
+        let described = admin.describe_queue("jobs").await.unwrap();
+        described.topics[0].partitions[0]
+    };
+    eventually("the queue's position", async || progress().await.is_some()).await;
+    assert_eq!(progress().await.unwrap().start_offset, Offset(3));
     cluster.stop().await;
 }
 
