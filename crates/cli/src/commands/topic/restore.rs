@@ -272,6 +272,11 @@ fn say_positions(details: &TopicRestoreDetails) {
         }
     }
 
+    if details.replaced.is_some() && !report.groups.is_empty() {
+        say(
+            "commits to the replaced topic are dropped, so a consumer may repeat the batch that it had at the deletion, even with transactions",
+        );
+    }
     if let Some(at_ms) = details.earlier_offsets_at_ms {
         let whose = if details.has_final_offsets {
             "the groups whose offsets were deleted or have expired"
