@@ -40,7 +40,7 @@ def take_map(scheme: Scheme) -> bytes:
 def take_console(scheme: Scheme) -> bytes:
     """Where courier 42 was, while all of them send."""
     with Dev(os.environ["FLOE_BIN"]) as dev, chromium() as browser:
-        visitor = Visitor(browser, 1200, 800, scheme)
+        visitor = Visitor(browser, 1200, 940, scheme)
         dev.ask("POST", "topics", {"name": "courier.location", "partitions": 12})
         for group in ("customer-ui", "notifications", "analytics"):
             dev.run("consume", "courier.location", "--group", group)
