@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::LazyLock;
 use std::time::UNIX_EPOCH;
 
@@ -245,7 +245,7 @@ fn after_survive_a_letter_never_reopens_the_successor_of_its_record() {
     let home = Site::with_queues("topic create jobs -p 1").stop();
     let data = home.path().join("data");
     let lagging = home.path().join("lagging");
-    let copied = Command::new("cp")
+    let copied = launcher::command("cp")
         .arg("-a")
         .args([&data, &lagging])
         .status();
