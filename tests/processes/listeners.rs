@@ -1,7 +1,9 @@
 //! What a container relies on: named listeners, an id from the host name, the health check and the stop hook.
 
+use std::fs;
+use std::io::Write as _;
 use std::path::Path;
-use std::process::Output;
+use std::process::{Command, Output};
 
 use floe_env::ReservedPort;
 use floe_testkit::eventually_blocking;
@@ -134,6 +136,29 @@ fn the_health_check_reports_the_reasons_of_a_node_that_has_no_metadata() {
 
     let checked = node.floe(&["node", "ready"], b"");
     refused(&checked, 4, &["the node is not ready", "not registered"]);
+}
+
+#[test]
+fn the_health_check_reads_the_local_key_again_if_a_restart_has_replaced_it() {
+    let cluster = Cluster::up(1);
+    let data_dir = cluster.data_dir(1);
+    until_ready(&data_dir);
+    let current = fs::read_to_string(data_dir.join("local.key")).unwrap();
+    let outdated = current.replace("password = \"", "password = \"old");
+
+    // A named pipe gives the outdated key to the first read only.
+    let dir = TempDir::new().unwrap();
+    let key = dir.path().join("local.key");
+    assert!(Command::new("mkfifo").arg(&key).status().unwrap().success());
+    let restart = std::thread::spawn(move || {
+        let mut pipe = fs::OpenOptions::new().write(true).open(&key).unwrap();
+        fs::remove_file(&key).unwrap();
+        fs::write(&key, current).unwrap();
+        pipe.write_all(outdated.as_bytes()).unwrap();
+    });
+
+    refused(&hook(dir.path(), &["ready"]), 0, &["the node is ready"]);
+    restart.join().unwrap();
 }
 
 #[test]

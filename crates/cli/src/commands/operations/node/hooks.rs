@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use floe_client::{Admin, Error, ErrorKind, NodeId, StopVerdict};
+use floe_client::{AccessFault, Admin, Error, ErrorKind, NodeId, StopVerdict};
 use floe_env::{Env, Net as _, ResolvingNet};
 use floe_model::units::parse_duration;
 use floe_process::failure::{CommandError, ExitStatus};
@@ -133,8 +133,17 @@ async fn wait_for_turn(
 
 /// Runs `floe node ready`.
 pub(super) async fn ready(args: ReadyArgs) -> Result<(), CommandError> {
-    let connection = connect_to_one(&args.connect)?;
-    let reasons = connection.admin().readiness(&connection.server).await;
+    let mut connection = connect_to_one(&args.connect)?;
+    let mut reasons = connection.admin().readiness(&connection.server).await;
+
+    // A node that starts accepts connections just before it replaces the `local.key` of its previous run.
+    let fault = reasons.as_ref().err().and_then(Error::access);
+    if args.connect.local.is_some() && fault == Some(AccessFault::LoginFailed) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        connection = connect_to_one(&args.connect)?;
+        reasons = connection.admin().readiness(&connection.server).await;
+    }
+
     let reasons = reasons.map_err(|error| not_connected(&error, &connection.server))?;
     if reasons.is_empty() {
         say("the node is ready");
