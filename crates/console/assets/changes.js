@@ -3,7 +3,6 @@
 import { ask, count, html, url } from "./ui.js";
 import { go, redraw, refresh, state } from "./state.js";
 import { Refusal, known, marks, name, numberOf, pairsOf, queueLink, topicLink, topicPath } from "./parts.js";
-import { accessDialogs } from "./access.js";
 import { exportDialog } from "./export.js";
 import { field, oneLine } from "./formats.js";
 import { produceDialog } from "./produce.js";
@@ -92,7 +91,6 @@ async function suggestTopics(event) {
  * If it has `load`, it cannot be submitted until that request has ended.
  */
 const DIALOGS = {
-  ...accessDialogs,
   export: exportDialog,
   produce: produceDialog,
   create: {

@@ -2,7 +2,7 @@
 
 import { count, html, url } from "./ui.js";
 import { Command, bytes, marks } from "./parts.js";
-import { Scope } from "./access.js";
+import { Scope, accessDialogs } from "./access.js";
 import { open } from "./changes.js";
 import { List } from "./topics.js";
 
@@ -22,7 +22,7 @@ function AccessNote({ document }) {
   return html`<p class=${access === "closed" ? "quiet" : "warning"}>${ACCESS[access]}${rest}</p>`;
 }
 
-const Action = ({ dialog, row, text }) => html`<button class="plain" onClick=${() => open(dialog, row)}>${text} …</button>`;
+const Action = ({ dialog, row, text }) => html`<button class="plain" onClick=${() => open(accessDialogs[dialog], row)}>${text} …</button>`;
 
 /** A list with its buttons, or with the `floe` command that changes it if the console cannot. */
 function Rows({ list: { kind, noun, columns, command, create, actions }, cluster, document, query }) {
@@ -32,7 +32,7 @@ function Rows({ list: { kind, noun, columns, command, create, actions }, cluster
   return html`
     <${List} kind=${kind} noun=${noun} columns=${isEditable ? [...columns, buttons] : columns} rowKey=${(row) => JSON.stringify(row)}
       empty=${query.get("search") ? `No matching ${noun}.` : `There are no ${noun}.`}>
-      ${isEditable && html`<button onClick=${() => open(create.dialog)}>${create.text} …</button>`}
+      ${isEditable && html`<button onClick=${() => open(accessDialogs[create.dialog])}>${create.text} …</button>`}
     <//>
     ${!isEditable && html`
       <p class="quiet">
