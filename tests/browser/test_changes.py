@@ -94,7 +94,7 @@ class ChangesTest(unittest.TestCase):
         self.open_queue("reset", 4)
         self.page.get_by_role("button", name="Reset").click()
         self.dialog.locator("select[name=place]").select_option("end")
-        self.press("Preview", "discards no unfinished job")
+        self.press("Preview", "discards no unfinished job. The queue’s position does not change. In 1 partition, it stays at its oldest unfinished job")
         self.dialog.get_by_label("If an unfinished job is older").uncheck()
         self.press("Preview", "discards up to 4 unfinished jobs")
         self.dev.produce("reset", [{"value": "late"}])
@@ -105,6 +105,7 @@ class ChangesTest(unittest.TestCase):
         self.page.get_by_role("button", name="Reset").click()
         self.press("Preview", "goes back by 4 records")
         self.press("Reset", "discarded no unfinished job")
+        self.assertNotRegex(self.visitor.text("dialog"), "does not change|it stays")
         self.await_lag("reset", 5)
         self.assertEqual(self.visitor.complaints, [])
 

@@ -3,7 +3,10 @@
 # mypy: disable-error-code="import-not-found"
 
 import os
+import re
+import subprocess
 import tempfile
+import time
 import unittest
 from pathlib import Path
 
@@ -71,6 +74,82 @@ class PermissionsTest(unittest.TestCase):
     def test_the_remedy_for_a_failed_node_is_given_once(self) -> None:
         page = self.read("admin", "/", "node 3 is unreachable", "the metadata quorum cannot", "permanently lost")
         self.assertEqual(page.count("start node 3"), 1, page)
+
+    def test_a_suggested_command_works_with_the_selected_profile(self) -> None:
+        page = self.read("admin", "/", "floe cluster nodes")
+        suggested = re.findall(r"floe (cluster nodes.*)", page)[0].split()
+        profile = ["profile", "create", "prod", "--server", self.cluster.address(1, "client"), *self.cluster.client_options]
+        environment = {"XDG_CONFIG_HOME": self.enterContext(tempfile.TemporaryDirectory())}
+        for command in (profile, ["profile", "use", "prod"], suggested):
+            done = subprocess.run([os.environ["FLOE_BIN"], *command], env=environment, capture_output=True, text=True, timeout=60)
+            self.assertEqual(done.returncode, 0, done.stderr)
+
+
+class TeamQueuesTest(unittest.TestCase):
+    """The user `team` may do everything with the names that begin with `team.`, and nothing else."""
+
+    def setUp(self) -> None:
+        directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.cluster = cluster = secured_cluster(directory, (1, 2, 3), "http.changes=true")
+        os.chmod(directory / "password", 0o600)
+        cluster.base_port = free_base_port() - PORTS_PER_NODE
+        cluster.tests_failover = True
+        self.addCleanup(cluster.end)
+        start(cluster, (1, 2, 3))
+        cluster.run("user", "create", "team", "--new-password-file", directory / "password")
+        cluster.run("acl", "add", "--allow", "team", "--operation", "all", "--topic-prefix", "team.", "--group-prefix", "team.")
+        cluster.run("topic", "create", "team.jobs")
+
+        self.visitor = Visitor(self.enterContext(chromium()), ignore_https_errors=True, http_credentials={"username": "team", "password": PASSWORD})
+        self.page = self.visitor.page
+        self.dialog = self.page.locator("dialog")
+        self.url = f"https://{cluster.address(1, 'http')}"
+
+    def press(self, button: str, expected: str) -> None:
+        self.dialog.get_by_role("button", name=button, exact=True).click()
+        self.visitor.wait_until(lambda: re.search(expected, self.visitor.text("dialog")), f"the dialog says: {expected}")
+
+    def test_a_denied_dead_letter_topic_points_to_its_field_and_to_a_name_that_works(self) -> None:
+        command = self.cluster.command("queue", "create", "team.q", "--topic", "team.jobs")
+        command[command.index("admin")] = "team"
+        refused = subprocess.run(command, capture_output=True, text=True, timeout=60)
+        self.assertIn("such as 'team.q.dlq', with:  --config errors.deadletterqueue.topic.name=TOPIC", refused.stderr)
+
+        self.page.goto(f"{self.url}/queues")
+        self.page.get_by_role("button", name="New queue").click()
+        self.dialog.get_by_label("Name", exact=True).fill("team.q")
+        self.dialog.get_by_label("Topics").fill("team.jobs")
+        self.press("Preview", "access denied.*such as 'team.q.dlq', in the field “Dead-letter topic”")
+
+        self.dialog.get_by_label("Dead-letter topic").fill("team.q.dlq")
+        self.press("Preview", "dead letters go to team.q.dlq")
+        self.dialog.get_by_role("button", name="Create").click()
+        self.page.get_by_role("heading", name="team.q").wait_for()
+
+    def test_an_outage_needs_attention_and_stops_a_purge_soon(self) -> None:
+        for topic, queue in (("team.one", "team.stuck"), ("secret", "secret.q")):
+            self.cluster.run("topic", "create", topic, "--partitions", 3, "--replication-factor", 1)
+            self.cluster.run("queue", "create", queue, "--topic", topic)
+        self.cluster.run("queue", "create", "team.fine", "--topic", "team.jobs")
+        self.page.goto(f"{self.url}/queue?name=team.stuck")
+        self.page.get_by_role("button", name="Purge").click()
+        self.press("Preview", "discards 0 jobs")
+
+        self.cluster.kill(3)
+        self.page.locator(".sentence").get_by_text("One partition is unavailable").wait_for()
+        begun = time.monotonic()
+        self.press("Discard the jobs", r"team\.one-\d has no leader; nothing was changed")
+        self.assertLess(time.monotonic() - begun, 20)
+
+        self.page.goto(self.url)
+        self.page.locator(".attention").get_by_text("team.stuck has an unavailable partition").wait_for()
+        self.assertRegex(self.visitor.text(".attention"), r"team\.one-\d has no leader")
+        self.assertRegex(self.visitor.text(".first-queues tbody"), r"^team\.stuck\s+0\s+unavailable")
+        self.assertNotIn("secret", self.visitor.text("body"))
+
+        self.page.goto(f"{self.url}/topics/team.one?tab=settings")
+        self.page.get_by_role("button", name="Delete old records").click()
+        self.press("Preview", r"team\.one-\d has no leader; nothing was changed")
 
 
 class TeamTest(unittest.TestCase):

@@ -33,6 +33,36 @@ class QueuesTest(unittest.TestCase):
             self.assertEqual(visitor.text("h1"), QUEUE)
             self.assertEqual(visitor.complaints, [])
 
+    def test_the_worst_of_many_queues_comes_first_and_all_can_be_reached(self) -> None:
+        with Dev(FLOE, "--nodes", "1") as dev, chromium() as browser:
+            for topic in ("idle", "busy"):
+                dev.ask("POST", "topics", {"name": topic})
+            for number in range(110):
+                dev.ask("POST", "queues", {"queue": f"q{number:03}", "topics": ["idle"], "configs": {"errors.deadletterqueue.topic.name": "dead"}})
+            dev.command("queue", "create", "worst", "--topic", "busy")
+            dev.produce("busy", [{"value": "job"}] * 9)
+            visitor = Visitor(browser, width=360)
+            page = visitor.page
+            names = page.locator("tbody tr td:first-child")
+
+            page.goto(dev.url)
+            page.locator(".attention").get_by_text("worst has a lag of 9 and no consumer").wait_for()
+            self.assertEqual(visitor.text(".first-queues tbody a"), "worst")
+
+            page.get_by_role("link", name="all 111").click()
+            for shown in (50, 100):
+                page.get_by_text(f"{shown} of 111").wait_for()
+                page.get_by_role("button", name="Show more").click()
+            page.get_by_role("link", name="q109").wait_for()
+            self.assertEqual(names.all_inner_texts(), ["worst", *(f"q{number:03}" for number in range(110))])
+            self.assertLessEqual(visitor.overflow(), 0)
+
+            page.get_by_role("link", name="by name").click()
+            visitor.wait_until(lambda: names.all_inner_texts() == [f"q{number:03}" for number in range(50)], "the first names are listed")
+            page.get_by_label("Search queues").fill("q107")
+            visitor.wait_until(lambda: names.all_inner_texts() == ["q107"], "the queue is found")
+            self.assertEqual(visitor.complaints, [])
+
     def test_dead_letters_show_their_reasons_and_are_redriven_after_a_preview(self) -> None:
         with Dev(FLOE) as dev, chromium() as browser:
             dev.command("topic", "create", "emails", "-p", "1")

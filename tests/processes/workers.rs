@@ -217,6 +217,8 @@ fn a_purge_discards_delayed_jobs_and_a_reset_brings_them_back() {
 
     let reset = json(&cluster, "queue reset mailer -t emails -p 1 --to 1");
     assert_eq!(reset[0]["previous_offset"], 4);
+    let kept = run(&cluster, "queue reset mailer --to end --rewind-only", b"");
+    refused(&kept, 0, &["in 1 of 2 partitions, --rewind-only keeps"]);
     assert_eq!(
         stdout(&run(&cluster, "queue work mailer -n 3 -- cat", b"")),
         "bcd"

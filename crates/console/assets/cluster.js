@@ -5,7 +5,7 @@ import { redraw } from "./state.js";
 import { Command, Pace, Table, groupLink, known, marks, name, rate, size, span, topicLink } from "./parts.js";
 import { Traffic } from "./chart.js";
 import { Nodes } from "./nodes.js";
-import { OVERVIEW_COLUMNS, queueName } from "./queues.js";
+import { OVERVIEW_COLUMNS, Unchecked, queueName } from "./queues.js";
 
 /** The number of queues in the table, and of groups and queues each in the list of what needs attention. */
 const QUEUES_SHOWN = 10;
@@ -39,15 +39,13 @@ function groupTrouble(row) {
   return html`The group ${GROUP_COLUMNS[0].cell(row)} is ${row.pace === "stands_still" ? "stalled" : "falling behind"}${lag}.`;
 }
 
-/** Why a queue needs attention, if it does. The jobs of a delayed queue may not be due yet. */
-function queueTrouble(row) {
-  const letters = row.pending_dead_letters;
-  const reasons = [
-    row.members === 0 && row.lag > 0 && row.delay_ms === 0 && `a lag of ${count(row.lag)} and no consumer`,
-    letters > 0 && `${count(letters)} dead ${letters === 1 ? "letter" : "letters"}`,
-  ].filter(Boolean);
-  return reasons.length > 0 && html`The queue ${queueName(row)} has ${reasons.join(", and ")}.`;
-}
+const QUEUE_TROUBLES = {
+  unavailable: (row) => (row.unknown ? "an unavailable coordinator" : "an unavailable partition"),
+  no_consumer: (row) => `a lag of ${count(row.lag)} and no consumer`,
+  dead_letters: ({ pending_dead_letters: letters }) => `${count(letters)} dead ${letters === 1 ? "letter" : "letters"}`,
+};
+
+const queueTrouble = (row) => html`The queue ${queueName(row)} has ${row.attention.map((trouble) => QUEUE_TROUBLES[trouble](row)).join(", and ")}.`;
 
 const Troubles = ({ of, path, noun }) => of.length > 0 && html`
   <li>
@@ -58,7 +56,7 @@ const Troubles = ({ of, path, noun }) => of.length > 0 && html`
 function Attention({ cluster, queues }) {
   const { findings } = cluster.diagnosis;
   const ofGroups = cluster.groups.filter(isInTrouble).map(groupTrouble);
-  const ofQueues = queues.map(queueTrouble).filter(Boolean);
+  const ofQueues = queues.filter((row) => row.attention.length > 0).map(queueTrouble);
   if (findings.length + ofGroups.length + ofQueues.length === 0) return null;
 
   return html`
@@ -67,7 +65,7 @@ function Attention({ cluster, queues }) {
       <ul class="findings">
         ${byRemedy(findings).map((group) => html`<${Problem} findings=${group} />`)}
         <${Troubles} of=${ofGroups} path="/groups" noun="groups" />
-        <${Troubles} of=${ofQueues} path="/queues" noun="queues" />
+        <${Troubles} of=${ofQueues} path="/queues?sort=attention" noun="queues" />
       </ul>
     </section>`;
 }
@@ -77,9 +75,9 @@ async function loadQueues(own) {
   if (own.isLoading || Date.now() - own.loadedAt < QUEUES_AGE_MAX_MS) return;
 
   own.isLoading = true;
-  const [{ value, reason }] = await Promise.allSettled([ask("/api/v1/queues?limit=100", { signal: AbortSignal.timeout(3 * QUEUES_AGE_MAX_MS) })]);
-  value?.queues.sort((a, b) => (b.lag ?? -1) - (a.lag ?? -1));
-  Object.assign(own, { page: value, error: reason, loadedAt: Date.now(), isLoading: false });
+  const first = (sort, limit) => ask(`/api/v1/queues?sort=${sort}&limit=${limit}`, { signal: AbortSignal.timeout(3 * QUEUES_AGE_MAX_MS) });
+  const [byLag, troubled] = await Promise.allSettled([first("lag", QUEUES_SHOWN), first("attention", TROUBLES_SHOWN + 1)]);
+  Object.assign(own, { page: byLag.value, troubled: troubled.value?.queues, error: byLag.reason ?? troubled.reason, loadedAt: Date.now(), isLoading: false });
   redraw();
 }
 
@@ -91,9 +89,9 @@ function Queues({ page, error, isRestricted }) {
   return html`
     <section class="card first-queues">
       <div class="title"><h2>Queues by lag</h2><${All} path="/queues" total=${total} shown=${QUEUES_SHOWN} /></div>
-      <${Table} id="first-queues" columns=${OVERVIEW_COLUMNS} rows=${queues.slice(0, QUEUES_SHOWN)} rowKey=${(row) => row.queue}
+      <${Table} id="first-queues" columns=${OVERVIEW_COLUMNS} rows=${queues} rowKey=${(row) => row.queue}
         empty=${error ? `The queues could not be listed: ${marks(error.message)}` : page ? none : "…"} />
-      ${total > queues.length && html`<p class="quiet">This page covers the first ${queues.length} queues by name.</p>`}
+      <${Unchecked} page=${page} />
     </section>`;
 }
 
@@ -132,7 +130,7 @@ export const cluster = {
     const isRestricted = document?.traffic === null || cluster.nodes.some((node) => node.hidden_replicas > 0);
     return html`
       <h1 class="hidden">Overview</h1>
-      <${Attention} cluster=${cluster} queues=${own.page?.queues ?? []} />
+      <${Attention} cluster=${cluster} queues=${own.troubled ?? []} />
       ${document?.traffic && html`<${Traffic} traffic=${document.traffic} />`}
       <div class="halves">
         <div class="stack">

@@ -21,6 +21,12 @@ async function suggestTopics({ target: { value } }) {
   redraw();
 }
 
+/** The API names the setting, which this dialog has as a field. */
+function nameField(error) {
+  error.message = error.message.replace("the setting errors.deadletterqueue.topic.name", "the field “Dead-letter topic”");
+  throw error;
+}
+
 export const createDialog = {
   title: () => "New queue",
   button: "Create",
@@ -41,7 +47,8 @@ export const createDialog = {
     ${added_topics.map((row) => html`The queue gets <b>${counted(row.existing_records, "existing record")}</b> of ${row.topic}.<br />`)}
     ${dead_letter_topic ? `Its dead letters go to ${dead_letter_topic}.` : "It discards the records that it gives up."}`,
   async send(fields, _, preview, previewed) {
-    const outcome = await post("queues", { queue: fields.queue.trim(), topics: namesOf(fields.topics), configs: newSettingsOf(fields), preview });
+    const queue = { queue: fields.queue.trim(), topics: namesOf(fields.topics), configs: newSettingsOf(fields), preview };
+    const outcome = await post("queues", queue).catch(nameField);
     if (preview) return outcome;
 
     // The settings of a deleted queue with this name apply again, and no preview can read them.
@@ -57,11 +64,11 @@ const Topic = ({ topics }) => topics.length > 1 && html`
 const selection = (fields, { queue }, preview, previewed) => ({ queue, topic: fields.topic || undefined, preview, at_most: previewed?.partitions });
 
 /** A remark if a change has discarded more jobs than its preview counted in the same `column`. */
-function excess(outcome, previewed, column) {
+function excess(outcome, previewed, column, reason) {
   const actual = sum(outcome.partitions, column);
   const shown = sum(previewed.partitions, column);
   if (shown === null || (actual !== null && actual <= shown)) return "";
-  return ` The preview showed only ${count(shown)}, but jobs can return to the queue in the meantime.`;
+  return ` The preview showed only ${count(shown)}, but ${reason}.`;
 }
 
 export const purgeDialog = {
@@ -77,7 +84,7 @@ export const purgeDialog = {
   async send(fields, queue, preview, previewed) {
     const outcome = await post("queue/purge", selection(fields, queue, preview, previewed));
     if (preview) return outcome;
-    return `The purge discarded ${counted(sum(outcome.partitions, "purged"), "job")}.${excess(outcome, previewed, "purged")}`;
+    return `The purge discarded ${counted(sum(outcome.partitions, "purged"), "job")}.${excess(outcome, previewed, "purged", "jobs can return to the queue in the meantime")}`;
   },
 };
 
@@ -93,6 +100,14 @@ function Rewind({ partitions }) {
   return back !== 0 && html`<br />The queue goes back by <b>${counted(back, "record")}</b>, and delivers them again.`;
 }
 
+/** Says so if a reset does not move the queue, or not as far as was asked. */
+function standstill({ partitions, held_back_partitions: held }) {
+  const isStill = partitions.every((row) => row.offset === row.previous_offset);
+  const still = isStill ? " The queue’s position does not change." : "";
+  if (held === 0) return still;
+  return `${still} In ${counted(held, "partition")}, it stays at its oldest unfinished job. To skip unfinished jobs, reset it with the checkbox cleared.`;
+}
+
 export const resetDialog = {
   title: ({ queue }) => `Reset ${marks(queue)}`,
   button: "Reset",
@@ -103,12 +118,14 @@ export const resetDialog = {
     <${Place} />
     <label class="check"><input name="keep" type="checkbox" defaultChecked /> If an unfinished job is older, start at that job instead</label>`,
   preview: (plan) => html`
-    The reset discards <b>${skipped(plan)}</b>.<${Rewind} partitions=${plan.partitions} />
+    The reset discards <b>${skipped(plan)}</b>.${standstill(plan)}<${Rewind} partitions=${plan.partitions} />
     ${plan.warnings.slice(0, 3).map((warning) => html`<br /><span class="warning">${warning}.</span>`)}
     ${plan.members > 0 && html`<br /><span class="warning">The queue has ${counted(plan.members, "consumer")}. Stop its consumers first.</span>`}`,
   async send(fields, queue, preview, previewed) {
     const outcome = await post("queue/reset", { ...selection(fields, queue, preview, previewed), to: placeOf(fields), rewind_only: Boolean(fields.keep) });
     if (preview) return outcome;
-    return `The reset discarded ${skipped(outcome)}.${excess(outcome, previewed, "skipped_jobs")}`;
+
+    const remark = excess(outcome, previewed, "skipped_jobs", "this upper bound can include jobs that have returned since, and newer ones that remain");
+    return `The reset discarded ${skipped(outcome)}.${standstill(outcome)}${remark}`;
   },
 };

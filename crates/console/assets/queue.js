@@ -6,9 +6,10 @@ import { Command, Facts, Refusal, Table, known, marks, name, span, time } from "
 import { Chart, Ranges } from "./chart.js";
 import { open } from "./changes.js";
 import { createDialog, purgeDialog, resetDialog } from "./queue-changes.js";
-import { COUNTS, QUEUES, topicCell } from "./queues.js";
+import { COUNTS, QUEUES, Unchecked, topicCell } from "./queues.js";
 import { RecordList, place } from "./record.js";
 import { redriveDialog } from "./redrive.js";
+import { List } from "./topics.js";
 
 const PARTITIONS = [
   { title: "Topic", cell: (row) => topicCell(row.topic) },
@@ -29,16 +30,16 @@ const LEGEND = html`<p class="quiet">The lag counts all unfinished records, incl
 
 export const queues = {
   title: () => "Queues",
-  source: () => "/api/v1/queues?limit=100",
-  view({ document }) {
+  source: (_, query) => `/api/v1/queues?${new URLSearchParams({ search: query.get("search") ?? "", sort: query.get("sort") || "lag" })}`,
+  view({ document, query }) {
     if (!document) return null;
-    const { queues: rows, total } = document;
+    const none = query.get("search") ? "No matching queues." : html`There is no queue. To create one: <${Command} text="floe queue create NAME --topic TOPIC" />`;
     return html`
       <div class="title"><h1>Queues</h1>${document.allows.changes && html`<button onClick=${() => open(createDialog)}>New queue …</button>`}</div>
-      ${rows.length === 0
-        ? html`<p class="card">There is no queue. To create one: <${Command} text="floe queue create NAME --topic TOPIC" /></p>`
-        : html`<section class="card"><${Table} id="queues" columns=${QUEUES} rows=${rows} rowKey=${(row) => row.queue} /></section>${LEGEND}`}
-      ${total > rows.length && html`<p class="quiet">These are the first ${count(rows.length)} of ${count(total)} queues. To list all: <${Command} text="floe queue list" /></p>`}`;
+      <${List} kind="queues" columns=${QUEUES} rowKey=${(row) => row.queue} empty=${none}
+        sorts=${[["lag", "by lag"], ["attention", "needs attention"], ["name", "by name"]]} />
+      <${Unchecked} page=${document} />
+      ${document.total > 0 && LEGEND}`;
   },
 };
 

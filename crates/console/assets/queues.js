@@ -14,7 +14,7 @@ function deadLetters({ dead_letter_topic, dead_letters, pending_dead_letters, de
 }
 
 /** Delayed jobs count as lag, so without this note their queue would look stuck. */
-const lag = (row) => html`${known(row.lag)}${row.delay_ms > 0 && html`<br /><small class="quiet">delayed by ${span(row.delay_ms)}</small>`}`;
+const lag = (row) => html`${row.attention?.includes("unavailable") ? html`<span class="bad">unavailable</span>` : known(row.lag)}${row.delay_ms > 0 && html`<br /><small class="quiet">delayed by ${span(row.delay_ms)}</small>`}`;
 
 export const COUNTS = [
   { title: "Lag", number: true, cell: lag },
@@ -29,6 +29,9 @@ export const QUEUES = [
   ...COUNTS,
   { title: "Dead letters", number: true, cell: deadLetters },
 ];
+
+/** Says that a ranked list has not reached all queues yet. */
+export const Unchecked = ({ page }) => page?.unchecked > 0 && html`<p class="quiet">Queues that have not been checked yet: ${count(page.unchecked)}</p>`;
 
 export const queueLinks = (rows) => rows.map((row) => html`${queueName(row)} `);
 

@@ -28,6 +28,7 @@ export function List({ kind, noun = kind, path = kind, sorts = [], columns, rowK
   const seen = new Set();
   const unique = rows.filter((row) => !seen.has(rowKey(row)) && seen.add(rowKey(row)));
   const next = own.more ? own.next : document.next;
+  const sorted = state.query.get("sort") ?? sorts[0]?.[0];
   const search = (event) => {
     own.more = null;
     go(withQuery({ search: event.target.value }), true);
@@ -35,19 +36,19 @@ export function List({ kind, noun = kind, path = kind, sorts = [], columns, rowK
   const more = async () => {
     const query = new URLSearchParams(state.query);
     query.set("after", next);
+    if (sorted) query.set("sort", sorted);
     const page = await ask(`/api/v1/${path}?${query}`).catch(() => null);
     if (!page) return;
     own.more = [...(own.more ?? []), ...page[kind]];
     own.next = page.next;
     redraw();
   };
-  const sorted = state.query.get("sort") ?? sorts[0]?.[0];
   return html`
     <div class="tools">
       <input type="search" aria-label=${`Search ${noun}`} placeholder=${document.total > 1 ? `Search ${count(document.total)} ${noun}` : `Search ${noun}`} value=${state.query.get("search") ?? ""} onInput=${search} />
       ${sorts.length > 0 && html`
         <div class="choices" role="group" aria-label="Order">
-          ${sorts.map(([sort, title]) => html`<a href=${withQuery({ sort: sort === sorts[0][0] ? "" : sort })} aria-current=${sort === sorted ? "true" : null}>${title}</a>`)}
+          ${sorts.map(([sort, title]) => html`<a href=${withQuery({ sort: sort === sorts[0][0] ? "" : sort })} onClick=${() => { own.more = null; }} aria-current=${sort === sorted ? "true" : null}>${title}</a>`)}
         </div>`}
       ${children}
     </div>

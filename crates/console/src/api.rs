@@ -10,8 +10,10 @@ mod groups;
 mod list;
 mod mirrors;
 mod nodes;
+pub(crate) mod outages;
 mod produce;
 pub(crate) mod queue_changes;
+mod queue_survey;
 mod queues;
 pub(crate) mod schema_changes;
 mod schemas;
@@ -31,7 +33,7 @@ use floe_env::{Env, RuntimeThread};
 use floe_web::{Answer, Document, Request, StatusCode};
 use futures::FutureExt as _;
 use serde_json::{Value, json};
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::{OnceCell, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -127,6 +129,7 @@ pub(crate) struct Api {
     pub(crate) session_ended: CancellationToken,
     pub(crate) shared: Shared,
     paused_redrives: dead_letters::PausedRedrives,
+    queue_survey: watch::Sender<queue_survey::QueueSurvey>,
     writer: OnceLock<PooledWriter>,
     node: NodeId,
 }
@@ -164,6 +167,7 @@ impl Api {
             session_ended: session_ended.clone(),
             shared: shared.clone(),
             paused_redrives: dead_letters::PausedRedrives::default(),
+            queue_survey: watch::Sender::default(),
             writer: OnceLock::new(),
             node: broker.node_id(),
             poller: Arc::clone(&poller),

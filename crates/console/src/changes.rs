@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::api::outages::{check_leaders, unplanned};
 use crate::api::{Api, no_such_path, queue_changes, schema_changes, topic_defaults};
 use crate::documents::{QueueImpact, TopicChangeEffect, TopicDocument, TopicsChange};
 use crate::error::ApiError;
@@ -155,6 +156,10 @@ impl Api {
     }
 
     async fn trim(&self, admin: &Admin, topic: &str, trim: &TrimTo) -> Result<Value, ApiError> {
+        if trim.preview {
+            check_leaders(admin, topic).await?;
+        }
+
         // The broker refuses this too, but a preview does not reach it.
         let info = admin.describe_topic(topic).await?;
         if info
@@ -191,6 +196,10 @@ impl Api {
     }
 
     async fn seek(&self, admin: &Admin, seek: &Seek) -> Result<Value, ApiError> {
+        if seek.preview {
+            check_leaders(admin, &seek.topic).await?;
+        }
+
         let group = match admin.describe_group(seek.group.as_str()).await {
             Ok(group) => Some(group),
             // The group does not exist yet. Resetting the offsets creates the group, so that its first member starts
@@ -245,11 +254,16 @@ impl Api {
         to: LogPosition,
     ) -> Result<Vec<Target>, ApiError> {
         let place = to.at(self.poller.env.clock.wall_ms());
-        let (starts, ends, wanted) = futures::try_join!(
+        let found = futures::try_join!(
             admin.offsets(topic, Start::Start),
             admin.offsets(topic, Start::End),
             find_group_offsets(admin, topic, place)
-        )?;
+        );
+        let (starts, ends, wanted) = match found {
+            Ok(found) => found,
+            Err(error) => return Err(unplanned(admin, topic, error).await),
+        };
+
         let is_meant = |index: &PartitionIndex| partition.is_none_or(|only| index.0 == only);
         let targets = wanted.into_iter().filter(|(index, _)| is_meant(index));
         let targets = targets.filter_map(|(partition, to)| {

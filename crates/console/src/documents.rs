@@ -12,6 +12,7 @@ mod diagnosis;
 mod duplicate_keys;
 mod group;
 mod mirror;
+mod outage;
 mod queue;
 mod queue_check;
 mod queue_creation;
@@ -35,6 +36,7 @@ pub use group::{
     GroupDocument, GroupRow, MemberRow, PartitionLag, SeekRow, oldest_unread, phase_name,
 };
 pub use mirror::{MirrorDocument, MirrorPartitionRow, MirrorTopicRow};
+pub(crate) use outage::leaderless_partitions;
 pub use queue::{QueueCounts, QueueDocument, QueuePartitionRow, QueueSettingRow};
 pub use queue_check::{
     PlannedTopics, QueueChecker, QueueProblemRow, SettingEdits, count_new_jobs, queue_settings,

@@ -40,6 +40,12 @@ impl ApiError {
         self.code
     }
 
+    /// Replaces the message.
+    pub(crate) fn saying(mut self, message: String) -> Self {
+        self.error = message;
+        self
+    }
+
     /// Appends a remark to the message.
     pub(crate) fn noting(mut self, remark: &str) -> Self {
         self.error = format!("{}; {remark}", self.error);

@@ -12,13 +12,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_access::Phase;
 use floe_broker::Broker;
 use floe_client::{
     AccessFault, Admin, Client, ClientBuilder, ClusterInfo, Error, GroupListing, GroupName,
     GroupPhase, GroupPositions, NodeInfo, NodeState, Offset, PartitionKey, TopicId, TopicInfo,
     TopicSizes,
 };
-use floe_env::Env;
+use floe_env::{Env, Port};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, watch};
 
@@ -257,7 +258,7 @@ impl Poller {
             Ok::<_, Error>((positions, topics, ends))
         };
         let health = self.node_health(&admin, &cluster, &alive);
-        let ((nodes, states, diagnosis), reading, sizes) =
+        let ((nodes, states, mut diagnosis), reading, sizes) =
             futures::join!(health, reading, admin.topic_sizes(None));
         // A node of an older release closes the connection on this request, so it must not overlap the one for sizes.
         let traffic = match self.may_describe_cluster(&admin).await {
@@ -283,6 +284,7 @@ impl Poller {
         let groups_missing = positions.missing();
         let groups = inputs.groups(&mut memory, positions);
         drop(memory);
+        diagnosis.add_own_outage(&topics);
         let summary = Summary::new(&cluster, &topics, &states, &diagnosis);
         Ok(ClusterSnapshot {
             at_ms,
@@ -342,8 +344,14 @@ impl Poller {
         is_allowed
     }
 
-    /// The `--server` flag to append to suggested commands, unless the default applies.
+    /// The `--server` flag to append to suggested commands, unless the default applies or the cluster is secured.
     fn here(&self, cluster: &ClusterInfo) -> String {
+        // The flag would switch off the selected profile, which holds the CA and the credentials.
+        let has_users = self.broker.seems_closed() || self.broker.access().phase() != Phase::Open;
+        if has_users || self.env.net.tls(Port::Client).is_some() {
+            return String::new();
+        }
+
         let own = cluster
             .nodes
             .iter()

@@ -3,10 +3,12 @@
 //! Invariants:
 //! - A request with `at_most` passes none of those offsets, so a confirmed preview keeps the jobs that arrived after it.
 //! - A response counts the jobs as of its own request, which shows whether more were discarded than a preview announced.
+//! - An error says that nothing was changed only if no change was sent.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use floe_broker::api::ShareSettings;
+use floe_broker::api::{DEAD_LETTER_TOPIC, ShareSettings};
 use floe_client::{Admin, Error, Offset, QueueDescription, TopicName};
 use floe_model::units::setting_value;
 use floe_web::StatusCode;
@@ -15,6 +17,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Api;
+use super::outages::{LEADER_TIMEOUT, check_leaders, is_outage};
 use super::queues::queue_error;
 use crate::LogPosition;
 use crate::changes::QUEUES_TIMEOUT;
@@ -23,6 +26,9 @@ use crate::documents::{
     QueueProblemRow, count_new_jobs, queue_settings,
 };
 use crate::error::ApiError;
+
+/// The limit of a purge in one partition, which is a single commit in a partition that has just had a leader.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request to create a queue.
 #[derive(Deserialize)]
@@ -92,9 +98,11 @@ impl Api {
 
         let mut planned = PlannedTopics::default();
         if creation.preview {
-            planned = queue.validate(admin, letters).boxed().await?;
+            let validated = queue.validate(admin, letters).boxed().await;
+            planned = validated.map_err(|error| creation_error(&queue, error))?;
         } else {
-            queue.create(admin, letters).boxed().await?;
+            let created = queue.create(admin, letters).boxed().await;
+            created.map_err(|error| creation_error(&queue, error))?;
 
             // A deleted queue of this name has left its settings, which can be read only now.
             let quick = admin.clone().timeout(QUEUES_TIMEOUT);
@@ -146,14 +154,16 @@ impl Api {
     pub(crate) async fn reset_queue(&self, admin: &Admin, reset: Reset) -> Result<Value, ApiError> {
         let to = reset.to.parse::<LogPosition>().map_err(ApiError::invalid)?;
         let to = to.at(self.poller.env.clock.wall_ms());
-        let queue = describe(admin, &reset.queue, reset.topic.as_deref()).await?;
+        let mut queue = describe(admin, &reset.queue, reset.topic.as_deref()).await?;
 
-        let mut moves = QueueMove::plan(admin, &queue.topics, to).boxed().await?;
+        let mut moves = plan(admin, &mut queue, to).boxed().await?;
         if let Some(bounds) = &reset.at_most {
             moves = bounded(moves, bounds)?;
         }
+
+        let mut held_back = 0;
         if reset.rewind_only {
-            QueueMove::keep_unfinished(&mut moves).map_err(|error| {
+            held_back = QueueMove::keep_unfinished(&mut moves).map_err(|error| {
                 ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error)
             })?;
         }
@@ -161,7 +171,8 @@ impl Api {
         let impact = QueueMove::skipped(&reset.queue, &queue.topics, &moves);
         if !reset.preview {
             let outcome = QueueMove::reset(admin, &reset.queue, &moves).await;
-            outcome.map_err(queue_error)?;
+            outcome
+                .map_err(|error| change_error(error, "the queue may or may not have been reset"))?;
         }
 
         let mut rows = Vec::new();
@@ -173,6 +184,7 @@ impl Api {
             "queue": reset.queue,
             "preview": reset.preview,
             "members": queue.members,
+            "held_back_partitions": held_back,
             "partitions": rows,
             "warnings": Vec::from_iter(moves.iter().filter_map(|it| it.warning.as_ref())),
         }))))
@@ -180,10 +192,8 @@ impl Api {
 }
 
 pub(crate) async fn purge_queue(admin: &Admin, purge: Purge) -> Result<Value, ApiError> {
-    let queue = describe(admin, &purge.queue, purge.topic.as_deref()).await?;
-    let mut moves = QueueMove::plan(admin, &queue.topics, LogPosition::End)
-        .boxed()
-        .await?;
+    let mut queue = describe(admin, &purge.queue, purge.topic.as_deref()).await?;
+    let mut moves = plan(admin, &mut queue, LogPosition::End).boxed().await?;
     if let Some(bounds) = &purge.at_most {
         moves = bounded(moves, bounds)?;
     }
@@ -192,7 +202,8 @@ pub(crate) async fn purge_queue(admin: &Admin, purge: Purge) -> Result<Value, Ap
     if purge.preview {
         rows.extend(moves.iter().map(|it| row(it, "purged", it.backlog())));
     } else {
-        let results = QueueMove::purge(admin, &purge.queue, &moves).await;
+        let admin = admin.clone().timeout(PURGE_TIMEOUT);
+        let results = QueueMove::purge(&admin, &purge.queue, &moves).await;
         for (one, count) in moves.iter().zip(all_counts(results)?) {
             rows.push(row(one, "purged", Some(count)));
         }
@@ -207,13 +218,56 @@ pub(crate) async fn purge_queue(admin: &Admin, purge: Purge) -> Result<Value, Ap
     }))
 }
 
+fn creation_error(queue: &NewQueue, error: Error) -> ApiError {
+    match queue.dead_letter_advice(&error) {
+        Some(advice) => {
+            ApiError::from(error).noting(&format!("{advice} in the setting {DEAD_LETTER_TOPIC}"))
+        }
+        None => error.into(),
+    }
+}
+
+/// The error of a request that precedes the change.
+fn lookup_error(error: Error) -> ApiError {
+    if is_outage(&error) {
+        return queue_error(error).noting("nothing was changed");
+    }
+    queue_error(error)
+}
+
+/// The error of the change itself, which can still take effect if it was not answered. `doubt` says so.
+fn change_error(error: Error, doubt: &str) -> ApiError {
+    if !is_outage(&error) {
+        return queue_error(error);
+    }
+
+    let what = format!(
+        "the cluster has not confirmed the change, so {doubt}; check the queue's lag ({error})"
+    );
+    queue_error(error).saying(what)
+}
+
+async fn plan(
+    admin: &Admin,
+    queue: &mut QueueDescription,
+    to: LogPosition,
+) -> Result<Vec<QueueMove>, ApiError> {
+    for topic in &queue.topics {
+        check_leaders(admin, topic.name.as_str()).await?;
+    }
+
+    let moves = QueueMove::plan(admin, queue, to).boxed().await;
+    moves.map_err(lookup_error)
+}
+
 /// Describes a queue with all its topics, or with only one. Fails if that leaves none.
 async fn describe(
     admin: &Admin,
     name: &str,
     topic: Option<&str>,
 ) -> Result<QueueDescription, ApiError> {
-    let mut queue = admin.describe_queue(name).await.map_err(queue_error)?;
+    let quick = admin.clone().timeout(LEADER_TIMEOUT);
+    let mut queue = quick.describe_queue(name).await.map_err(lookup_error)?;
     let mut error = format!("queue '{name}' reads no topic that you may describe");
 
     if let Some(topic) = topic {
@@ -269,11 +323,14 @@ fn all_counts(results: Vec<Result<u64, Error>>) -> Result<Vec<u64>, ApiError> {
 
     match failure {
         None => Ok(counts),
-        Some(error) if counts.is_empty() => Err(queue_error(error)),
+        Some(error) if counts.is_empty() => Err(change_error(
+            error,
+            "jobs may or may not have been discarded",
+        )),
         Some(error) => {
             let jobs: u64 = counts.iter().sum();
             let error = format!(
-                "only {} of {total} partitions are known to be purged, which discarded {jobs} jobs: {error}",
+                "only {} of {total} partitions are known to be purged, which discarded {jobs} jobs; the others may or may not have been purged, so check the queue's lag ({error})",
                 counts.len()
             );
             // A status below 500 would tell the client that its change had no effect.

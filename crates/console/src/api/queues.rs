@@ -3,31 +3,43 @@
 use std::time::Duration;
 
 use floe_client::{Admin, Error, ErrorKind, GroupName, TopicId, TopicName};
+use floe_model::ordering::OrderBy as _;
 use floe_web::{Document, Request};
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 
 use super::Api;
 use super::list::{ListPage, contains};
+use super::queue_survey::SurveyedQueues;
 use crate::documents::QueueDocument;
 use crate::error::ApiError;
 
 /// A queue whose coordinator does not answer within this time is listed with unknown figures.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of queues that are described at the same time. A topic's page has the figures of only that many.
-const DESCRIBED_AT_ONCE: usize = 16;
+pub(super) const DESCRIBED_AT_ONCE: usize = 16;
 
 impl Api {
     pub(super) async fn queues(&self, request: &Request) -> Result<Document, ApiError> {
         let admin = self.admin().await?;
         let snapshot = self.snapshot().await?;
         let search = request.parameter("search").unwrap_or_default();
+        let sort = request.parameter("sort").unwrap_or_default();
+        if !["", "name", "lag", "attention"].contains(&sort.as_str()) {
+            return Err(ApiError::invalid("sort must be name, lag or attention"));
+        }
 
         let all = admin.queues().await?;
         let found = Vec::from_iter(all.iter().filter(|name| contains(name.as_str(), &search)));
-        let page = ListPage::of(request, &found, ToString::to_string)?;
-
         let admin = admin.timeout(DESCRIBE_TIMEOUT);
+
+        if sort == "lag" || sort == "attention" {
+            let surveyed = self.survey_queues(&admin, &all).await;
+            let list = self.ranked_queues(request, found, &surveyed, sort == "attention")?;
+            return Ok(self.document(&snapshot, list));
+        }
+
+        let page = ListPage::of(request, &found, ToString::to_string)?;
         let mut loads = Vec::new();
         for name in page.rows.iter().map(ToString::to_string) {
             let admin = &admin;
@@ -40,6 +52,45 @@ impl Api {
 
         let list = json!({ "queues": rows, "total": found.len(), "next": page.next });
         Ok(self.document(&snapshot, list))
+    }
+
+    /// A page of the queues `found`, in the order of their surveyed figures. Those that have none yet come last.
+    fn ranked_queues(
+        &self,
+        request: &Request,
+        mut found: Vec<&GroupName>,
+        surveyed: &SurveyedQueues,
+        by_attention: bool,
+    ) -> Result<Value, ApiError> {
+        found.order_by_key(|name| {
+            let rank = surveyed.get(name.as_str()).map(|it| it.rank(by_attention));
+            (rank.is_none(), rank)
+        });
+        let page = ListPage::of(request, &found, ToString::to_string)?;
+
+        let now = self.poller.env.clock.now();
+        let mut rows = Vec::new();
+        for name in page.rows.iter().map(|it| it.as_str()) {
+            let Some(queue) = surveyed.get(name) else {
+                rows.push(json!({ "queue": name, "unknown": "not checked yet", "attention": [] }));
+                continue;
+            };
+
+            if let Some(lag) = queue.lag {
+                self.poller.memory.lock().note_queue_lag(now, name, lag);
+            }
+            rows.push(queue.row.clone());
+        }
+
+        let unchecked = found
+            .iter()
+            .filter(|it| !surveyed.contains_key(it.as_str()));
+        Ok(json!({
+            "queues": rows,
+            "total": found.len(),
+            "next": page.next,
+            "unchecked": unchecked.count(),
+        }))
     }
 
     pub(super) async fn queue(&self, name: &str) -> Result<Document, ApiError> {
@@ -138,7 +189,7 @@ impl Api {
 }
 
 /// A queue as lists show it.
-fn row(name: &str, described: Result<QueueDocument, Error>) -> Value {
+pub(super) fn row(name: &str, described: Result<QueueDocument, Error>) -> Value {
     match described {
         Ok(queue) => json!(QueueDocument {
             settings: Vec::new(),

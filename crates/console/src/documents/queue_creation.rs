@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use floe_broker::api::{DEAD_LETTER_TOPIC, DeadLetterNeeds, TopicConfig};
-use floe_client::{Admin, AlterQueueRequest, CreateTopicRequest, Error, TopicName};
+use floe_client::{AccessFault, Admin, AlterQueueRequest, CreateTopicRequest, Error, TopicName};
 
 use super::PlannedTopics;
 
@@ -152,6 +152,25 @@ impl NewQueue {
     pub fn dead_letter_topic(&self) -> Option<&str> {
         let target = self.settings.get(DEAD_LETTER_TOPIC)?;
         Some(target.as_str()).filter(|it| !it.is_empty())
+    }
+
+    /// Suggests another dead-letter topic, if `error` denies access to the current one. The suggestion has the queue's
+    /// prefix, which a team's ACLs usually cover.
+    #[must_use]
+    pub fn dead_letter_advice(&self, error: &Error) -> Option<String> {
+        let target = self.dead_letter_topic()?;
+        let is_denied = error.access() == Some(AccessFault::Denied);
+        // The protocol carries the resource of a denial only as text.
+        if !is_denied || !error.to_string().contains(&format!("topic '{target}'")) {
+            return None;
+        }
+
+        let advice = "choose a dead-letter topic that you may create and write";
+        let other = format!("{}.dlq", self.name);
+        if other == target || TopicName::new(other.as_str()).is_err() {
+            return Some(advice.to_owned());
+        }
+        Some(format!("{advice}, such as '{other}',"))
     }
 
     /// Whether a queue has this name already. The cluster would alter that one.

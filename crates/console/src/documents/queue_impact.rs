@@ -343,25 +343,20 @@ impl QueueImpact {
             return Ok(());
         };
 
-        let name = queue.group.as_str();
-        let mut letters = match admin.pending_dead_letters(name, topic.as_str()).await {
-            Ok(count) => Some(count),
-            Err(error) if error.access().is_some() => None,
+        // The end is read first, because a letter that arrives in between must not count as remaining only.
+        let remaining = match remaining_letters(admin, &topic, removal).await {
+            Ok(count) => count,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(error),
         };
 
-        // The pending letters are the newest ones, but their spread over several partitions is unknown.
-        if let Removal::Before(offsets) = removal {
-            let ends = find_group_offsets(admin, topic.as_str(), LogPosition::End).await?;
-            if ends.len() == 1
-                && let Some(end) = ends.get(&PartitionIndex(0))
-                && let Some(before) = offsets.get(&PartitionIndex(0))
-            {
-                let remaining = u64::try_from(end.0 - before.0).unwrap_or(0);
-                letters = letters.map(|count| count.saturating_sub(remaining));
-            }
-        }
+        let name = queue.group.as_str();
+        let letters = match admin.pending_dead_letters(name, topic.as_str()).await {
+            Ok(count) => Some(count.saturating_sub(remaining)),
+            Err(error) if error.access().is_some() => None,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            Err(error) => return Err(error),
+        };
 
         if letters != Some(0) {
             self.dropped_jobs.push(DroppedJobs {
@@ -395,6 +390,27 @@ impl QueueImpact {
             }
         }
     }
+}
+
+/// The number of the newest letters that `removal` certainly leaves in a dead-letter topic.
+async fn remaining_letters(
+    admin: &Admin,
+    topic: &TopicName,
+    removal: &Removal,
+) -> Result<u64, Error> {
+    let Removal::Before(offsets) = removal else {
+        return Ok(0);
+    };
+    let ends = find_group_offsets(admin, topic.as_str(), LogPosition::End).await?;
+
+    // The pending letters are the newest ones, but their spread over several partitions is unknown.
+    if ends.len() == 1
+        && let Some(end) = ends.get(&PartitionIndex(0))
+        && let Some(before) = offsets.get(&PartitionIndex(0))
+    {
+        return Ok(u64::try_from(end.0 - before.0).unwrap_or(0));
+    }
+    Ok(0)
 }
 
 /// The topics that a queue reads, and its dead-letter topic.

@@ -3,10 +3,14 @@
 //! Invariants:
 //! - A move stays within its partition's log.
 //! - The end of a log is its last stable offset, so the jobs of an open transaction remain.
+//! - The progress is read after the offsets, so a count misses no job that was produced in between.
+//! - A count is never too low. It is too high only if jobs before the offset are finished or locked while later ones are not.
 
 use std::collections::BTreeMap;
 
-use floe_client::{Admin, Error, Offset, QueueProgress, QueueTopic, TopicPartition};
+use floe_client::{
+    Admin, Error, Offset, QueueDescription, QueueProgress, QueueTopic, TopicPartition,
+};
 use futures::{FutureExt as _, StreamExt as _};
 
 use super::{DroppedJobs, QueueImpact, Removal};
@@ -29,18 +33,19 @@ pub struct QueueMove {
 }
 
 impl QueueMove {
-    /// Resolves `to`, which must not be a relative time, in those partitions of `topics` that `admin` selects.
+    /// Resolves `to`, which must not be a relative time, in those partitions of `queue` that `admin` selects, and
+    /// updates the progress in `queue`.
     ///
     /// # Errors
     /// `NotFound`, `Unavailable`, `TimedOut`.
     pub async fn plan(
         admin: &Admin,
-        topics: &[QueueTopic],
+        queue: &mut QueueDescription,
         to: LogPosition,
     ) -> Result<Vec<Self>, Error> {
         let mut moves = Vec::new();
 
-        for topic in topics {
+        for topic in &queue.topics {
             let name = topic.name.as_str();
             let starts = find_offsets(admin, name, LogPosition::Start).await?;
             let wanted = find_offsets(admin, name, to).await?;
@@ -56,34 +61,46 @@ impl QueueMove {
                     )
                 });
 
-                let progress = topic.partitions.get(partition.0 as usize);
                 moves.push(Self {
                     target: TopicPartition {
                         topic: topic.name.clone(),
                         partition,
                     },
-                    progress: progress.copied().flatten(),
+                    progress: None,
                     to,
                     warning,
                 });
             }
         }
 
+        let mut current = admin.describe_queue(queue.group.as_str()).await?.topics;
+        current.retain(|it| queue.topics.iter().any(|own| own.topic_id == it.topic_id));
+        queue.topics = current;
+
+        for one in &mut moves {
+            let topic = queue.topics.iter().find(|it| it.name == one.target.topic);
+            let progress = topic.and_then(|it| it.partitions.get(one.target.partition.0 as usize));
+            one.progress = progress.copied().flatten();
+        }
         Ok(moves)
     }
 
-    /// The records that wait for a delivery, which a purge discards.
+    /// The records before the new offset that wait for a delivery, which a purge discards.
     #[must_use]
     pub fn backlog(&self) -> Option<u64> {
-        self.progress
-            .map(|it| it.lag.saturating_sub(it.locked + it.dead))
+        let progress = self.progress?;
+        let passed = u64::try_from(self.to.0 - progress.start_offset.0).unwrap_or(0);
+        let waiting = progress.lag.saturating_sub(progress.locked + progress.dead);
+        Some(passed.min(waiting))
     }
 
-    /// Keeps each move from passing its partition's first unfinished record.
+    /// Keeps each move from passing its partition's first unfinished record. Returns how many it has held back.
     ///
     /// # Errors
     /// Names the first partition in which that record is unknown.
-    pub fn keep_unfinished(moves: &mut [Self]) -> Result<(), String> {
+    pub fn keep_unfinished(moves: &mut [Self]) -> Result<usize, String> {
+        let mut held_back = 0;
+
         for one in moves {
             let Some(progress) = one.progress else {
                 return Err(format!(
@@ -91,9 +108,13 @@ impl QueueMove {
                     one.target.topic, one.target.partition
                 ));
             };
-            one.to = one.to.min(progress.start_offset);
+
+            if one.to > progress.start_offset {
+                one.to = progress.start_offset;
+                held_back += 1;
+            }
         }
-        Ok(())
+        Ok(held_back)
     }
 
     /// The unfinished jobs that the moves of `queue` pass in `topics`.

@@ -108,6 +108,10 @@ async fn a_confirmed_purge_keeps_the_jobs_that_arrived_after_its_preview() {
 
     produce(&served, 2).await;
     await_lag(&served, 5).await;
+    let purge = json!({ "queue": "mailer", "at_most": preview["partitions"], "preview": true });
+    let again = post(&served, 200, "queue/purge", &purge).await;
+    assert_eq!(again["partitions"][0]["purged"], 3);
+
     let purge = json!({ "queue": "mailer", "at_most": preview["partitions"] });
     let outcome = post(&served, 200, "queue/purge", &purge).await;
     assert_eq!(outcome["partitions"][0]["purged"], 3);
@@ -116,6 +120,44 @@ async fn a_confirmed_purge_keeps_the_jobs_that_arrived_after_its_preview() {
     let outcome = post(&served, 200, "queue/purge", &json!({ "queue": "mailer" })).await;
     assert_eq!(outcome["partitions"][0]["purged"], 2);
     await_lag(&served, 0).await;
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_preview_counts_exactly_up_to_its_offset_while_a_producer_runs() {
+    let served = with_queue().await;
+    let client = served.client().await;
+    let producer = client.producer("emails").build().await.unwrap();
+    let producing = async {
+        loop {
+            producer.send(Record::new("job")).await.unwrap();
+        }
+    };
+
+    let checking = async {
+        let purge = json!({ "queue": "mailer", "preview": true });
+        let reset = json!({ "queue": "mailer", "to": "end", "preview": true });
+        for _ in 0..40 {
+            for (path, body, field) in [
+                ("queue/purge", &purge, "purged"),
+                ("queue/reset", &reset, "skipped_jobs"),
+            ] {
+                let preview = post(&served, 200, path, body).await;
+                let row = &preview["partitions"][0];
+                assert_eq!(row[field], row["offset"], "{preview}");
+
+                let mut bounded = body.clone();
+                bounded["at_most"] = preview["partitions"].clone();
+                let again = post(&served, 200, path, &bounded).await;
+                assert_eq!(again["partitions"], preview["partitions"]);
+            }
+        }
+    };
+
+    tokio::select! {
+        () = producing => {}
+        () = checking => {}
+    }
     served.stop().await;
 }
 
@@ -132,6 +174,7 @@ async fn a_reset_counts_the_jobs_that_it_passes_and_can_keep_them() {
     let kept = reset(json!({ "queue": "mailer", "to": "end", "rewind_only": true })).await;
     assert_eq!(kept["dropped_jobs"], json!([]));
     assert_eq!(kept["partitions"][0]["offset"], 0);
+    assert_eq!(kept["held_back_partitions"], 1);
     await_lag(&served, 4).await;
 
     let at_most = &preview["partitions"];

@@ -71,6 +71,58 @@ async fn a_topic_names_its_queues_with_their_lag_in_that_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn queues_are_ranked_beyond_the_first_page_of_names() {
+    let served = serve().await;
+    let client = fill(&served).await;
+    let admin = client.admin();
+    for number in 0..110 {
+        let idle = admin.alter_queue(format!("idle{number:03}")).create();
+        idle.topic("texts").send().await.unwrap();
+    }
+
+    let producer = client.producer("dead").build().await.unwrap();
+    producer.send(Record::new("job")).await.unwrap();
+    let delayed = admin
+        .alter_queue("reminders")
+        .create()
+        .topic("emails")
+        .topic("dead");
+    let delayed = delayed.config("share.auto.offset.reset", "earliest");
+    delayed
+        .config("share.delivery.delay.ms", "3600000")
+        .send()
+        .await
+        .unwrap();
+
+    let names = async |query: &str| {
+        let list = served.get(&format!("/api/v1/queues?limit=2&{query}")).await;
+        json!([list["queues"][0]["queue"], list["queues"][1]["queue"]])
+    };
+    let is_ranked = async || names("sort=lag").await == json!(["reminders", "mailer"]);
+    eventually("the queues with the most lag", is_ranked).await;
+    assert_eq!(
+        names("sort=attention").await,
+        json!(["mailer", "reminders"])
+    );
+    assert_eq!(
+        names("sort=lag&after=mailer").await,
+        json!(["idle000", "idle001"])
+    );
+    assert_eq!(names("sort=lag&search=mail").await, json!(["mailer", null]));
+    assert_eq!(names("").await, json!(["idle000", "idle001"]));
+
+    let list = served.get("/api/v1/queues?sort=attention").await;
+    assert_eq!(list["queues"][0]["attention"], json!(["no_consumer"]));
+    assert_eq!(list["queues"][1]["attention"], json!([]));
+    assert_eq!(list["total"], 112);
+    assert_eq!(
+        served.ask("GET", "/api/v1/queues?sort=size", "").await.0,
+        400
+    );
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn dead_letters_have_their_reasons_and_two_redrives_reopen_them_once() {
     let served = serve().await;
     let client = fill(&served).await;

@@ -5,7 +5,7 @@
 use std::io::{self, IsTerminal as _};
 
 use clap::Args;
-use floe_client::{Error, QueueDescription, QueueTopic};
+use floe_client::{Error, QueueDescription};
 use floe_console::LogPosition;
 use floe_console::documents::QueueMove;
 use floe_process::failure::{CommandError, ExitStatus};
@@ -120,13 +120,13 @@ impl Selection {
     async fn moves(
         &self,
         connection: &Connection,
-        topics: &[QueueTopic],
+        queue: &mut QueueDescription,
         to: LogPosition,
     ) -> Result<Vec<QueueMove>, Error> {
         let admin = connection
             .admin()
             .select_partitions(self.partition.as_slice());
-        let moves = Box::pin(QueueMove::plan(&admin, topics, to)).await?;
+        let moves = Box::pin(QueueMove::plan(&admin, queue, to)).await?;
 
         for warning in moves.iter().filter_map(|it| it.warning.as_ref()) {
             say(format_args!("warning: {warning}"));
@@ -156,9 +156,9 @@ async fn confirm_purge(
 pub(super) async fn purge(selection: Selection) -> Result<(), CommandError> {
     let queue = &selection.common.queue;
     let connection = Connection::open(&selection.common.connect).await?;
-    let topics = selection.describe(&connection).await?.topics;
+    let mut described = selection.describe(&connection).await?;
     let moves = selection
-        .moves(&connection, &topics, LogPosition::End)
+        .moves(&connection, &mut described, LogPosition::End)
         .await;
     let moves = moves.map_err(|error| connection.explain(&error))?;
 
@@ -203,14 +203,20 @@ pub(super) async fn reset(args: ResetArgs) -> Result<(), CommandError> {
     } = args;
     let queue = &selection.common.queue;
     let connection = Connection::open(&selection.common.connect).await?;
-    let described = selection.describe(&connection).await?;
+    let mut described = selection.describe(&connection).await?;
 
     let to = absolute_position(to, real_env()?.clock.wall_ms());
-    let moves = selection.moves(&connection, &described.topics, to).await;
+    let moves = selection.moves(&connection, &mut described, to).await;
     let mut moves = moves.map_err(|error| connection.explain(&error))?;
     if rewind_only {
-        QueueMove::keep_unfinished(&mut moves)
+        let held_back = QueueMove::keep_unfinished(&mut moves)
             .map_err(|what| CommandError::new(ExitStatus::Unavailable, what))?;
+        if held_back > 0 {
+            say(format_args!(
+                "in {held_back} of {} partitions, --rewind-only keeps the queue at its oldest unfinished job",
+                moves.len()
+            ));
+        }
     }
 
     let impact = QueueMove::skipped(queue, &described.topics, &moves);

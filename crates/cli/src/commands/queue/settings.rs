@@ -157,9 +157,14 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
     }
 
     let letters = dead_letter_topic::suiting(&connection, topics).await?;
-    Box::pin(new.create(&admin, letters))
-        .await
-        .map_err(explain)?;
+    if let Err(error) = Box::pin(new.create(&admin, letters)).await {
+        return Err(match new.dead_letter_advice(&error) {
+            Some(advice) => explain(error).also(&format!(
+                "{advice} with:  --config {DEAD_LETTER_TOPIC}=TOPIC"
+            )),
+            None => explain(error),
+        });
+    }
 
     announce_creation(queue, new.dead_letter_topic().unwrap_or_default());
     let created = Planned::created(&connection, queue, new.settings, topics).await;
