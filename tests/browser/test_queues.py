@@ -35,10 +35,11 @@ class QueuesTest(unittest.TestCase):
 
     def test_the_worst_of_many_queues_comes_first_and_all_can_be_reached(self) -> None:
         with Dev(FLOE, "--nodes", "1") as dev, chromium() as browser:
-            for topic in ("idle", "busy"):
+            # A topic has at most 64 queues.
+            for topic in ("idle0", "idle1", "busy"):
                 dev.ask("POST", "topics", {"name": topic})
             for number in range(110):
-                dev.ask("POST", "queues", {"queue": f"q{number:03}", "topics": ["idle"], "configs": {"errors.deadletterqueue.topic.name": "dead"}})
+                dev.ask("POST", "queues", {"queue": f"q{number:03}", "topics": [f"idle{number % 2}"], "configs": {"errors.deadletterqueue.topic.name": "dead"}})
             dev.command("queue", "create", "worst", "--topic", "busy")
             dev.produce("busy", [{"value": "job"}] * 9)
             visitor = Visitor(browser, width=360)

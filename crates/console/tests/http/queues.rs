@@ -75,9 +75,11 @@ async fn queues_are_ranked_beyond_the_first_page_of_names() {
     let served = serve().await;
     let client = fill(&served).await;
     let admin = client.admin();
-    for number in 0..110 {
+    admin.create_topic("quiet").send().await.unwrap();
+    // A topic has at most 64 queues.
+    for (number, topic) in (0..110).zip(["texts", "quiet"].into_iter().cycle()) {
         let idle = admin.alter_queue(format!("idle{number:03}")).create();
-        idle.topic("texts").send().await.unwrap();
+        idle.topic(topic).send().await.unwrap();
     }
 
     let producer = client.producer("dead").build().await.unwrap();
