@@ -114,7 +114,10 @@ async fn queues_are_ranked_beyond_the_first_page_of_names() {
     assert_eq!(names("").await, json!(["idle000", "idle001"]));
 
     let list = served.get("/api/v1/queues?sort=attention").await;
-    assert_eq!(list["queues"][0]["attention"], json!(["no_consumer"]));
+    assert_eq!(
+        list["queues"][0]["attention"],
+        json!(["no_consumer", "dead_letters"])
+    );
     assert_eq!(list["queues"][1]["attention"], json!([]));
     assert_eq!(list["total"], 112);
     assert_eq!(
