@@ -142,7 +142,10 @@ class Guide(unittest.TestCase):
             self.assertGreaterEqual(positions, 4)
 
             run(*store)
-            self.assertRegex(run(*query), rf"delivery-17\W+courier-42\W+{positions}\W+60.1699\W+24.9384")
+            table = run(*query)
+            self.assertRegex(table, rf"delivery-17\W+courier-42\W+{positions - 1}\W+60.1699\W+24.9384")
+            # The position from the Kafka producer names no courier.
+            self.assertRegex(table, r"delivery-17\W+NULL\W+1\W+60.173\W+24.96")
 
     def use_downloaded_packages(self) -> None:
         """Gives Spark and DuckDB what scripts/test-apps has downloaded, so that they need no network."""

@@ -160,7 +160,7 @@ class Limits(WireTest):
         self.assert_others_are_served()
 
         until(lambda: self.server.used("connections") == 1, "they are disconnected", LIMIT_S)
-        self.assertEqual(self.server.used("backlog_bytes") + self.server.used("transfer_bytes"), 0)
+        until(lambda: self.server.used("backlog_bytes") + self.server.used("transfer_bytes") == 0, "their memory is free", LIMIT_S)
 
     def test_unacknowledged_records(self) -> None:
         self.assert_others_are_served()
@@ -174,7 +174,8 @@ class Limits(WireTest):
         node.send_signal(signal.SIGCONT)
 
         self.assertEqual({answer.verdict for answer in answers}, {"503 busy", "503 unavailable"})
-        self.assertEqual(answers[0].body["records"], [{"status": "unknown"}])
+        # The server may read the connections in any order, so the first post need not be among those that it has sent.
+        self.assertIn([{"status": "unknown"}], [answer.body["records"] for answer in answers])
         reasons = str({answer.body["error"] for answer in answers})
         self.assertIn("records for this partition;", reasons)
         self.assertIn("unacknowledged records;", reasons)
