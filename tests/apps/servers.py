@@ -132,8 +132,14 @@ class AppServer:
         return self.metrics()[f'floe_apps_requests_total{{kind="{kind}"}}']
 
     def peak_memory_mib(self) -> float:
+        return self._memory_mib("VmHWM")
+
+    def program_memory_mib(self) -> float:
+        return self._memory_mib("RssFile")
+
+    def _memory_mib(self, field: str) -> float:
         status = Path(f"/proc/{self.process.pid}/status").read_text()
-        return int(status.partition("VmHWM:")[2].split()[0]) / 1024
+        return int(status.partition(f"{field}:")[2].split()[0]) / 1024
 
 
 def javascript_project(server: AppServer) -> Path:
