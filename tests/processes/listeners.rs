@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use floe_env::ReservedPort;
 use floe_testkit::eventually_blocking;
@@ -149,7 +149,13 @@ fn the_health_check_reads_the_local_key_again_if_a_restart_has_replaced_it() {
     // A named pipe gives the outdated key to the first read only.
     let dir = TempDir::new().unwrap();
     let key = dir.path().join("local.key");
-    assert!(Command::new("mkfifo").arg(&key).status().unwrap().success());
+    assert!(
+        launcher::command("mkfifo")
+            .arg(&key)
+            .status()
+            .unwrap()
+            .success()
+    );
     let restart = std::thread::spawn(move || {
         let mut pipe = fs::OpenOptions::new().write(true).open(&key).unwrap();
         fs::remove_file(&key).unwrap();

@@ -127,10 +127,19 @@ pub(super) fn group_from_backup(site: &Site, application: &mut Application, row:
     });
     site.back_up();
 
-    let listing = site.run(&row.next("group restore", &[GROUP]));
+    let dry_run = site.attempt(&row.next("group restore", &[GROUP]));
+    let listing = crate::process::stdout(&dry_run) + &String::from_utf8_lossy(&dry_run.stderr);
     // The listing pads the fraction of a second with zeros.
     assert!(listing.contains(time.trim_end_matches('Z')), "{listing}");
-    assert!(listing.contains("would"), "{listing}");
+
+    // The command refuses the newest backup unless the running member has committed since.
+    let verdict = if dry_run.status.success() {
+        "would"
+    } else {
+        "choose a backup from before the mistake"
+    };
+    assert!(listing.contains(verdict), "{listing}");
+
     site.run(&row.next("group restore", &[GROUP, ("TIME", &time)]));
 }
 
