@@ -18,7 +18,8 @@ use crate::context::RequestContext;
 pub(crate) const NAME: &str = "__consumer_offsets";
 pub(crate) const ID: TopicId = floe_broker::api::OFFSETS_VIEW_ID;
 
-/// The size limit for the records of one partition in a response.
+/// The size limit for the records of one partition in a response. They are encoded for each request, so a client's
+/// own limit must not decide how long that takes.
 const PARTITION_BYTES_MAX: u32 = 256 << 10;
 
 /// Describes the topic, once the cluster has created its offsets partitions.

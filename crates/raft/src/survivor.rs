@@ -39,7 +39,7 @@ use crate::{StateMachine, Voter};
 pub const TERMS_AHEAD: u64 = 100_000;
 /// The amount by which a repaired replica raises the term if committed entries may be lost on all replicas.
 pub const TERMS_AFTER_LOSS: u64 = 1_000_000;
-/// Bytes of entries that are read at once.
+/// The bytes of entries that are read at once, so that a log of any length is replayed in bounded memory.
 const REPLAY_BYTES: usize = 4 << 20;
 
 /// Whether a repaired replica has announced a loss between two terms.

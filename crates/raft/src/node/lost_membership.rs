@@ -19,7 +19,8 @@ use crate::binding::type_config::{RaftMembership, StoredMembership, from_raft};
 use crate::replica::Replica;
 use crate::survivor::{history_of, membership_of};
 
-/// The interval between two attempts to write the membership, and the timeout of each.
+/// The interval between two attempts to write the membership, and the timeout of each. The replica already uses the
+/// reported voters, so nothing waits for the entry.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// A committed membership, as a leader has reported it.
