@@ -14,14 +14,19 @@ use floe_record::{Limits, StampedBatch, records};
 
 use super::fetch_session::FetchSession;
 use super::wire::{TIMEOUT, Wire};
+use crate::signals::Phase;
+use crate::workload::Workload;
 use crate::workload::contents::value_in;
-use crate::workload::{Topic, Workload};
 
 /// The last Fetch version that identifies topics by name.
 const VERSION: i16 = 12;
 /// How long a leader waits for a record.
 const WAIT: Duration = Duration::from_millis(100);
+/// This is small, so that faults often meet a member in the middle of a backlog.
 const PARTITION_BYTES_MAX: i32 = 64 << 10;
+/// Kafka's default. With the small limit, a member whose coordinator is slow needs too many turns to read its backlog
+/// within the time limit of the liveness phase.
+const LIVENESS_PARTITION_BYTES_MAX: i32 = 1 << 20;
 /// The end of a batch's length field. The length counts only the bytes after it.
 const LENGTH_END: usize = 12;
 /// The limits for decoding a batch.
@@ -46,7 +51,7 @@ pub async fn fetch(
     }
     let mut polled = PolledValues::new();
     for (leader, partitions) in of_leaders {
-        let mut request = request(topic, &partitions, positions);
+        let mut request = request(workload, &partitions, positions);
         let mut session = sessions.remove(&leader).unwrap_or_default();
         // The other nodes get full requests, as from librdkafka.
         if leader % 2 == 1 {
@@ -87,11 +92,20 @@ pub async fn fetch(
     polled
 }
 
-fn request(topic: &Topic, partitions: &[u32], positions: &BTreeMap<u32, Offset>) -> FetchRequest {
+fn request(
+    workload: &Workload,
+    partitions: &[u32],
+    positions: &BTreeMap<u32, Offset>,
+) -> FetchRequest {
+    let partition_max_bytes = match workload.signals.phase() {
+        Phase::Liveness => LIVENESS_PARTITION_BYTES_MAX,
+        _ => PARTITION_BYTES_MAX,
+    };
+
     let partitions = partitions.iter().map(|partition| FetchPartition {
         partition: i32::try_from(*partition).unwrap_or(0),
         fetch_offset: positions.get(partition).map_or(0, |offset| offset.0),
-        partition_max_bytes: PARTITION_BYTES_MAX,
+        partition_max_bytes,
         ..FetchPartition::default()
     });
     FetchRequest {
@@ -99,7 +113,7 @@ fn request(topic: &Topic, partitions: &[u32], positions: &BTreeMap<u32, Offset>)
         min_bytes: 1,
         max_bytes: 1 << 20,
         topics: vec![FetchTopic {
-            topic: topic.name.to_owned(),
+            topic: workload.topic.name.to_owned(),
             partitions: partitions.collect(),
             ..FetchTopic::default()
         }],
