@@ -12,7 +12,7 @@ use floe_broker::{
 };
 use floe_env::{Env, Faults, ReservedPort};
 use floe_model::{NodeId, RaftGroupId};
-use floe_rpc::{ClientConnection, PartitionKey, connect_client};
+use floe_rpc::{ClientConnection, ConnectError, PartitionKey, Refusal, connect_client};
 use floe_testkit::{GENEROUS_FENCE_AFTER, GENEROUS_SUSPECT_AFTER};
 use futures::future::BoxFuture;
 use tempfile::TempDir;
@@ -272,13 +272,24 @@ impl Cluster {
         self.nodes[&id].client_addr().to_string()
     }
 
-    /// A connection as a client has one.
+    /// A connection as a client has one. Like a client, it waits while the node does not know whether the cluster is closed.
     pub fn connect(&self, id: NodeId) -> BoxFuture<'_, ClientConnection> {
         Box::pin(async move {
+            let env = Env::real().unwrap();
             let addr = self.client_addr(id);
-            connect_client(&Env::real().unwrap(), &addr, None)
+
+            let attempts = async {
+                loop {
+                    match connect_client(&env, &addr, None).await {
+                        Err(ConnectError::Refused(Refusal::NotReady)) => {}
+                        outcome => return outcome.unwrap(),
+                    }
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+            };
+            tokio::time::timeout(PATIENCE, attempts)
                 .await
-                .unwrap()
+                .expect("a node that admits clients")
         })
     }
 
