@@ -68,11 +68,13 @@ impl Machines {
             let bytes = reach(byte, is_unreadable);
             let costs_log_end =
                 is_unreadable && self.is_protected_log_end(node, kind, path, &contents, &bytes);
+            let costs_metadata =
+                is_unreadable && is_metadata_log_end(server, kind, path, &contents, &bytes);
             let is_allowed = !costs_log_end
                 && !server.disk().is_latest_write(path, byte)
                 && self.keeps_a_copy(node, kind, path, &contents, bytes);
             if is_allowed && server.damage(path, byte, is_unreadable) {
-                if kind.is_vital() {
+                if kind.is_vital() || costs_metadata {
                     server.note_rot();
                 }
                 return FaultOutcome::on(format!("{target}:{}@{byte}", path.display()), undo);
@@ -93,21 +95,25 @@ impl Machines {
         let rng = Rng::from_seed(choice);
         let share = pick(&rng, &[0.2, 0.5, 1.0]);
         let mut has_landed = false;
+        let mut costs_metadata = false;
         for path in intact_files(server, kind) {
             if !rng.chance(share) {
                 continue;
             }
 
             let contents = contents(server.disk(), &path);
-            has_landed |= !self.is_protected_log_end(node, kind, &path, &contents, &WHOLE_FILE)
+            let is_deleted = !self.is_protected_log_end(node, kind, &path, &contents, &WHOLE_FILE)
                 && self.keeps_a_copy(node, kind, &path, &contents, WHOLE_FILE)
                 && server.delete_file(&path);
+            has_landed |= is_deleted;
+            costs_metadata |=
+                is_deleted && is_metadata_log_end(server, kind, &path, &contents, &WHOLE_FILE);
         }
 
         if !has_landed {
             return FaultOutcome::Missed { target };
         }
-        if kind.is_vital() {
+        if kind.is_vital() || costs_metadata {
             server.note_rot();
         }
         FaultOutcome::on(target, Undo::Nothing)
@@ -242,6 +248,20 @@ pub fn reach(byte: u64, is_unreadable: bool) -> Range<u64> {
         true => page..page + PAGE_BYTES,
         false => byte..byte + 1,
     }
+}
+
+/// Whether these bytes hold metadata that no checkpoint covers. A node that loses access to it cannot report that damage,
+/// so it exits and waits for an operator (ADR 14).
+fn is_metadata_log_end(
+    server: &Server,
+    kind: FileKind,
+    path: &Path,
+    contents: &[u8],
+    bytes: &Range<u64>,
+) -> bool {
+    kind == FileKind::Segment
+        && group_of(path) == Some(RaftGroupId::METADATA)
+        && !is_checkpointed(server, path, &indexes_in(contents, bytes))
 }
 
 /// Whether a durable checkpoint covers these entries of a segment.
