@@ -13,6 +13,7 @@ pub(crate) mod check;
 pub(crate) mod entries;
 mod gaps;
 pub(crate) mod healer;
+mod patience;
 pub(crate) mod protocol;
 mod remains;
 mod rewrite;

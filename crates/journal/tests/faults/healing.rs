@@ -4,6 +4,7 @@ mod compacted;
 mod deleted_files;
 mod repaired;
 mod replicas;
+mod slow_peers;
 
 use std::time::Duration;
 

@@ -12,6 +12,7 @@ use floe_model::{Backoff, NodeId, RaftGroupId};
 use futures::future::BoxFuture;
 
 use crate::log::core::RaftGroupCore;
+use crate::log::healing::patience::Patience;
 use crate::log::healing::protocol::{Peers, Reply, Want};
 use crate::log::healing::suspects::GroupFile;
 use crate::metrics::Counters;
@@ -46,6 +47,7 @@ pub(crate) struct Healer<'a> {
     pub(crate) node: &'a Arc<Node>,
     pub(crate) group: Arc<RaftGroupCore>,
     pub(crate) peers: &'a dyn Peers,
+    patience: &'a mut Patience,
     /// The nodes to ask. One that does not reply is removed for the rest of the attempt.
     pub(crate) holders: Vec<NodeId>,
     /// The peers that have purged what the current file lacks.
@@ -90,13 +92,16 @@ impl Journal {
             }
 
             let mut retries = BTreeMap::new();
+            let mut patience = Patience::default();
             loop {
                 let (id, mut backoff) = next_due(node, &mut retries).await;
                 let is_repaired = repaired.contains_key(&id);
 
-                let unreadable = match self.heal_group(id, peers, is_repaired, &mut backoff).await {
+                let healing = self.heal_group(id, peers, is_repaired, &mut backoff, &mut patience);
+                let unreadable = match healing.await {
                     Remaining::Nothing => {
                         retries.remove(&id);
+                        patience.forget(id);
                         0
                     }
                     Remaining::Suspects { unreadable } => {
@@ -123,6 +128,7 @@ impl Journal {
         peers: &dyn Peers,
         is_repaired: bool,
         backoff: &mut Backoff,
+        patience: &mut Patience,
     ) -> Remaining {
         let Some(group) = self.group(id).map(|log| log.core().clone()) else {
             return Remaining::Nothing;
@@ -133,7 +139,8 @@ impl Journal {
 
         let count_refusals = || group.lock().suspects.unsettled.values().sum::<u32>();
         let refusals_before = count_refusals();
-        let remaining = Box::pin(attempt(self.node(), group.clone(), peers, is_repaired)).await;
+        let attempt = attempt(self.node(), group.clone(), peers, patience, is_repaired);
+        let remaining = Box::pin(attempt).await;
 
         if count_refusals() > refusals_before {
             backoff.shorten_to(SETTLING_PAUSE_MAX);
@@ -178,9 +185,13 @@ async fn attempt(
     node: &Arc<Node>,
     group: Arc<RaftGroupCore>,
     peers: &dyn Peers,
+    patience: &mut Patience,
     is_repaired: bool,
 ) -> Remaining {
-    let holders = peers.holders(group.id);
+    let mut holders = peers.holders(group.id);
+    if let Some(holders) = &mut holders {
+        patience.order(holders);
+    }
     let is_alone = holders.as_ref().is_some_and(Vec::is_empty);
 
     let files: Vec<GroupFile>;
@@ -195,6 +206,7 @@ async fn attempt(
         node,
         group: group.clone(),
         peers,
+        patience,
         has_heard_all: holders.is_some(),
         holders: holders.unwrap_or_default(),
         ahead: BTreeSet::new(),
@@ -346,8 +358,14 @@ impl Healer<'_> {
             return None;
         }
 
-        let asked = self.peers.ask(peer, self.group.id, want.encode(position));
-        match asked.await.as_ref().map(Reply::decode) {
+        let group = self.group.id;
+        let asked = self.peers.ask(peer, group, want.encode(position));
+        let reply = tokio::time::timeout(self.patience.timeout(group), asked).await;
+        if reply.is_err() {
+            self.patience.note_late(group, peer);
+        }
+
+        match reply.ok().flatten().as_ref().map(Reply::decode) {
             Some(Reply::Part { data, is_last }) => return Some((data, is_last)),
             Some(Reply::Purged) => {
                 self.ahead.insert(peer);

@@ -174,10 +174,20 @@ pub(super) async fn three(env: &Env, kind: LogKind) -> [Replica; 3] {
     [filled(8).await, filled(11).await, filled(13).await]
 }
 
+/// When the replicas reply to each other.
+#[derive(Clone, Copy)]
+pub(super) struct Replies<'a> {
+    /// How long no peer replies at first.
+    pub(super) outage: Duration,
+    /// How long each replica takes to reply, if it does not reply at once.
+    pub(super) delays: &'a [Duration],
+}
+
 struct Others<'a> {
     all: &'a [&'a Replica],
     me: usize,
     reachable_at: tokio::time::Instant,
+    delays: &'a [Duration],
 }
 
 impl Peers for Others<'_> {
@@ -190,6 +200,9 @@ impl Peers for Others<'_> {
         Box::pin(async move {
             if tokio::time::Instant::now() < self.reachable_at {
                 return None;
+            }
+            if let Some(delay) = self.delays.get(node.0 as usize) {
+                tokio::time::sleep(*delay).await;
             }
             Some(self.all[node.0 as usize].log.serve_peer(&request).await)
         })
@@ -218,13 +231,24 @@ pub(super) async fn healing_after<T>(
     all: &[&Replica],
     work: impl Future<Output = T>,
 ) -> T {
-    let reachable_at = tokio::time::Instant::now() + outage;
+    let delays = &[];
+    healing_with(Replies { outage, delays }, all, work).await
+}
+
+/// Like [`healing`], but the peers reply as `replies` says.
+pub(super) async fn healing_with<T>(
+    replies: Replies<'_>,
+    all: &[&Replica],
+    work: impl Future<Output = T>,
+) -> T {
+    let reachable_at = tokio::time::Instant::now() + replies.outage;
     let tasks = all.iter().enumerate().map(|(me, replica)| async move {
         let journal = &replica.journal;
         let others = Others {
             all,
             me,
             reachable_at,
+            delays: replies.delays,
         };
         let no_files = |_| futures::StreamExt::boxed(futures::stream::empty());
         tokio::join!(journal.heal(&others), journal.scrub(PERIOD, &no_files));
