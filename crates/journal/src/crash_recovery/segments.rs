@@ -138,7 +138,7 @@ pub(crate) fn recover_segments(
 
     recovery.take_segments(&logs)?;
     recovery.check_synced_end();
-    recovery.remove_purged_leftovers(&mut named)?;
+    recovery.remove_leftovers(&mut named)?;
     recovery.take_states(&named)?;
     recovery.check_start_state();
     recovery.prepare_healing(&named, &entries)?;
@@ -259,8 +259,9 @@ impl Recovery<'_> {
     }
 
     /// Removes the index and state files that precede the log, also from `named`. A crash can leave them without their
-    /// segments, and an idle log has no next purge that would remove them.
-    fn remove_purged_leftovers(
+    /// segments, and an idle log has no next purge that would remove them. Also removes the index file of a segment that
+    /// is open again because that file is damaged or incomplete.
+    fn remove_leftovers(
         &self,
         named: &mut BTreeSet<(FileKind, LogIndex)>,
     ) -> io::Result<()> {
@@ -271,10 +272,12 @@ impl Recovery<'_> {
         let start = self.image.start.next_index();
         let oldest = self.out.list.first();
         let first_kept = oldest.map_or(start, |segment| start.min(segment.first.next_index()));
+        let open = self.out.list.last().filter(|segment| !segment.sealed);
+        let open = open.map(|segment| segment.first.next_index());
 
         // A purge keeps the initial state too.
         let is_leftover = |(kind, index): &(FileKind, LogIndex)| match kind {
-            FileKind::Index => *index < first_kept,
+            FileKind::Index => *index < first_kept || Some(*index) == open,
             FileKind::State => *index < first_kept && *index > LogIndex(0),
             FileKind::Log | FileKind::Gaps | FileKind::Uncommitted => false,
         };

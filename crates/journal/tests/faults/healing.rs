@@ -383,6 +383,27 @@ fn a_restart_removes_what_a_crash_left_of_purged_segments() {
 }
 
 #[test]
+fn a_restart_that_reopens_the_newest_segment_removes_its_damaged_index() {
+    life(&disk(), async |env| {
+        let one = Replica::open(env, &disk(), LogKind::Data, 64)
+            .await
+            .unwrap();
+        one.fill(10).await;
+        one.log
+            .close_segment(expected(9).log_id(), &mut || state_before(10));
+        until(|| !one.log.state_files().is_empty()).await;
+
+        let one = one.restart(env, |one| one.flip(".idx", 0, 30)).await;
+        assert!(one.vfs.damaged_files().is_empty(), "{:?}", one.files(""));
+
+        one.fill(20).await;
+        let one = one.restart(env, |_| {}).await;
+        assert!(one.is_readable().await);
+        assert_eq!(one.log.last_log_id(), Some(expected(19).log_id()));
+    });
+}
+
+#[test]
 fn the_scrub_is_paced_and_resumes_after_a_restart() {
     life(&disk(), async |env| {
         let one = Replica::open(env, &disk(), LogKind::Data, 8).await.unwrap();
