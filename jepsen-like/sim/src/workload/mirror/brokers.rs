@@ -112,6 +112,7 @@ impl MirrorRun<'_> {
                 Some(ApiKey::ListGroups) => {
                     respond(header, body, |_: ListGroupsRequest| groups(broker))
                 }
+                Some(ApiKey::FindCoordinator) => respond(header, body, |it| coordinator(&it)),
                 Some(ApiKey::OffsetFetch) => respond(header, body, |_: OffsetFetchRequest| {
                     self.committed_offsets()
                 }),
@@ -345,6 +346,18 @@ impl MirrorRun<'_> {
             topics: vec![topic],
             ..OffsetFetchResponse::default()
         }
+    }
+}
+
+/// Names the broker that lists the group, or the first one for any other group.
+fn coordinator(request: &FindCoordinatorRequest) -> FindCoordinatorResponse {
+    let node_id = i32::from(request.key == GROUPS[1]);
+
+    FindCoordinatorResponse {
+        node_id,
+        host: HOST.to_owned(),
+        port: PORTS[node_id as usize],
+        ..FindCoordinatorResponse::default()
     }
 }
 
