@@ -1,6 +1,6 @@
 //! What an operator does after `floe log repair` or `floe log survive`, before the clients start again.
 
-use floe_client::{Client, Error, ErrorKind};
+use floe_client::{Client, Error, ErrorKind, Start};
 use floe_env::Env;
 use floe_jepsen::{Action, Key, Positions};
 
@@ -69,7 +69,22 @@ async fn end_transactions(client: &Client, signals: &Signals) -> Result<Option<P
     if !(list.is_complete && list.open.is_empty() && list.transactions.is_empty()) {
         return Ok(None);
     }
+
+    // The list omits a partition whose leadership was just being transferred.
+    if has_open_transaction(client).await? {
+        return Ok(None);
+    }
     stable_ends(client).await.map(Some)
+}
+
+async fn has_open_transaction(client: &Client) -> Result<bool, Error> {
+    let admin = client.admin();
+    for topic in transactions::TOPICS {
+        if admin.last_stable_offsets(topic).await? != admin.offsets(topic, Start::End).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn stable_ends(client: &Client) -> Result<Positions, Error> {
