@@ -79,6 +79,8 @@ struct ObservedNode {
     is_new: bool,
     is_up: bool,
     is_paused: bool,
+    /// Whether the node is up, and neither paused nor stopping.
+    accepts_requests: bool,
     replicas: BTreeMap<RaftGroupId, ObservedReplica>,
     /// The same of the life before.
     before: BTreeMap<RaftGroupId, ObservedReplica>,
@@ -230,6 +232,7 @@ impl Oracle {
         let broker = server.broker();
         observed.is_up = broker.is_some();
         observed.is_paused = server.is_paused();
+        observed.accepts_requests = server.works();
         let Some(broker) = broker else {
             for replica in observed.replicas.values_mut() {
                 replica.progress = replica.log.progress();

@@ -44,7 +44,8 @@ impl Leaders {
         let up = nodes
             .values()
             .filter(|observed| observed.is_up && !observed.is_paused);
-        for (&group, observed) in up.flat_map(|observed| &observed.replicas) {
+        let replicas = up.flat_map(|host| host.replicas.iter().map(move |replica| (host, replica)));
+        for (host, (&group, observed)) in replicas {
             // Only a node's claim about itself counts, because its view of other nodes may be stale.
             let RoleState::Leader { .. } = observed.role.state else {
                 continue;
@@ -59,7 +60,8 @@ impl Leaders {
                     "{group} has two leaders in epoch {epoch}: {first} and {node}"
                 ));
             }
-            if observed.role.serving_epoch().is_none() {
+            // A stopping node keeps its roles for as long as a hanging disk keeps its replicas from closing.
+            if observed.role.serving_epoch().is_none() || !host.accepts_requests {
                 continue;
             }
             if let Some((other, other_epoch)) = serving.insert(group, (node, epoch)) {
