@@ -261,10 +261,7 @@ impl Recovery<'_> {
     /// Removes the index and state files that precede the log, also from `named`. A crash can leave them without their
     /// segments, and an idle log has no next purge that would remove them. Also removes the index file of a segment that
     /// is open again because that file is damaged or incomplete.
-    fn remove_leftovers(
-        &self,
-        named: &mut BTreeSet<(FileKind, LogIndex)>,
-    ) -> io::Result<()> {
+    fn remove_leftovers(&self, named: &mut BTreeSet<(FileKind, LogIndex)>) -> io::Result<()> {
         if !self.may_write() || self.out.damage.is_some() {
             return Ok(());
         }
