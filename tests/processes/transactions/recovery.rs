@@ -1,4 +1,4 @@
-//! After `floe log survive`, `floe doctor` names the command that ends the transactions whose coordinator is lost.
+//! Orphaned transactions, whose coordinator is lost after `floe log survive`, and the command that aborts them.
 
 use std::process::Output;
 
@@ -112,4 +112,33 @@ async fn doctor_names_the_command_that_aborts_the_orphans_of_a_disaster_recovery
     }
     let expected = format!("behind\n{}", "new\n".repeat(IDS as usize));
     await_committed(&cluster, &expected).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_search_for_orphans_fails_while_a_partition_has_no_leader() {
+    const ABORT: [&str; 3] = ["transaction", "abort", "--orphaned"];
+
+    let cluster = Cluster::up(3);
+    let admin = connect(&cluster.servers()).await.admin();
+    let request = admin.create_topic("single").partitions(1).replication(1);
+    let topic = request.send().await.unwrap();
+    let node = topic.partitions[0].replicas[0].0;
+
+    // The command also fails while the node's coordinators move.
+    cluster.stop(node);
+    eventually_within(LIMIT, "the unchecked partition", async || {
+        let output = cluster.floe(&ABORT);
+        refused(&output, 4, &[]);
+
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!said.contains("no transaction is orphaned"), "{said}");
+        said.contains("the partition single/0 could not be checked")
+    })
+    .await;
+
+    cluster.start(node);
+    eventually_within(LIMIT, "a complete search", async || {
+        cluster.floe(&ABORT).status.success()
+    })
+    .await;
 }

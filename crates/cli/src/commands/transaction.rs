@@ -1,17 +1,19 @@
 //! `floe transaction`: lists, describes and aborts transactions.
 
-use std::collections::BTreeSet;
+mod coverage;
+mod orphans;
+
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use floe_client::{
-    Level, OpenTransaction, TopicInfo, TransactionInfo, TransactionList, TransactionPhase,
-    UpgradeCluster,
+    Level, TopicInfo, TransactionInfo, TransactionList, TransactionPhase, UpgradeCluster,
 };
 use floe_console::documents::{TransactionPartition, TransactionRow, TransactionRows};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
 
+use self::orphans::abort_orphaned;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::Connection;
@@ -234,63 +236,6 @@ async fn abort(connection: &Connection, id: &str, form: OutputForm) -> Result<()
     out.flush()
 }
 
-async fn abort_orphaned(connection: &Connection, form: OutputForm) -> Result<(), CommandError> {
-    // Only a user who may describe the cluster is told of orphans. For others, fail instead of finding none.
-    let nodes = connection.admin().node_states().await;
-    nodes.map_err(|error| connection.explain(&error))?;
-    let (list, topics) = list_with_topics(connection, false).await?;
-    check_complete(connection, &list, ExitStatus::Unavailable)?;
-    let admin = connection.working_admin();
-    let mut aborted: Vec<OpenTransaction> = Vec::new();
-    let mut failure = None;
-    for orphan in &list.orphaned {
-        let topic_id = orphan.key.topic_id;
-        let Some(topic) = topics.iter().find(|topic| topic.topic_id == topic_id) else {
-            let what = format!(
-                "cannot abort in topic {topic_id}: it was deleted, or you may not describe it"
-            );
-            failure = Some(CommandError::new(ExitStatus::Partial, what));
-            continue;
-        };
-        match admin.abort_in_partition(&topic.name, orphan).await {
-            Ok(_) => aborted.push(orphan.clone()),
-            Err(error) => {
-                let is_partial = !aborted.is_empty() || error.is_outcome_unknown();
-                failure = Some(connection.explain(&error).unknown_if(is_partial));
-                break;
-            }
-        }
-    }
-    match aborted.len() {
-        0 if failure.is_some() => {}
-        0 => say("no transaction is orphaned"),
-        _ => say(aborted_message(&aborted)),
-    }
-    if form == OutputForm::Json || !aborted.is_empty() {
-        print_rows(
-            connection,
-            form,
-            &TransactionRows::new(&topics, &aborted).of_orphaned(&aborted),
-        )?;
-    }
-    failure.map_or(Ok(()), Err)
-}
-
-/// Counts transactions and partitions. `aborted` has one entry for each partition of each transaction.
-fn aborted_message(aborted: &[OpenTransaction]) -> String {
-    let producers: BTreeSet<_> = aborted.iter().map(|one| one.producer_id).collect();
-    let partitions: BTreeSet<_> = aborted.iter().map(|one| one.key).collect();
-    let counted = |count: usize, noun: &str| {
-        let plural = if count == 1 { "" } else { "s" };
-        format!("{count} {noun}{plural}")
-    };
-    format!(
-        "aborted {} in {}",
-        counted(producers.len(), "orphaned transaction"),
-        counted(partitions.len(), "partition")
-    )
-}
-
 async fn find(connection: &Connection, id: &str) -> Result<TransactionInfo, CommandError> {
     let found = connection.admin().describe_transaction(id).await;
     let found = found.map_err(|error| connection.explain(&error))?;
@@ -400,32 +345,4 @@ fn or_dash(value: Option<impl ToString>) -> String {
 
 fn seconds(time_ms: Option<u64>) -> String {
     or_dash(time_ms.map(|ms| format!("{}.{}s", ms / 1000, ms % 1000 / 100)))
-}
-
-#[cfg(test)]
-mod tests {
-    use floe_client::{Offset, PartitionIndex, PartitionKey, ProducerId, TopicId};
-
-    use super::*;
-
-    #[test]
-    fn aborted_transactions_and_their_partitions_are_counted_separately() {
-        let open = |producer_id, partition| OpenTransaction {
-            key: PartitionKey {
-                topic_id: TopicId([1; 16]),
-                partition: PartitionIndex(partition),
-            },
-            producer_id: ProducerId(producer_id),
-            first_offset: Offset(producer_id),
-            high_watermark: Offset(100),
-        };
-        assert_eq!(
-            aborted_message(&[open(1, 0), open(2, 0), open(3, 0)]),
-            "aborted 3 orphaned transactions in 1 partition"
-        );
-        assert_eq!(
-            aborted_message(&[open(1, 0), open(1, 1)]),
-            "aborted 1 orphaned transaction in 2 partitions"
-        );
-    }
 }

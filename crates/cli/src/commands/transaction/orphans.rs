@@ -1,0 +1,164 @@
+//! `floe transaction abort --orphaned`: aborts the transactions that their coordinator has lost.
+//!
+//! Invariant: the command succeeds only if it has checked every partition of the topics that the user may describe.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use floe_client::{OpenTransaction, TopicInfo};
+use floe_console::documents::TransactionRows;
+use floe_process::failure::{CommandError, ExitStatus};
+use floe_process::stderr::say;
+
+use super::coverage::Coverage;
+use super::{check_complete, list_with_topics, print_rows};
+use crate::arguments::OutputForm;
+use crate::commands::topic::counted;
+use crate::connect::connection::Connection;
+
+/// The pause before each round of the search. Together they outlast an election.
+const PAUSES_MS: [u64; 5] = [0, 250, 500, 1000, 2000];
+
+/// The progress of the command, which is reported even if it fails.
+#[derive(Default)]
+struct Search {
+    topics: Vec<TopicInfo>,
+    aborted: Vec<OpenTransaction>,
+}
+
+pub(super) async fn abort_orphaned(
+    connection: &Connection,
+    form: OutputForm,
+) -> Result<(), CommandError> {
+    // Only a user who may describe the cluster is told of orphans. For others, fail instead of finding none.
+    let nodes = connection.admin().node_states().await;
+    nodes.map_err(|error| connection.explain(&error))?;
+
+    let mut search = Search::default();
+    let outcome = search.run(connection).await;
+    let Search { topics, aborted } = search;
+
+    if !aborted.is_empty() {
+        say(aborted_message(&aborted));
+    } else if outcome.is_ok() {
+        say("no transaction is orphaned");
+    }
+
+    if form == OutputForm::Json || !aborted.is_empty() {
+        let rows = TransactionRows::new(&topics, &aborted).of_orphaned(&aborted);
+        print_rows(connection, form, &rows)?;
+    }
+
+    outcome.map_err(|error| error.unknown_if(!aborted.is_empty()))
+}
+
+impl Search {
+    /// Lists and aborts orphans until every partition is checked.
+    async fn run(&mut self, connection: &Connection) -> Result<(), CommandError> {
+        let mut coverage = Coverage::default();
+        let mut unchecked = Vec::new();
+
+        for pause_ms in PAUSES_MS {
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+
+            let (list, topics) = list_with_topics(connection, false).await?;
+            self.topics = topics;
+            check_complete(connection, &list, ExitStatus::Unavailable)?;
+
+            self.abort(connection, &list.orphaned).await?;
+            coverage.add_list(&list);
+
+            let asked = coverage.ask_leaders(connection, &self.topics).await;
+            asked.map_err(|error| connection.explain(&error))?;
+
+            unchecked = coverage.unchecked_names(&self.topics);
+            if unchecked.is_empty() {
+                return Ok(());
+            }
+        }
+
+        let error = CommandError::new(ExitStatus::Unavailable, unchecked_message(&unchecked));
+        Err(error
+            .at("a partition can be checked only while it has a leader")
+            .next(connection.see_status()))
+    }
+
+    async fn abort(
+        &mut self,
+        connection: &Connection,
+        orphans: &[OpenTransaction],
+    ) -> Result<(), CommandError> {
+        let admin = connection.working_admin();
+        let mut outcome = Ok(());
+
+        for orphan in orphans {
+            let topic_id = orphan.key.topic_id;
+            let Some(topic) = self.topics.iter().find(|topic| topic.topic_id == topic_id) else {
+                let what = format!(
+                    "cannot abort in topic {topic_id}: it was deleted, or you may not describe it"
+                );
+                outcome = Err(CommandError::new(ExitStatus::Partial, what));
+                continue;
+            };
+
+            let aborted = admin.abort_in_partition(&topic.name, orphan).await;
+            aborted.map_err(|error| {
+                let is_unknown = error.is_outcome_unknown();
+                connection.explain(&error).unknown_if(is_unknown)
+            })?;
+            self.aborted.push(orphan.clone());
+        }
+
+        outcome
+    }
+}
+
+/// Counts transactions and partitions. `aborted` has one entry for each partition of each transaction.
+fn aborted_message(aborted: &[OpenTransaction]) -> String {
+    let producers: BTreeSet<_> = aborted.iter().map(|one| one.producer_id).collect();
+    let partitions: BTreeSet<_> = aborted.iter().map(|one| one.key).collect();
+
+    format!(
+        "aborted {} in {}",
+        counted(producers.len(), "orphaned transaction"),
+        counted(partitions.len(), "partition")
+    )
+}
+
+fn unchecked_message(names: &[String]) -> String {
+    let first = names.first().map_or("", String::as_str);
+    let partitions = match names.len() {
+        1 => format!("the partition {first}"),
+        count => format!("{count} partitions, such as {first},"),
+    };
+
+    format!("{partitions} could not be checked for orphaned transactions")
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_client::{Offset, PartitionIndex, PartitionKey, ProducerId, TopicId};
+
+    use super::*;
+
+    #[test]
+    fn aborted_transactions_and_their_partitions_are_counted_separately() {
+        let open = |producer_id, partition| OpenTransaction {
+            key: PartitionKey {
+                topic_id: TopicId([1; 16]),
+                partition: PartitionIndex(partition),
+            },
+            producer_id: ProducerId(producer_id),
+            first_offset: Offset(producer_id),
+            high_watermark: Offset(100),
+        };
+        assert_eq!(
+            aborted_message(&[open(1, 0), open(2, 0), open(3, 0)]),
+            "aborted 3 orphaned transactions in 1 partition"
+        );
+        assert_eq!(
+            aborted_message(&[open(1, 0), open(1, 1)]),
+            "aborted 1 orphaned transaction in 2 partitions"
+        );
+    }
+}
