@@ -53,17 +53,20 @@ pub(super) async fn abort_orphaned(
 }
 
 impl Search {
-    /// Lists and aborts orphans until every partition is checked.
+    /// Repeats the search until every partition is checked. Returns the error of the last round otherwise.
     async fn run(&mut self, connection: &Connection) -> Result<(), CommandError> {
         let mut coverage = Coverage::default();
-        let mut unchecked = Vec::new();
+        let mut outcome = Ok(());
 
         for pause_ms in PAUSES_MS {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
 
             let (list, topics) = list_with_topics(connection, false).await?;
             self.topics = topics;
-            check_complete(connection, &list, ExitStatus::Unavailable)?;
+            outcome = check_complete(connection, &list, ExitStatus::Unavailable);
+            if outcome.is_err() {
+                continue;
+            }
 
             self.abort(connection, &list.orphaned).await?;
             coverage.add_list(&list);
@@ -71,16 +74,13 @@ impl Search {
             let asked = coverage.ask_leaders(connection, &self.topics).await;
             asked.map_err(|error| connection.explain(&error))?;
 
-            unchecked = coverage.unchecked_names(&self.topics);
-            if unchecked.is_empty() {
-                return Ok(());
+            outcome = check_covered(connection, &coverage.unchecked_names(&self.topics));
+            if outcome.is_ok() {
+                break;
             }
         }
 
-        let error = CommandError::new(ExitStatus::Unavailable, unchecked_message(&unchecked));
-        Err(error
-            .at("a partition can be checked only while it has a leader")
-            .next(connection.see_status()))
+        outcome
     }
 
     async fn abort(
@@ -125,14 +125,17 @@ fn aborted_message(aborted: &[OpenTransaction]) -> String {
     )
 }
 
-fn unchecked_message(names: &[String]) -> String {
-    let first = names.first().map_or("", String::as_str);
-    let partitions = match names.len() {
-        1 => format!("the partition {first}"),
-        count => format!("{count} partitions, such as {first},"),
+fn check_covered(connection: &Connection, unchecked: &[String]) -> Result<(), CommandError> {
+    let partitions = match unchecked {
+        [] => return Ok(()),
+        [only] => format!("the partition {only}"),
+        [first, ..] => format!("{} partitions, such as {first},", unchecked.len()),
     };
 
-    format!("{partitions} could not be checked for orphaned transactions")
+    let what = format!("{partitions} could not be checked for orphaned transactions");
+    Err(CommandError::new(ExitStatus::Unavailable, what)
+        .at("a partition can be checked only while it has a leader")
+        .next(connection.see_status()))
 }
 
 #[cfg(test)]
