@@ -134,6 +134,15 @@ class ChangesTest(unittest.TestCase):
         self.page.locator(".schema pre", has_text='"long"').wait_for()
         self.assertEqual(self.visitor.complaints, [])
 
+        # Another user registers a version between the check and the confirmation.
+        self.page.get_by_role("button", name="New version").click()
+        text.fill(order("float"))
+        self.press("Check compatibility", "The schema is compatible.")
+        self.dev.command("schema", "add", "orders-value", "-", "--type", "avro", stdin=order("double"))
+        self.press("Register", "Check compatibility")
+        self.dialog.locator(".refusal").wait_for()
+        self.assertNotIn("The schema is compatible.", self.visitor.text("dialog"))
+
     def test_a_new_version_starts_with_the_type_and_the_references_of_the_shown_one(self) -> None:
         item = 'syntax = "proto3";\nmessage Item { string name = 1; }\n'
         cart = 'syntax = "proto3";\nimport "item.proto";\nmessage Cart { Item item = 1; }\n'

@@ -58,6 +58,12 @@ class QueuesTest(unittest.TestCase):
             self.assertEqual(names.all_inner_texts(), ["worst", *(f"q{number:03}" for number in range(110))])
             self.assertLessEqual(visitor.overflow(), 0)
 
+            # The queues of this topic displace the 25 others from the first page.
+            dev.produce("idle1", [{"value": "job"}])
+            page.get_by_text("86 of 111").wait_for()
+            page.get_by_role("button", name="Show more").click()
+            visitor.wait_until(lambda: len(set(names.all_inner_texts())) == 111, "all queues are listed again")
+
             page.get_by_role("link", name="by name").click()
             visitor.wait_until(lambda: names.all_inner_texts() == [f"q{number:03}" for number in range(50)], "the first names are listed")
             page.get_by_label("Search queues").fill("q107")

@@ -283,6 +283,8 @@ async function submit(event) {
     if (!isPreview) refresh();
   } catch (error) {
     mine.error = error;
+    // After a conflict, the preview no longer holds.
+    if (error.status === 409) mine.preview = null;
   }
   mine.isBusy = false;
   redraw();

@@ -33,14 +33,22 @@ export function List({ kind, noun = kind, path = kind, sorts = [], columns, rowK
     own.more = null;
     go(withQuery({ search: event.target.value }), true);
   };
+  // Only the first page is refreshed, so a row that leaves it is missing until the others are loaded again.
+  const hasGap = !next && document.next && unique.length < document.total;
   const more = async () => {
     const query = new URLSearchParams(state.query);
-    query.set("after", next);
     if (sorted) query.set("sort", sorted);
-    const page = await ask(`/api/v1/${path}?${query}`).catch(() => null);
-    if (!page) return;
-    own.more = [...(own.more ?? []), ...page[kind]];
-    own.next = page.next;
+    const loaded = hasGap ? [] : [...(own.more ?? [])];
+    let after = next ?? document.next;
+    do {
+      query.set("after", after);
+      const page = await ask(`/api/v1/${path}?${query}`).catch(() => null);
+      if (!page) return;
+      loaded.push(...page[kind]);
+      after = page.next;
+    } while (hasGap && after);
+
+    Object.assign(own, { more: loaded, next: after });
     redraw();
   };
   return html`
@@ -53,7 +61,7 @@ export function List({ kind, noun = kind, path = kind, sorts = [], columns, rowK
       ${children}
     </div>
     <section class="card"><${Table} id=${kind} columns=${columns} rows=${unique} rowKey=${rowKey} empty=${empty} /></section>
-    ${next && html`<p class="more"><button onClick=${more}>Show more</button> <span class="quiet">${count(unique.length)} of ${count(document.total)}</span></p>`}`;
+    ${(next || hasGap) && html`<p class="more"><button onClick=${more}>Show more</button> <span class="quiet">${count(unique.length)} of ${count(document.total)}</span></p>`}`;
 }
 
 const query = (search, names) => {

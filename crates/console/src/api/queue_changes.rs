@@ -229,10 +229,12 @@ fn creation_error(queue: &NewQueue, error: Error) -> ApiError {
 
 /// The error of a request that precedes the change.
 fn lookup_error(error: Error) -> ApiError {
-    if is_outage(&error) {
-        return queue_error(error).noting("nothing was changed");
+    if !is_outage(&error) {
+        return queue_error(error);
     }
-    queue_error(error)
+
+    let what = format!("the check before the change has failed ({error}); nothing was changed");
+    queue_error(error).saying(what)
 }
 
 /// The error of the change itself, which can still take effect if it was not answered. `doubt` says so.
