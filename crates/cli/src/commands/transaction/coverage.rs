@@ -3,17 +3,26 @@
 //! A list of transactions omits a partition that has no leader at that moment, just like one without open transactions.
 //! A partition therefore counts as checked only with evidence from its leader: either a list accounts for all of its
 //! open transactions, or its last stable offset has reached an end offset that was read during the search.
+//! The offsets do not reveal an open transaction in a partition whose records have all been deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_client::{
-    Error, NodeId, Offset, OpenTransaction, PartitionInfo, PartitionKey, TopicInfo, TransactionList,
+    Admin, Error, NodeId, Offset, OpenTransaction, PartitionInfo, PartitionKey, TopicInfo,
+    TransactionList,
 };
 use futures::future::join_all;
 
 use crate::connect::connection::Connection;
 
 type Offsets = BTreeMap<PartitionKey, Offset>;
+
+/// The offsets that one node reports for the partitions that it leads.
+struct LeaderOffsets {
+    ends: Offsets,
+    /// The last stable offsets, which were read after the `ends`.
+    stable: Offsets,
+}
 
 #[derive(Default)]
 pub(super) struct Coverage {
@@ -33,7 +42,7 @@ impl Coverage {
         }
         owned.extend(list.orphaned.iter().map(|one| (one.producer_id, one.key)));
 
-        // An orphan is not named as one if its partition lost its leader before the list could confirm it.
+        // A list does not report an orphan whose partition lost its leader before the orphan was confirmed.
         let is_doubtful = |one: &&OpenTransaction| {
             let end = self.ends.get(&one.key);
             let is_old = end.is_none_or(|end| one.first_offset < *end);
@@ -65,28 +74,22 @@ impl Coverage {
         let cluster = admin.cluster().await?;
         let asked = cluster.nodes.iter().filter_map(|node| {
             let keys = by_leader.get(&Some(node.node))?;
-            let addr = &node.client_addr;
-
-            Some(async move {
-                let ends = admin.ends_led_by(addr, keys).await?;
-                let stable = admin.last_stable_offsets_led_by(addr, keys).await?;
-                Ok::<_, Error>((ends, stable))
-            })
+            Some(ask_leader(admin, &node.client_addr, keys))
         });
+        let responses = join_all(asked).await;
 
-        for (ends, stable) in join_all(asked).await.into_iter().flatten() {
-            self.add_offsets(&ends, &stable);
+        for offsets in responses.iter().flatten() {
+            self.add_offsets(offsets);
         }
         Ok(())
     }
 
-    /// The last stable offsets must have been read after the `ends`.
-    fn add_offsets(&mut self, ends: &Offsets, stable: &Offsets) {
-        for (key, end) in ends {
+    fn add_offsets(&mut self, offsets: &LeaderOffsets) {
+        for (key, end) in &offsets.ends {
             self.ends.entry(*key).or_insert(*end);
         }
 
-        for (key, stable) in stable {
+        for (key, stable) in &offsets.stable {
             if self.ends.get(key).is_some_and(|end| stable >= end) {
                 self.checked.insert(*key);
             }
@@ -107,6 +110,16 @@ impl Coverage {
         let partitions = topic.partitions.iter();
         partitions.filter(|partition| !self.checked.contains(&key_of(topic, partition)))
     }
+}
+
+async fn ask_leader(
+    admin: &Admin,
+    addr: &str,
+    keys: &[PartitionKey],
+) -> Result<LeaderOffsets, Error> {
+    let ends = admin.ends_led_by(addr, keys).await?;
+    let stable = admin.last_stable_offsets_led_by(addr, keys).await?;
+    Ok(LeaderOffsets { ends, stable })
 }
 
 fn key_of(topic: &TopicInfo, partition: &PartitionInfo) -> PartitionKey {
@@ -139,19 +152,23 @@ mod tests {
         list
     }
 
-    fn at(offset: i64) -> Offsets {
-        Offsets::from([(key(0), Offset(offset))])
+    fn offsets(end: Option<i64>, stable: i64) -> LeaderOffsets {
+        let entry = |offset| (key(0), Offset(offset));
+        LeaderOffsets {
+            ends: end.map(entry).into_iter().collect(),
+            stable: Offsets::from([entry(stable)]),
+        }
     }
 
     #[test]
     fn a_partition_that_a_list_omitted_is_checked_once_its_old_transactions_have_ended() {
         let mut coverage = Coverage::default();
         coverage.add_list(&list(&[], &[]));
-        coverage.add_offsets(&Offsets::new(), &at(10));
-        coverage.add_offsets(&at(10), &at(4));
+        coverage.add_offsets(&offsets(None, 10));
+        coverage.add_offsets(&offsets(Some(10), 4));
         assert!(coverage.checked.is_empty());
 
-        coverage.add_offsets(&at(30), &at(10));
+        coverage.add_offsets(&offsets(Some(30), 10));
         assert!(coverage.checked.contains(&key(0)));
     }
 
@@ -159,7 +176,7 @@ mod tests {
     fn a_listed_partition_is_checked_only_if_all_of_its_old_transactions_are_accounted_for() {
         let mut coverage = Coverage::default();
         coverage.add_list(&list(&[4, 10], &[4]));
-        coverage.add_offsets(&at(10), &at(4));
+        coverage.add_offsets(&offsets(Some(10), 4));
         coverage.add_list(&list(&[4, 9], &[4]));
         assert!(coverage.checked.is_empty());
 
