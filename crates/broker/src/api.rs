@@ -40,7 +40,8 @@ pub use crate::config::registries::{
 };
 pub use crate::config::schemas::SchemaParsers;
 pub use crate::error::{
-    BatchFault, Error, OverBudget, RecordFault, RecordPart, Requirement, ShareError, StateKind,
+    BatchFault, Error, OverBudget, RecordFault, RecordPart, Requirement, RetryCause, ShareError,
+    StateKind,
 };
 pub use crate::features::fetch::{
     Admission, ConnectionSessions, Fetch, FetchOptions, FetchPart, FetchProtocol, FetchSession,

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use floe_access::{Credential, Mechanism, Principal, Protocol, UserName, VerifiedToken};
 use floe_broker::api::{
-    AuthenticationMethod, AuthenticationMethods, ClientListener, ConnectionSessions, KnownNode,
-    ListenerId,
+    AuthenticationMethod, AuthenticationMethods, ClientListener, ConnectionSessions, Error,
+    KnownNode, ListenerId,
 };
 use floe_broker::{
     Admin, AuditedChange, Broker, NodeConfig, OpenSession, ProducerAccount, WarningLimit,
@@ -223,6 +223,11 @@ impl RequestContext {
     /// The node that serves the request.
     pub(crate) fn broker(&self) -> &Broker {
         &self.shared.broker
+    }
+
+    /// Counts the cause of a retriable refusal, because most of Kafka's responses have no message that could name it.
+    pub(crate) fn counted<T>(&self, outcome: Result<T, Error>) -> Result<T, Error> {
+        outcome.inspect_err(|error| self.broker().count_refusal(error))
     }
 
     /// The environment: clock, network and randomness.

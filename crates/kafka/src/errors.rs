@@ -11,9 +11,9 @@ pub(crate) mod admin;
 pub(crate) mod group;
 pub(crate) mod transaction;
 
-use floe_broker::api::{BatchFault, Error, RecordFault, StateKind};
+use floe_broker::api::{BatchFault, Error, RecordFault, RetryCause, StateKind};
 use floe_kafka_codec::KafkaError;
-use floe_model::ErrorCode;
+use floe_model::{ErrorCode, TransactionError};
 
 /// The category of Kafka API that a failed request belongs to. The category affects the choice of error code,
 /// because clients handle a code correctly only in the APIs where they expect that code.
@@ -65,12 +65,27 @@ pub(crate) fn kafka_error(error: &Error, asked: RequestFamily) -> KafkaError {
         // The Kafka gateway checks topic and group ACLs itself. A denial from the broker therefore always
         // concerns a change to the access control settings.
         Error::Denied(_) => KafkaError::CLUSTER_AUTHORIZATION_FAILED,
-        Error::AboveQuota | Error::ProduceBudgetExhausted { .. } | Error::Busy => busy(asked),
+        Error::ProduceBudgetExhausted { .. } => busy(asked),
+        Error::Retry(cause) => retry(*cause, asked),
         Error::DiskFull | Error::StorageFailed => storage(asked),
         Error::Timeout | Error::WaitTimeout { .. } => timed_out(asked),
-        Error::TokenKeysNotStored => busy(asked),
         Error::ShuttingDown => shutting_down(asked),
         Error::Internal => KafkaError::UNKNOWN_SERVER_ERROR,
+    }
+}
+
+/// Kafka has codes of its own for a few causes. The others get the equivalent of their native code.
+fn retry(cause: RetryCause, asked: RequestFamily) -> KafkaError {
+    match cause {
+        RetryCause::TooManyShareSessions => KafkaError::SHARE_SESSION_LIMIT_REACHED,
+        RetryCause::TooManyOpenRecords => KafkaError::INVALID_RECORD_STATE,
+        RetryCause::TransactionEnding => {
+            transaction::refusal_error(TransactionError::Concurrent, asked)
+        }
+        RetryCause::TransactionUnverified => {
+            transaction::refusal_error(TransactionError::CoordinatorUnavailable, asked)
+        }
+        _ => of_code(cause.code(), asked),
     }
 }
 
@@ -251,8 +266,8 @@ mod tests {
             Error::GroupNotEmpty,
             Error::FencedToken { given, owner: None },
             Error::InvalidRequest(None),
-            Error::AboveQuota,
-            Error::Busy,
+            Error::Retry(RetryCause::AboveQuota),
+            Error::Retry(RetryCause::EarlierBatchMissing),
             Error::DiskFull,
             Error::StorageFailed,
             Error::Timeout,
@@ -274,6 +289,27 @@ mod tests {
                 );
             }
         }
+    }
+
+    /// Clients react to codes and dashboards select labels, so a released row never changes.
+    #[test]
+    fn each_cause_keeps_its_label_and_its_codes() {
+        let families = [
+            RequestFamily::Produce,
+            RequestFamily::Read,
+            RequestFamily::Group,
+            RequestFamily::Admin,
+        ];
+        let row = |&cause: &RetryCause| {
+            let codes =
+                families.map(|asked| kafka_error(&Error::Retry(cause), asked).0.to_string());
+            format!("{} {:?} {}", cause.label(), cause.code(), codes.join(" "))
+        };
+
+        let rows: Vec<_> = RetryCause::ALL.iter().map(row).collect();
+        let pinned = include_str!("errors/retry_codes.txt").lines();
+        let pinned: Vec<_> = pinned.filter(|line| !line.starts_with('#')).collect();
+        assert_eq!(rows, pinned);
     }
 
     #[test]

@@ -65,10 +65,7 @@ impl Fault {
 
 pub(crate) fn refusal_error(refusal: ShareError) -> KafkaError {
     match refusal {
-        ShareError::NotLocked | ShareError::RenewalDisabled | ShareError::Full => {
-            KafkaError::INVALID_RECORD_STATE
-        }
-        ShareError::TooManySessions => KafkaError::SHARE_SESSION_LIMIT_REACHED,
+        ShareError::NotLocked | ShareError::RenewalDisabled => KafkaError::INVALID_RECORD_STATE,
         ShareError::BelowLevel | ShareError::RedriveBelowLevel => KafkaError::UNSUPPORTED_VERSION,
     }
 }

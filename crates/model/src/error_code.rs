@@ -65,7 +65,8 @@ codes! {
     BatchTooLarge = 5, retriable: false, "record batch too large";
     /// Not finished in time; the outcome is unknown.
     Timeout = 6, retriable: true, "timed out, outcome unknown";
-    /// The node is out of memory or journal space. The refused records were not written.
+    /// The node cannot accept the request yet, for example for lack of memory or journal space. The error's detail names
+    /// the cause. The refused records were not written.
     Busy = 7, retriable: true, "busy";
     /// The disk is full. The refused records were not written.
     DiskFull = 8, retriable: true, "disk full";

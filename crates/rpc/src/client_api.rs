@@ -168,8 +168,14 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Many causes borrow these codes to make clients retry, so the code's own text could contradict the reason.
+        let is_borrowed = matches!(
+            self.code,
+            ErrorCode::Busy | ErrorCode::NotLeader | ErrorCode::CoordinatorLoading
+        );
+
         match &self.detail {
-            Some(detail) if self.denial().is_some() => write!(f, "{detail}"),
+            Some(detail) if is_borrowed || self.denial().is_some() => write!(f, "{detail}"),
             Some(detail) => write!(f, "{}: {detail}", self.code),
             None => write!(f, "{}", self.code),
         }

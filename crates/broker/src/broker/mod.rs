@@ -17,6 +17,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::config::NodeConfig;
 use crate::config::listeners::ListenerId;
 use crate::core::{Core, GatewayMetrics};
+use crate::error::Error;
 use crate::features::Features;
 use crate::features::responses::ResponseKind;
 
@@ -55,6 +56,13 @@ impl Broker {
     #[must_use]
     pub fn gateway_metrics(&self) -> &GatewayMetrics {
         &self.core().metrics.gateway
+    }
+
+    /// Counts the cause of a retriable refusal that a Kafka client receives. Produce and fetch requests count their own.
+    pub fn count_refusal(&self, error: &Error) {
+        if let Some(cause) = error.retry_cause() {
+            self.core().metrics.refused(cause);
+        }
     }
 
     /// Resolves when fetches stay blocked because unsent responses have used up the fetch memory budget.

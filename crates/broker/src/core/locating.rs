@@ -8,7 +8,7 @@ use floe_rpc::{LeaderHint, PartitionKey};
 
 use super::Core;
 use crate::config::listeners::ListenerId;
-use crate::error::{Error, not_leader};
+use crate::error::{Error, RetryCause, not_leader};
 use crate::metadata::METADATA_TIMEOUT;
 use crate::partition::Partition;
 
@@ -62,7 +62,7 @@ impl Core {
             Location::Unknown => {}
         }
         if self.confirmer.confirm(METADATA_TIMEOUT / 4).await.is_err() {
-            return Err(Error::NotLeader(None));
+            return Err(Error::Retry(RetryCause::MetadataUnconfirmed));
         }
         match self.locate(key) {
             Location::Here(partition) => Ok(partition),
@@ -98,7 +98,7 @@ impl Core {
         // The attempt after the election may have failed.
         partition.propose_due_gap(epoch);
         if !partition.is_confirmed_leader(epoch).await {
-            return Err(Error::NotLeader(None));
+            return Err(Error::Retry(RetryCause::LeadershipUnconfirmed));
         }
         Ok((partition, epoch))
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use floe_model::ErrorCode;
+use floe_rpc::Failure;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -11,7 +12,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::gateway_metrics::GatewayMetrics;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 
 /// The upper bounds of the latency buckets, in seconds.
 const LATENCY_BUCKETS: [f64; 14] = [
@@ -35,6 +36,11 @@ struct ReasonLabel {
     reason: &'static str,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct CauseLabel {
+    cause: &'static str,
+}
+
 /// The counters and histograms of requests.
 pub(crate) struct RequestMetrics {
     pub(crate) connections: Gauge,
@@ -42,6 +48,7 @@ pub(crate) struct RequestMetrics {
     request_seconds: Family<ApiLabel, Histogram>,
     request_errors: Family<ErrorLabels, Counter>,
     backpressure: Family<ReasonLabel, Counter>,
+    refusals: Family<CauseLabel, Counter>,
     /// The time from proposing a Raft entry that contains records until the entry is committed.
     pub(crate) append_seconds: Histogram,
     pub(crate) gateway: GatewayMetrics,
@@ -56,6 +63,7 @@ impl Default for RequestMetrics {
             request_seconds: Family::new_with_constructor(histogram),
             request_errors: Family::default(),
             backpressure: Family::default(),
+            refusals: Family::default(),
             append_seconds: histogram(),
             gateway: GatewayMetrics::default(),
         }
@@ -90,6 +98,11 @@ impl RequestMetrics {
             "Requests or partitions of a request that were rejected because of a quota, a memory limit or full storage",
             self.backpressure.clone(),
         );
+        to.register(
+            "retriable_refusals",
+            "Requests or partitions of a request that were refused and can succeed later, by a cause that their error code does not show",
+            self.refusals.clone(),
+        );
         to.register_with_unit(
             "raft_append_duration",
             "Commit latency: the time from proposing a Raft entry with records until it is committed",
@@ -108,25 +121,31 @@ impl RequestMetrics {
 
     /// Counts a failed request, or a failed partition of a request.
     pub(crate) fn failed(&self, api: &str, error: &Error) {
-        let reason = match error {
-            Error::ProduceBudgetExhausted { .. } => Some("produce_in_progress"),
-            Error::AboveQuota => Some("quota"),
-            _ => backpressure_reason(error.code()),
-        };
-        self.count_failure(api, error.code(), reason);
+        self.count_failure(api, error.code(), error.retry_cause());
     }
 
     /// Counts a failed request whose response has been built already.
-    pub(crate) fn failed_with_code(&self, api: &str, code: ErrorCode) {
-        self.count_failure(api, code, backpressure_reason(code));
+    pub(crate) fn responded_with(&self, api: &str, failure: &Failure) {
+        self.count_failure(api, failure.code, RetryCause::of_failure(failure));
     }
 
-    fn count_failure(&self, api: &str, code: ErrorCode, backpressure: Option<&'static str>) {
-        let (api, code) = (api.to_owned(), code.number());
-        self.request_errors
-            .get_or_create(&ErrorLabels { api, code })
-            .inc();
-        if let Some(reason) = backpressure {
+    /// Counts a refusal by its cause alone.
+    pub(crate) fn refused(&self, cause: RetryCause) {
+        let cause = cause.label();
+        self.refusals.get_or_create(&CauseLabel { cause }).inc();
+    }
+
+    fn count_failure(&self, api: &str, code: ErrorCode, cause: Option<RetryCause>) {
+        let labels = ErrorLabels {
+            api: api.to_owned(),
+            code: code.number(),
+        };
+        self.request_errors.get_or_create(&labels).inc();
+
+        if let Some(cause) = cause {
+            self.refused(cause);
+        }
+        if let Some(reason) = backpressure_reason(code, cause) {
             self.backpressure
                 .get_or_create(&ReasonLabel { reason })
                 .inc();
@@ -134,8 +153,13 @@ impl RequestMetrics {
     }
 }
 
-fn backpressure_reason(code: ErrorCode) -> Option<&'static str> {
+fn backpressure_reason(code: ErrorCode, cause: Option<RetryCause>) -> Option<&'static str> {
+    if let Some(cause) = cause {
+        return cause.backpressure_reason();
+    }
+
     match code {
+        // An older node has refused a forwarded request without naming the cause.
         ErrorCode::Busy => Some("group_or_store"),
         ErrorCode::DiskFull => Some("disk_full"),
         _ => None,

@@ -7,11 +7,13 @@
 //! Invariants:
 //! - Both mappings are exhaustive, so a new variant does not compile until both protocols can express it.
 //! - Code decides by variant, never by the text of an error.
+//! - A variant is used only for what it says. To make a client retry for another reason, add a [`RetryCause`].
 
 mod failure;
 mod native;
 mod over_budget;
 mod record;
+mod retry;
 mod share;
 
 use std::fmt;
@@ -26,6 +28,7 @@ use floe_rpc::{Failure, LeaderHint, WaitTarget};
 pub use self::failure::{NodeFailure, ShutdownError, StartError};
 pub use self::over_budget::{OverBudget, StateKind};
 pub use self::record::{RecordFault, RecordPart, Requirement};
+pub use self::retry::RetryCause;
 pub use self::share::ShareError;
 
 /// Why a request to the broker, or one partition of a request, failed.
@@ -113,8 +116,6 @@ pub enum Error {
     Mirrored,
     /// The principal is not authorized. The text names the missing permission.
     Denied(String),
-    /// The client has exceeded its quota and must retry later.
-    AboveQuota,
     /// A produce request timed out while it waited for memory. Nothing was written.
     ProduceBudgetExhausted {
         /// The bytes that other produce requests hold.
@@ -122,8 +123,8 @@ pub enum Error {
         /// The node's budget for produce requests.
         limit_bytes: usize,
     },
-    /// A queue or the journal is full. Nothing was written.
-    Busy,
+    /// The request can succeed later. What was refused has had no effect.
+    Retry(RetryCause),
     /// The disk is full. Nothing was written.
     DiskFull,
     /// The store of this node has failed.
@@ -137,8 +138,6 @@ pub enum Error {
         /// How long it waited.
         waited: Duration,
     },
-    /// The node must not stop, because the identity provider is down and the metadata lacks its keys.
-    TokenKeysNotStored,
     /// The node is stopping.
     ShuttingDown,
     /// Another node refused a request that this node had forwarded to it.
@@ -183,6 +182,21 @@ impl Error {
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         self.code().is_retriable()
+    }
+
+    /// The row of this error in the table of causes, if its code alone does not explain it.
+    #[must_use]
+    pub fn retry_cause(&self) -> Option<RetryCause> {
+        match self {
+            Self::Retry(cause) => Some(*cause),
+            Self::ProduceBudgetExhausted { .. } => Some(RetryCause::ProduceMemoryFull),
+            Self::Transaction(TransactionError::Concurrent) => Some(RetryCause::TransactionEnding),
+            Self::Transaction(TransactionError::CoordinatorUnavailable) => {
+                Some(RetryCause::TransactionUnverified)
+            }
+            Self::FromPeer(failure) => RetryCause::of_failure(failure),
+            _ => None,
+        }
     }
 
     /// The node to send the request to instead, if the error names one.
@@ -236,7 +250,7 @@ impl From<ProposeError> for Error {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::NotLeader { leader, epoch } => not_leader(leader, epoch),
-            ProposeError::Busy => Self::Busy,
+            ProposeError::Busy => Self::Retry(RetryCause::WriteBacklog),
             ProposeError::DiskFull => Self::DiskFull,
             ProposeError::StorageFailed => Self::StorageFailed,
             ProposeError::Unknown => Self::Timeout,

@@ -46,11 +46,11 @@ impl Error {
             | Self::Mirrored
             | Self::Denied(_)
             | Self::OverBudget(_) => ErrorCode::InvalidRequest,
-            Self::AboveQuota | Self::ProduceBudgetExhausted { .. } | Self::Busy => ErrorCode::Busy,
+            Self::ProduceBudgetExhausted { .. } => ErrorCode::Busy,
+            Self::Retry(cause) => cause.code(),
             Self::DiskFull => ErrorCode::DiskFull,
             Self::StorageFailed => ErrorCode::StorageFailed,
             Self::Timeout | Self::WaitTimeout { .. } => ErrorCode::Timeout,
-            Self::TokenKeysNotStored => ErrorCode::Busy,
             Self::ShuttingDown => ErrorCode::ShuttingDown,
             Self::FromPeer(failure) => failure.code,
             Self::Internal => ErrorCode::Internal,
@@ -75,11 +75,7 @@ impl From<Error> for Failure {
                 "records cannot be deleted from a topic with cleanup.policy=compact",
             )),
             Error::OverBudget(refusal) => Some(reason(refusal.to_string())),
-            Error::AboveQuota => Some(reason("this client is above its quota")),
-            Error::TokenKeysNotStored => Some(reason(
-                "the node would refuse all tokens after a restart, because the identity provider is unreachable and \
-                 its keys are not stored; storing them requires feature level 10",
-            )),
+            Error::Retry(cause) => Some(reason(cause.message())),
             Error::KeyIndexBehind {
                 indexed,
                 high_watermark,

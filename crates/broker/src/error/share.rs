@@ -13,9 +13,6 @@ pub enum ShareError {
     /// The group's settings do not let locks be renewed.
     #[error("the group has share.renew.acknowledge.enable=false")]
     RenewalDisabled,
-    /// The node has reached its limit on sessions, or on their partitions.
-    #[error("the node has too many share sessions")]
-    TooManySessions,
     /// The cluster's feature level is too low.
     #[error(
         "share groups require feature level {}; upgrade all nodes, and run floe cluster upgrade",
@@ -28,9 +25,6 @@ pub enum ShareError {
         Level::REDRIVE_POSITIONS
     )]
     RedriveBelowLevel,
-    /// No record can be reopened until consumers have finished some.
-    #[error("the queue has too many open records in this partition; let its consumers finish some")]
-    Full,
 }
 
 impl ShareError {
@@ -38,7 +32,6 @@ impl ShareError {
         match self {
             Self::NotLocked => ErrorCode::FencedToken,
             Self::RenewalDisabled => ErrorCode::InvalidRequest,
-            Self::TooManySessions | Self::Full => ErrorCode::Busy,
             Self::BelowLevel | Self::RedriveBelowLevel => ErrorCode::UnsupportedVersion,
         }
     }

@@ -16,7 +16,7 @@ use floe_env::Clock;
 use parking_lot::Mutex;
 
 use crate::config::limits::StateLimits;
-use crate::error::{Error, OverBudget, StateKind};
+use crate::error::{Error, OverBudget, RetryCause, StateKind};
 
 /// A budget logs at most one refusal in this time.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -100,7 +100,7 @@ impl Budget {
     /// Admits `growth` on top of `used`, while `pending` more is on its way into the state.
     ///
     /// # Errors
-    /// [`Error::OverBudget`] if there is no room, and [`Error::Busy`] if that depends on what is pending.
+    /// [`Error::OverBudget`] if there is no room, and [`Error::Retry`] if that depends on what is pending.
     pub(crate) fn check(
         &self,
         used: u64,
@@ -133,7 +133,7 @@ impl Budget {
     /// has a reserve of its own, so that a full budget does not stop transactions.
     ///
     /// # Errors
-    /// [`Error::Busy`], because room appears when other transactions end.
+    /// [`Error::Retry`], because room appears when other transactions end.
     pub(crate) fn reserve_temporary(
         &self,
         used: u64,
@@ -145,7 +145,7 @@ impl Budget {
         let mut usage = self.usage.lock();
         if growth > 0 && usage.reserved + growth > free {
             self.warn(used + usage.reserved + growth);
-            return Err(Error::Busy);
+            return Err(Error::Retry(RetryCause::TransactionBudgetFull));
         }
         usage.reserved += growth;
         Ok(Reservation {
@@ -166,7 +166,9 @@ impl Budget {
         match used + growth {
             _ if growth == 0 => Ok(()),
             needed if needed > limit => Err(Error::OverBudget(self.warn(needed))),
-            needed if needed + pending > limit => Err(Error::Busy),
+            needed if needed + pending > limit => {
+                Err(Error::Retry(RetryCause::StateBudgetReserved))
+            }
             _ => Ok(()),
         }
     }
@@ -214,7 +216,10 @@ mod tests {
     async fn concurrent_requests_wait_for_each_other_and_are_then_refused() {
         let budget = budget_of_100();
         let first = budget.reserve(0, 60, New).unwrap();
-        assert_eq!(budget.reserve(0, 60, New).err(), Some(Error::Busy));
+        assert_eq!(
+            budget.reserve(0, 60, New).err(),
+            Some(Error::Retry(RetryCause::StateBudgetReserved))
+        );
         drop(first);
         assert!(is_refused(&budget.reserve(60, 60, New)));
         assert!(budget.reserve(60, 40, New).is_ok());
@@ -247,7 +252,7 @@ mod tests {
         assert!(budget.reserve_temporary(1000, 0, 25).is_ok());
         assert_eq!(
             budget.reserve_temporary(1000, 25, 1).err(),
-            Some(Error::Busy)
+            Some(Error::Retry(RetryCause::TransactionBudgetFull))
         );
         assert!(budget.reserve_temporary(50, 50, 50).is_ok());
     }

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
 use crate::broker::admin::Admin;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::features::fetch::{ConnectionSessions, FetchPart};
 use crate::features::schemas::RegistryFailure;
 use crate::features::security::authorization::{Authorization, Denial};
@@ -396,7 +396,7 @@ impl ClientService {
             match core.confirmer.confirm(METADATA_TIMEOUT / 4).await {
                 Ok(newest) => state = newest,
                 // Another node may know the topic.
-                Err(_) => unknown = Error::NotLeader(None),
+                Err(_) => unknown = Error::Retry(RetryCause::MetadataUnconfirmed),
             }
         }
         let (mut known, mut refused) = (Vec::new(), BTreeMap::new());

@@ -166,7 +166,7 @@ fn answer(
         if let Some(failure) = answer.as_ref().ok().and_then(failure_of)
             && !is_counted
         {
-            core.metrics.failed_with_code(&api, failure.code);
+            core.metrics.responded_with(&api, failure);
         }
         core.metrics
             .answered(api, core.env.clock.now().saturating_sub(begun));

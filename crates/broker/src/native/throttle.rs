@@ -16,9 +16,11 @@ use floe_rpc::{
     SessionFetch, SessionRecords, TransactionalProduce, WireBatch,
 };
 
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::native::authorization::ClientService;
 use crate::native::requests::produced_bytes;
+
+const ABOVE_QUOTA: Error = Error::Retry(RetryCause::AboveQuota);
 
 /// The longest time for which a response is delayed to enforce a quota. This is half of a client's timeout for an
 /// ordinary request.
@@ -52,8 +54,8 @@ pub(crate) async fn answer(
         } => {
             if charge(QuotaKey::ProducerByteRate, 0.0) > HOLD_MAX {
                 hold(HOLD_MAX).await;
-                broker.core().metrics.failed("produce", &Error::AboveQuota);
-                let refused = Err(Error::AboveQuota.into());
+                broker.core().metrics.failed("produce", &ABOVE_QUOTA);
+                let refused = Err(ABOVE_QUOTA.into());
                 return Ok(match is_transactional {
                     true => ClientApiResponse::ProduceInTransaction(refused),
                     false => ClientApiResponse::Produce(refused),
@@ -75,8 +77,8 @@ pub(crate) async fn answer(
             let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
             hold(wait).await;
             if wait > HOLD_MAX {
-                broker.core().metrics.failed("fetch", &Error::AboveQuota);
-                let failure = Error::AboveQuota.into();
+                broker.core().metrics.failed("fetch", &ABOVE_QUOTA);
+                let failure = ABOVE_QUOTA.into();
                 return Ok(match is_in_session {
                     true => ClientApiResponse::FetchInSession(Err(failure)),
                     false => ClientApiResponse::Fetch(Err(failure)),
@@ -88,7 +90,7 @@ pub(crate) async fn answer(
             let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
             hold(wait).await;
             if wait > HOLD_MAX {
-                return Ok(ClientApiResponse::QueueFetch(Err(Error::AboveQuota.into())));
+                return Ok(ClientApiResponse::QueueFetch(Err(ABOVE_QUOTA.into())));
             }
             request.bytes_max = broker.fetch_bytes_max(user, client_id, request.bytes_max);
         }
@@ -124,7 +126,7 @@ pub(crate) async fn answer(
 
 /// The refusal of either request for the newest records of keys.
 fn latest_above_quota(request: &ClientApiRequest) -> ClientApiResponse {
-    let failure = Error::AboveQuota.into();
+    let failure = ABOVE_QUOTA.into();
     match request {
         ClientApiRequest::Latest { .. } => ClientApiResponse::Latest(Err(failure)),
         _ => ClientApiResponse::LatestInHistory(Err(failure)),

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::replica::OffsetsReplica;
 use crate::error::Error;
 
-/// How many requests can wait for one coordinator. Further requests fail with `Busy`.
+/// How many requests can wait for one coordinator. Further requests are refused.
 const MAILBOX: usize = 4096;
 
 /// The channel for a response. The response is dropped if the caller has stopped waiting.

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 
 use super::sequencer::{NewBatch, SequencedBatch, Sequencer, Verification};
 use super::{Control, Partition, Verifier};
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 
 /// The batches of one request on their way into the log of a partition.
 pub(crate) struct PendingAppend {
@@ -105,7 +105,7 @@ impl PendingAppend {
                 | Error::Transaction(TransactionError::InvalidState)
         );
         if is_sequence_error && !Box::pin(self.partition.is_confirmed_leader(self.epoch)).await {
-            return Err(Error::NotLeader(None));
+            return Err(Error::Retry(RetryCause::LeadershipUnconfirmed));
         }
         Err(refusal)
     }
@@ -206,7 +206,7 @@ impl Partition {
         self.skip_lost_end(sequencer, epoch);
 
         if self.state.lock().is_mirroring() {
-            return Err(Error::Busy);
+            return Err(Error::Retry(RetryCause::MirrorChanging));
         }
         self.check_open()
     }
@@ -224,7 +224,7 @@ impl Partition {
             && metadata.topic(topic_id).is_some()
             && metadata.deletions().closing(topic_id).is_none();
         if !has_reopened {
-            return Err(Error::Busy);
+            return Err(Error::Retry(RetryCause::TopicClosing));
         }
         Ok(())
     }

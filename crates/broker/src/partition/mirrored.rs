@@ -12,7 +12,7 @@ use floe_model::{LeaderEpoch, Offset};
 use floe_record::StampedBatch;
 
 use super::{MirrorState, Partition};
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 
 impl Partition {
     pub(crate) fn mirror_state(&self) -> MirrorState {
@@ -37,7 +37,9 @@ impl Partition {
                 Ok(())
             }
             TopicPhase::Mirroring { .. } => Err(Error::Mirrored),
-            TopicPhase::Promoting(_) | TopicPhase::Promoted { .. } => Err(Error::Busy),
+            TopicPhase::Promoting(_) | TopicPhase::Promoted { .. } => {
+                Err(Error::Retry(RetryCause::MirrorPromoting))
+            }
         }
     }
 
@@ -58,7 +60,7 @@ impl Partition {
     ) -> Result<Offset, Error> {
         match self.enter(sequencer)? == epoch && sequencer.batches_waiting() == 0 {
             true => Ok(self.state.lock().next_offset),
-            false => Err(Error::Busy),
+            false => Err(Error::Retry(RetryCause::BatchesInFlight)),
         }
     }
 
@@ -72,11 +74,13 @@ impl Partition {
             let mut sequencer = self.sequencer.lock();
             self.check_open()?;
             let end = self.end_behind(&mut sequencer, epoch)?;
-            if batches.first().is_some_and(|it| it.base_offset() != end)
-                || !self.state.lock().is_mirroring()
-            {
-                return Err(Error::Busy);
+            if batches.first().is_some_and(|it| it.base_offset() != end) {
+                return Err(Error::Retry(RetryCause::BatchesInFlight));
             }
+            if !self.state.lock().is_mirroring() {
+                return Err(Error::Retry(RetryCause::MirrorChanging));
+            }
+
             let last = batches
                 .into_iter()
                 .fold(None, |_, batch| Some(sequencer.append_copy(batch)));

@@ -7,7 +7,7 @@ use floe_model::Offset;
 use floe_record::StampedBatch;
 
 use super::Partition;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 
 impl Partition {
     /// Reads whole batches, from the one that contains `from` until `upto` or about `max_bytes`. A caller that serves a
@@ -58,7 +58,7 @@ pub(crate) fn read_failure(partition: &Partition, error: &ReadError) -> Error {
             let raft = partition.raft();
             // The other replicas still have these records, and one of them will take over as leader.
             if raft.withdraw_damaged() && raft.voters().len() > 1 {
-                return Error::NotLeader(None);
+                return Error::Retry(RetryCause::ReplicaDamaged);
             }
             Error::StorageFailed
         }

@@ -36,7 +36,7 @@ use super::missing::{LeaderTerm, MissingBatches};
 use super::parking::ParkedRequest;
 use super::produce_memory::ProduceMemory;
 use super::producer::{BatchIdentity, Producers, UnappliedBatch, Verdict, check_sequence};
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 
 /// An entry that has gathered enough is proposed at once unless this many have no outcome yet. Several are allowed, so
 /// that under load the disk does not wait for the network.
@@ -164,11 +164,11 @@ impl Sequencer {
     pub(crate) fn enter(&mut self, epoch: LeaderEpoch, now: Duration) -> Result<(), Error> {
         if epoch < self.epoch {
             // The caller's leader epoch is outdated, because the leadership changed after the caller read it.
-            return Err(Error::NotLeader(None));
+            return Err(Error::Retry(RetryCause::LeaderEpochChanged));
         }
 
         if epoch > self.epoch {
-            self.refuse_queue(&Error::NotLeader(None), now);
+            self.refuse_queue(&Error::Retry(RetryCause::LeaderEpochChanged), now);
             self.unapplied.clear();
             self.markers.clear();
             self.gap = None;
@@ -183,7 +183,7 @@ impl Sequencer {
         self.check_invariants();
 
         if self.closed || self.paused {
-            return Err(Error::NotLeader(None));
+            return Err(Error::Retry(RetryCause::EarlierWriteFailed));
         }
         Ok(())
     }
@@ -202,7 +202,8 @@ impl Sequencer {
         let id = identity.producer_id;
         let is_new_producer = self.is_new(id, producers);
         if is_new_producer && self.producer_count(producers) >= self.room.producers {
-            return Err(self.delay(*identity, is_new_producer, now));
+            self.delay(*identity, is_new_producer, now);
+            return Err(Error::Retry(RetryCause::TooManyProducers));
         }
 
         let no_batches = VecDeque::new();
@@ -228,7 +229,7 @@ impl Sequencer {
             Verdict::OutOfOrder => {
                 // If the retry of an earlier batch can still fill the gap, the error must be retriable.
                 if self.missing.is_missing_before(identity, now) {
-                    return Err(Error::NotLeader(None));
+                    return Err(Error::Retry(RetryCause::EarlierBatchMissing));
                 }
                 return Err(Error::OutOfOrderSequence);
             }
@@ -302,7 +303,7 @@ impl Sequencer {
         }
 
         self.missing.refused(*identity, now);
-        Err(Error::NotLeader(None))
+        Err(Error::Retry(RetryCause::EarlierBatchMissing))
     }
 
     /// The number of accepted batches that have no outcome yet.
@@ -354,7 +355,10 @@ impl Sequencer {
     fn join(&mut self, id: BatchId, acks: Acks) -> Result<Answer, Error> {
         // The original batch has been removed if its outcome is unknown. No more batches are accepted in this leader
         // epoch in that case, so the producer must retry.
-        let accepted = self.accepted.get_mut(&id).ok_or(Error::NotLeader(None))?;
+        let accepted = self
+            .accepted
+            .get_mut(&id)
+            .ok_or(Error::Retry(RetryCause::EarlierWriteFailed))?;
 
         // A retry with acks=1 waits for the commit, because the notification that the original batch is on the local
         // disk may already have been sent.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use floe_broker::api::Error;
+use floe_broker::api::{Error, RetryCause};
 use floe_broker::{Broker, NodeConfig};
 use floe_model::{Level, NodeId, Offset};
 use floe_rpc::{PartitionKey, ProducerIdentity};
@@ -28,7 +28,7 @@ async fn join(broker: &Broker, key: PartitionKey) -> Result<(ProducerIdentity, O
 /// Adds producers until one has to wait.
 async fn fill(broker: &Broker, key: PartitionKey) {
     eventually("a full budget", || async {
-        join(broker, key).await == Err(Error::Busy)
+        join(broker, key).await == Err(Error::Retry(RetryCause::TooManyProducers))
     })
     .await;
 }
@@ -80,7 +80,10 @@ async fn the_budget_holds_after_a_restart_and_a_deleted_topic_frees_it() {
     cluster.kill_node(NodeId(1)).await;
     cluster.start_node(NodeId(1)).await;
     let (_, broker) = cluster.leader(key).await;
-    assert_eq!(join(&broker, key).await, Err(Error::Busy));
+    assert_eq!(
+        join(&broker, key).await,
+        Err(Error::Retry(RetryCause::TooManyProducers))
+    );
     let count = broker.producers(key).await.unwrap().len();
     assert_eq!(count, PRODUCERS_MAX / 8 * 7);
     broker.delete_topic(topic_name("orders")).await.unwrap();
@@ -135,7 +138,7 @@ async fn a_forgotten_producer_continues_in_order_without_the_long_wait() {
     let identity = broker.init_producer().await.unwrap();
     let [first, second] = [("a", 70), ("b", 71)].map(|(v, at)| batch(&[v], Some((identity, at))));
     let early = produce(&broker, key, second.clone()).await;
-    assert_eq!(early, Err(Error::NotLeader(None)));
+    assert_eq!(early, Err(Error::Retry(RetryCause::EarlierBatchMissing)));
     // This gives up after less than half of the long wait.
     cluster.produce(key, &first).await;
     cluster.produce(key, &second).await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{Principal, Secret, TokenError};
-use floe_broker::api::Error;
+use floe_broker::api::{Error, RetryCause};
 use floe_broker::{Broker, NodeConfig, NotReadyReason};
 use floe_env::Env;
 use floe_model::{Level, NodeId};
@@ -179,7 +179,8 @@ async fn below_level_10_an_outage_of_the_provider_holds_back_a_rolling_restart()
     eventually("the keys", async || accepts(&broker, OLD).await).await;
     eventually("a verdict", async || broker.may_stop(false).await.is_ok()).await;
     provider.publish(None);
-    let is_held = async || broker.may_stop(false).await == Err(Error::TokenKeysNotStored);
+    let is_held =
+        async || broker.may_stop(false).await == Err(Error::Retry(RetryCause::TokenKeysNotStored));
     eventually("the stop to be refused", is_held).await;
     drop(broker);
 

@@ -31,5 +31,6 @@ async fn add(cx: &RequestContext, request: &AddOffsetsToTxnRequest) -> Result<()
     cx.may_use_group(API, &request.group_id).await?;
     let group = group_name(&request.group_id)?;
     let added = cx.broker().add_group_to_transaction(producer, &group).await;
-    added.map_err(|failure| coordinator_error(&failure))
+    cx.counted(added)
+        .map_err(|failure| coordinator_error(&failure))
 }

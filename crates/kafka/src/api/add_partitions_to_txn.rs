@@ -105,7 +105,8 @@ async fn add(cx: &RequestContext, request: &AddPartitionsToTxnTransaction) -> Re
         .broker()
         .add_partitions_to_transaction(producer, partitions)
         .await;
-    added.map_err(|failure| Refusal::All(coordinator_error(&failure)))
+    cx.counted(added)
+        .map_err(|failure| Refusal::All(coordinator_error(&failure)))
 }
 
 /// Looks up each partition of the request, in order.

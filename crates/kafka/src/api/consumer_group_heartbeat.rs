@@ -97,7 +97,7 @@ async fn beat(
         reply,
         interval_ms: timeouts.heartbeat_interval_ms,
     });
-    accepted.map_err(|failure| {
+    cx.counted(accepted).map_err(|failure| {
         let why = match failure {
             Error::Group(refusal) => message_for(refusal),
             Error::OverBudget(_) => Some(OVER_BUDGET),

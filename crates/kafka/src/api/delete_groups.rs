@@ -38,5 +38,6 @@ async fn delete(cx: &RequestContext, group_id: &str) -> Result<(), KafkaError> {
     let audit = || cx.audit("delete_group", Resource::Group(group_id));
     let group = group_name(group_id).inspect_err(|_| audit().failed("the group id is invalid"))?;
     let deleted = cx.admin().delete_group(group).await;
-    deleted.map_err(|failure| kafka_error(&failure, RequestFamily::Group))
+    cx.counted(deleted)
+        .map_err(|failure| kafka_error(&failure, RequestFamily::Group))
 }

@@ -58,7 +58,10 @@ async fn end(
     let ended = cx.broker().end_transaction(producer, outcome, bumps_epoch);
 
     let may_be_early = bumps_epoch && request.committed;
-    match ended.await.map_err(|failure| coordinator_error(&failure)) {
+    match cx
+        .counted(ended.await)
+        .map_err(|failure| coordinator_error(&failure))
+    {
         Err(KafkaError::INVALID_TXN_STATE)
             if may_be_early && cx.is_java() && cx.connection.early_commits.take_retry(identity) =>
         {

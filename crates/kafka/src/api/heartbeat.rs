@@ -29,5 +29,6 @@ async fn beat(cx: &RequestContext, request: HeartbeatRequest) -> Result<(), Kafk
         generation: Generation(request.generation_id),
     };
     let beaten = cx.broker().classic_heartbeat(group, claim).await;
-    beaten.map_err(|failure| heartbeat_error(&failure))
+    cx.counted(beaten)
+        .map_err(|failure| heartbeat_error(&failure))
 }

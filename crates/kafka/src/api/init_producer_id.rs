@@ -63,7 +63,8 @@ async fn transactional(
     let current = current_identity(request)?;
     let timeout_ms = i64::from(request.transaction_timeout_ms);
     let assigned = cx.broker().init_transactions(id, timeout_ms, current).await;
-    assigned.map_err(|failure| coordinator_error(&failure))
+    cx.counted(assigned)
+        .map_err(|failure| coordinator_error(&failure))
 }
 
 /// Returns the producer id and epoch in the request, which must be both present or both absent.

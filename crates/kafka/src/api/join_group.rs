@@ -34,7 +34,8 @@ pub(crate) async fn handle(
         Ok(group) => match join(cx, version, request) {
             Ok(join) => {
                 let joined = cx.broker().join_classic_group(group, join).await;
-                joined.map_err(|failure: Error| group_error(&failure))
+                cx.counted(joined)
+                    .map_err(|failure: Error| group_error(&failure))
             }
             Err(error) => Err(error),
         },

@@ -122,7 +122,7 @@ async fn find(
         _ => cx.broker().list_offset(request).await,
     };
 
-    match found {
+    match cx.counted(found) {
         Ok(found) => offset_response(partition, found),
         Err(failure) => failed(partition, error_of(&failure, version)),
     }

@@ -75,6 +75,7 @@ impl Checked<'_> {
 
     fn record(&mut self, stored: &Result<(), Error>) {
         if let Err(failure) = stored {
+            self.cx.broker().count_refusal(failure);
             self.error = error_for_version(self.version, group_error(failure));
         }
     }

@@ -61,7 +61,9 @@ async fn delete(
         })
         .collect();
     let results = cx.admin().delete_offsets(group, &topics, code).await;
-    let results = results.map_err(|error| kafka_error(&error, RequestFamily::Group))?;
+    let results = cx
+        .counted(results)
+        .map_err(|error| kafka_error(&error, RequestFamily::Group))?;
     let topics = topics.into_iter().zip(results).map(|(one, results)| {
         let results = one.partitions.into_iter().zip(results);
         let partitions = results.map(|(partition_index, result)| OffsetDeleteResponsePartition {

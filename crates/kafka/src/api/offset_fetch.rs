@@ -135,7 +135,9 @@ async fn read(
     require_stable: bool,
 ) -> Result<StableOffsets, KafkaError> {
     let stored = cx.broker().stable_offsets(group, wanted).await;
-    let mut stored = stored.map_err(|failure| kafka_error(&failure, RequestFamily::Group))?;
+    let mut stored = cx
+        .counted(stored)
+        .map_err(|failure| kafka_error(&failure, RequestFamily::Group))?;
     if !require_stable {
         stored.staged.clear();
     }

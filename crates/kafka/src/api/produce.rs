@@ -20,7 +20,7 @@ use bytes::Bytes;
 use floe_access::QuotaKey;
 use floe_broker::api::{
     BatchFault, Error, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt,
-    ProduceTransaction,
+    ProduceTransaction, RetryCause,
 };
 use floe_broker::{ProduceAdmission, StartedProduce};
 use floe_kafka_codec::messages::{
@@ -341,7 +341,9 @@ async fn respond(
                 BegunPartition::Refused(refusal) => refused_response(&refusal),
                 BegunPartition::Denied => match &id_refusal {
                     Some(refusal) => refused_response(refusal),
-                    None => refused_response(&denied_topic_refusal(denied.as_ref(), &topic.name)),
+                    None => {
+                        refused_response(&denied_topic_refusal(&cx, denied.as_ref(), &topic.name))
+                    }
                 },
                 BegunPartition::Unknown(name) => {
                     refused_response(&Box::pin(unknown_topic_refusal(&cx, name)).await)
@@ -395,7 +397,11 @@ fn next_outcome(
 }
 
 /// The error for a topic that the first ACL check has denied, given the result of the second check.
-fn denied_topic_refusal(confirmed: Option<&AllowedTopics>, topic: &str) -> BatchRefusal {
+fn denied_topic_refusal(
+    cx: &RequestContext,
+    confirmed: Option<&AllowedTopics>,
+    topic: &str,
+) -> BatchRefusal {
     if let Some(allowed) = confirmed
         && let Err(error) = allowed.check(topic)
     {
@@ -403,7 +409,7 @@ fn denied_topic_refusal(confirmed: Option<&AllowedTopics>, topic: &str) -> Batch
     }
 
     // The write is allowed after all, but the batch was already dropped, so make the client retry.
-    BatchRefusal::of(KafkaError::NOT_LEADER_OR_FOLLOWER)
+    retry(cx, RetryCause::AccessChanged)
 }
 
 /// Rechecks a denied transactional id against current metadata. Returns `None` unless the denial is certain.
@@ -479,6 +485,13 @@ fn refusal_of(failure: &Error) -> BatchRefusal {
     refusal
 }
 
+/// Refuses a batch that the gateway has dropped before the broker saw it.
+fn retry(cx: &RequestContext, cause: RetryCause) -> BatchRefusal {
+    let error = Error::Retry(cause);
+    cx.broker().count_refusal(&error);
+    refusal_of(&error)
+}
+
 fn refused_response(refusal: &BatchRefusal) -> ProducePartitionResponse {
     let message = || refusal.text.as_deref().map(str::to_owned);
 
@@ -515,8 +528,8 @@ async fn unknown_topic_refusal(cx: &RequestContext, name: TopicName) -> BatchRef
     match cx.broker().topics(request).await {
         Ok(_) if !is_taken() => BatchRefusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
         // The topic exists or is being restored, but the batch was already dropped, so make the client retry.
-        Ok(_) => BatchRefusal::of(KafkaError::NOT_LEADER_OR_FOLLOWER),
-        Err(failure) => BatchRefusal::of(kafka_error(&failure, RequestFamily::Produce)),
+        Ok(_) => retry(cx, RetryCause::TopicNotReady),
+        Err(failure) => refusal_of(&failure),
     }
 }
 

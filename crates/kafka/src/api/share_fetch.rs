@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use floe_access::QuotaKey;
 use floe_broker::api::{
-    Acknowledgement, Error, LockedRecords, Outcome, PartitionKey, ShareAssignment, ShareFetch,
-    ShareSession,
+    Acknowledgement, Error, LockedRecords, Outcome, PartitionKey, RetryCause, ShareAssignment,
+    ShareFetch, ShareSession,
 };
 use floe_kafka_codec::messages::{
     AcquiredRecords, ShareFetchPartitionResponse, ShareFetchRequest, ShareFetchResponse,
@@ -252,11 +252,12 @@ async fn read_while_allowed(
     // The session or the ACLs may have changed during the wait.
     let mut denied = BTreeMap::new();
     if cx.principal.has_session_ended() {
-        denied.extend(
-            reads
-                .iter()
-                .map(|it| (it.0.topic_id, Fault::Broker(Error::NotLeader(None)))),
-        );
+        denied.extend(reads.iter().map(|it| {
+            (
+                it.0.topic_id,
+                Fault::Broker(Error::Retry(RetryCause::AccessChanged)),
+            )
+        }));
     } else if broker.access().version() != version {
         let ids: Vec<_> = reads.iter().map(|it| it.0.topic_id).collect();
         let may_use_group = cx
@@ -267,7 +268,7 @@ async fn read_while_allowed(
         denied.extend(
             ids.into_iter()
                 .filter(|_| !may_use_group)
-                .map(|id| (id, Fault::Broker(Error::NotLeader(None)))),
+                .map(|id| (id, Fault::Broker(Error::Retry(RetryCause::AccessChanged)))),
         );
     }
 

@@ -84,7 +84,7 @@ async fn beat(
     };
 
     let served = cx.broker().share_heartbeat(group, beat).await;
-    let (reply, interval_ms) = served.map_err(|failure| {
+    let (reply, interval_ms) = cx.counted(served).map_err(|failure| {
         let why = match failure {
             Error::Group(MemberRefusal::UnknownGroup) => {
                 format!("Group {} is not a share group.", request.group_id)

@@ -50,5 +50,5 @@ async fn sync(cx: &RequestContext, request: SyncGroupRequest) -> Result<SyncRepl
         assignments: assignments.collect(),
     };
     let synced = cx.broker().sync_classic_group(group, sync).await;
-    synced.map_err(|failure| sync_error(&failure))
+    cx.counted(synced).map_err(|failure| sync_error(&failure))
 }

@@ -44,7 +44,8 @@ pub(crate) async fn handle(
             };
             (
                 refusals,
-                staged.map_err(|failure| coordinator_error(&failure)),
+                cx.counted(staged)
+                    .map_err(|failure| coordinator_error(&failure)),
             )
         }
         Err(error) => (Refusals::new(), Err(error)),

@@ -75,6 +75,8 @@ pub(crate) fn member_id(id: &str) -> Result<MemberId, KafkaError> {
 
 #[cfg(test)]
 mod tests {
+    use floe_broker::api::RetryCause;
+
     use super::*;
 
     #[test]
@@ -82,7 +84,7 @@ mod tests {
         let loading = [
             Error::Group(MemberRefusal::Loading),
             Error::CoordinatorLoading,
-            Error::Busy,
+            Error::Retry(RetryCause::CoordinatorQueueFull),
         ];
         for failure in loading {
             assert_eq!(heartbeat_error(&failure), KafkaError::NONE);

@@ -66,6 +66,8 @@ pub(crate) fn for_version(error: KafkaError, api: ApiKey, version: i16) -> Kafka
 
 #[cfg(test)]
 mod tests {
+    use floe_broker::api::RetryCause;
+
     use super::*;
 
     const COORDINATOR_APIS: [ApiKey; 5] = [
@@ -135,7 +137,7 @@ mod tests {
             Error::NotController(None),
             Error::NotCoordinator(None),
             Error::CoordinatorLoading,
-            Error::Busy,
+            Error::Retry(RetryCause::CoordinatorQueueFull),
             Error::DiskFull,
             Error::StorageFailed,
             Error::Timeout,

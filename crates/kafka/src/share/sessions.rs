@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use floe_broker::api::{Error, ShareSession};
+use floe_broker::api::{Error, RetryCause, ShareSession};
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{GroupName, MemberId};
 use parking_lot::Mutex;
@@ -125,7 +125,9 @@ async fn open(cx: &RequestContext, member: &Member) -> Result<Arc<ShareSession>,
     let (group, id) = member.clone();
     let session = match cx.broker().open_share_session(group, id).await {
         Ok(session) => Arc::new(session),
-        Err(failure @ Error::Share(_)) => return Err(failure.into()),
+        Err(failure @ (Error::Share(_) | Error::Retry(RetryCause::TooManyShareSessions))) => {
+            return Err(failure.into());
+        }
         Err(failure) => return Err(unavailable(&failure)),
     };
 

@@ -109,6 +109,26 @@ async fn the_second_batch_of_a_new_producer_never_overtakes_the_first() {
 }
 
 #[tokio::test]
+async fn a_leader_that_waits_for_an_earlier_batch_says_so_and_counts_it() {
+    let server = Server::start().await;
+    server.topic("t", 1, &[]).await;
+    let mut client = server.connect().await;
+    let me = identity(&mut client).await;
+
+    let response = client.call(9, &produce_request("t", -1, one(me, 1))).await;
+
+    let refusal = &response.responses[0].partition_responses[0];
+    assert_eq!(refusal.error_code, KafkaError::NOT_LEADER_OR_FOLLOWER);
+    assert_eq!(
+        refusal.error_message.as_deref(),
+        Some("the leader is waiting for an earlier batch of this producer")
+    );
+    let series = r#"floe_retriable_refusals_total{cause="earlier_batch_missing"} 1"#;
+    assert!(server.broker().metrics_text().contains(series));
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_forgotten_java_producer_continues_with_its_first_resend() {
     let server = Server::start().await;
     server.topic("t", 1, &[]).await;

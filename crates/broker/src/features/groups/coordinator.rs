@@ -37,7 +37,7 @@ use self::members::Occupancy;
 use self::silence::Silence;
 use super::{Groups, deleted_topics};
 use crate::core::Core;
-use crate::error::{Error, StateKind};
+use crate::error::{Error, RetryCause, StateKind};
 use crate::features::groups::handle::Coordinator;
 use crate::features::groups::request::{CoordinatorRequest, MemberReply};
 use crate::metadata::{Budget, METADATA_TIMEOUT, ProposalError};
@@ -477,7 +477,7 @@ impl ActiveCoordinator {
 
         self.find(name, kind).map_err(|occupancy| match occupancy {
             Occupancy::Members => Error::InvalidRequest(None),
-            Occupancy::Settling => Error::CoordinatorLoading,
+            Occupancy::Settling => Error::Retry(RetryCause::GroupChanging),
         })
     }
 

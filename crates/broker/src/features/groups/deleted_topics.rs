@@ -15,7 +15,7 @@ use floe_model::{GroupName, Level, TopicId, TopicIdPartition};
 
 use super::Groups;
 use super::handle::Coordinator;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 
 /// This many names fit into a control message, whatever their length.
 const PAGE_GROUPS_MAX: usize = 2048;
@@ -152,6 +152,6 @@ impl Groups {
             }
             tokio::time::sleep(STAGED_CHECK_INTERVAL).await;
         }
-        Err(Error::Busy)
+        Err(Error::Retry(RetryCause::OffsetsStaged))
     }
 }

@@ -22,7 +22,7 @@ use super::handle::Coordinator;
 use super::members::ask;
 use super::offsets::COMMAND_OFFSETS_MAX;
 use super::request::CoordinatorRequest;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 
 /// How often a group is checked while a change is being replicated, or while its former members are awaited.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -45,7 +45,7 @@ impl<'a> Vacancy<'a> {
     async fn create(coordinator: &'a Coordinator, group: GroupName) -> Result<Self, Error> {
         match coordinator.vacancies.lock().entry(group.clone()) {
             Entry::Vacant(entry) => entry.insert(BTreeSet::new()),
-            Entry::Occupied(_) => return Err(Error::CoordinatorLoading),
+            Entry::Occupied(_) => return Err(Error::Retry(RetryCause::MembersBeingRemoved)),
         };
         let vacancy = Self { coordinator, group };
 
@@ -53,7 +53,7 @@ impl<'a> Vacancy<'a> {
             .replica
             .in_time(Box::pin(vacancy.vacate()))
             .await;
-        vacated.unwrap_or(Err(Error::CoordinatorLoading))?;
+        vacated.unwrap_or(Err(Error::Retry(RetryCause::MembersBeingRemoved)))?;
         Ok(vacancy)
     }
 
@@ -134,7 +134,7 @@ impl Groups {
 
         let vacating = Box::pin(vacate_readers(&coordinator, topic));
         let vacancies = coordinator.replica.in_time(vacating).await;
-        let vacancies = vacancies.unwrap_or(Err(Error::CoordinatorLoading))?;
+        let vacancies = vacancies.unwrap_or(Err(Error::Retry(RetryCause::MembersBeingRemoved)))?;
 
         // A member that has not noticed could commit nothing, but would process restored records out of order.
         let deadline = self.core.env.clock.now() + NOTICE_MAX;

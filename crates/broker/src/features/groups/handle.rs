@@ -20,7 +20,7 @@ use super::Groups;
 use super::expulsion::Vacancies;
 use super::request::{CoordinatorRequest, ListedGroup, Readership};
 use crate::core::Core;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::metadata::{Budget, Grower, Reservation};
 use crate::offsets_partition::{CoordinatorHandle, OffsetsReplica, SilentMembers};
 
@@ -49,7 +49,7 @@ impl Coordinator {
         let (reply, response) = oneshot::channel();
         self.mailbox
             .try_send(request(reply))
-            .map_err(|_| Error::Busy)?;
+            .map_err(|_| Error::Retry(RetryCause::CoordinatorQueueFull))?;
         // The channel closes when the coordinator ends before it has answered.
         response
             .await
@@ -59,7 +59,7 @@ impl Coordinator {
     /// Waits until the group is certainly empty, so that a client that is not a member may commit offsets.
     pub(crate) async fn standalone(&self, group: GroupName) -> Result<(), Error> {
         let asked = self.ask(|reply| CoordinatorRequest::Standalone { group, reply });
-        let timed_out = |_| Err(Error::CoordinatorLoading);
+        let timed_out = |_| Err(Error::Retry(RetryCause::GroupChanging));
         self.replica
             .in_time(std::pin::pin!(asked))
             .await

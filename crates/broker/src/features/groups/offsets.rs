@@ -20,7 +20,7 @@ use floe_rpc::{CommitOffsets, FetchOffsets};
 use super::Groups;
 use super::deleted_topics::is_hidden;
 use crate::core::Core;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::features::groups::handle::Coordinator;
 use crate::features::groups::listing::check_known;
 use crate::features::groups::lost_offsets::{check_token_holder, limit_to_log};
@@ -268,7 +268,7 @@ impl Groups {
         match coordinator.command(epoch, &command).await {
             // The group is in its first rebalance, or was just deleted as unused.
             Err(Error::Offsets(refusal)) if *refusal == offsets::OffsetsRefusal::NotFenced => {
-                Err(Error::Busy)
+                Err(Error::Retry(RetryCause::GroupUnsettled))
             }
             outcome => outcome.map(drop),
         }
@@ -381,7 +381,7 @@ impl Groups {
         match coordinator.command(epoch, &command).await {
             Ok(offsets::OffsetsEffect::Done) => Ok(()),
             // The group is rebalancing, so the client must retry.
-            Err(failure) if is_stale(&failure) => Err(Error::CoordinatorLoading),
+            Err(failure) if is_stale(&failure) => Err(Error::Retry(RetryCause::GroupChanging)),
             Err(failure) => Err(failure),
         }
     }
@@ -468,7 +468,7 @@ fn has_changed_kind(error: &Error) -> bool {
 /// Translates an error from the state machine of committed offsets into the error that a KIP-848 consumer expects.
 fn consumer_refusal(error: Error) -> Error {
     match &error {
-        _ if has_changed_kind(&error) => Error::CoordinatorLoading,
+        _ if has_changed_kind(&error) => Error::Retry(RetryCause::GroupChanging),
         _ if is_stale(&error) => MemberRefusal::StaleMemberEpoch.into(),
         Error::Offsets(refusal)
             if matches!(**refusal, offsets::OffsetsRefusal::UnknownMember { .. }) =>

@@ -18,7 +18,7 @@ use floe_model::{GroupName, LeaderEpoch, Offset, PartitionIndex, RaftGroupId, To
 use floe_rpc::PartitionInfo;
 
 use super::Groups;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::features::groups::handle::Coordinator;
 use crate::features::list_offsets::{FoundOffset, OffsetSought};
 
@@ -143,7 +143,7 @@ impl Groups {
         let metadata = self.core.metadata.state();
         let recorded = metadata.offsets_partition(index.0);
         if recorded.is_none_or(|partition| partition.coordinator_epoch != epoch) {
-            return Err(Error::NotLeader(None));
+            return Err(Error::Retry(RetryCause::MetadataBehind));
         }
 
         Ok(LeaderView {
@@ -169,7 +169,7 @@ impl Groups {
         if from.0 < 0 || from > log_end {
             // The position may come from a successor of which this node has not learned yet.
             let confirmed = view.coordinator.replica.read_index().await;
-            confirmed.map_err(|_| Error::NotLeader(None))?;
+            confirmed.map_err(|_| Error::Retry(RetryCause::LeadershipUnconfirmed))?;
             return Err(Error::OffsetOutOfRange {
                 offset: from,
                 log_start: Offset(0),

@@ -22,7 +22,7 @@ use super::Groups;
 use super::offsets::Claimant;
 use super::request::CoordinatorRequest;
 use crate::core::Core;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::features::groups::handle::Coordinator;
 use crate::metadata::terms::is_of_namesake;
 
@@ -67,7 +67,7 @@ impl Groups {
         coordinator
             .mailbox
             .try_send(rejoin)
-            .map_err(|_| Error::Busy)
+            .map_err(|_| Error::Retry(RetryCause::CoordinatorQueueFull))
     }
 }
 
@@ -140,7 +140,7 @@ pub(crate) async fn rewind_old_positions(
         let leader = core.leader_of(&core.metadata.state(), set.raft_group);
         let has_leader = leader.is_some_and(|(node, _)| answers.contains_key(&node));
         if !has_majority || !has_leader || ends().next().is_none() || ends().any(Option::is_none) {
-            return Err(Error::CoordinatorLoading);
+            return Err(Error::Retry(RetryCause::PartitionUnchecked));
         }
         rewind(committed);
     }

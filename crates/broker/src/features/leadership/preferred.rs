@@ -4,7 +4,7 @@ use floe_model::{NodeId, PartitionIndex, TopicName};
 use floe_rpc::PartitionKey;
 
 use super::Leadership;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 
 impl Leadership {
     /// Transfers the leadership of a partition to its preferred replica, and returns the leader afterwards.
@@ -47,7 +47,7 @@ impl Leadership {
         }
         match leader() {
             Some(node) => Ok(Some(node)),
-            None => Err(Error::NotLeader(None)),
+            None => Err(Error::Retry(RetryCause::NoLeader)),
         }
     }
 

@@ -9,7 +9,7 @@ use floe_raft::RoleState;
 use floe_rpc::PartitionKey;
 
 use super::OffsetLookup;
-use crate::error::{Error, out_of_range};
+use crate::error::{Error, RetryCause, out_of_range};
 use crate::metadata::terms::is_of_namesake;
 use crate::partition::Partition;
 
@@ -82,7 +82,7 @@ impl OffsetLookup {
             return Ok(None);
         }
         if !partition.is_confirmed_leader(epoch).await {
-            return Err(Error::NotLeader(None));
+            return Err(Error::Retry(RetryCause::LeadershipUnconfirmed));
         }
         match end_of_last() {
             Some(end) if agrees(&end) => Ok(None),

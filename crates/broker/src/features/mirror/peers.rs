@@ -14,7 +14,7 @@ use floe_rpc::{
 use futures::future::join_all;
 
 use super::Mirroring;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::features::topics::plan::Intent;
 use crate::metadata::METADATA_TIMEOUT;
 
@@ -206,7 +206,7 @@ impl Mirroring {
         let leader = self
             .core
             .leader_of(&self.core.metadata.state(), RaftGroupId::offsets(index));
-        let (node, _) = leader.ok_or(Error::CoordinatorLoading)?;
+        let (node, _) = leader.ok_or(Error::Retry(RetryCause::CoordinatorUnavailable))?;
 
         Box::pin(self.call(node, MirrorCall::Standby(call), WRITE_TIMEOUT)).await
     }
@@ -399,7 +399,7 @@ impl Mirroring {
             let (node, _) = self
                 .core
                 .leader_of(&self.core.metadata.state(), coordinator)
-                .ok_or(Error::CoordinatorLoading)?;
+                .ok_or(Error::Retry(RetryCause::CoordinatorUnavailable))?;
             let call = MirrorCall::CopyOffsets {
                 group: group.clone(),
                 read_at_ms,

@@ -38,7 +38,7 @@ use self::validation::BatchValidator;
 use crate::core::byte_budget::ByteBudget;
 use crate::core::locating::Location;
 use crate::core::{Core, Feature};
-use crate::error::{Error, timed_out};
+use crate::error::{Error, RetryCause, timed_out};
 use crate::features::transactions::Transactions;
 use crate::partition::{
     BatchIdentity, JournalProgress, NodeLoad, Partition, PendingAppend, ProduceMemory,
@@ -536,23 +536,27 @@ impl Producing {
                 })
             }
             PendingPart::Refused(Refusal::NotLeader(error)) => Err(error),
-            PendingPart::Refused(Refusal::SchemaUnconfirmed) => Err(Error::Busy),
+            PendingPart::Refused(Refusal::SchemaUnconfirmed) => {
+                Err(Error::Retry(RetryCause::SchemaUnconfirmed))
+            }
             // The refusal is final, so it must not rest on metadata that lacks the beginning of a promotion.
             PendingPart::Refused(Refusal::Mirrored(partition)) => {
-                let partition = partition.upgrade().ok_or(Error::Busy)?;
+                let partition = partition
+                    .upgrade()
+                    .ok_or(Error::Retry(RetryCause::ReplicaClosed))?;
                 let state = Box::pin(self.core.confirmed_metadata())
                     .await
-                    .map_err(|_| Error::Busy)?;
+                    .map_err(|_| Error::Retry(RetryCause::MirrorUnconfirmed))?;
                 partition.check_not_mirrored(&state)?;
 
                 // The mirror has ended, but the batches were dropped, so the client must retry.
-                Err(Error::Busy)
+                Err(Error::Retry(RetryCause::MirrorChanging))
             }
             PendingPart::Refused(Refusal::Unknown) => {
                 Box::pin(self.core.resolve(key)).await?;
                 // The partition was missing from the stale local metadata, but does exist. The request's batches for it
                 // were dropped, so the client must retry.
-                Err(Error::NotLeader(None))
+                Err(Error::Retry(RetryCause::MetadataBehind))
             }
         }
     }

@@ -24,7 +24,7 @@ use super::work::{OverBudget, WorkBudget};
 use super::{Refusal, producer_sequences};
 use crate::core::Core;
 use crate::core::locating::Location;
-use crate::error::{BatchFault, Error, RecordFault};
+use crate::error::{BatchFault, Error, RecordFault, RetryCause};
 use crate::partition::{NewBatch, ProduceMemory};
 
 /// Any task may do this much, which is about the cost of handing a request to another thread and back.
@@ -168,7 +168,7 @@ impl Part {
             return;
         };
 
-        validation.invalid = Some(Error::Busy);
+        validation.invalid = Some(Error::Retry(RetryCause::ProduceMemoryFull));
         if let Location::Here(partition) = core.locate(self.key) {
             partition.remember_refused(producer_sequences(validation.remaining.as_slice()));
         }

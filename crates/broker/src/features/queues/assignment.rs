@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 use super::Queues;
 use super::fetch::Source;
-use crate::error::{Error, ShareError};
+use crate::error::{Error, RetryCause};
 use crate::partition::news::{News, Watch};
 
 /// The limit on the partitions of all assignments together.
@@ -59,7 +59,7 @@ impl Assignments {
             return Ok(known);
         }
         if self.partitions.load(Ordering::Relaxed) + count > ASSIGNED_PARTITIONS_MAX {
-            return Err(ShareError::TooManySessions.into());
+            return Err(Error::Retry(RetryCause::TooManyShareSessions));
         }
         self.partitions.fetch_add(count, Ordering::Relaxed);
 

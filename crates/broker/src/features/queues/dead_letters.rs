@@ -24,7 +24,7 @@ use floe_rpc::{ClusterRequest, PartitionKey, Payload};
 use super::fingerprints::checksum_of;
 use super::leader::LeaderState;
 use super::{Queues, reading};
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::features::fetch::Isolation;
 use crate::features::produce::{Produce, ProducePart};
 
@@ -215,7 +215,9 @@ async fn read_records(
     match read.await {
         Ok(Ok(batches)) => Ok(batches),
         // The records are being loaded from the bucket.
-        Ok(Err(_load)) => Err(Failure::Read(Error::Busy)),
+        Ok(Err(_load)) => Err(Failure::Read(Error::Retry(
+            RetryCause::RemoteRecordsLoading,
+        ))),
         Err(error) => Err(Failure::Read(error)),
     }
 }
@@ -277,7 +279,9 @@ async fn send(
         .ok_or(Error::UnknownTopicOrPartition)?
         .replica_set
         .raft_group;
-    let (leader, _) = core.leader_of(state, group).ok_or(Error::NotLeader(None))?;
+    let (leader, _) = core
+        .leader_of(state, group)
+        .ok_or(Error::Retry(RetryCause::NoLeader))?;
 
     let request = ClusterRequest::DeadLetters {
         key,

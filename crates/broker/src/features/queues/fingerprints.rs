@@ -12,7 +12,7 @@ use floe_rpc::{LookUpRecords, RecordFingerprint, RecordLookup, record_checksum};
 
 use super::{Queues, reading};
 use crate::core::remote::Load;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::features::fetch::Isolation;
 use crate::partition::Partition;
 
@@ -61,7 +61,7 @@ impl Queues {
         }
 
         if lookups.is_empty() {
-            return Err(Error::Busy);
+            return Err(Error::Retry(RetryCause::RemoteRecordsLoading));
         }
         Ok(lookups)
     }

@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, join_all};
 use super::Queues;
 use super::fetch::Source;
 use super::sessions::ShareSession;
-use crate::error::{Error, ShareError};
+use crate::error::{Error, RetryCause, ShareError};
 
 impl Queues {
     /// Holds the locked records of a partition for their consumers. The future resolves when that is committed.
@@ -52,7 +52,7 @@ impl Queues {
         let claimed = leader
             .with_delivery(self, id, |delivery, rules, now| {
                 if delivery.is_handing_over() {
-                    return Err(Error::Busy);
+                    return Err(Error::Retry(RetryCause::QueueHandingOver));
                 }
                 delivery
                     .claim(member.holder, claim, end, rules, now)

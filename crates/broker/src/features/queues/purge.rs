@@ -8,7 +8,7 @@ use floe_rpc::QueuePurge;
 
 use super::Queues;
 use super::fetch::Source;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 
 impl Queues {
     /// Returns the number of offsets that were finished.
@@ -25,14 +25,14 @@ impl Queues {
             return Err(Error::invalid_request("the queue does not read this topic"));
         };
         if leader.load(self, id, &request.group) < Some(number) {
-            return Err(Error::Busy);
+            return Err(Error::Retry(RetryCause::QueueStarting));
         }
 
         let before = request.before.min(leader.partition.log().high_watermark());
         let decided = leader.decide(self, id, |delivery, _, _| delivery.purge(before));
-        let (count, commit) = decided.ok_or(Error::Busy)?;
+        let (count, commit) = decided.ok_or(Error::Retry(RetryCause::QueueStarting))?;
 
         commit.wait().await?;
-        count.ok_or(Error::Busy)
+        count.ok_or(Error::Retry(RetryCause::QueueAwaitingClaims))
     }
 }

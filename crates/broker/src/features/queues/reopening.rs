@@ -11,7 +11,7 @@ use floe_rpc::{PartitionKey, QueueRedrive, QueueRedriven};
 
 use super::Queues;
 use super::fetch::Source;
-use crate::error::{Error, ShareError};
+use crate::error::{Error, RetryCause, ShareError};
 use crate::features::fetch::Isolation;
 
 /// The most records that one request reopens.
@@ -99,7 +99,7 @@ impl Queues {
     ) -> Result<(), Error> {
         // A reset that is about to begin would undo the reopening.
         if source.leader.read_lock(source.id, source.number).is_none() {
-            return Err(Error::Busy);
+            return Err(Error::Retry(RetryCause::QueueStarting));
         }
 
         let decided = source.leader.decide(self, source.id, |delivery, rules, _| {
@@ -108,12 +108,12 @@ impl Queues {
                 Err(refusal) => (Err(refusal), Vec::new()),
             }
         });
-        let (reopened, commit) = decided.ok_or(Error::Busy)?;
+        let (reopened, commit) = decided.ok_or(Error::Retry(RetryCause::QueueStarting))?;
 
         match reopened {
             Ok(()) => commit.wait().await,
-            Err(ReopenRefusal::Full) => Err(ShareError::Full.into()),
-            Err(ReopenRefusal::Settling) => Err(Error::Busy),
+            Err(ReopenRefusal::Full) => Err(Error::Retry(RetryCause::TooManyOpenRecords)),
+            Err(ReopenRefusal::Settling) => Err(Error::Retry(RetryCause::RedriveSettling)),
         }
     }
 
@@ -181,7 +181,9 @@ impl Queues {
                 1,
                 Isolation::ReadUncommitted,
             );
-            let batches = read.await?.map_err(|_load| Error::Busy)?;
+            let batches = read
+                .await?
+                .map_err(|_load| Error::Retry(RetryCause::RemoteRecordsLoading))?;
             *last_read = Some(
                 self.describe_read(partition.group(), offset, &batches)
                     .await?,

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::Queues;
 use super::assignment::ShareAssignment;
-use crate::error::{Error, ShareError};
+use crate::error::{Error, RetryCause};
 use crate::metadata::METADATA_TIMEOUT;
 
 pub(super) const SESSIONS_MAX: usize = 10_000;
@@ -220,7 +220,7 @@ impl Queues {
         let mut error = Error::UnknownTopicOrPartition;
         match Box::pin(self.core.confirmed_metadata()).await {
             Ok(confirmed) => state = confirmed,
-            Err(_) => error = Error::NotLeader(None),
+            Err(_) => error = Error::Retry(RetryCause::MetadataUnconfirmed),
         }
 
         let unknown = keys.iter().filter(|key| state.partition(key).is_none());
@@ -239,7 +239,7 @@ impl Queues {
         let sessions = &self.sessions;
         let mut members = sessions.members.lock();
         if sessions.count.load(Ordering::Relaxed) >= SESSIONS_MAX {
-            return Err(ShareError::TooManySessions.into());
+            return Err(Error::Retry(RetryCause::TooManyShareSessions));
         }
         sessions.count.fetch_add(1, Ordering::Relaxed);
 

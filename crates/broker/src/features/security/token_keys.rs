@@ -25,7 +25,7 @@ use self::tracker::{Step, Tracker};
 use super::Security;
 use crate::core::Core;
 use crate::core::cluster::node_facts;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::metadata::METADATA_TIMEOUT;
 use crate::report::status::NotReadyReason;
 
@@ -178,7 +178,7 @@ impl Security {
         let is_stored = || *self.tokens.stored_download.borrow() == self.latest_key_download();
         match is_stored() || downloader.is_provider_up().await || is_stored() {
             true => Ok(()),
-            false => Err(Error::TokenKeysNotStored),
+            false => Err(Error::Retry(RetryCause::TokenKeysNotStored)),
         }
     }
 }

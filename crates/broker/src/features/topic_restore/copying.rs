@@ -24,7 +24,7 @@ use super::plan::{Plan, Stage, is_uncopied};
 use super::{TopicRestores, final_error};
 use crate::core::remote::restore::unusable;
 use crate::core::remote::store::{BackupError, BackupStore};
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 
 /// Each partition holds one object in the memory for uploads, which has room for four. Live topics keep the other half.
 const CONCURRENT_PARTITIONS: usize = 2;
@@ -188,7 +188,7 @@ impl PartitionCopy<'_> {
 
     async fn copy_object(&mut self, object: RemoteObject) -> Result<(), Error> {
         if !is_due(self.restores, self.restore) {
-            return Err(Error::Busy);
+            return Err(Error::Retry(RetryCause::RestoreEnded));
         }
 
         let restores = self.restores;

@@ -18,7 +18,7 @@ use super::{TopicRestores, final_error};
 use crate::core::Core;
 use crate::core::remote::restore::{LoadError, partitions, unusable};
 use crate::core::remote::store::BackupStore;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 
 /// How many tiered partitions are loaded at a time. Copies pass through memory, so they are loaded one by one.
 const CONCURRENT_PARTITIONS: usize = 32;
@@ -81,13 +81,13 @@ async fn load(
         stored.is_some_and(|stored| stored.replica_id != new.replica)
     });
     if has_former_replica {
-        return Err(Error::Busy);
+        return Err(Error::Retry(RetryCause::FormerReplicaPresent));
     }
 
     let groups = assigned.iter().map(|new| new.set.raft_group).collect();
     let _withheld = restores.replicas.withhold(groups).await;
     if !is_running() {
-        return Err(Error::Busy);
+        return Err(Error::Retry(RetryCause::RestoreEnded));
     }
 
     let plan = Plan::read(store, &restore.plan)
@@ -99,7 +99,7 @@ async fn load(
     for part in assigned.chunks(concurrency) {
         // Once the restore has ended, the remaining replicas catch up from their leaders or are not needed.
         if !is_running() {
-            return Err(Error::Busy);
+            return Err(Error::Retry(RetryCause::RestoreEnded));
         }
 
         let loads = part

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::choice::Source;
 use crate::core::Core;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::metadata::terms::newest_term;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -65,7 +65,9 @@ pub(super) async fn kept_groups(
 
     let listing = list_former_readers(core, source.topic.topic_id);
     let groups = tokio::time::timeout(LISTING_LIMIT, listing).await;
-    groups.map(Some).map_err(|_| Error::CoordinatorLoading)
+    groups
+        .map(Some)
+        .map_err(|_| Error::Retry(RetryCause::CoordinatorUnavailable))
 }
 
 fn can_use_kept_offsets(live: &State, source: &Source) -> bool {

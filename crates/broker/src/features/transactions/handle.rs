@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Transactions;
 use super::lost_records::KnownRepairs;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::metadata::{Budget, Grower, Reservation};
 use crate::offsets_partition::{
     CoordinatorHandle, OffsetsPartitionState, OffsetsReplica, Reply, transaction_entry,
@@ -68,7 +68,7 @@ impl TransactionCoordinator {
         self.mailbox
             .try_send(request)
             .map_err(|error| match error {
-                TrySendError::Full(_) => Error::Busy,
+                TrySendError::Full(_) => Error::Retry(RetryCause::CoordinatorQueueFull),
                 TrySendError::Closed(_) => Error::NotCoordinator(None),
             })?;
 

@@ -13,7 +13,7 @@ use floe_transaction::{Phase, Record};
 
 use super::Transactions;
 use crate::core::Core;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::features::transactions::handle::TransactionCoordinator;
 
 /// How many transactional ids one page has.
@@ -88,7 +88,7 @@ impl Transactions {
 
             let leader = self.core.live_leader(set);
             if !is_served_here && leader.is_none_or(|leader| leader == self.core.config.node_id) {
-                return Err(Error::CoordinatorLoading);
+                return Err(Error::Retry(RetryCause::CoordinatorUnavailable));
             }
         }
         Ok(())
@@ -158,7 +158,7 @@ impl Transactions {
             }
             if coordinator.replica.serving_epoch().is_ok() {
                 let read = coordinator.replica.read_index().await;
-                read.map_err(|_| Error::CoordinatorLoading)?;
+                read.map_err(|_| Error::Retry(RetryCause::CoordinatorUnavailable))?;
                 confirmed.push(coordinator);
             }
         }

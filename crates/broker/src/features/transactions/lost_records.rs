@@ -26,7 +26,7 @@ use futures::future::join_all;
 use super::handle::TransactionCoordinator;
 use super::{Transactions, peers};
 use crate::core::Core;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 
 /// The number of a marker that only asks about the open transaction. Transactions are numbered from 1.
 pub(super) const QUESTION: TransactionNumber = TransactionNumber(0);
@@ -313,7 +313,9 @@ async fn ask_partition(
     let core = &transactions.core;
     match tokio::time::timeout(ANSWER_WAIT, asking).await {
         Ok(is_lost) => Ok(is_lost),
-        Err(_) if has_replicas(core, key, is_needed) => Err(Error::CoordinatorLoading),
+        Err(_) if has_replicas(core, key, is_needed) => {
+            Err(Error::Retry(RetryCause::PartitionUnchecked))
+        }
         Err(_) => Ok(false),
     }
 }

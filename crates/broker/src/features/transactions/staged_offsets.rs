@@ -18,7 +18,7 @@ use floe_rpc::{CommitOffsets, Verification};
 
 use super::Transactions;
 use super::requests::TransactionalProducer;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::features::groups::handle::Coordinator;
 use crate::features::groups::lost_offsets::check_token_holder;
 use crate::features::groups::offsets::{
@@ -191,11 +191,11 @@ fn kafka_refusal(error: Error) -> Error {
             }
             OffsetsRefusal::WrongKind {
                 kind: MembershipKind::Classic | MembershipKind::Consumer,
-            } => Error::CoordinatorLoading,
+            } => Error::Retry(RetryCause::GroupChanging),
             OffsetsRefusal::UnknownMember { .. }
             | OffsetsRefusal::WrongKind { .. }
             | OffsetsRefusal::HasMembers => MemberRefusal::UnknownMember.into(),
-            OffsetsRefusal::NotFenced => Error::CoordinatorLoading,
+            OffsetsRefusal::NotFenced => Error::Retry(RetryCause::GroupChanging),
             _ => retry_if_ended(error),
         },
         _ => error,

@@ -18,7 +18,7 @@ use floe_rpc::{
     QueueRecords, QueueRedrive, QueueRedriven, QueueReopen, RemoveQueueTopics, WireBatch,
 };
 
-use crate::error::{Error, ShareError};
+use crate::error::{Error, RetryCause};
 use crate::features::queues::assignment::ShareAssignment;
 use crate::features::queues::fetch::{LockedRecords, ShareFetch};
 use crate::features::queues::sessions::ShareSession;
@@ -327,7 +327,7 @@ impl ClientService {
         let broker = self.with_topics(Operation::Read, topics).await?;
 
         match self.admin(broker).redrive_letters(&request).await {
-            Err(Error::Share(ShareError::Full)) => Ok(QueueRedriven::Full),
+            Err(Error::Retry(RetryCause::TooManyOpenRecords)) => Ok(QueueRedriven::Full),
             outcome => outcome,
         }
     }

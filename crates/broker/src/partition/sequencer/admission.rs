@@ -11,7 +11,6 @@ use std::time::Duration;
 use floe_model::ProducerId;
 
 use super::Sequencer;
-use crate::error::Error;
 use crate::partition::producer::{BatchIdentity, Producers};
 
 impl Sequencer {
@@ -28,14 +27,13 @@ impl Sequencer {
         (producers.len() + self.unapplied.len() + self.markers.len()) as u64
     }
 
-    /// Refuses a batch for which there is no room.
-    pub(super) fn delay(&mut self, batch: BatchIdentity, is_new: bool, now: Duration) -> Error {
+    /// Notes that a batch is refused because there is no room for it.
+    pub(super) fn delay(&mut self, batch: BatchIdentity, is_new: bool, now: Duration) {
         // Remembering every new producer would take the memory that its refusal saves. The later batches of one that
         // is not remembered start the wait for a predecessor, which brings it into the table.
         if !is_new || self.missing.has(batch.producer_id) {
             self.missing.refused(batch, now);
         }
-        Error::Busy
     }
 
     /// Charges the batch or marker that was queued last as a new producer, until it has an outcome.

@@ -148,14 +148,29 @@ fn a_refusal_takes_everything_behind_it_along() {
     let mut first = waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
     let entry = sequencer.next_entry(NOW).unwrap();
     let mut second = waiting(sequencer.append(new_batch(1, Some(1)), &none, NOW));
-    sequencer.refused(&entry.ids, &Error::Busy, EPOCH, NOW);
-    assert_eq!(outcome(&mut first), Some(Err(Error::Busy)));
-    assert_eq!(outcome(&mut second), Some(Err(Error::Busy)));
+    sequencer.refused(
+        &entry.ids,
+        &Error::Retry(RetryCause::WriteBacklog),
+        EPOCH,
+        NOW,
+    );
+    assert_eq!(
+        outcome(&mut first),
+        Some(Err(Error::Retry(RetryCause::WriteBacklog)))
+    );
+    assert_eq!(
+        outcome(&mut second),
+        Some(Err(Error::Retry(RetryCause::WriteBacklog)))
+    );
     sequencer.enter(EPOCH, NOW).unwrap();
     let third = sequencer
         .append(new_batch(1, Some(2)), &none, NOW)
         .unwrap_err();
-    assert_eq!(third, Error::NotLeader(None), "it would be behind a gap");
+    assert_eq!(
+        third,
+        Error::Retry(RetryCause::EarlierBatchMissing),
+        "it would be behind a gap"
+    );
     waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
 }
 
@@ -167,7 +182,10 @@ fn an_unknown_outcome_closes_the_epoch_and_a_new_one_forgets_the_overlay() {
     let entry = sequencer.next_entry(NOW).unwrap();
     sequencer.unknown(&entry.ids, &Error::Timeout, EPOCH, NOW);
     assert_eq!(outcome(&mut first), Some(Err(Error::Timeout)));
-    assert_eq!(sequencer.enter(EPOCH, NOW), Err(Error::NotLeader(None)));
+    assert_eq!(
+        sequencer.enter(EPOCH, NOW),
+        Err(Error::Retry(RetryCause::EarlierWriteFailed))
+    );
     let next = LeaderEpoch(EPOCH.0 + 1);
     sequencer.enter(next, NOW).unwrap();
     waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
@@ -197,7 +215,7 @@ fn an_epoch_that_is_over_is_not_entered_again() {
     waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
     assert_eq!(
         sequencer.enter(LeaderEpoch(EPOCH.0 - 1), NOW),
-        Err(Error::NotLeader(None))
+        Err(Error::Retry(RetryCause::LeaderEpochChanged))
     );
     let again = sequencer.append(new_batch(1, Some(0)), &none, NOW);
     assert!(
@@ -217,7 +235,10 @@ fn who_lets_go_answers_at_once_and_waits_for_what_is_in_flight() {
     sequencer.fail_pending(NOW);
     assert_eq!(outcome(&mut first), Some(Err(Error::Timeout)));
     assert_eq!(outcome(&mut second), Some(Err(Error::NotLeader(None))));
-    assert_eq!(sequencer.enter(EPOCH, NOW), Err(Error::NotLeader(None)));
+    assert_eq!(
+        sequencer.enter(EPOCH, NOW),
+        Err(Error::Retry(RetryCause::EarlierWriteFailed))
+    );
     sequencer.committed(&entry.ids, Offset(0), EPOCH);
     sequencer.enter(EPOCH, NOW).unwrap();
 }
@@ -336,7 +357,7 @@ impl World {
             // Only the newest proposal can be refused: earlier ones are in the log already.
             Step::Refuse => {
                 if let Some(entry) = self.in_flight.pop_back() {
-                    let busy = Error::Busy;
+                    let busy = Error::Retry(RetryCause::WriteBacklog);
                     self.sequencer.refused(&entry.ids, &busy, entry.epoch, NOW);
                 }
             }
@@ -383,7 +404,11 @@ fn a_second_batch_never_overtakes_the_first_of_a_new_producer() {
     let early = sequencer
         .append(new_batch(1, Some(1)), &none, NOW)
         .unwrap_err();
-    assert_eq!(early, Error::NotLeader(None), "to be tried again, no gap");
+    assert_eq!(
+        early,
+        Error::Retry(RetryCause::EarlierBatchMissing),
+        "to be tried again, no gap"
+    );
     waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
     waiting(sequencer.append(new_batch(1, Some(1)), &none, NOW));
 }
@@ -399,8 +424,14 @@ fn a_delayed_first_batch_is_not_overtaken_when_room_comes_and_goes() {
         sequencer.append(batch, &none, now).err()
     };
     for after_s in [0, 40, 80] {
-        assert_eq!(refusal(0, 0, after_s), Some(Error::Busy));
-        assert_eq!(refusal(1, 1, after_s), Some(Error::NotLeader(None)));
+        assert_eq!(
+            refusal(0, 0, after_s),
+            Some(Error::Retry(RetryCause::TooManyProducers))
+        );
+        assert_eq!(
+            refusal(1, 1, after_s),
+            Some(Error::Retry(RetryCause::EarlierBatchMissing))
+        );
     }
     assert_eq!(refusal(1, 0, 81), None);
     assert_eq!(refusal(0, 1, 81), None, "it is known by now");
@@ -413,7 +444,7 @@ fn a_forgotten_producer_goes_on_where_it_was() {
     let first_try = sequencer
         .append(new_batch(1, Some(70)), &none, NOW)
         .unwrap_err();
-    assert_eq!(first_try, Error::NotLeader(None));
+    assert_eq!(first_try, Error::Retry(RetryCause::EarlierBatchMissing));
     let later = NOW + std::time::Duration::from_secs(120);
     waiting(sequencer.append(new_batch(1, Some(70)), &none, later));
 }

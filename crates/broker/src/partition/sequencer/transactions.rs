@@ -20,7 +20,7 @@ use floe_model::{
 use floe_record::{StampedBatch, marker_batch};
 
 use super::{Answer, BatchId, NewBatch, NextEntry, SequencedBatch, Sequencer};
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::partition::PartitionState;
 use crate::partition::producer::{BatchIdentity, Verdict, check_sequence};
 
@@ -128,7 +128,8 @@ impl Sequencer {
             self.check_verification(batch, verification, state, now)?;
             if state.transactions.aborted.len() as u64 >= self.room.aborts {
                 let is_new = self.is_new(batch.producer_id, &state.producers);
-                return Err(self.delay(*batch, is_new, now));
+                self.delay(*batch, is_new, now);
+                return Err(Error::Retry(RetryCause::TooManyAbortedTransactions));
             }
         }
 
@@ -204,7 +205,7 @@ impl Sequencer {
         let id = marker.producer_id;
         if let Some(pending) = self.markers.get(&id) {
             if pending.marker.number < marker.number {
-                return Err(Error::Busy);
+                return Err(Error::Retry(RetryCause::MarkerPending));
             }
 
             // This is a retry, which waits for the pending marker in place of the callers that have given up.
@@ -222,7 +223,7 @@ impl Sequencer {
         // A transaction that has added the partition without writing to it would add its producer with the marker.
         let is_new = self.is_new(id, &state.producers);
         if is_new && self.producer_count(&state.producers) >= self.room.marked_producers {
-            return Err(Error::Busy);
+            return Err(Error::Retry(RetryCause::TooManyProducers));
         }
 
         let answer = self.accept_marker(marker, timestamp_ms);
@@ -242,7 +243,7 @@ impl Sequencer {
         state: &PartitionState,
     ) -> Result<Option<Answer>, Error> {
         if self.markers.contains_key(&producer_id) {
-            return Err(Error::Busy);
+            return Err(Error::Retry(RetryCause::MarkerPending));
         }
 
         let Some(opening) = state.transactions.opening_of(producer_id) else {

@@ -1,5 +1,6 @@
 //! The final backup of a deleted topic, and restores that replace a topic.
 
+use floe_broker::api::{Error, RetryCause};
 use floe_broker::list_backups;
 use floe_client::{Admin, ErrorKind, RestoreTopicRequest, TopicRestoreDetails};
 use floe_model::{Level, NodeId, PartitionIndex};
@@ -354,6 +355,29 @@ async fn a_topic_reopens_if_its_replacement_never_arrives() {
 
     eventually("the topic to reopen", async || !is_closed(&broker, key)).await;
     assert_eq!(try_write(&cluster, key).await, Some(1));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_producer_to_a_closing_topic_learns_why_and_is_no_back_pressure() {
+    let (cluster, admin, key) = with_recreated_topic(&TIERED).await;
+    let (_, leader) = cluster.leader(key).await;
+    let is_refused = async || {
+        let outcome = produce(&leader, key, batch_of(1_000, &["value"], None)).await;
+        outcome == Err(Error::Retry(RetryCause::TopicClosing))
+    };
+
+    set_fault(&cluster, SLOW, true);
+    tokio::select! {
+        outcome = admin.delete_topic("orders") => panic!("too early: {outcome:?}"),
+        () = eventually("the refusal", is_refused) => {}
+    }
+    set_fault(&cluster, SLOW, false);
+
+    let metrics = leader.metrics_text();
+    let refusals = r#"floe_retriable_refusals_total{cause="topic_closing"} 1"#;
+    assert!(metrics.contains(refusals), "{metrics}");
+    assert!(!metrics.contains("floe_backpressure_total"), "{metrics}");
     cluster.stop().await;
 }
 

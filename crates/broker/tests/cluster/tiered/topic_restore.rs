@@ -70,7 +70,7 @@ async fn begin_slowly(cluster: &Cluster, node: NodeId) -> TopicRestore {
 pub(super) async fn outcome_of(cluster: &Cluster, report: &TopicRestore) -> Result<(), Error> {
     let ask = |broker: Broker| async move {
         let is_complete = broker.await_topic_restore(report.topic_id).await?;
-        is_complete.then_some(()).ok_or(Error::Busy)
+        is_complete.then_some(()).ok_or(Error::Timeout)
     };
     somewhere(cluster, ask).await
 }

@@ -1,7 +1,7 @@
 //! Producers and consumers that outlive a `floe log repair` in a cluster.
 
 use floe_broker::Broker;
-use floe_broker::api::{Error, Fetch};
+use floe_broker::api::{Error, Fetch, RetryCause};
 use floe_env::Env;
 use floe_model::TransactionOutcome::{Abort, Commit};
 use floe_model::{Offset, TransactionError};
@@ -50,7 +50,7 @@ async fn commit_is_postponed(cluster: &Cluster, producer: &Producer) {
     eventually("the commit to be postponed", async || {
         let broker = cluster.broker(coordinator_of(cluster, name).await.0);
         let ended = broker.end_transaction(producer.sender.clone(), Commit, false);
-        ended.await.unwrap_err() == Error::CoordinatorLoading
+        ended.await.unwrap_err() == Error::Retry(RetryCause::PartitionUnchecked)
     })
     .await;
 }

@@ -9,7 +9,7 @@ use floe_group::{Action, MemberRequest, size};
 use floe_model::GroupName;
 
 use super::{ActiveCoordinator, now_ms};
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::metadata::Grower;
 
 /// A coordinator logs at most one warning about its groups in this time.
@@ -83,7 +83,7 @@ impl ActiveCoordinator {
         }
         // Requests pile up in a group while the controller is unreachable, even if they add nothing in the end.
         if held > 0 && pending > self.budget.limit() {
-            return Err(Error::Busy);
+            return Err(Error::Retry(RetryCause::GroupChangesPending));
         }
         Ok(growth.max(held))
     }

@@ -22,7 +22,7 @@ use floe_model::{Offset, timeouts};
 use floe_rpc::{KeySelection, Latest, LatestPage, Payload};
 
 use super::Tables;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::features::fetch::WAIT_MAX;
 use crate::features::tables::replica::IndexedReplica;
 use crate::metadata::METADATA_TIMEOUT;
@@ -161,7 +161,9 @@ impl Tables {
         from: Offset,
     ) -> Result<(), Error> {
         let waiting = &self.indexes.waiting;
-        let _permit = waiting.try_acquire().map_err(|_| Error::Busy)?;
+        let _permit = waiting
+            .try_acquire()
+            .map_err(|_| Error::Retry(RetryCause::TooManyWatches))?;
 
         let leadership_changed = replica.leadership_changed.notified();
         replica.partition.serving_epoch()?;
@@ -193,7 +195,7 @@ async fn confirm_leadership(replica: &IndexedReplica) -> Result<(), Error> {
 
     // Prefer the partition's own error, which is more specific.
     partition.serving_epoch()?;
-    Err(Error::NotLeader(None))
+    Err(Error::Retry(RetryCause::LeadershipUnconfirmed))
 }
 
 /// Checks the limits of a request, sorts its keys, and drops those of earlier pages.

@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::records::{CopiedRecord, RecordReader};
 use super::{committed, expired};
 use crate::core::Core;
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::features::tables::Tables;
 use crate::features::tables::replica::IndexedReplica;
 
@@ -41,7 +41,9 @@ pub(super) async fn read(
         let is_added = match page.push(record, is_first) {
             Ok(is_added) => is_added,
             // A client fetches an oversized record as a consumer would, which it can do only once the record is stable.
-            Err(error) if offset >= found.end && error != Error::Busy => {
+            Err(error)
+                if offset >= found.end && error != Error::Retry(RetryCause::FetchMemoryFull) =>
+            {
                 return Err(Error::BehindTransaction(found.end));
             }
             Err(error) => return Err(error),
@@ -119,7 +121,7 @@ impl<'a> PageBuilder<'a> {
             self.memory = self.core.fetch_budget.take(None, size_bytes.max(bytes_max));
             if self.memory.is_none() {
                 return if is_first {
-                    Err(Error::Busy)
+                    Err(Error::Retry(RetryCause::FetchMemoryFull))
                 } else {
                     Ok(false)
                 };

@@ -16,7 +16,7 @@ use proptest::prelude::*;
 use tokio::sync::Semaphore;
 
 use super::Verification::{self, Failed, Impossible, Skipped};
-use crate::error::Error;
+use crate::error::{Error, RetryCause};
 use crate::partition::missing::LeaderTerm;
 use crate::partition::sequencer::{Answer, NewBatch, SequencedBatch, Sequencer};
 use crate::partition::transactions::tests::{apply, batch, marker};
@@ -106,7 +106,10 @@ fn without_room_only_the_marker_of_a_new_producer_waits() {
         let queued = leader.sequencer.append_marker(&marker, 0, &leader.state);
         queued.err()
     };
-    assert_eq!((end(ID), end(ID + 1)), (None, Some(Error::Busy)));
+    assert_eq!(
+        (end(ID), end(ID + 1)),
+        (None, Some(Error::Retry(RetryCause::TooManyProducers)))
+    );
 }
 
 #[test]
@@ -234,7 +237,7 @@ fn later_batches_wait_for_one_whose_verification_can_be_retried() {
     );
     assert_eq!(
         leader.refusal(write(0, 2), passed(2)),
-        Error::NotLeader(None)
+        Error::Retry(RetryCause::EarlierBatchMissing)
     );
     leader.send(write(0, 1), passed(2)).unwrap();
     leader.send(write(0, 2), Skipped).unwrap();
@@ -245,7 +248,7 @@ fn an_expired_producer_is_accepted_long_before_its_transaction_times_out() {
     let mut leader = Leader::new();
     assert_eq!(
         leader.refusal(write(0, 40), passed(9)),
-        Error::NotLeader(None)
+        Error::Retry(RetryCause::EarlierBatchMissing)
     );
     leader.now += Duration::from_secs(4);
     leader.send(write(0, 40), passed(9)).unwrap();
@@ -255,7 +258,10 @@ fn an_expired_producer_is_accepted_long_before_its_transaction_times_out() {
 fn a_transaction_with_its_own_epoch_must_begin_at_sequence_zero() {
     let mut leader = Leader::new();
     let passed = Verification::PassedInOwnEpoch(TransactionNumber(1));
-    assert_eq!(leader.refusal(write(0, 1), passed), Error::NotLeader(None));
+    assert_eq!(
+        leader.refusal(write(0, 1), passed),
+        Error::Retry(RetryCause::EarlierBatchMissing)
+    );
     leader.now += Duration::from_secs(4);
     assert_eq!(
         leader.refusal(write(0, 1), passed),
@@ -284,7 +290,7 @@ fn after_an_idle_week_and_a_restart_only_the_next_batch_is_accepted_at_once() {
         leader.state = snapshot::decode(&saved).unwrap();
         assert_eq!(
             leader.refusal(write(2), verification),
-            Error::NotLeader(None)
+            Error::Retry(RetryCause::EarlierBatchMissing)
         );
         leader.send(write(1), verification).unwrap();
         leader.send(write(2), verification).unwrap();
@@ -312,7 +318,7 @@ fn a_resend_in_order_ends_the_wait_for_a_batch_that_a_repair_has_lost() {
         for sequence in [3, 2, 3] {
             assert_eq!(
                 leader.refusal(write(sequence), Impossible),
-                Error::NotLeader(None)
+                Error::Retry(RetryCause::EarlierBatchMissing)
             );
         }
         leader.send(write(2), Impossible).unwrap();
@@ -353,7 +359,7 @@ fn after_a_repair_no_batch_overtakes_one_that_waits_at_a_failed_leader() {
         leader.sequencer.leader_term = LeaderTerm::begun(later, leader.now, false);
         for _ in 0..3 {
             let refusal = leader.refusal(write(hanging + 1), Impossible);
-            assert_eq!(refusal, Error::NotLeader(None));
+            assert_eq!(refusal, Error::Retry(RetryCause::EarlierBatchMissing));
             leader.now += Duration::from_secs(20);
         }
         leader.send(write(hanging), Impossible).unwrap();
@@ -378,7 +384,10 @@ fn an_orphan_joins_no_other_transaction_and_can_be_aborted_by_force() {
     assert_eq!(force(ID + 1, None), Ok(false));
     assert_eq!(force(ID, Some(Offset(1))), Ok(false));
     assert_eq!(force(ID, Some(Offset(0))), Ok(true));
-    assert_eq!(force(ID, None), Err(Error::Busy));
+    assert_eq!(
+        force(ID, None),
+        Err(Error::Retry(RetryCause::MarkerPending))
+    );
     leader.commit();
     assert!(!leader.state.transactions.has_open());
     assert_eq!(leader.state.transactions.aborted.len(), 1);

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use floe_broker::api::Error;
+use floe_broker::api::{Error, RetryCause};
 use floe_broker::{Broker, NodeConfig};
 use floe_model::TransactionOutcome::{Abort, Commit};
 use floe_model::{Level, NodeId, Offset};
@@ -169,7 +169,8 @@ async fn new_transactions_wait_at_the_budget_until_records_are_deleted() {
         writer.end(&cluster, Abort).await;
     }
     eventually("a full budget", || async {
-        writer.send(&broker, 0, &["three"], true).await == Err(Error::Busy)
+        writer.send(&broker, 0, &["three"], true).await
+            == Err(Error::Retry(RetryCause::TooManyAbortedTransactions))
     })
     .await;
     open.write(&cluster, &["two"]).await;
