@@ -22,6 +22,7 @@ use clap::{Args, Subcommand};
 use floe_model::units::{parse_bytes, parse_duration};
 use floe_process::Signals;
 use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use tokio_util::sync::CancellationToken;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
@@ -203,6 +204,12 @@ pub(crate) struct FailoverArgs {
 /// Runs `floe bench`. The first signal stops the measurement and removes the temporary topic or directory. A
 /// second signal exits without waiting for the cleanup.
 pub(crate) async fn run(command: BenchCommand) -> Result<(), CommandError> {
+    if floe_server::version::is_experiment() {
+        say(
+            "note: this is an experiment build, which is slower than a release; do not publish its figures",
+        );
+    }
+
     let mut signals = Signals::install()?;
     let stop = CancellationToken::new();
     let bench = measure(command, &stop);
