@@ -59,6 +59,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "client",
         &["rpc", "record", "access", "env", "model", "tls"],
     ),
+    ("admin", &["client", "metadata", "model"]),
     ("web", &["env"]),
     (
         "apps",
@@ -82,6 +83,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "console",
         &[
+            "admin",
             "apps",
             "broker",
             "client",
@@ -138,9 +140,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "server", "process", "apps", "broker", "console", "client", "demo", "jepsen",
-            "metadata", "journal", "record", "access", "env", "model", "tls", "token", "remote",
-            "registry",
+            "server", "process", "apps", "broker", "admin", "client", "demo", "jepsen", "metadata",
+            "journal", "record", "access", "env", "model", "tls", "token", "remote", "registry",
         ],
     ),
     (

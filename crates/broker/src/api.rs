@@ -10,14 +10,10 @@ pub use floe_group::{
 };
 pub use floe_kafka_client::{Endpoint, Login, Sources};
 pub use floe_metadata::{
-    ClientListener, ConfigEdit, DEAD_LETTER_CONTENT_DENIED, Effect, MetadataRefusal, MoveRate,
-    Origin, SETTINGS, SHARE_SETTINGS, Setting, SettingKind, ShareEdit, ShareSetting,
-    ShareSettingKind, StoredCompression, TopicConfig, TopicDefaults, setting, setting_at,
-    settings_table,
-};
-pub use floe_metadata::{
-    DEAD_LETTER_TOPIC, DeadLetterNeeds, QueueProblem, QueueSetup, ShareSettings, ShareStart,
-    TopicFacts,
+    ClientListener, ConfigEdit, DEAD_LETTER_CONTENT_DENIED, DEAD_LETTER_TOPIC, Effect,
+    MetadataRefusal, MoveRate, Origin, SETTINGS, SHARE_SETTINGS, Setting, SettingKind, ShareEdit,
+    ShareSetting, ShareSettingKind, ShareSettings, StoredCompression, TopicConfig, TopicDefaults,
+    setting, setting_at, settings_table,
 };
 pub use floe_queue::{Acknowledgement, Acquired, Outcome};
 pub use floe_rpc::{

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use floe_console::LogPosition;
+use floe_admin::offsets::LogPosition;
 use floe_model::units::parse_duration;
 use floe_process::failure::CommandError;
 use floe_process::program::quoted;

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_admin::offsets::{LogPosition, find_group_offsets};
+use floe_admin::queues::{QueueImpact, TopicsChange};
+use floe_admin::topics::{TopicChangeEffect, TopicDocument};
 use floe_client::{Admin, ElectLeaders, Offset, PartitionIndex, Start, TopicName, TopicPartition};
 use floe_model::ordering::CollectMap as _;
 use floe_model::units::setting_value;
@@ -14,10 +17,8 @@ use serde_json::{Value, json};
 
 use crate::api::outages::{check_leaders, unplanned};
 use crate::api::{Api, no_such_path, queue_changes, schema_changes, topic_defaults};
-use crate::documents::{QueueImpact, TopicChangeEffect, TopicDocument, TopicsChange};
 use crate::error::ApiError;
 use crate::query::parameter;
-use crate::{LogPosition, find_group_offsets};
 
 /// The timeout for requests that change the cluster.
 pub(crate) const WORK_TIMEOUT: Duration = Duration::from_secs(30);

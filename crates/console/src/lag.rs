@@ -3,13 +3,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use floe_admin::health::STUCK_AFTER;
 use serde::Serialize;
 
 /// A consumer group counts as keeping up if its oldest unread record is at most this old. The limit allows for
 /// members committing only about once per second.
 const SOON_MS: i64 = 10_000;
 /// A group is stalled if it has unread records and its committed offset has not changed for this long.
-pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const STALLED_AFTER: Duration = STUCK_AFTER;
 /// The longest and shortest period over which the trend is computed.
 const TREND: Duration = Duration::from_secs(30);
 const TREND_MIN: Duration = Duration::from_secs(4);

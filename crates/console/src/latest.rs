@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_access::Principal;
+use floe_admin::topics::RecordRow;
 use floe_client::{Error, ErrorKind, PartitionIndex, Table};
 use floe_model::{Level, bytes_from_hex};
 use floe_web::{Answer, Document, Request, StatusCode};
@@ -17,7 +18,6 @@ use serde_json::json;
 pub(crate) use self::stream::Watches;
 use crate::api::Api;
 use crate::decoding::Decoding;
-use crate::documents::RecordRow;
 use crate::error::ApiError;
 use crate::query::{flag, number};
 use crate::records::shown;

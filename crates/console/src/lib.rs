@@ -1,7 +1,7 @@
 //! A node's HTTP interface: health endpoints, metrics, the web console and its JSON API.
 //!
 //! Health and metrics come directly from the broker. All other data is fetched with the native client, cached
-//! as a snapshot of the cluster, and returned as the same [`documents`] that `floe ... -o json` prints.
+//! as a snapshot of the cluster, and returned as the documents of [`floe_admin`], which `floe ... -o json` also prints.
 //! `docs/http.md` describes the routes.
 //!
 //! Invariants:
@@ -14,15 +14,12 @@ mod audit;
 mod changes;
 mod cursor;
 mod decoding;
-pub mod documents;
 mod error;
 mod health;
 mod history;
 mod lag;
 mod latest;
 mod live;
-mod offsets;
-mod position;
 mod query;
 mod records;
 mod search;
@@ -30,7 +27,4 @@ mod server;
 mod snapshot;
 mod viewers;
 
-pub use offsets::{find_group_offsets, find_offsets};
-pub use position::LogPosition;
 pub use server::{Console, ConsoleOptions};
-pub use snapshot::complete_start_offsets;

@@ -1,8 +1,8 @@
 //! Parameters in the query of a request.
 
+use floe_admin::offsets::LogPosition;
 use floe_web::Request;
 
-use crate::LogPosition;
 use crate::error::ApiError;
 
 /// A parameter that must be there.

@@ -4,6 +4,8 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use floe_admin::offsets::{LogPosition, find_offsets};
+use floe_admin::topics::RecordRow;
 use floe_client::{
     Admin, ErrorKind, Message, Offset, PartitionIndex, PieceReader, Start, TopicName,
     TopicPartition,
@@ -18,11 +20,9 @@ use serde_json::json;
 use crate::api::Api;
 use crate::cursor::Cursor;
 use crate::decoding::Decoding;
-use crate::documents::RecordRow;
 use crate::error::ApiError;
 use crate::query::{flag, number, position};
 use crate::search::{Direction, Filter, Search, SearchPage, default_partitions};
-use crate::{LogPosition, find_offsets};
 
 /// The default and maximum number of records per response.
 const RECORDS: usize = 50;

@@ -13,6 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::Phase;
+use floe_admin::cluster::NodeRow;
+use floe_admin::health::{Diagnosis, Summary};
+use floe_admin::offsets::poll_offsets;
 use floe_broker::Broker;
 use floe_client::{
     AccessFault, Admin, Client, ClientBuilder, ClusterInfo, Error, GroupListing, GroupName,
@@ -23,11 +26,8 @@ use floe_env::{Env, Port};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, watch};
 
-pub(crate) use self::offset_requests::ask_ends;
-pub use self::offset_requests::complete_start_offsets;
-use self::offset_requests::{Positions, ask_positions, poll_offsets, sums};
+use self::offset_requests::{Positions, ask_positions, sums};
 use self::traffic::Traffic;
-use crate::documents::{Diagnosis, NodeRow, Summary};
 use crate::history::History;
 use crate::lag::{GroupLag, Point};
 

@@ -11,7 +11,7 @@ mod reading;
 mod source;
 
 use clap::Args;
-use floe_console::LogPosition;
+use floe_admin::offsets::LogPosition;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
 use floe_process::{Signals, real_env};

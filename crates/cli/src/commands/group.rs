@@ -9,9 +9,9 @@ mod restore;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
+use floe_admin::groups::{GroupRow, phase_name};
+use floe_admin::offsets::LogPosition;
 use floe_client::{ErrorKind, GroupList, GroupListing, Offset, PartitionIndex};
-use floe_console::LogPosition;
-use floe_console::documents::{GroupRow, phase_name};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
 use serde::Serialize;
@@ -155,7 +155,7 @@ pub(crate) async fn find_offsets(
     topic: &str,
     place: LogPosition,
 ) -> Result<BTreeMap<PartitionIndex, Offset>, floe_client::Error> {
-    floe_console::find_offsets(&connection.admin(), topic, place).await
+    floe_admin::offsets::find_offsets(&connection.admin(), topic, place).await
 }
 
 async fn delete(args: DeleteArgs) -> Result<(), CommandError> {

@@ -16,8 +16,9 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use floe_admin::queues::QueueImpact;
+use floe_admin::topics::{PartitionRow, TopicDocument, TopicRow};
 use floe_client::{ErrorKind, Start, TopicId, TopicInfo, TopicSizes};
-use floe_console::documents::{PartitionRow, QueueImpact, TopicDocument, TopicRow};
 use floe_model::ordering::OrderBy as _;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;

@@ -6,10 +6,10 @@ mod orphans;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
+use floe_admin::transactions::{TransactionPartition, TransactionRow, TransactionRows};
 use floe_client::{
     Level, TopicInfo, TransactionInfo, TransactionList, TransactionPhase, UpgradeCluster,
 };
-use floe_console::documents::{TransactionPartition, TransactionRow, TransactionRows};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
 

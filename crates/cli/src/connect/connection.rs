@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use floe_admin::health::{Diagnosis, FindingRow};
 use floe_client::{Admin, Client, ClientBuilder, Error, ErrorKind, TopicName};
-use floe_console::documents::{Diagnosis, FindingRow};
 use floe_env::Env;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::nearest::nearest;

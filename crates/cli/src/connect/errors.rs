@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use floe_admin::health::FindingRow;
 use floe_client::{Error, ErrorCode, ErrorKind, FailureDetail, TopicName};
-use floe_console::documents::FindingRow;
 use floe_env::Env;
 use floe_process::failure::{CommandError, ExitStatus};
 use futures::future::select_ok;

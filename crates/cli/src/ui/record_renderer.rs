@@ -1,7 +1,7 @@
 //! Turns records into the bytes that `floe consume`, `floe get` and `floe watch` print.
 
+use floe_admin::topics::RecordRow;
 use floe_client::Message;
-use floe_console::documents::RecordRow;
 use floe_registry::{Decoded, DecodedRecord};
 
 use crate::arguments::OutputForm;

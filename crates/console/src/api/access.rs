@@ -2,6 +2,8 @@
 //!
 //! Invariant: the lists are read with the viewer's own client, so the cluster authorizes every request.
 
+use floe_admin::cluster::access_word;
+use floe_admin::security::{AclRow, QuotaRow, UserRow};
 use floe_client::AccessQuestion;
 use floe_web::{Document, Request, StatusCode};
 use serde::Serialize;
@@ -9,7 +11,6 @@ use serde_json::{Value, json};
 
 use super::Api;
 use super::list::{ListPage, contains};
-use crate::documents::{AclRow, QuotaRow, UserRow, access_word};
 use crate::error::ApiError;
 
 impl Api {

@@ -1,11 +1,11 @@
 //! Builds the API's JSON response that says what a restore would bring back.
 
+use floe_admin::cluster::RemoteDocument;
 use floe_web::{Document, Request};
 use serde_json::json;
 
 use super::Api;
 use super::list::{ListPage, contains};
-use crate::documents::RemoteDocument;
 use crate::error::ApiError;
 
 impl Api {

@@ -3,6 +3,9 @@
 use std::cmp::Reverse;
 
 use floe_access::{Principal, UserName};
+use floe_admin::cluster::{NodeRow, StatusDocument};
+use floe_admin::health::{hidden_replicas, stopped_without};
+use floe_admin::topics::live_leader;
 use floe_client::{NodeId, PartitionInfo, PartitionKey, TopicInfo};
 use floe_model::ordering::OrderBy as _;
 use floe_web::Document;
@@ -13,7 +16,6 @@ use super::Api;
 use super::groups::{GroupView, rank};
 use super::nodes::find_node;
 use super::topics::{TopicView, rate};
-use crate::documents::{NodeRow, StatusDocument, hidden_replicas, live_leader, stopped_without};
 use crate::error::ApiError;
 use crate::snapshot::ClusterSnapshot;
 

@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use floe_admin::groups::{GroupDocument, GroupRow, oldest_unread, phase_name};
+use floe_admin::health::{AdviceKind, AdviceRow, ClientAdvice, STUCK_AFTER};
+use floe_admin::offsets::ask_ends;
 use floe_client::{Admin, GroupDescription};
 use floe_model::ordering::OrderBy as _;
 use floe_web::{Document, Request};
@@ -11,15 +14,11 @@ use serde_json::json;
 
 use super::list::{ListPage, contains};
 use super::{Api, alive};
-use crate::documents::{
-    AdviceKind, AdviceRow, ClientAdvice, GroupDocument, GroupRow, STUCK_AFTER, oldest_unread,
-    phase_name,
-};
 use crate::error::ApiError;
 use crate::lag::GroupLag;
 use crate::query::number;
 use crate::records::shown;
-use crate::snapshot::{ClusterSnapshot, GroupSnapshot, ask_ends};
+use crate::snapshot::{ClusterSnapshot, GroupSnapshot};
 
 /// The page of a group shows at most this many rows of advice, and this many blocking records.
 const ADVICE_MAX: usize = 50;

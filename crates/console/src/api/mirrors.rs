@@ -1,10 +1,10 @@
 //! Builds the API's JSON response about mirrors.
 
+use floe_admin::cluster::MirrorDocument;
 use floe_web::Document;
 use serde_json::json;
 
 use super::Api;
-use crate::documents::MirrorDocument;
 use crate::error::ApiError;
 
 impl Api {

@@ -2,13 +2,14 @@
 //!
 //! Invariant: the settings are read with the viewer's own client, so the node authorizes every request for them.
 
+use floe_admin::cluster::NodeRow;
+use floe_admin::topics::PartitionRow;
 use floe_client::{NodeId, PartitionInfo, PartitionKey, TopicInfo};
 use floe_web::{Document, Request, StatusCode};
 use serde_json::json;
 
 use super::Api;
 use super::list::{ListPage, contains};
-use crate::documents::{NodeRow, PartitionRow};
 use crate::error::ApiError;
 use crate::snapshot::ClusterSnapshot;
 

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
+use floe_admin::health::leaderless_partitions;
 use floe_client::{Admin, Error, ErrorKind, Start};
 use futures::FutureExt as _;
 
-use crate::documents::leaderless_partitions;
 use crate::error::ApiError;
 
 /// How long a user waits for a partition's leader, which is enough for an election.

@@ -8,6 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use floe_admin::offsets::LogPosition;
+use floe_admin::queues::{
+    DeadLetterTopic, NewQueue, PlannedTopics, QueueChecker, QueueImpact, QueueMove,
+    QueueProblemRow, count_new_jobs, queue_settings,
+};
 use floe_broker::api::{DEAD_LETTER_TOPIC, ShareSettings};
 use floe_client::{Admin, Error, Offset, QueueDescription, TopicName};
 use floe_model::units::setting_value;
@@ -19,12 +24,7 @@ use serde_json::{Value, json};
 use super::Api;
 use super::outages::{LEADER_TIMEOUT, check_leaders, is_outage};
 use super::queues::queue_error;
-use crate::LogPosition;
 use crate::changes::QUEUES_TIMEOUT;
-use crate::documents::{
-    DeadLetterTopic, NewQueue, PlannedTopics, QueueChecker, QueueImpact, QueueMove,
-    QueueProblemRow, count_new_jobs, queue_settings,
-};
 use crate::error::ApiError;
 
 /// The limit of a purge in one partition, which is a single commit in a partition that has just had a leader.

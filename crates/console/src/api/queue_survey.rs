@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_admin::queues::QueueDocument;
 use floe_client::{Admin, Error, ErrorKind, GroupName};
 use futures::{FutureExt as _, StreamExt as _};
 use serde::Serialize;
@@ -19,7 +20,6 @@ use tokio::sync::watch;
 
 use super::Api;
 use super::queues::{DESCRIBED_AT_ONCE, row};
-use crate::documents::QueueDocument;
 
 /// The pause after a round, for each queue in it. The survey so describes at most 50 queues per second on average.
 const PAUSE_PER_QUEUE: Duration = Duration::from_millis(20);

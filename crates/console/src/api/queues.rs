@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use floe_admin::queues::QueueDocument;
 use floe_client::{Admin, Error, ErrorKind, GroupName, TopicId, TopicName};
 use floe_model::ordering::OrderBy as _;
 use floe_web::{Document, Request};
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 use super::Api;
 use super::list::{ListPage, contains};
 use super::queue_survey::SurveyedQueues;
-use crate::documents::QueueDocument;
 use crate::error::ApiError;
 
 /// A queue whose coordinator does not answer within this time is listed with unknown figures.

@@ -1,5 +1,6 @@
 //! Builds the API's JSON responses about the subjects of the schema registry.
 
+use floe_admin::topics::SubjectRow;
 use floe_client::schema::{Liveness, RegistryErrorKind, SchemaQuery, SchemaReply, Subject};
 use floe_registry::{Registry, RegistryFault, VersionDocument};
 use floe_web::{Document, Request, StatusCode};
@@ -7,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::Api;
 use crate::decoding::registry_of;
-use crate::documents::SubjectRow;
 use crate::error::ApiError;
 use crate::query::{number, parameter};
 

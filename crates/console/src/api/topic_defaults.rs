@@ -1,5 +1,7 @@
 //! Lists, previews and changes the cluster-wide topic defaults.
 
+use floe_admin::queues::TopicsChange;
+use floe_admin::topics::DefaultsChange;
 use floe_client::{Admin, TopicDefaultEdits};
 use floe_model::units::setting_value;
 use floe_web::Document;
@@ -7,7 +9,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Api;
-use crate::documents::{DefaultsChange, TopicsChange};
 use crate::error::ApiError;
 
 #[derive(Deserialize)]

@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use floe_admin::offsets::{ask_ends, complete_start_offsets};
+use floe_admin::topics::{PartitionRow, TopicDocument, TopicRow};
 use floe_client::{Admin, PartitionInfo, PartitionKey, TopicInfo};
 use floe_model::ordering::OrderBy as _;
 use floe_web::{Document, Request};
@@ -12,9 +14,8 @@ use serde_json::json;
 use super::groups::GroupView;
 use super::list::{ListPage, contains};
 use super::{Api, alive};
-use crate::documents::{PartitionRow, TopicDocument, TopicRow};
 use crate::error::ApiError;
-use crate::snapshot::{ClusterSnapshot, ask_ends, complete_start_offsets};
+use crate::snapshot::ClusterSnapshot;
 
 /// The timeout for the details of a topic's page. The page shows a detail as unknown instead of waiting for a failed
 /// node.

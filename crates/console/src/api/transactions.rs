@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use floe_admin::transactions::TransactionRows;
 use floe_client::{ErrorKind, TransactionList};
 use floe_web::Document;
 use serde_json::json;
 
 use super::Api;
-use crate::documents::TransactionRows;
 use crate::error::ApiError;
 
 /// The maximum number of transactions in the response. The oldest are listed first.

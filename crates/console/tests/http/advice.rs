@@ -7,8 +7,8 @@ use floe_access::{
     AccessEdit, Grant, NamePattern, Operation, Permission, Principal, ResourceKind, Rule, Secret,
     UserName, password_edits,
 };
+use floe_admin::health::{AdviceKind, ClientAdvice};
 use floe_client::{Consumer, Start};
-use floe_console::documents::{AdviceKind, ClientAdvice};
 use floe_env::Port;
 use floe_model::Acks;
 use floe_testkit::eventually;

@@ -201,16 +201,16 @@ async fn an_open_transaction_counts_as_lag_and_does_not_move_the_end() {
     let plain = client.producer("orders").build().await.unwrap();
     plain.send(Record::new("plain")).await.unwrap();
 
-    let (first, end) = (PartitionIndex(0), floe_console::LogPosition::End);
+    let (first, end) = (PartitionIndex(0), floe_admin::offsets::LogPosition::End);
     let ends = admin.offsets("orders", Start::End).await.unwrap();
     let stable = admin.last_stable_offsets("orders").await.unwrap();
     assert_eq!(
         (ends[&first], stable[&first]),
         (Some(Offset(2)), Some(Offset(0)))
     );
-    let for_reader = floe_console::find_offsets(&admin, "orders", end).await;
+    let for_reader = floe_admin::offsets::find_offsets(&admin, "orders", end).await;
     assert_eq!(for_reader.unwrap()[&first], Offset(0));
-    let for_group = floe_console::find_group_offsets(&admin, "orders", end).await;
+    let for_group = floe_admin::offsets::find_group_offsets(&admin, "orders", end).await;
     assert_eq!(for_group.unwrap()[&first], Offset(2));
 
     seek(&client, "blocked", "orders", 0).await;

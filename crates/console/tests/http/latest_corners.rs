@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use floe_admin::health::Diagnosis;
 use floe_broker::api::{PartitionKey, Produce, ProducePart};
 use floe_client::{
     Acks, Change, Compression, ErrorKind, ListBuilder, Message, Offset, PartitionIndex, Table,
     Watch,
 };
-use floe_console::documents::Diagnosis;
 use futures::TryStreamExt as _;
 
 use super::latest::{PATH, create_table, listen};

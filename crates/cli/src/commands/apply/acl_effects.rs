@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_access::UserName;
+use floe_admin::security::AclRow;
 use floe_client::{
     AccessReport, Acl, AclHost, NamePattern, Operation, Permission, Phase, ResourceKind,
 };
-use floe_console::documents::AclRow;
 
 use super::plan::{Action, Change, ConsequenceKind};
 use crate::commands::security::acl::in_words;

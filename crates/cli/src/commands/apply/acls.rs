@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_access::{Access, Resource};
+use floe_admin::security::{AclRow, acl_warnings};
 use floe_client::{AccessQuestion, Acl, AclEdit, AclHost, NamePattern, ResourceKind};
-use floe_console::documents::{AclRow, acl_warnings};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use floe_admin::queues::{DroppedJobs, Removal};
 use floe_client::{AccessFault, Error};
-use floe_console::documents::{DroppedJobs, Removal};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use futures::FutureExt as _;

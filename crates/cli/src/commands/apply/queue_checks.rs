@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use floe_admin::queues::{PlannedTopics, QueueChecker, QueueProblemRow, queue_settings};
 use floe_client::{Error, QueueDescription, TopicInfo, TopicName};
-use floe_console::documents::{PlannedTopics, QueueChecker, QueueProblemRow, queue_settings};
 use floe_metadata::{
     QueueConflict, QueueProblem, QueueSetup, ShareSettings, TopicConfig, TopicFacts,
 };

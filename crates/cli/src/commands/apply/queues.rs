@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use floe_admin::queues::{DroppedJobs, NewQueue, Removal};
 use floe_client::{AlterQueueRequest, ErrorKind, GroupName};
-use floe_console::documents::{DroppedJobs, NewQueue, Removal};
 use floe_metadata::{DEAD_LETTER_TOPIC, ShareSetting, ShareSettingKind, ShareSettings};
 use floe_model::units::setting_value;
 use floe_process::failure::CommandError;

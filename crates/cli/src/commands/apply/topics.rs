@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use floe_admin::queues::Removal;
+use floe_admin::topics::{TopicChangeEffect, TopicRow};
 use floe_client::{
     AlterTopicPreview, AlterTopicRequest, CreateTopicRequest, ErrorKind, TopicInfo, TopicName,
     TopicSetting,
 };
-use floe_console::documents::{Removal, TopicChangeEffect, TopicRow};
 use floe_metadata::{EarlierDeletion, TopicConfig};
 use floe_model::Level;
 use floe_process::failure::CommandError;

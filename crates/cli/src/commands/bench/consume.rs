@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use floe_admin::offsets::LogPosition;
 use floe_client::{Client, Error, Offset, PartitionIndex, Start};
-use floe_console::LogPosition;
 use floe_env::Clock;
 use floe_process::failure::CommandError;
 use futures::FutureExt as _;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use floe_admin::offsets::{LogPosition, find_group_offsets, find_offsets};
 use floe_client::{Admin, Error, Offset, TopicId, TopicInfo, TopicName, TopicPartition};
-use floe_console::{LogPosition, find_group_offsets, find_offsets};
 
 use super::ConsumeArgs;
 use super::last::start_of_last;

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use floe_console::LogPosition;
+use floe_admin::offsets::LogPosition;
 
 use crate::arguments::{absolute_position, parse_position};
 
@@ -73,7 +73,7 @@ impl FromStr for ReadRange {
 
 #[cfg(test)]
 mod tests {
-    use floe_console::LogPosition::{Ago, End, Offset, Start, Time};
+    use floe_admin::offsets::LogPosition::{Ago, End, Offset, Start, Time};
 
     use super::*;
 

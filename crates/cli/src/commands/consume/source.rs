@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
+use floe_admin::offsets::LogPosition;
 use floe_client::{Admin, Consumer, Error, ErrorKind, Offset, Start, TopicName, TopicPartition};
-use floe_console::LogPosition;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 

@@ -6,9 +6,9 @@ use std::slice;
 use std::time::Duration;
 
 use clap::Args;
+use floe_admin::groups::{GroupDocument, oldest_unread};
+use floe_admin::offsets::complete_start_offsets;
 use floe_client::{GroupDescription, GroupListing, NodeInfo, PartitionKey, Start, TopicInfo};
-use floe_console::complete_start_offsets;
-use floe_console::documents::{GroupDocument, oldest_unread};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::program::quoted;
 use floe_process::stderr::say;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use floe_admin::groups::SeekRow;
+use floe_admin::offsets::{LogPosition, find_group_offsets, find_offsets};
 use floe_client::{
     ErrorKind, GroupDescription, GroupOffset, Offset, PartitionIndex, PartitionKey, TopicInfo,
 };
-use floe_console::documents::SeekRow;
-use floe_console::{LogPosition, find_group_offsets, find_offsets};
 use floe_model::ordering::CollectMap as _;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;

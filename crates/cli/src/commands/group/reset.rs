@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
+use floe_admin::offsets::{LogPosition, find_group_offsets};
 use floe_client::{ErrorKind, GroupDescription, GroupPhase, TopicInfo, TopicName, TopicPartition};
-use floe_console::{LogPosition, find_group_offsets};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::real_env;
 use floe_process::stderr::say;

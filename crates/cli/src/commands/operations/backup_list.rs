@@ -1,7 +1,7 @@
 //! Shows backups with their age and what they lack, for `floe remote` and `floe restore`.
 
+use floe_admin::cluster::TopicBackupRow;
 use floe_client::{BackupState, BackupSummary};
-use floe_console::documents::TopicBackupRow;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use jiff::{SignedDuration, Timestamp};

@@ -6,8 +6,10 @@ mod init;
 mod upgrade;
 
 use clap::{Args, Subcommand};
+use floe_admin::cluster::{NodeRow, StatusDocument, access_word};
+use floe_admin::health::Diagnosis;
+use floe_admin::topics::PartitionRow;
 use floe_client::{AccessQuestion, StoreHealth, TopicInfo};
-use floe_console::documents::{Diagnosis, NodeRow, PartitionRow, StatusDocument, access_word};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 

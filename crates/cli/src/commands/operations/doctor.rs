@@ -5,7 +5,7 @@ mod advertised;
 use std::time::Duration;
 
 use clap::Args;
-use floe_console::documents::{ClientAdvice, Diagnosis};
+use floe_admin::health::{ClientAdvice, Diagnosis};
 use floe_model::units::parse_duration;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::program::typeable;

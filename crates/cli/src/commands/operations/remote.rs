@@ -1,7 +1,7 @@
 //! `floe remote`: writes and shows the backups of a running cluster, and decides which cluster may delete objects there.
 
 use clap::{Args, Subcommand};
-use floe_console::documents::{RemoteDocument, TopicBackupRow};
+use floe_admin::cluster::{RemoteDocument, TopicBackupRow};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
 use jiff::Timestamp;

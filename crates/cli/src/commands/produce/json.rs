@@ -162,8 +162,8 @@ pub(super) fn is_exported(line: &[u8]) -> bool {
 mod tests {
     use std::sync::Arc;
 
+    use floe_admin::topics::RecordRow;
     use floe_client::Message;
-    use floe_console::documents::RecordRow;
     use floe_model::{LeaderEpoch, Offset, TopicName};
 
     use super::*;

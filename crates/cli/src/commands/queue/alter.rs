@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args};
+use floe_admin::queues::{DroppedJobs, QueueImpact, Removal};
 use floe_client::{AlterQueueRequest, QueueDescription};
-use floe_console::documents::{DroppedJobs, QueueImpact, Removal};
 use floe_metadata::DEAD_LETTER_TOPIC;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;

@@ -4,10 +4,8 @@
 
 use std::time::Duration;
 
+use floe_admin::queues::{QueueImpact, QueueProblemRow, Removal, TopicsChange, count_new_jobs};
 use floe_client::TopicName;
-use floe_console::documents::{
-    QueueImpact, QueueProblemRow, Removal, TopicsChange, count_new_jobs,
-};
 use floe_metadata::{QueueProblem, ShareSettings};
 use floe_process::stderr::say;
 

@@ -1,7 +1,7 @@
 //! Finds out which dead-letter topic suits a queue's topics.
 
+use floe_admin::queues::{DeadLetterTopic, UndescribedTopic};
 use floe_client::TopicInfo;
-use floe_console::documents::{DeadLetterTopic, UndescribedTopic};
 use floe_process::failure::CommandError;
 
 use crate::connect::connection::Connection;

@@ -1,8 +1,8 @@
 //! `floe queue list` and `floe queue describe`.
 
 use clap::Args;
+use floe_admin::queues::{QueueCounts, QueueDocument, QueuePartitionRow};
 use floe_client::ErrorKind;
-use floe_console::documents::{QueueCounts, QueueDocument, QueuePartitionRow};
 use floe_process::failure::{CommandError, ExitStatus};
 use futures::StreamExt as _;
 

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use floe_admin::offsets::{LogPosition, find_group_offsets};
+use floe_admin::queues::{DroppedJobs, QueueImpact, Removal, TopicsChange, queue_settings};
 use floe_client::{Admin, Error, ErrorKind, QueueDescription, TopicName};
-use floe_console::documents::{DroppedJobs, QueueImpact, Removal, TopicsChange, queue_settings};
-use floe_console::{LogPosition, find_group_offsets};
 use futures::StreamExt as _;
 
 use super::check::CHECK_TIMEOUT;

@@ -12,8 +12,8 @@ pub(super) mod settings;
 mod work;
 
 use clap::{Args, Subcommand};
+use floe_admin::queues::QueueImpact;
 use floe_client::{Error, ErrorKind};
-use floe_console::documents::QueueImpact;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::nearest::nearest;
 use floe_process::stderr::say;

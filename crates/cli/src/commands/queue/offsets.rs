@@ -5,9 +5,9 @@
 use std::io::{self, IsTerminal as _};
 
 use clap::Args;
+use floe_admin::offsets::LogPosition;
+use floe_admin::queues::QueueMove;
 use floe_client::{Error, QueueDescription};
-use floe_console::LogPosition;
-use floe_console::documents::QueueMove;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::real_env;
 use floe_process::stderr::say;

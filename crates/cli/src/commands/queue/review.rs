@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use floe_admin::queues::{PlannedTopics, QueueChecker, QueueImpact, queue_settings};
 use floe_client::{QueueDescription, TopicName};
-use floe_console::documents::{PlannedTopics, QueueChecker, QueueImpact, queue_settings};
 use floe_metadata::ShareSettings;
 use floe_process::stderr::say;
 use serde::Serialize;

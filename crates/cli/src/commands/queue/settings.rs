@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use floe_admin::queues::NewQueue;
 use floe_client::AlterQueueRequest;
-use floe_console::documents::NewQueue;
 use floe_metadata::{DEAD_LETTER_TOPIC, SHARE_SETTINGS};
 use floe_model::units::parse_duration;
 use floe_process::failure::CommandError;

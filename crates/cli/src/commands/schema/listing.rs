@@ -1,11 +1,11 @@
 //! `floe schema list`, `floe schema show` and `floe schema export`.
 
 use clap::Args;
+use floe_admin::topics::SubjectRow;
 use floe_client::schema::{
     Liveness, RegistryErrorKind, SchemaId, SchemaKey, SchemaQuery, SchemaReply, SchemaVersion,
     Subject,
 };
-use floe_console::documents::SubjectRow;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use floe_registry::{Registry, RegistryFault, VersionDocument};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand, ValueEnum};
+use floe_admin::cluster::access_word;
 use floe_broker::WITHOUT_TLS;
 use floe_client::{AccessEdit, AccessQuestion, AccessReport};
-use floe_console::documents::access_word;
 use floe_process::failure::CommandError;
 use floe_process::program::typeable;
 use floe_process::stderr::say;

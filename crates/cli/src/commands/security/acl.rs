@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Args, Subcommand};
 use floe_access::{IneffectiveAcl, Resource};
+use floe_admin::security::{AclRow, acl_warnings};
 use floe_client::{Acl, AclEdit, AclHost, NamePattern, Operation, Permission, ResourceKind};
-use floe_console::documents::{AclRow, acl_warnings};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::program::quoted;
 use floe_process::stderr::say;

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
+use floe_admin::security::QuotaRow;
 use floe_client::{AccessEdit, QuotaEntity, QuotaInfo, QuotaKey, QuotaName, QuotaRate};
-use floe_console::documents::QuotaRow;
 use floe_model::units::parse_bytes;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;

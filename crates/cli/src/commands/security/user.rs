@@ -2,10 +2,10 @@
 
 use clap::{Args, Subcommand};
 use floe_access::Secret;
+use floe_admin::security::UserRow;
 use floe_client::{
     AccessEdit, AccessFault, AccessQuestion, AccessReport, Phase, UserInfo, UserName,
 };
-use floe_console::documents::UserRow;
 use floe_model::to_hex;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::nearest::nearest;

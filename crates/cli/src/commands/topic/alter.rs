@@ -1,8 +1,8 @@
 //! `floe topic alter`: changes the settings, the partitions or the replication factor of a topic, or previews the change.
 
 use clap::Args;
+use floe_admin::queues::{QueueImpact, SettingEdits};
 use floe_client::{Admin, AlterTopicRequest, Error, ErrorKind, TopicInfo, TopicName};
-use floe_console::documents::{QueueImpact, SettingEdits};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 

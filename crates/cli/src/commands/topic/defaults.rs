@@ -3,8 +3,9 @@
 //! Invariant: a change that makes any topic delete records sooner needs confirmation or `--yes`.
 
 use clap::Args;
+use floe_admin::queues::TopicsChange;
+use floe_admin::topics::DefaultsChange;
 use floe_client::{TopicDefault, TopicDefaultEdits};
-use floe_console::documents::{DefaultsChange, TopicsChange};
 use floe_metadata::TopicDefaults;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;

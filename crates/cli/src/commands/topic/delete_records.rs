@@ -5,9 +5,9 @@
 //! - An offset beyond the end of a log is refused instead of rounded, so that a typo cannot empty a partition.
 
 use clap::Args;
+use floe_admin::offsets::{LogPosition, find_group_offsets, find_offsets};
+use floe_admin::queues::TopicsChange;
 use floe_client::{Error, ErrorKind, Offset, PartitionIndex, TopicInfo};
-use floe_console::documents::TopicsChange;
-use floe_console::{LogPosition, find_group_offsets, find_offsets};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::real_env;
 use floe_process::stderr::say;

@@ -4,10 +4,9 @@
 
 use std::time::Duration;
 
+use floe_admin::queues::{QueueImpact, Removal, SettingEdits, TopicsChange};
+use floe_admin::topics::TopicChangeEffect;
 use floe_client::{AlterTopicPreview, AlterTopicRequest, ErrorKind, TopicName};
-use floe_console::documents::{
-    QueueImpact, Removal, SettingEdits, TopicChangeEffect, TopicsChange,
-};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use serde_json::json;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
+use floe_admin::queues::QueueImpact;
 use floe_client::{
     Error, ErrorKind, GroupName, PartitionRestore, RestoreTopicRequest, TopicId,
     TopicRestoreDetails,
 };
-use floe_console::documents::QueueImpact;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use jiff::Timestamp;

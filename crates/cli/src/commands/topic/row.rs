@@ -1,6 +1,6 @@
 //! Topics and partitions as tables.
 
-use floe_console::documents::{PartitionRow, TopicDocument, TopicRow};
+use floe_admin::topics::{PartitionRow, TopicDocument, TopicRow};
 use floe_process::failure::CommandError;
 use indicatif::HumanBytes;
 

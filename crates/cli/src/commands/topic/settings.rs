@@ -1,6 +1,6 @@
 //! Topic settings on the command line: parses `KEY=VALUE`, and formats effective values for people.
 
-use floe_console::documents::SettingRow;
+use floe_admin::topics::SettingRow;
 use floe_metadata::Effect;
 use floe_model::units::{setting_value, show_bytes, show_ms};
 use floe_process::failure::CommandError;

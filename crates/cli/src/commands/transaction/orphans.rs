@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use floe_admin::transactions::TransactionRows;
 use floe_client::{OpenTransaction, TopicInfo};
-use floe_console::documents::TransactionRows;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
 

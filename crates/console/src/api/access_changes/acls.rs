@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use floe_admin::security::{AclRow, acl_warnings};
 use floe_client::{
     Acl, AclEdit, AclHost, Admin, NamePattern, Operation, Permission, ResourceKind, UserName,
 };
@@ -14,7 +15,6 @@ use floe_web::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::documents::{AclRow, acl_warnings};
 use crate::error::ApiError;
 
 #[derive(Deserialize)]

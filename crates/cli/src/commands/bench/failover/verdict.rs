@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use floe_admin::offsets::LogPosition;
 use floe_client::{Offset, PartitionInfo, Start, TopicInfo};
-use floe_console::LogPosition;
 use floe_model::ordering::OrderBy as _;
 use floe_process::failure::CommandError;
 use serde::Serialize;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
+use floe_admin::topics::PartitionRow;
 use floe_client::{ElectLeaders, NodeId, NodeOrder, PartitionIndex, StoreHealth};
-use floe_console::documents::PartitionRow;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
 

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use floe_admin::health::{Diagnosis, Reason};
 use floe_client::NodeInfo;
-use floe_console::documents::{Diagnosis, Reason};
 use floe_env::Env;
 use floe_server::config::keys::{self, Key};
 

@@ -1,8 +1,8 @@
 //! `floe mirror acls`.
 
 use clap::Args;
+use floe_admin::security::AclRow;
 use floe_client::AccessComparison;
-use floe_console::documents::AclRow;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use serde::Serialize;

@@ -1,8 +1,8 @@
 //! `floe mirror add`.
 
 use clap::Args;
+use floe_admin::queues::{QueueImpact, Removal};
 use floe_client::{MirrorAction, MirrorOutcome, TopicName};
-use floe_console::documents::{QueueImpact, Removal};
 use floe_model::units::parse_bytes;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
+use floe_admin::cluster::MirrorDocument;
 use floe_client::{GroupName, MirrorAction, MirrorOutcome, MirrorPhase, MirrorTopic, TopicName};
-use floe_console::documents::MirrorDocument;
 use floe_model::units::parse_duration;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;

@@ -3,8 +3,8 @@
 //! Invariant: a loss is only ever given as a lower bound, because the source may have more than it last reported.
 
 use clap::Args;
+use floe_admin::cluster::{MirrorDocument, MirrorPartitionRow, MirrorTopicRow};
 use floe_client::{MirrorAction, MirrorTopic, TopicName};
-use floe_console::documents::{MirrorDocument, MirrorPartitionRow, MirrorTopicRow};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use serde::Serialize;

@@ -1,8 +1,8 @@
 //! `floe mirror status`.
 
 use clap::Args;
+use floe_admin::cluster::MirrorDocument;
 use floe_client::MirrorName;
-use floe_console::documents::MirrorDocument;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a partition is left out only if it is known to have no such records.
 
+use floe_admin::cluster::MirrorTopicRow;
 use floe_client::{MirrorStatus, MirrorTopic, Offset, PartitionIndex, Start, TopicName};
-use floe_console::documents::MirrorTopicRow;
 use floe_process::failure::CommandError;
 use serde::Serialize;
 

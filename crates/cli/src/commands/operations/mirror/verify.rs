@@ -98,7 +98,7 @@ pub(super) async fn run(args: VerifyArgs) -> Result<(), CommandError> {
 
     let (results, status, at_ms) = verify(&mirror, mirror.select(&args.selection).await?).await?;
     let row = |topic: &MirrorTopic| {
-        let lag = floe_console::documents::MirrorTopicRow::new(topic, at_ms).lag;
+        let lag = floe_admin::cluster::MirrorTopicRow::new(topic, at_ms).lag;
         let mut row = Row {
             topic: topic.name.clone(),
             result: "equal",

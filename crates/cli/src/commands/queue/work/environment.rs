@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use floe_admin::topics::RecordRow;
 use floe_client::Message;
-use floe_console::documents::RecordRow;
 use floe_registry::DecodedRecord;
 
 /// The names of all these variables begin with this.

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use floe_admin::queues::{DeadLetterTopic, INITIAL_QUEUE_SETTINGS};
 use floe_client::{AccessFault, Admin, Error, ErrorKind, QueueDescription};
-use floe_console::documents::{DeadLetterTopic, INITIAL_QUEUE_SETTINGS};
 use floe_metadata::DEAD_LETTER_TOPIC;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;

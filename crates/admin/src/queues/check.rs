@@ -4,15 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_broker::api::{
-    QueueProblem, QueueSetup, ShareSettings, ShareStart, TopicConfig, TopicDefaults, TopicFacts,
-};
 use floe_client::{
     Admin, Error, ErrorKind, MirrorPhase, QueueDescription, TopicName, TopicSetting,
 };
+use floe_metadata::{
+    QueueProblem, QueueSetup, ShareSettings, ShareStart, TopicConfig, TopicDefaults, TopicFacts,
+};
 use serde::Serialize;
 
-use crate::{LogPosition, find_offsets};
+use crate::offsets::{LogPosition, find_offsets};
 
 /// New values of settings by name. `None` is the default.
 pub type SettingEdits = BTreeMap<String, Option<String>>;

@@ -68,7 +68,7 @@ fn replication_of(info: &TopicInfo) -> usize {
 
 /// The partition's leader, if the partition is available. The responding node decides that, but a node of an earlier
 /// release also names a leader that has failed.
-pub(crate) fn live_leader(info: &PartitionInfo) -> Option<NodeId> {
+pub fn live_leader(info: &PartitionInfo) -> Option<NodeId> {
     info.leader
         .filter(|leader| info.alive_replicas.contains(leader))
 }

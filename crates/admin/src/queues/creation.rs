@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use floe_broker::api::{DEAD_LETTER_TOPIC, DeadLetterNeeds, TopicConfig};
 use floe_client::{AccessFault, Admin, AlterQueueRequest, CreateTopicRequest, Error, TopicName};
+use floe_metadata::{DEAD_LETTER_TOPIC, DeadLetterNeeds, TopicConfig};
 
 use super::PlannedTopics;
 
@@ -196,7 +196,10 @@ impl NewQueue {
     }
 
     /// Lets the cluster check the creation. Returns the dead-letter topic that it would add, if any.
-    pub(crate) async fn validate(
+    ///
+    /// # Errors
+    /// The cluster would refuse the creation, or cannot be reached.
+    pub async fn validate(
         &self,
         admin: &Admin,
         letters: DeadLetterTopic,

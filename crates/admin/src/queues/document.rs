@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use floe_broker::api::DEAD_LETTER_TOPIC;
 use floe_client::{Client, Error, QueueDescription, QueueProgress, Start, TopicPartition};
+use floe_metadata::DEAD_LETTER_TOPIC;
 use floe_model::PartitionIndex;
 use futures::StreamExt as _;
 use serde::Serialize;

@@ -14,10 +14,8 @@ use floe_client::{
 use futures::{FutureExt as _, StreamExt as _};
 use serde::Serialize;
 
-use super::queue_check::{
-    PlannedTopics, QueueChecker, QueueProblemRow, SettingEdits, queue_settings,
-};
-use crate::{LogPosition, find_group_offsets};
+use super::check::{PlannedTopics, QueueChecker, QueueProblemRow, SettingEdits, queue_settings};
+use crate::offsets::{LogPosition, find_group_offsets};
 
 /// The number of queues that are described at the same time.
 const DESCRIBED_AT_ONCE: usize = 16;

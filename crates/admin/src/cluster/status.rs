@@ -5,8 +5,8 @@ use std::time::Duration;
 use floe_client::{Admin, ClusterInfo, NodeInfo, NodeStats, Phase, StoreHealth, TopicInfo};
 use serde::Serialize;
 
-use super::diagnosis::UncheckedNode;
-use super::{Diagnosis, PartitionRow, Summary};
+use crate::health::{Diagnosis, Summary, UncheckedNode};
+use crate::topics::PartitionRow;
 
 /// The timeout for reading one node's counters. The node may be unreachable.
 const STATS_TIMEOUT: Duration = Duration::from_secs(2);

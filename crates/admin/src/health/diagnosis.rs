@@ -245,7 +245,7 @@ impl Diagnosis {
     }
 
     /// The result for a principal that is not authorized to check these nodes.
-    pub(crate) fn denied(nodes: &[NodeInfo]) -> Self {
+    pub fn denied(nodes: &[NodeInfo]) -> Self {
         let unchecked = nodes.iter().map(|node| UncheckedNode {
             node: node.node.0,
             reason: Reason::Denied,

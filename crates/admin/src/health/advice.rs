@@ -19,7 +19,7 @@ use serde::Serialize;
 pub use self::rows::{AdviceKind, AdviceRow};
 
 /// By default, a consumer is stuck if it has not passed a record for this long.
-pub const STUCK_AFTER: Duration = crate::lag::STALLED_AFTER;
+pub const STUCK_AFTER: Duration = Duration::from_secs(60);
 /// The timeout for one request to a node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many topics have their log start offsets looked up concurrently.
@@ -74,7 +74,7 @@ impl ClientAdvice {
     }
 
     /// Examines one group.
-    pub(crate) async fn ask_group(
+    pub async fn ask_group(
         admin: &Admin,
         nodes: &[NodeInfo],
         topics: &[TopicInfo],

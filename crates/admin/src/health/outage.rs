@@ -2,13 +2,14 @@
 
 use floe_client::{Severity, TopicInfo};
 
-use super::{Diagnosis, FindingRow, Reason, live_leader};
+use super::{Diagnosis, FindingRow, Reason};
+use crate::topics::live_leader;
 
 /// The maximum number of partitions that a sentence names. Further ones are only counted.
 const PARTITIONS_NAMED: usize = 3;
 
 /// Says which partitions of `topics` have no leader, if any.
-pub(crate) fn leaderless_partitions(topics: &[TopicInfo]) -> Option<String> {
+pub fn leaderless_partitions(topics: &[TopicInfo]) -> Option<String> {
     let mut names = Vec::new();
     for topic in topics {
         for info in &topic.partitions {
@@ -30,7 +31,7 @@ pub(crate) fn leaderless_partitions(topics: &[TopicInfo]) -> Option<String> {
 
 impl Diagnosis {
     /// Reports the outage of a user's own `topics`, if that user may not ask the nodes for their findings.
-    pub(crate) fn add_own_outage(&mut self, topics: &[TopicInfo]) {
+    pub fn add_own_outage(&mut self, topics: &[TopicInfo]) {
         let mut reasons = self.unknown.iter().map(|node| node.reason);
         if !reasons.any(|it| matches!(it, Reason::Denied)) || self.has(&["without_leader"]) {
             return;

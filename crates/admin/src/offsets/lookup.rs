@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use floe_client::{Admin, Error, Offset, PartitionIndex, Start};
 use floe_model::ordering::CollectMap as _;
 
-use crate::LogPosition;
+use super::LogPosition;
 
 /// Resolves the log position `place` to an offset in every partition. A timestamp after a partition's last record
 /// resolves to the end offset. The caller must first convert `LogPosition::Ago` to an absolute time.

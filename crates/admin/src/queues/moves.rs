@@ -14,7 +14,7 @@ use floe_client::{
 use futures::{FutureExt as _, StreamExt as _};
 
 use super::{DroppedJobs, QueueImpact, Removal};
-use crate::{LogPosition, find_offsets};
+use crate::offsets::{LogPosition, find_offsets};
 
 /// The number of partitions that are purged at the same time.
 const PURGED_AT_ONCE: usize = 16;

@@ -4,7 +4,8 @@
 use floe_client::{ClusterInfo, NodeId, NodeInfo, NodeState, PartitionIndex, Severity, TopicInfo};
 use serde::Serialize;
 
-use super::{Diagnosis, live_leader};
+use super::Diagnosis;
+use crate::topics::live_leader;
 
 /// The maximum number of nodes that a sentence names. Further nodes are only counted.
 const NODES_NAMED: usize = 3;
@@ -142,7 +143,7 @@ fn next_failure(
 }
 
 /// The number of replicas on `node` whose topics are not in `topics`, because the user may not describe them.
-pub(crate) fn hidden_replicas(topics: &[TopicInfo], node: &NodeInfo) -> usize {
+pub fn hidden_replicas(topics: &[TopicInfo], node: &NodeInfo) -> usize {
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let listed = partitions.filter(|info| info.replicas.contains(&node.node));
     (node.replicas as usize).saturating_sub(listed.count())
@@ -213,8 +214,7 @@ mod tests {
     use floe_model::ClusterId;
 
     use super::*;
-    use crate::documents::FindingRow;
-    use crate::documents::diagnosis::{Reason, UncheckedNode};
+    use crate::health::{FindingRow, Reason, UncheckedNode};
 
     fn cluster(alive: &[bool]) -> ClusterInfo {
         let node = |(id, &alive): (u32, &bool)| NodeInfo {

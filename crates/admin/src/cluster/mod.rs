@@ -1,0 +1,9 @@
+//! The documents for the cluster and its nodes, its bucket and its mirrors.
+
+mod mirror;
+mod remote;
+mod status;
+
+pub use mirror::{MirrorDocument, MirrorPartitionRow, MirrorTopicRow};
+pub use remote::{RemoteDocument, TopicBackupRow};
+pub use status::{NodeRow, StatusDocument, access_word};

@@ -1,0 +1,9 @@
+//! Log positions as users write them, and the lookup of offsets.
+
+mod leaders;
+mod lookup;
+mod position;
+
+pub use leaders::{ask_ends, complete_start_offsets, key_of, poll_offsets};
+pub use lookup::{find_group_offsets, find_offsets};
+pub use position::LogPosition;
