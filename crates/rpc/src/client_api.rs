@@ -1,10 +1,10 @@
 //! The native client protocol: the `ClientApi` service and its messages.
 //!
-//! The encoding is positional, so methods may only be appended, and a new field or variant needs a new method.
-//! Clients learn in the handshake which methods a node has (ADR 99).
+//! Methods may only be appended, and clients learn in the handshake which methods a node has (ADR 99). The messages of the
+//! first 99 methods are positional, so they can gain no field or variant. Those of later methods are [`tagged`](crate::tagged).
 //!
-//! Every method returns `Result<_, Failure>`. A failure has a stable error code, optional details
-//! and, if the node knows it, the current leader.
+//! Every method can fail with a [`Failure`], which has a stable error code, optional details and, if the node knows it,
+//! the current leader.
 
 mod access;
 mod admin;
@@ -110,6 +110,7 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 
 use crate::StopVerdict;
+use crate::tagged::FailureKind;
 
 /// The prefix of the reason text that marks an `InvalidRequest` failure as an authorization failure. A prefix is
 /// used because a new error code would break programs that match on all codes.
@@ -124,6 +125,9 @@ pub struct Failure {
     pub leader: Option<LeaderHint>,
     /// Details of the failure, if there is more to report than the code.
     pub detail: Option<Box<FailureDetail>>,
+    /// What has failed, if this release knows the kind. Only a [`TaggedFailure`](crate::tagged::TaggedFailure) transmits it.
+    #[serde(skip)]
+    pub kind: Option<Box<FailureKind>>,
 }
 
 impl Failure {
@@ -134,7 +138,15 @@ impl Failure {
             code,
             leader: None,
             detail: Some(Box::new(detail)),
+            kind: None,
         }
+    }
+
+    /// Adds the kind.
+    #[must_use]
+    pub fn of_kind(mut self, kind: FailureKind) -> Self {
+        self.kind = Some(Box::new(kind));
+        self
     }
 
     /// Creates an authorization failure.
@@ -162,6 +174,7 @@ impl Failure {
             code,
             leader,
             detail: None,
+            kind: None,
         }
     }
 }

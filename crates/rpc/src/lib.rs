@@ -23,6 +23,7 @@ mod peer_api;
 mod samples;
 mod server;
 mod splice;
+pub mod tagged;
 mod transport;
 pub mod wire;
 

@@ -117,6 +117,7 @@ impl From<Error> for Failure {
             code,
             leader,
             detail: detail.map(Box::new),
+            kind: None,
         }
     }
 }

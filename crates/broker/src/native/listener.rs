@@ -181,7 +181,11 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
     macro_rules! failure_in {
         ($($variant:ident,)*) => {
             match response {
-                $(ClientApiResponse::$variant(answer) => answer.as_ref().err(),)*
+                $(
+                    ClientApiResponse::$variant(Ok(_)) => None,
+                    // A `TaggedFailure` dereferences to its failure.
+                    ClientApiResponse::$variant(Err(failure)) => Some::<&Failure>(failure),
+                )*
             }
         };
     }

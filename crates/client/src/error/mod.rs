@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use floe_env::TlsError;
 use floe_model::{ErrorCode, NodeId, Offset, PartitionIndex, TopicName};
+use floe_rpc::tagged::FailureKind;
 use floe_rpc::{Failure, FailureDetail};
 
 pub(crate) use self::attempt::Attempt;
@@ -189,7 +190,10 @@ impl Error {
             | Cause::PartlyDeleted(_)
             | Cause::RefusedAfterUnknownOutcome { .. } => true,
             Cause::DeadlineExceeded { is_unsure, .. } => *is_unsure,
-            Cause::Refused { failure, .. } => failure.code == ErrorCode::Timeout,
+            Cause::Refused { failure, .. } => {
+                failure.code == ErrorCode::Timeout
+                    || failure.kind.as_deref() == Some(&FailureKind::UnreadableResponse)
+            }
             _ => false,
         }
     }
@@ -267,9 +271,16 @@ impl Error {
             || self.code() == Some(ErrorCode::Internal)
     }
 
-    /// Whether the request was not sent, because the node lacks its method.
+    /// Whether the request has had no effect, because the node lacks its method or one of its critical fields.
     pub(crate) fn is_unsupported(&self) -> bool {
-        matches!(&*self.cause, Cause::OlderBuild { .. })
+        match &*self.cause {
+            Cause::OlderBuild { .. } => true,
+            Cause::Refused { failure, .. } => {
+                let kind = failure.kind.as_deref();
+                matches!(kind, Some(FailureKind::UnsupportedRequest(_)))
+            }
+            _ => false,
+        }
     }
 
     pub(crate) fn cause(&self) -> &Cause {
@@ -402,6 +413,7 @@ fn kind_of(code: ErrorCode) -> ErrorKind {
 mod tests {
     use std::time::Duration;
 
+    use floe_rpc::tagged::UnknownTag;
     use floe_rpc::{ConnectError, Refusal};
 
     use super::*;
@@ -417,6 +429,22 @@ mod tests {
             let text = error.to_string();
             assert_eq!(text.matches("outcome unknown").count(), 1, "{text}");
         }
+    }
+
+    #[test]
+    fn an_unknown_critical_field_leaves_the_outcome_open_only_in_a_response() {
+        let error_of = |kind| {
+            let failure = Failure::from(ErrorCode::UnsupportedVersion).of_kind(kind);
+            Error::refused(&failure, None)
+        };
+
+        let request = error_of(FailureKind::UnsupportedRequest(UnknownTag::default()));
+        assert_eq!(request.kind(), ErrorKind::Incompatible);
+        assert!(request.is_unsupported() && !request.is_outcome_unknown());
+
+        let response = error_of(FailureKind::UnreadableResponse);
+        assert!(response.is_outcome_unknown() && !response.is_unsupported());
+        assert!(!response.is_retriable());
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! Invariants:
 //! - A request is retried only after a retriable failure.
 //! - Each attempt knows whether an earlier one may have taken effect (`Call::is_unsure`).
-//! - A request for any node fails as unsupported only if no reachable node has its method.
+//! - A request for any node fails as unsupported only if no reachable node has its method and its critical fields.
 
 mod attempts;
 mod large_frames;

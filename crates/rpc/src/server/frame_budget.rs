@@ -30,7 +30,7 @@ const KEPT_BYTES_MAX: usize = 2 << 20;
 const ARRIVAL_LIMIT: Duration = Duration::from_secs(30);
 const BYTES_PER_S_MIN: usize = 64 << 10;
 /// A short name takes two bytes in a frame, and up to 64 when it is decoded.
-const NAME_GROWTH_MAX: usize = 32;
+pub(crate) const NAME_GROWTH_MAX: usize = 32;
 
 /// The memory for large requests, from their arrival until their handlers finish. Clones share it.
 #[derive(Clone, Debug)]

@@ -199,7 +199,7 @@ pub(crate) fn open<Req, Resp>(
     frame_bytes_max: usize,
 ) -> (
     CallStub<Req, Resp>,
-    impl Future<Output = ()> + Send + 'static,
+    impl Future<Output = ()> + Send + 'static + use<Req, Resp>,
 )
 where
     Req: RequestName + Serialize + Send + 'static,
