@@ -34,6 +34,7 @@ mod moves;
 mod nodes;
 mod offset_expiry;
 mod overload;
+mod parsed_texts;
 mod producer_budget;
 mod queues;
 mod rack_outages;

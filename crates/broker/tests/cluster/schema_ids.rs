@@ -33,13 +33,13 @@ fn with_parsers(config: &mut NodeConfig) {
     config.schema_parsers = Some(Arc::new(RefusingParsers));
 }
 
-struct Site {
-    cluster: Cluster,
+pub(crate) struct Site {
+    pub(crate) cluster: Cluster,
     client: Client,
 }
 
 impl Site {
-    async fn start(nodes: u32) -> Self {
+    pub(crate) async fn start(nodes: u32) -> Self {
         let cluster = Cluster::start_with(nodes, with_parsers).await;
         let client = Client::connect(&cluster.client_addr(NodeId(1)))
             .await
@@ -47,7 +47,7 @@ impl Site {
         Self { cluster, client }
     }
 
-    async fn topic(&self, name: &str, settings: &[(&str, &str)]) -> PartitionKey {
+    pub(crate) async fn topic(&self, name: &str, settings: &[(&str, &str)]) -> PartitionKey {
         key_of(&create(&self.cluster.broker(1), name, settings).await, 0)
     }
 
@@ -61,7 +61,7 @@ impl Site {
     }
 
     /// Adds a schema whose GUID repeats its id.
-    async fn register(&self, subject: &str, id: u8) {
+    pub(crate) async fn register(&self, subject: &str, id: u8) {
         let schema = Schema {
             schema_type: SchemaType::Avro,
             text: id.to_string().into(),
@@ -98,7 +98,7 @@ impl Site {
     }
 }
 
-fn batch(records: &[Record], compression: Compression) -> Bytes {
+pub(crate) fn batch(records: &[Record], compression: Compression) -> Bytes {
     let mut builder = BatchBuilder::new(compression);
     for record in records {
         builder.push(record);

@@ -7,7 +7,7 @@ use floe_rpc::{ClientConnection, ClientLogin, ConnectError, LoginClaim, connect_
 
 use crate::harness::{Cluster, PATIENCE, batch, create_topic, eventually, fetch_request, key_of};
 
-async fn alter(cluster: &Cluster, edits: Vec<AccessEdit>) {
+pub(crate) async fn alter(cluster: &Cluster, edits: Vec<AccessEdit>) {
     let owner = Principal {
         is_local_administrator: true,
         ..Principal::anonymous([127, 0, 0, 1].into())
@@ -19,11 +19,11 @@ async fn alter(cluster: &Cluster, edits: Vec<AccessEdit>) {
     .await;
 }
 
-fn app() -> UserName {
+pub(crate) fn app() -> UserName {
     UserName::new("app").unwrap()
 }
 
-fn password(password: &str) -> Vec<AccessEdit> {
+pub(crate) fn password(password: &str) -> Vec<AccessEdit> {
     password_edits(&app(), &Secret::new(password), [[1; 16], [2; 16]])
 }
 
@@ -37,7 +37,7 @@ async fn connect(
     connect_client_as(&env, &cluster.client_addr(node), None, &login).await
 }
 
-async fn connect_as_app(cluster: &Cluster, node: NodeId) -> ClientConnection {
+pub(crate) async fn connect_as_app(cluster: &Cluster, node: NodeId) -> ClientConnection {
     eventually("the node to know the user", || async {
         cluster.broker(node.0).access().user(&app()).is_some()
     })
