@@ -161,9 +161,7 @@ pub(super) fn explain(connection: &Connection, error: &Error, queue: &str) -> Co
             CommandError::failed(format!("queue '{queue}' has consumers; stop them first"))
         }
         _ if error.code() == Some(floe_client::ErrorCode::InvalidConfig) => {
-            let what = error
-                .to_string()
-                .replace("topic configuration", "configuration");
+            let what = error.to_string();
             connection.explain(error).replace(ExitStatus::Usage, what)
         }
         _ => connection.explain(error),
