@@ -15,6 +15,8 @@ pub mod plan;
 mod queue_check;
 mod refusal;
 pub mod replication;
+#[cfg(test)]
+mod setting_levels;
 mod share_settings;
 mod state;
 mod topic_config;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_model::{TopicName, timeouts};
+use floe_model::{Level, TopicName, timeouts};
 use serde::{Deserialize, Serialize};
 
 /// The values that a setting accepts.
@@ -25,6 +25,8 @@ pub enum ShareSettingKind {
 pub struct ShareSetting {
     /// Its name.
     pub key: &'static str,
+    /// The lowest feature level at which it can be set. Older builds refuse it as unknown.
+    pub since: Level,
     /// Its values.
     pub kind: ShareSettingKind,
     /// Its value unless it is set. It is empty for [`CONSUMER_SETTINGS`].
@@ -42,19 +44,16 @@ pub const DEAD_LETTER_CONTENT: &str = "errors.deadletterqueue.copy.record.enable
 /// A read-only setting that a group has while ACLs overrule [`DEAD_LETTER_CONTENT`], so that a mirror does the same.
 pub const DEAD_LETTER_CONTENT_DENIED: &str = "errors.deadletterqueue.copy.record.denied";
 const OFFSET_RESET: &str = "share.auto.offset.reset";
-const DELAY: &str = "share.delivery.delay.ms";
-const JITTER: &str = "share.retry.backoff.jitter.percent";
-/// The settings that require feature level 17.
-pub(crate) const DELAY_SETTINGS: [&str; 2] = [DELAY, JITTER];
 const HOUR_MS: i64 = 3_600_000;
 const LOCK_MIN_MS: i64 = timeouts::RECORD_LOCK_MIN.as_millis() as i64;
 /// Kafka's brokers accept no longer values either, and the limit bounds the metadata.
 const VALUE_BYTES_MAX: usize = 249;
 
 macro_rules! setting {
-    ($key:expr, $kind:expr, $default:literal, $doc:literal, |$to:pat_param, $text:pat_param, $number:pat_param| $set:expr) => {
+    ($key:expr, $since:expr, $kind:expr, $default:literal, $doc:literal, |$to:pat_param, $text:pat_param, $number:pat_param| $set:expr) => {
         ShareSetting {
             key: $key,
+            since: $since,
             kind: $kind,
             default: $default,
             doc: $doc,
@@ -71,64 +70,64 @@ use ShareSettingKind::{Boolean, Int, Text};
 /// Every setting of a share group, sorted by name.
 #[rustfmt::skip]
 pub const SHARE_SETTINGS: &[ShareSetting] = &[
-    setting!(DEAD_LETTER_CONTENT, Boolean, "false",
+    setting!(DEAD_LETTER_CONTENT, Level::QUEUES, Boolean, "false",
         "Whether a dead letter has the key and the value of its record.",
         |to, _, is_on| to.copies_records = is_on == 1),
-    setting!(DEAD_LETTER_TOPIC, Text, "",
+    setting!(DEAD_LETTER_TOPIC, Level::QUEUES, Text, "",
         "The topic for records that are rejected or reach the delivery limit. Without one, they are discarded.",
         |to, text, _| to.dead_letter_topic = dead_letter_topic(text)?),
-    setting!("share.assignment.interval.ms", Int(0, HOUR_MS), "1000",
+    setting!("share.assignment.interval.ms", Level::QUEUES, Int(0, HOUR_MS), "1000",
         "No effect: partitions are assigned at once.",
         |_, _, _| {}),
-    setting!("share.assignor.offload.enable", Boolean, "true",
+    setting!("share.assignor.offload.enable", Level::QUEUES, Boolean, "true",
         "No effect: the coordinator runs the assignor itself.",
         |_, _, _| {}),
-    setting!(OFFSET_RESET, Text, "latest",
+    setting!(OFFSET_RESET, Level::QUEUES, Text, "latest",
         "Where the group starts in a topic: `earliest`, `latest`, or `by_duration:` and a duration such as `PT1H`.",
         |to, text, _| to.start = ShareStart::parse(text).ok_or("earliest, latest or by_duration:PnDTnHnMn.nS")?),
-    setting!("share.delivery.count.limit", Int(2, 1_000), "5",
+    setting!("share.delivery.count.limit", Level::QUEUES, Int(2, 1_000), "5",
         "The number of deliveries after which a record is given up.",
         |to, _, count| to.deliveries_max = u16::try_from(count).unwrap_or(u16::MAX)),
-    setting!(DELAY, Int(0, 24 * HOUR_MS), "0",
+    setting!("share.delivery.delay.ms", Level::DELIVERY_DELAYS, Int(0, 24 * HOUR_MS), "0",
         "How long after its append a record is first delivered, whatever its timestamp. Specific to Floe.",
         |to, _, ms| to.delay_ms = ms),
-    setting!("share.heartbeat.interval.ms", Int(100, HOUR_MS), "5000",
+    setting!("share.heartbeat.interval.ms", Level::QUEUES, Int(100, HOUR_MS), "5000",
         "How often members send heartbeats.",
         |to, _, ms| to.heartbeat_interval_ms = ms),
-    setting!("share.isolation.level", Text, "read_uncommitted",
+    setting!("share.isolation.level", Level::QUEUES, Text, "read_uncommitted",
         "With `read_committed`, records of open and aborted transactions are not delivered.",
         |to, text, _| to.reads_committed = is_committed(text)?),
-    setting!("share.partition.max.record.locks", Int(100, 10_000), "2000",
+    setting!("share.partition.max.record.locks", Level::QUEUES, Int(100, 10_000), "2000",
         "How many records of one partition may be locked.",
         |to, _, count| to.locks_max = count),
-    setting!("share.record.lock.duration.ms", Int(LOCK_MIN_MS, HOUR_MS), "30000",
+    setting!("share.record.lock.duration.ms", Level::QUEUES, Int(LOCK_MIN_MS, HOUR_MS), "30000",
         "How long a consumer may hold a record before its delivery counts as failed.",
         |to, _, ms| to.lock_ms = ms),
-    setting!("share.renew.acknowledge.enable", Boolean, "true",
+    setting!("share.renew.acknowledge.enable", Level::QUEUES, Boolean, "true",
         "Whether consumers may renew their locks.",
         |to, _, is_on| to.allows_renewal = is_on == 1),
-    setting!(JITTER, Int(0, 100), "0",
+    setting!("share.retry.backoff.jitter.percent", Level::DELIVERY_DELAYS, Int(0, 100), "0",
         "Each backoff is shortened by a random part of up to this percentage. Specific to Floe.",
         |to, _, percent| to.jitter_percent = percent),
-    setting!("share.retry.backoff.max.ms", Int(0, 12 * HOUR_MS), "60000",
+    setting!("share.retry.backoff.max.ms", Level::QUEUES, Int(0, 12 * HOUR_MS), "60000",
         "The longest backoff, unless the first one is longer. Specific to Floe.",
         |to, _, ms| to.backoff_max_ms = ms),
-    setting!("share.retry.backoff.ms", Int(0, 12 * HOUR_MS), "0",
+    setting!("share.retry.backoff.ms", Level::QUEUES, Int(0, 12 * HOUR_MS), "0",
         "The pause after a record's first failed delivery. It doubles with each further one. Specific to Floe.",
         |to, _, ms| to.backoff_ms = ms),
-    setting!("share.session.timeout.ms", Int(1_000, HOUR_MS), "45000",
+    setting!("share.session.timeout.ms", Level::QUEUES, Int(1_000, HOUR_MS), "45000",
         "A member is removed if it sends no heartbeat for this long.",
         |to, _, ms| to.session_timeout_ms = ms),
 ];
 
-/// The settings of a group with `group.protocol=consumer`, sorted by name. They require feature level 18. Each overrides a
-/// setting of the coordinator's node, and has the same range.
+/// The settings of a group with `group.protocol=consumer`, sorted by name. Each overrides a setting of the coordinator's
+/// node, and has the same range.
 #[rustfmt::skip]
 pub const CONSUMER_SETTINGS: &[ShareSetting] = &[
-    setting!("consumer.heartbeat.interval.ms", Int(100, 60_000), "",
+    setting!("consumer.heartbeat.interval.ms", Level::LARGE_GROUPS, Int(100, 60_000), "",
         "How often members send heartbeats.",
         |to, _, ms| to.consumer_heartbeat_interval_ms = Some(ms)),
-    setting!("consumer.session.timeout.ms", Int(1_000, HOUR_MS / 2), "",
+    setting!("consumer.session.timeout.ms", Level::LARGE_GROUPS, Int(1_000, HOUR_MS / 2), "",
         "A member is removed if it sends no heartbeat for this long.",
         |to, _, ms| to.consumer_session_timeout_ms = Some(ms)),
 ];
@@ -385,8 +384,8 @@ mod tests {
                 "__consumer_offsets",
                 "does not begin with",
             ),
-            (DELAY, "-1", "from 0 to 86400000"),
-            (JITTER, "101", "from 0 to 100"),
+            ("share.delivery.delay.ms", "-1", "from 0 to 86400000"),
+            ("share.retry.backoff.jitter.percent", "101", "from 0 to 100"),
             ("consumer.session.timeout.ms", "999", "from 1000 to 1800000"),
             ("consumer.heartbeat.interval.ms", "", "from 100 to 60000"),
             ("share.colour", "red", "not a setting"),

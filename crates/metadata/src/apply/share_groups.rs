@@ -17,7 +17,7 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Reach, groups};
-use crate::share_settings::{CONSUMER_SETTINGS, DELAY_SETTINGS};
+use crate::share_settings::{CONSUMER_SETTINGS, SHARE_SETTINGS};
 use crate::{MetadataEffect, MetadataRefusal, ShareOrigin, ShareStart, State, Subscription};
 
 /// One change of a share group. Variants are stored in the log, so they may only be appended.
@@ -225,11 +225,9 @@ fn configure(
     let settings = before.edited(values).map_err(refuse)?;
 
     // Older nodes refuse these as unknown, and all replicas must decide alike.
-    let of_delays = DELAY_SETTINGS.map(|key| (key, Level::DELIVERY_DELAYS));
-    let of_consumers = CONSUMER_SETTINGS
-        .iter()
-        .map(|setting| (setting.key, Level::LARGE_GROUPS));
-    for (key, level) in of_consumers.chain(of_delays) {
+    for setting in CONSUMER_SETTINGS.iter().chain(SHARE_SETTINGS) {
+        let key = setting.key;
+        let level = setting.since;
         if state.level() < level && settings.overrides().contains_key(key) {
             return Err(refuse(format!(
                 "{key} requires feature level {level}; upgrade all nodes, and run floe cluster upgrade"

@@ -3,6 +3,9 @@
 //! A setting is *honoured* if the broker acts on it. It is accepted without effect only if ignoring
 //! it can neither lose a record nor weaken a guarantee, for example when it tunes Kafka's file
 //! layout. Values that would require an unsupported feature are refused.
+//!
+//! Invariant: a new setting has a feature level that no release has yet. Otherwise, old nodes would refuse a command that
+//! new nodes apply, and the metadata would diverge. `setting_levels.txt` pins the settings of each level.
 
 use floe_model::Level;
 use floe_model::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, REPLICATION_MAX};
@@ -57,6 +60,7 @@ const fn int(min: i32, max: i32) -> SettingKind {
 
 const fn honoured(
     key: &'static str,
+    since: Level,
     node_key: &'static str,
     kind: SettingKind,
     default: &'static str,
@@ -68,13 +72,14 @@ const fn honoured(
         kind,
         default,
         effect: Effect::Honoured,
-        since: Level::FIRST,
+        since,
         doc,
     }
 }
 
 const fn kept(
     key: &'static str,
+    since: Level,
     node_key: &'static str,
     kind: SettingKind,
     default: &'static str,
@@ -82,7 +87,7 @@ const fn kept(
 ) -> Setting {
     Setting {
         effect: Effect::None,
-        ..honoured(key, node_key, kind, default, doc)
+        ..honoured(key, since, node_key, kind, default, doc)
     }
 }
 
@@ -100,10 +105,6 @@ const fn topic_only(setting: Setting) -> Setting {
     }
 }
 
-const fn since(since: Level, setting: Setting) -> Setting {
-    Setting { since, ..setting }
-}
-
 const PACED: &str = "No effect: replica recovery is throttled automatically.";
 const SYNCED: &str =
     "No effect: a majority of the replicas syncs every record before it is acknowledged.";
@@ -113,6 +114,7 @@ const LEVEL: &str = "No effect: the codec's own default level is used.";
 pub const SETTINGS: &[Setting] = &[
     honoured(
         CLEANUP_POLICY,
+        Level::FIRST,
         "log.cleanup.policy",
         SettingKind::Words(&["delete", "compact"]),
         "delete",
@@ -120,19 +122,18 @@ pub const SETTINGS: &[Setting] = &[
          retention.bytes. `compact` keeps the newest record of each key and rejects records without \
          a key. An empty list keeps every record.",
     ),
-    since(
+    topic_only(honoured(
+        COMPACTION_OPT_IN,
         Level::TABLES,
-        topic_only(honoured(
-            COMPACTION_OPT_IN,
-            "",
-            SettingKind::Boolean,
-            "false",
-            "Allows the compaction of a topic that was created before feature level 7. Newer \
-             topics do not need it. Specific to Floe.",
-        )),
-    ),
+        "",
+        SettingKind::Boolean,
+        "false",
+        "Allows the compaction of a topic that was created before feature level 7. Newer \
+         topics do not need it. Specific to Floe.",
+    )),
     honoured(
         COMPRESSION_TYPE,
+        Level::FIRST,
         COMPRESSION_TYPE,
         SettingKind::Choice(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
         "producer",
@@ -140,6 +141,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     kept(
         "compression.gzip.level",
+        Level::FIRST,
         "compression.gzip.level",
         int(-1, 9),
         "-1",
@@ -147,6 +149,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     kept(
         "compression.lz4.level",
+        Level::FIRST,
         "compression.lz4.level",
         int(1, 17),
         "9",
@@ -154,82 +157,73 @@ pub const SETTINGS: &[Setting] = &[
     ),
     kept(
         "compression.zstd.level",
+        Level::FIRST,
         "compression.zstd.level",
         int(-131_072, 22),
         "3",
         LEVEL,
     ),
-    since(
+    topic_only(honoured(
+        KEY_VALIDATION,
         Level::SCHEMA_VALIDATION,
-        topic_only(honoured(
-            KEY_VALIDATION,
-            "",
-            SettingKind::Boolean,
-            "false",
-            "Whether each key must name a [registered schema](schemas.md#schema-validation).",
-        )),
-    ),
-    since(
+        "",
+        SettingKind::Boolean,
+        "false",
+        "Whether each key must name a [registered schema](schemas.md#schema-validation).",
+    )),
+    topic_only(honoured(
+        KEY_STRATEGY,
         Level::SCHEMA_VALIDATION,
-        topic_only(honoured(
-            KEY_STRATEGY,
-            "",
-            SettingKind::Choice(STRATEGIES),
-            TOPIC_NAME,
-            "The subjects in which the schemas of keys must be registered.",
-        )),
-    ),
-    since(
+        "",
+        SettingKind::Choice(STRATEGIES),
+        TOPIC_NAME,
+        "The subjects in which the schemas of keys must be registered.",
+    )),
+    topic_only(honoured(
+        VALUE_VALIDATION,
         Level::SCHEMA_VALIDATION,
-        topic_only(honoured(
-            VALUE_VALIDATION,
-            "",
-            SettingKind::Boolean,
-            "false",
-            "Whether each value must name a [registered schema](schemas.md#schema-validation).",
-        )),
-    ),
-    since(
+        "",
+        SettingKind::Boolean,
+        "false",
+        "Whether each value must name a [registered schema](schemas.md#schema-validation).",
+    )),
+    topic_only(honoured(
+        VALUE_STRATEGY,
         Level::SCHEMA_VALIDATION,
-        topic_only(honoured(
-            VALUE_STRATEGY,
-            "",
-            SettingKind::Choice(STRATEGIES),
-            TOPIC_NAME,
-            "The subjects in which the schemas of values must be registered.",
-        )),
-    ),
+        "",
+        SettingKind::Choice(STRATEGIES),
+        TOPIC_NAME,
+        "The subjects in which the schemas of values must be registered.",
+    )),
     honoured(
         DELETE_RETENTION_MS,
+        Level::FIRST,
         "log.cleaner.delete.retention.ms",
         long(0),
         "86400000",
         "How long a tombstone stays after compaction has removed the older records of its key, \
          in milliseconds.",
     ),
-    since(
+    honoured(
+        PROTECTION,
         Level::PROTECTED_TOPICS,
-        honoured(
-            PROTECTION,
-            PROTECTION,
-            SettingKind::Boolean,
-            "false",
-            "Whether the nodes [refuse](operations.md#protect-a-topic) to delete the topic or its records, \
-             or to shorten its retention. Specific to Floe.",
-        ),
+        PROTECTION,
+        SettingKind::Boolean,
+        "false",
+        "Whether the nodes [refuse](operations.md#protect-a-topic) to delete the topic or its records, \
+         or to shorten its retention. Specific to Floe.",
     ),
-    since(
+    topic_only(honoured(
+        DEAD_LETTERS,
         Level::KAFKA_TOPIC_SETTINGS,
-        topic_only(honoured(
-            DEAD_LETTERS,
-            "",
-            SettingKind::Boolean,
-            "false",
-            "Whether share groups may write their dead letters to this topic.",
-        )),
-    ),
+        "",
+        SettingKind::Boolean,
+        "false",
+        "Whether share groups may write their dead letters to this topic.",
+    )),
     kept(
         "file.delete.delay.ms",
+        Level::FIRST,
         "log.segment.delete.delay.ms",
         long(0),
         "60000",
@@ -237,6 +231,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     kept(
         "flush.messages",
+        Level::FIRST,
         "log.flush.interval.messages",
         long(1),
         FOREVER,
@@ -244,6 +239,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     kept(
         "flush.ms",
+        Level::FIRST,
         "log.flush.interval.ms",
         long(0),
         FOREVER,
@@ -251,6 +247,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     topic_only(kept(
         "follower.replication.throttled.replicas",
+        Level::FIRST,
         "",
         SettingKind::Replicas,
         "",
@@ -258,6 +255,7 @@ pub const SETTINGS: &[Setting] = &[
     )),
     kept(
         "index.interval.bytes",
+        Level::FIRST,
         "log.index.interval.bytes",
         int(0, i32::MAX),
         "4096",
@@ -265,6 +263,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     topic_only(kept(
         "leader.replication.throttled.replicas",
+        Level::FIRST,
         "",
         SettingKind::Replicas,
         "",
@@ -272,6 +271,7 @@ pub const SETTINGS: &[Setting] = &[
     )),
     honoured(
         LOCAL_RETENTION_BYTES,
+        Level::FIRST,
         "log.local.retention.bytes",
         long(-2),
         "-2",
@@ -280,6 +280,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     honoured(
         LOCAL_RETENTION_MS,
+        Level::FIRST,
         "log.local.retention.ms",
         long(-2),
         "-2",
@@ -288,25 +289,25 @@ pub const SETTINGS: &[Setting] = &[
     ),
     honoured(
         MAX_COMPACTION_LAG_MS,
+        Level::FIRST,
         "log.cleaner.max.compaction.lag.ms",
         long(1),
         FOREVER,
         "The age in milliseconds at which a record is compacted regardless of the dirty ratio, \
          even on an idle topic.",
     ),
-    since(
+    honoured(
+        MAX_DECOMPRESSED_MESSAGE_BYTES,
         Level::KAFKA_TOPIC_SETTINGS,
-        honoured(
-            MAX_DECOMPRESSED_MESSAGE_BYTES,
-            MAX_DECOMPRESSED_MESSAGE_BYTES,
-            int(1, i32::MAX - 8),
-            "2147483639",
-            "The maximum decompressed size of one record in a compressed batch, in bytes. A whole \
+        MAX_DECOMPRESSED_MESSAGE_BYTES,
+        int(1, i32::MAX - 8),
+        "2147483639",
+        "The maximum decompressed size of one record in a compressed batch, in bytes. A whole \
          batch may decompress to at most 64 MiB.",
-        ),
     ),
     honoured(
         MAX_MESSAGE_BYTES,
+        Level::FIRST,
         "message.max.bytes",
         int(0, BATCH_BYTES_MAX as i32),
         "1048588",
@@ -314,6 +315,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     retired(kept(
         "message.downconversion.enable",
+        Level::FIRST,
         "log.message.downconversion.enable",
         SettingKind::Boolean,
         "true",
@@ -321,6 +323,7 @@ pub const SETTINGS: &[Setting] = &[
     )),
     retired(topic_only(kept(
         "message.format.version",
+        Level::FIRST,
         "",
         SettingKind::FormatVersion,
         "3.0-IV1",
@@ -328,6 +331,7 @@ pub const SETTINGS: &[Setting] = &[
     ))),
     honoured(
         TIMESTAMP_AFTER_MAX,
+        Level::FIRST,
         "log.message.timestamp.after.max.ms",
         long(0),
         FOREVER,
@@ -335,6 +339,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     honoured(
         TIMESTAMP_BEFORE_MAX,
+        Level::FIRST,
         "log.message.timestamp.before.max.ms",
         long(0),
         FOREVER,
@@ -342,6 +347,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     retired(topic_only(kept(
         TIMESTAMP_DIFFERENCE_MAX,
+        Level::FIRST,
         "",
         long(0),
         FOREVER,
@@ -349,6 +355,7 @@ pub const SETTINGS: &[Setting] = &[
     ))),
     honoured(
         TIMESTAMP_TYPE,
+        Level::FIRST,
         "log.message.timestamp.type",
         SettingKind::Choice(&["CreateTime", "LogAppendTime"]),
         "CreateTime",
@@ -356,6 +363,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     honoured(
         MIN_CLEANABLE_DIRTY_RATIO,
+        Level::FIRST,
         "log.cleaner.min.cleanable.ratio",
         SettingKind::Fraction,
         "0.5",
@@ -363,6 +371,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     honoured(
         MIN_COMPACTION_LAG_MS,
+        Level::FIRST,
         "log.cleaner.min.compaction.lag.ms",
         long(0),
         "0",
@@ -370,6 +379,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     honoured(
         MIN_INSYNC_REPLICAS,
+        Level::FIRST,
         MIN_INSYNC_REPLICAS,
         int(1, REPLICATION_MAX as i32),
         "1",
@@ -379,35 +389,33 @@ pub const SETTINGS: &[Setting] = &[
     ),
     kept(
         "preallocate",
+        Level::FIRST,
         "log.preallocate",
         SettingKind::Boolean,
         "false",
         "No effect: the journal is preallocated, and partition segments are not.",
     ),
-    since(
+    honoured(
+        REMOTE_COPY_LAG_BYTES,
         Level::KAFKA_TOPIC_SETTINGS,
-        honoured(
-            REMOTE_COPY_LAG_BYTES,
-            "log.remote.copy.lag.bytes",
-            long(-1),
-            "-1",
-            "Uploads wait until this many bytes follow a segment, or until remote.copy.lag.ms has passed; \
-             0 means no delay, and -1 the local retention.",
-        ),
+        "log.remote.copy.lag.bytes",
+        long(-1),
+        "-1",
+        "Uploads wait until this many bytes follow a segment, or until remote.copy.lag.ms has passed; \
+         0 means no delay, and -1 the local retention.",
     ),
-    since(
+    honoured(
+        REMOTE_COPY_LAG_MS,
         Level::KAFKA_TOPIC_SETTINGS,
-        honoured(
-            REMOTE_COPY_LAG_MS,
-            "log.remote.copy.lag.ms",
-            long(-1),
-            "0",
-            "Uploads wait until a segment has this age in milliseconds, or until remote.copy.lag.bytes is \
-             reached; 0 means no delay, and -1 the local retention.",
-        ),
+        "log.remote.copy.lag.ms",
+        long(-1),
+        "0",
+        "Uploads wait until a segment has this age in milliseconds, or until remote.copy.lag.bytes is \
+         reached; 0 means no delay, and -1 the local retention.",
     ),
     topic_only(honoured(
         REMOTE_COPY_DISABLE,
+        Level::FIRST,
         "",
         SettingKind::Boolean,
         "false",
@@ -415,6 +423,7 @@ pub const SETTINGS: &[Setting] = &[
     )),
     topic_only(honoured(
         REMOTE_DELETE_ON_DISABLE,
+        Level::FIRST,
         "",
         SettingKind::Boolean,
         "false",
@@ -422,6 +431,7 @@ pub const SETTINGS: &[Setting] = &[
     )),
     topic_only(honoured(
         REMOTE_STORAGE,
+        Level::FIRST,
         "",
         SettingKind::Boolean,
         "false",
@@ -429,6 +439,7 @@ pub const SETTINGS: &[Setting] = &[
     )),
     honoured(
         RETENTION_BYTES,
+        Level::FIRST,
         "log.retention.bytes",
         long(-1),
         "-1",
@@ -437,6 +448,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     honoured(
         RETENTION_MS,
+        Level::FIRST,
         "log.retention.ms",
         long(-1),
         "604800000",
@@ -444,6 +456,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     honoured(
         SEGMENT_BYTES,
+        Level::FIRST,
         "log.segment.bytes",
         int(1 << 20, i32::MAX),
         "134217728",
@@ -451,6 +464,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     kept(
         "segment.index.bytes",
+        Level::FIRST,
         "log.index.size.max.bytes",
         int(4, i32::MAX),
         "10485760",
@@ -458,6 +472,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     kept(
         "segment.jitter.ms",
+        Level::FIRST,
         "log.roll.jitter.ms",
         long(0),
         "0",
@@ -465,6 +480,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     honoured(
         SEGMENT_MS,
+        Level::FIRST,
         "log.roll.ms",
         long(1),
         "604800000",
@@ -472,24 +488,24 @@ pub const SETTINGS: &[Setting] = &[
     ),
     kept(
         "unclean.leader.election.enable",
+        Level::FIRST,
         "unclean.leader.election.enable",
         SettingKind::Boolean,
         "false",
         "No effect: a replica that lacks an acknowledged record is never elected leader.",
     ),
-    since(
+    topic_only(honoured(
+        KEY_INDEX,
         Level::TABLES,
-        topic_only(honoured(
-            KEY_INDEX,
-            "",
-            SettingKind::Boolean,
-            "false",
-            "Whether the brokers index the newest record of each key, for `floe get` and \
-             `floe watch`. Specific to Floe.",
-        )),
-    ),
+        "",
+        SettingKind::Boolean,
+        "false",
+        "Whether the brokers index the newest record of each key, for `floe get` and \
+         `floe watch`. Specific to Floe.",
+    )),
     topic_only(honoured(
         "durability",
+        Level::FIRST,
         "",
         SettingKind::Choice(&["fsync"]),
         "fsync",
