@@ -183,3 +183,19 @@ fn the_troubleshooting_guide_has_one_section_for_each_finding() {
     headings.sort_unstable();
     assert_eq!(headings, names);
 }
+
+/// With such a test, the library's test binary would generate the code of the whole broker again.
+#[test]
+fn no_unit_test_starts_a_node() {
+    for file in files() {
+        if file.starts_with("crates/broker/src") {
+            let text = std::fs::read_to_string(root().join(&file)).unwrap();
+            assert_eq!(
+                text.matches("start_node(").count(),
+                text.matches("pub fn start_node(").count(),
+                "{}: move the test to crates/broker/tests/cluster",
+                file.display()
+            );
+        }
+    }
+}

@@ -52,6 +52,8 @@ pub use self::features::security::authorization::{Authorization, Denial, Receive
 pub use self::features::security::sessions::{OpenSession, SESSION_END_GRACE, SESSION_ENDED};
 pub use self::features::tables::indexing::remove_key_files;
 pub use self::native::accept::{BoundPort, accept_all, bind_client_port};
+#[doc(hidden)]
+pub use self::native::testing;
 pub use self::node::{Node, start_node};
 pub use self::partition::ProducerAccount;
 pub use self::report::budget::GatewayBudget;

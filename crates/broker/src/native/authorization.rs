@@ -450,6 +450,3 @@ pub(crate) fn to_change_unless(is_question: bool) -> Operation {
         false => Operation::Alter,
     }
 }
-
-#[cfg(test)]
-mod tests;

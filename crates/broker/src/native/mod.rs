@@ -8,4 +8,5 @@ mod frame_limit;
 pub(crate) mod listener;
 mod requests;
 pub(crate) mod service;
+pub mod testing;
 pub(crate) mod throttle;

@@ -362,29 +362,3 @@ fn raft_config(config: &NodeConfig, journal: &Journal) -> RaftConfig {
         ..RaftConfig::new(config.node_id)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use floe_model::NodeId;
-    use floe_testkit::eventually;
-
-    use super::*;
-
-    /// Every feature holds the `Core`, so a cycle of references anywhere would keep it alive.
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_stopped_node_is_freed() {
-        let dir = tempfile::tempdir().unwrap();
-        let mut config = NodeConfig::single(NodeId(1), dir.path().to_owned());
-        config.journal.journal_bytes = 64 << 20;
-        config.journal.journal_segment_bytes = 8 << 20;
-        config.journal.prewrite = false;
-        let node = start_node(config, Env::real().unwrap()).await.unwrap();
-        eventually("readiness", async || node.broker().readiness().is_empty()).await;
-        let (broker, topic) = (node.broker(), floe_model::TopicName::new("orders").unwrap());
-        broker.create_for_kafka(&topic).await.unwrap();
-        drop(broker);
-        let core = Arc::downgrade(&node.features.core);
-        node.shutdown(Duration::from_secs(30)).await.unwrap();
-        eventually("the node to be freed", async || core.strong_count() == 0).await;
-    }
-}

@@ -1,6 +1,7 @@
 //! Whole nodes in this process: one and three of them, produce and fetch, stop and start.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
+mod authorization;
 mod availability;
 mod balancing;
 mod bootstrap;
@@ -16,6 +17,7 @@ mod distance;
 mod fetch_sessions;
 mod findings;
 mod follower_reads;
+mod freeing;
 mod groups;
 mod growth;
 mod health;
@@ -36,6 +38,7 @@ mod offset_expiry;
 mod overload;
 mod parsed_texts;
 mod producer_budget;
+mod producer_limit;
 mod queues;
 mod rack_outages;
 mod recreated_topics;

@@ -187,13 +187,7 @@ impl ProducerLimit {
 
 #[cfg(test)]
 mod tests {
-    use floe_env::{Env, ReservedPort};
-    use floe_model::NodeId;
-    use floe_testkit::eventually;
-
     use super::*;
-    use crate::config::{NodeConfig, Seed};
-    use crate::node::start_node;
 
     const DISK_BYTES_PER_S: f64 = 20e6;
     const SECOND: Duration = Duration::from_secs(1);
@@ -292,46 +286,6 @@ mod tests {
     fn the_limit_ends_when_the_recovery_does() {
         let shares = shares(12.0, saturated(), |nth| if nth < 20 { 1.0 } else { 0.0 });
         assert!(shares[19] < 0.8 && mean(&shares[28..]) > 0.9999);
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_peer_applies_a_limit_and_yields_to_a_light_connection_until_both_end() {
-        let ports = [1, 2].map(|id| (NodeId(id), ReservedPort::any().unwrap()));
-        let seeds = ports.each_ref().map(|(node_id, port)| Seed {
-            node_id: *node_id,
-            peer_addr: port.addr().to_string(),
-        });
-        let (dir, mut nodes) = (tempfile::tempdir().unwrap(), Vec::new());
-        for seed in &seeds {
-            let mut config =
-                NodeConfig::single(seed.node_id, dir.path().join(seed.node_id.to_string()));
-            (config.peer_listen, config.seeds) = (seed.peer_addr.clone(), seeds.to_vec());
-            config.journal.prewrite = false;
-            config.raft.suspect_after = floe_testkit::GENEROUS_SUSPECT_AFTER;
-            config.raft.fence_after = floe_testkit::GENEROUS_FENCE_AFTER;
-            nodes.push(start_node(config, Env::real().unwrap()).await.unwrap());
-        }
-        let [asking, peer] = [0, 1].map(|nth| nodes[nth].broker().features.health.clone());
-        let applied = || peer.producing.load.connection_limit();
-        let light = || peer.producing.load.congestion.light_connection();
-        eventually("the peer to apply the limit", async || {
-            // Each sample replaces this report with one that asks for no limit.
-            let (core, me) = (&asking.core, NodeId(1));
-            let mut report = core.health.report_of(me);
-            report.producer_bytes_per_s = Some(5000);
-            report.light_connection_bytes = Some(700);
-            core.health.store(me, report, core.env.clock.now());
-            core.health.own_report_changed.notify_one();
-            applied() == Some(5000) && light().is_some_and(|it| it.held_bytes == 700)
-        })
-        .await;
-        eventually("the peer to lift it", async || {
-            applied().is_none() && light().is_none()
-        })
-        .await;
-        for node in nodes {
-            node.shutdown(30 * SECOND).await.unwrap();
-        }
     }
 
     #[test]

@@ -7,26 +7,26 @@ mod transactions;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use floe_access::{
-    AccessEdit, Grant, NamePattern, Operation, Permission, ResourceKind, Rule, Secret, UserName,
-    password_edits,
+    AccessEdit, Grant, NamePattern, Operation, Permission, Principal, ResourceKind, Rule, Secret,
+    UserName, password_edits,
 };
+use floe_broker::testing::{DirectClient, distrust_access, failure_of};
+use floe_broker::{Broker, Node, NodeConfig, start_node};
 use floe_env::Env;
 use floe_model::{
     Acks, Generation, GroupName, NodeId, Offset, PartitionIndex, RequestId, TopicId, TopicName,
 };
 use floe_rpc::{
-    AccessEdits, AccessQuestion, AlterTopic, Assignor, ChaosRequest, ClientApi as _,
+    AccessEdits, AccessQuestion, AlterTopic, Assignor, Caller, ChaosRequest,
     ClientApiRequest as Request, ClientApiResponse as Response, CommitOffsets, CommittedOffset,
-    CreateTopic, ElectLeaders, Fetch, FetchOffsets, FetchPart, GroupHeartbeat, JoinGroup,
-    LeaveGroup, ListOffsets, ListOffsetsPart, MoveOrder, OffsetAt, OrderMoves, PositionsRequest,
-    Produce, ProducePart, RecordTimes, Serve as _, SetReplication, TopicsRequest, Trim,
+    CreateTopic, ElectLeaders, Failure, Fetch, FetchOffsets, FetchPart, GroupHeartbeat, JoinGroup,
+    LeaveGroup, ListOffsets, ListOffsetsPart, MoveOrder, OffsetAt, OrderMoves, PartitionKey,
+    PositionsRequest, Produce, ProducePart, RecordTimes, SetReplication, TopicsRequest, Trim,
     UpgradeCluster,
 };
-
-use super::*;
-use crate::{Node, NodeConfig, start_node};
 
 const TOPIC: &str = "secret";
 
@@ -477,7 +477,7 @@ fn answer_of(response: &Response) -> Answer {
         assert!(failure.denial().is_some(), "{failure}");
         Answer::Refusal
     };
-    if let Some(failure) = crate::native::listener::failure_of(response) {
+    if let Some(failure) = failure_of(response) {
         return judge(failure);
     }
     let failure = match response {
@@ -524,18 +524,8 @@ fn user(name: &str) -> Principal {
     Principal::user(UserName::new(name).unwrap(), Ipv4Addr::LOCALHOST.into())
 }
 
-fn client(broker: &Broker, caller: Caller) -> ClientService {
-    ClientService::new(broker.clone(), caller, Ipv4Addr::LOCALHOST.into())
-}
-
-async fn ask(service: &ClientService, request: Request) -> Response {
-    let context = tarpc::context::current();
-    service
-        .clone()
-        .serve()
-        .serve(context, request)
-        .await
-        .unwrap()
+async fn ask(client: &DirectClient, request: Request) -> Response {
+    client.call(request).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -559,7 +549,7 @@ async fn a_user_without_rights_gets_nothing_and_learns_nothing() {
         is_superuser: true,
     });
     // Until ACLs are enforced, only changes of users and ACLs are denied.
-    let anonymous = client(&broker, Caller::Anonymous);
+    let anonymous = DirectClient::new(&broker, Caller::Anonymous);
     broker.alter_access(&owner(), edits).await.unwrap();
     let listed = ask(&anonymous, requests().remove(2)).await;
     assert_eq!(answer_of(&listed), Answer::Anything);
@@ -570,13 +560,23 @@ async fn a_user_without_rights_gets_nothing_and_learns_nothing() {
             .any(|one| one.principal == "User:ANONYMOUS")
     );
 
-    let close = vec![AccessEdit::SetClosed { is_closed: true }];
-    let by_owner = broker.alter_or_close(&owner(), close.clone()).await;
-    assert!(by_owner.unwrap_err().to_string().contains("locked out"));
-    broker.alter_or_close(&user("admin"), close).await.unwrap();
+    let close_as = async |caller| {
+        let edits = vec![AccessEdit::SetClosed { is_closed: true }];
+        let request = AccessEdits { edits };
+        let response = ask(
+            &DirectClient::new(&broker, caller),
+            Request::AlterAccess { request },
+        )
+        .await;
+        failure_of(&response).map(Failure::to_string)
+    };
+    let by_owner = close_as(Caller::LocalAdministrator).await;
+    assert!(by_owner.unwrap().contains("locked out"));
+    let by_admin = close_as(Caller::User(UserName::new("admin").unwrap())).await;
+    assert_eq!(by_admin, None);
     assert!(!anonymous.is_admitted());
 
-    let alice = client(&broker, Caller::User(UserName::new("alice").unwrap()));
+    let alice = DirectClient::new(&broker, Caller::User(UserName::new("alice").unwrap()));
     assert!(alice.is_admitted());
     for request in requests() {
         let (expected, shown) = (expected(&request), format!("{request:?}"));
@@ -649,7 +649,7 @@ async fn who_may_only_describe_the_cluster_sees_no_positions_and_writes_no_metad
             .find(is_commit)
             .unwrap()
     };
-    let anonymous = client(&broker, Caller::Anonymous);
+    let anonymous = DirectClient::new(&broker, Caller::Anonymous);
     let committing = async {
         while !matches!(
             ask(&anonymous, commit()).await,
@@ -682,7 +682,7 @@ async fn who_may_only_describe_the_cluster_sees_no_positions_and_writes_no_metad
         .await
         .unwrap();
 
-    let alice = client(&broker, Caller::Certified(UserName::new("alice").unwrap()));
+    let alice = DirectClient::new(&broker, Caller::Certified(UserName::new("alice").unwrap()));
     let listed = ask(&alice, Request::ListGroups {}).await;
     assert_eq!(answer_of(&listed), Answer::Anything);
     let request = PositionsRequest::default();

@@ -1,6 +1,6 @@
 //! What the description of a group shows to a user who may describe only some of its topics.
 
-use floe_rpc::{GroupDescription, GroupMember, GroupPhase, PartitionKey};
+use floe_rpc::{GroupDescription, GroupMember, GroupPhase};
 
 use super::*;
 
@@ -47,7 +47,7 @@ async fn a_hidden_topic_is_omitted_but_its_members_are_shown() {
         members: vec![member("a", &[&public, &secret]), member("b", &[&secret])],
         offsets: Vec::new(),
     };
-    let alice = client(&broker, Caller::Certified(UserName::new("alice").unwrap()));
+    let alice = DirectClient::new(&broker, Caller::Certified(UserName::new("alice").unwrap()));
     let expected = [member("a", &[&public]), member("b", &[])];
     assert_eq!(alice.shown_group(group).members, expected);
     node.shutdown(Duration::from_secs(5)).await.unwrap();

@@ -29,7 +29,7 @@ fn list() -> Request {
 
 /// Creates a transactional id, so that the list of ids has something to hide, and waits until the list is served.
 pub(super) async fn create_id(broker: &Broker) {
-    let anonymous = client(broker, Caller::Anonymous);
+    let anonymous = DirectClient::new(broker, Caller::Anonymous);
     let creating = async {
         loop {
             let id = floe_model::TransactionalId::new(ID).unwrap();
@@ -131,7 +131,7 @@ async fn a_prefix_allows_its_transactional_ids_but_no_topic_or_group() {
     let edits = vec![AccessEdit::OnlyFirst, write, close];
     broker.alter_access(&owner(), edits).await.unwrap();
 
-    let alice = client(&broker, Caller::Certified(UserName::new("alice").unwrap()));
+    let alice = DirectClient::new(&broker, Caller::Certified(UserName::new("alice").unwrap()));
     assert_eq!(answer_of(&ask(&alice, init(ID)).await), Answer::Anything);
     assert_eq!(answer_of(&ask(&alice, list()).await), Answer::Anything);
     assert_eq!(
