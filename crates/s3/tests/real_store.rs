@@ -3,6 +3,7 @@
 //! `scripts/test-remote` starts the store on a loopback address, names it in `FLOE_TEST_S3_ENDPOINT`, and runs this.
 #![allow(clippy::unwrap_used)]
 
+#[path = "it/suite.rs"]
 mod suite;
 
 use floe_env::{Bucket, Env};

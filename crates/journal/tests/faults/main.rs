@@ -8,6 +8,7 @@ mod damage;
 mod deletion;
 mod direct_writes;
 mod emptied;
+mod first_steps;
 mod gaps;
 mod healing;
 mod lagging_consumer;

@@ -1,9 +1,4 @@
 //! What real nodes say of their health: `floe doctor`, `floe cluster status`, `/readyz`.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![allow(clippy::disallowed_methods, reason = "a black-box test has no Env")]
-
-#[path = "../../../tests/processes/launcher/isolation.rs"]
-mod isolation;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -14,6 +9,8 @@ use floe_env::ReservedPort;
 use floe_testkit::eventually_blocking;
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::isolation;
 
 /// Small storage, several worker threads, and Raft timeouts that a busy machine meets.
 const SETTINGS: [&str; 6] = [

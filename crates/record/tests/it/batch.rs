@@ -1,5 +1,4 @@
 //! The bytes of batches: golden layout, round trips, strictness, and hostile bytes.
-#![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
 use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};

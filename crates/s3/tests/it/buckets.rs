@@ -1,7 +1,4 @@
 //! The folder bucket, and the guards of the S3 client.
-#![allow(clippy::unwrap_used)]
-
-mod suite;
 
 use std::io::{self, BufRead as _, Write as _};
 use std::sync::Arc;
@@ -10,7 +7,8 @@ use floe_env::{Bucket, BucketError, Connection, Env, FolderBucket, Listener, Net
 use floe_s3::{Credentials, S3Bucket, S3Settings, SettingsError};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use suite::{behaves_like_a_bucket, settings};
+
+use crate::suite::{behaves_like_a_bucket, settings};
 
 #[tokio::test]
 async fn a_folder_is_a_bucket_but_is_never_created() {

@@ -1,14 +1,11 @@
 //! Exit codes and the split of stdout and stderr, as far as they show without a cluster.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![allow(clippy::disallowed_methods, reason = "a black-box test has no Env")]
-
-#[path = "../../../tests/processes/launcher/isolation.rs"]
-mod isolation;
 
 use std::io::Read as _;
 use std::net::TcpListener;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
+
+use crate::isolation;
 
 /// Nobody listens there.
 const NOBODY: &str = "127.0.0.1:1";

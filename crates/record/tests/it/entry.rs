@@ -1,5 +1,4 @@
 //! The bytes of entries: golden layouts, round trips, and what damage does to them.
-#![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
 use floe_model::{LeaderEpoch, LogIndex, Offset, Term, limits};

@@ -1,5 +1,4 @@
 //! The short way of an entry: append, durable, applied, read.
-#![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
 use floe_env::Env;

@@ -1,5 +1,4 @@
 //! What the S3 client sends to a scripted store on loopback, and what it makes of the responses.
-#![allow(clippy::unwrap_used)]
 
 use std::io::{self, BufRead as _, Write as _};
 use std::sync::Arc;
