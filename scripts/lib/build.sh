@@ -12,10 +12,13 @@ need_compilers() {
 target=${CARGO_TARGET_DIR:-${root:?}/target}
 [[ $target == /* ]] || target=$PWD/$target
 
-# Runs a Cargo command on the whole workspace. For a subset, Cargo would rebuild the dependencies with only the features
-# that the subset needs. It reads the compiler flags from the working directory.
-workspace() (
+# Runs Cargo with the build's directory and compiler. Cargo reads the compiler flags from the working directory.
+shared_cargo() (
   cd "$root" || exit
   export CARGO_TARGET_DIR=$target RUSTC_WRAPPER=${RUSTC_WRAPPER:-$root/scripts/lib/rustc}
-  exec cargo "$1" --workspace "${@:2}"
+  exec cargo "$@"
 )
+
+# Runs a Cargo command on the whole workspace. For a subset, Cargo would rebuild the dependencies with only the features
+# that the subset needs.
+workspace() { shared_cargo "$1" --workspace "${@:2}"; }

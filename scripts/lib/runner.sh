@@ -95,6 +95,48 @@ open_full_run() {
   first_seed=$(cat "$saved_run/seed")
 }
 
+# Prints the lines of the planner in scripts/lib/changed, or else a plan that leaves out nothing of the quick suite.
+changes_plan() {
+  local obstacle status=0
+
+  if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
+    obstacle='selecting tests needs Python 3.11 or later'
+  elif [ ! -e .git ] || ! command -v git >/dev/null 2>&1; then
+    obstacle='selecting tests needs a git checkout'
+  else
+    PYTHONPATH=scripts/lib python3 -B -m changed "$base" >"$job_dir/plan" || status=$?
+    [ "$status" -ne 2 ] || exit 2
+    [ "$status" -ne 0 ] || { cat "$job_dir/plan"; return; }
+    obstacle='the selection has failed'
+  fi
+
+  echo "base The whole quick suite runs, because $obstacle."
+  echo 'suite quick'
+  echo 'remark LEFT OUT the other process tests and the long suites: scripts/test more-processes, scripts/test --full'
+}
+
+# Gives the suite `changed` its steps, and adds what they leave out to the summary.
+plan_changes() {
+  local lines kind text
+  lines=$(changes_plan)
+
+  while read -r kind text; do
+    case $kind in
+      base) echo "$text" ;;
+      step) table+="changed step $text"$'\n' ;;
+      suite) table+=$(field "$text" step | sed 's/^/changed step /')$'\n' ;;
+      remark) echo "$text" >>"$job_dir/remarks" ;;
+    esac
+  done <<<"$lines"
+}
+
+# Prints the steps of the suites in $planned, and the remarks on them.
+print_plan() {
+  local name
+  for name in $planned; do field "$name" step | sed "s/^uncounted //; s/^/  $name: /"; done
+  cat "$job_dir/remarks"
+}
+
 # Adds the result that a full run has saved in directory $1 to the totals.
 add_result() {
   local file
@@ -157,7 +199,7 @@ run_planned_step() {
   fi
 }
 
-seed_advice() { echo "Seeds start at $first_seed. To repeat them: scripts/test${selected:-${is_full:+ SUITE}} --first-seed $first_seed"; }
+seed_advice() { echo "Seeds start at $first_seed. To repeat them: scripts/test${selected:-${is_full:+ SUITE}}${base:+ --base $base} --first-seed $first_seed"; }
 
 # The exit trap of run_suites.
 end_suites() {
@@ -182,6 +224,7 @@ run_suites() {
   plan=()
   for name in $planned; do
     while IFS= read -r line; do
+      [ -n "$line" ] || continue
       count=$((count + 1))
       plan[count]="$name: $line"
     done <<<"$(field "$name" step)"

@@ -4,6 +4,9 @@
 FIRST_RELEASE=0ba6233
 PREVIOUS_RELEASE=2872bbd
 
+# The quick suite's simulator is not optimized, so the longer runs are left to --full.
+QUICK_FAULT_SECONDS=8
+
 QUICK_PROCESS_TESTS='
   apply::an_export_changes_nothing_here_and_rebuilds_another_cluster
   no_loss::kill_nine_of_each_node_in_turn_loses_nothing
@@ -25,7 +28,9 @@ SLOW_PROCESS_TESTS='
 
 suite quick daily '~15' '(Python)' 'The workspace, five process tests, three Kafka clients, real faults and five simulations' \
   test_tools 'uncounted '{build_programs,build_tests} quick_processes 'beside_cluster unit' 'uncounted await_job clients' \
-  'real_faults 5 power-cut,kill' 'uncounted await_job '{simulations,repeated_simulation}
+  quick_faults 'uncounted await_job '{simulations,repeated_simulation}
+# plan_changes adds the steps of this suite.
+suite changed daily '~1-15' '(Python) (git)' 'The parts of quick that your changes can affect, and the closest process tests'
 suite more-processes daily 11 '(root)' 'The process tests that CI adds to quick: all but the upgrades and the slowest' \
   'with_programs more_processes'
 suite unit daily 12 '' "The workspace's tests, without real processes" \
@@ -88,10 +93,13 @@ suite arm extra '~20' 'Python qemu-aarch64' 'The tutorial with a cross-compiled 
 
 # --- builds ---------------------------------------------------------------------------------
 
-build_programs() {
-  workspace build --bins --example floe-real --example floe-sim --test processes
+# Builds `floe`, and the targets that the arguments select.
+build_floe() {
+  workspace build --bins "$@"
   export FLOE_BIN=${FLOE_BIN:-$target/debug/floe} FLOE_REAL_BIN=${FLOE_REAL_BIN:-$target/debug/examples/floe-real}
 }
+
+build_programs() { build_floe --example floe-real --example floe-sim --test processes; }
 
 with_programs() {
   build_programs
@@ -127,6 +135,10 @@ with_releases() {
 # --- Rust tests -----------------------------------------------------------------------------
 
 unit() { workspace test --no-fail-fast; }
+
+# Tests the packages in the comma-separated list $1. It must have those that no other uses, which enable all features.
+# shellcheck disable=SC2086 # names without spaces
+test_packages() { shared_cargo test --no-fail-fast -p ${1//,/ -p } "${@:2}"; }
 
 large_plans() { FLOE_TEST_PLANNER_PARTITIONS=300000 workspace test --lib plan::tests::large::a_hundred_nodes; }
 
@@ -197,6 +209,8 @@ real_faults() {
   scripts/jepsen real --seconds "$1" --nodes 3 --faults "$2" --first-seed "$first_seed" -o json | tee "$job_dir/faults.json"
   tr '{' '\n' <"$job_dir/faults.json" | sed -n 's/^"fault":"\([^"]*\)","reason":"\(.*\)"}.*/SKIPPED the fault \1: \2/p'
 }
+
+quick_faults() { real_faults 5 power-cut,kill; }
 
 require_faults() {
   local diagnosis fault
@@ -274,17 +288,25 @@ schemas() {
 
 # --- background jobs of the quick suite -----------------------------------------------------
 
-quick_clients() {
-  has_python || { echo "SKIPPED the tutorial and the Kafka clients: $PYTHON_ADVICE"; return; }
-
+quick_tutorial() {
+  has_python || { echo "SKIPPED the tutorial: $PYTHON_ADVICE"; return; }
   scripts/test-fixtures tutorial pytest
+}
+
+quick_kafka_clients() {
+  has_python || { echo "SKIPPED the Kafka clients: $PYTHON_ADVICE"; return; }
   scripts/test-clients confluent-kafka kafka-python aiokafka
 }
 
+quick_clients() {
+  quick_tutorial
+  quick_kafka_clients
+}
+
 clients() { counted quick_clients; }
-simulations() { counted simulate_in_test_build 0 --seeds 4; }
+simulations() { counted simulate_in_test_build 0 --seeds 4 --seconds "$QUICK_FAULT_SECONDS"; }
 # This is a separate job because it uses only one core, and would otherwise run alone at the end.
-repeated_simulation() { counted simulate_in_test_build 4 --seeds 1 --twice; }
+repeated_simulation() { counted simulate_in_test_build 4 --seeds 1 --seconds "$QUICK_FAULT_SECONDS" --twice; }
 
 # The client checks mostly wait, so they run while the tests compile. The simulations use the CPU that all others leave.
 build_tests() {

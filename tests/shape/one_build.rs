@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use cargo_metadata::MetadataCommand;
+
 use crate::tidy::root;
 
 /// The packages that `cargo tree` lists with these options, each with its features.
@@ -41,5 +43,33 @@ fn plain_cargo_test_shares_the_build_of_the_scripts() {
     assert!(
         rebuilt.is_empty(),
         "`cargo test` would compile these again; enable their features in tests/Cargo.toml: {rebuilt:#?}"
+    );
+}
+
+/// `scripts/test changed` selects these packages beside those that it tests.
+#[test]
+fn the_packages_that_no_other_uses_share_the_build_of_the_workspace() {
+    let metadata = MetadataCommand::new()
+        .current_dir(root())
+        .no_deps()
+        .exec()
+        .unwrap();
+    let members = &metadata.packages;
+    let used: BTreeSet<_> = members
+        .iter()
+        .flat_map(|package| &package.dependencies)
+        .map(|dependency| dependency.name.as_str())
+        .collect();
+
+    let roots: Vec<_> = members
+        .iter()
+        .filter(|package| !used.contains(package.name.as_str()))
+        .flat_map(|package| ["--package", package.name.as_str()])
+        .collect();
+    let rebuilt = &packages(&roots) - &packages(&["--workspace"]);
+
+    assert!(
+        rebuilt.is_empty(),
+        "`scripts/test changed` would compile these again; enable their features in tests/Cargo.toml: {rebuilt:#?}"
     );
 }

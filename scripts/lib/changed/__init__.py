@@ -1,0 +1,1 @@
+"""Plans `scripts/test changed`. tests/runner/test_changed.py tests this package."""
