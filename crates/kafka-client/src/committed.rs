@@ -15,7 +15,7 @@ use floe_record::{
     without_producer,
 };
 
-use crate::{BatchFault, Fetched};
+use crate::{BatchFault, Fetched, OpenTransactions};
 
 const OFFSET_MAX: Offset = Offset(1 << 48);
 const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
@@ -45,6 +45,10 @@ pub struct Copied {
     pub end: Offset,
     /// Whether compaction has removed records among them.
     pub has_holes: bool,
+    /// The base offsets of the batches that were skipped because they were aborted.
+    pub aborted: BTreeSet<Offset>,
+    /// The transactions that are open at `end`.
+    pub open: OpenTransactions,
     /// Why the batch at `end` cannot be copied.
     pub fault: Option<BatchFault>,
 }
@@ -58,7 +62,13 @@ impl Copied {
     }
 
     /// Adds skip batches up to `skipped_until`, and then `batch`.
-    fn push(&mut self, epoch: LeaderEpoch, skipped_until: Offset, batch: Option<StampedBatch>) {
+    fn push(
+        &mut self,
+        epoch: LeaderEpoch,
+        skipped_until: Offset,
+        batch: Option<&StampedBatch>,
+        open_since: Option<Offset>,
+    ) {
         if self.runs.last().is_none_or(|run| run.epoch != epoch) {
             self.runs.push(EpochRun {
                 epoch,
@@ -66,7 +76,8 @@ impl Copied {
             });
         }
 
-        let skipped = skip_batches(self.end..skipped_until);
+        let skipped = skip_batches(self.end..skipped_until, open_since);
+        let batch = batch.map(|batch| without_producer(batch, open_since));
         self.end = batch
             .as_ref()
             .map_or(skipped_until, StampedBatch::next_offset);
@@ -93,7 +104,8 @@ impl Copied {
             let batch = checked(rest.split_to(frame.size_bytes))
                 .ok_or(BatchFault::Corrupt(frame.offset))?;
             let is_aborted = aborts.advance(&batch);
-            self.add_batch(batch, is_aborted, from)?;
+            let open_since = self.open.advance(&batch.header(), fetched.end);
+            self.add_batch(batch, is_aborted, from, open_since)?;
         }
         Ok(())
     }
@@ -105,7 +117,7 @@ impl Copied {
 
         if until > self.end {
             self.has_holes = true;
-            self.push(NO_EPOCH, until, None);
+            self.push(NO_EPOCH, until, None, self.open.first_offset());
         }
         Ok(())
     }
@@ -116,6 +128,7 @@ impl Copied {
         batch: StampedBatch,
         is_aborted: bool,
         from: Offset,
+        open_since: Option<Offset>,
     ) -> Result<(), BatchFault> {
         let header = batch.header();
         let base = batch.base_offset();
@@ -125,6 +138,10 @@ impl Copied {
         }
 
         self.has_holes |= base > self.end.max(from) || i64::from(header.record_count) < next - base;
+
+        if is_aborted {
+            self.aborted.insert(base);
+        }
 
         let kept = if is_aborted || header.is_control() || header.record_count == 0 {
             None
@@ -142,7 +159,8 @@ impl Copied {
         self.push(
             header.leader_epoch,
             skipped_until,
-            kept.as_ref().map(without_producer),
+            kept.as_ref(),
+            open_since,
         );
         Ok(())
     }
@@ -173,7 +191,7 @@ impl Copied {
         }
 
         for batch in converter.finish() {
-            self.add_batch(batch, false, offsets.start)?;
+            self.add_batch(batch, false, offsets.start, self.open.first_offset())?;
         }
 
         // The next fetch would otherwise return the same wrapper, if its offset is beyond its last record.
@@ -219,11 +237,17 @@ impl Aborts {
 }
 
 /// Converts the response to a fetch at offset `from`, for a log that ends at `end`. They differ if the source has deleted
-/// the records in between.
+/// the records in between. `open` has the transactions that are open where the response begins.
 #[must_use]
-pub fn copy_committed(fetched: &Fetched, end: Offset, from: Offset) -> Copied {
+pub fn copy_committed(
+    fetched: &Fetched,
+    end: Offset,
+    from: Offset,
+    open: OpenTransactions,
+) -> Copied {
     let mut copied = Copied {
         end,
+        open,
         ..Copied::default()
     };
     copied.fault = if from > OFFSET_MAX {
@@ -234,7 +258,7 @@ pub fn copy_committed(fetched: &Fetched, end: Offset, from: Offset) -> Copied {
 
     // In a log with records, the start may lie inside a batch, whose earlier offsets must stay free.
     if copied.fault.is_none() && copied.end < from && fetched.end == from {
-        copied.push(NO_EPOCH, from, None);
+        copied.push(NO_EPOCH, from, None, None);
     }
     copied
 }
@@ -366,7 +390,12 @@ mod tests {
     /// The offsets of the records and the end, after checking that the batches are consecutive.
     fn copy(fetched: &Fetched, end: i64, from: i64) -> (Vec<i64>, i64, Option<BatchFault>) {
         let (copied, mut next, mut offsets) = (
-            copy_committed(fetched, Offset(end), Offset(from)),
+            copy_committed(
+                fetched,
+                Offset(end),
+                Offset(from),
+                OpenTransactions::default(),
+            ),
             Offset(end),
             Vec::new(),
         );
@@ -396,6 +425,27 @@ mod tests {
         );
         fetched.stable = Offset(3);
         assert_eq!(copy(&fetched, 0, 0), (vec![2], 3, None));
+    }
+
+    #[test]
+    fn every_batch_reaches_back_to_the_open_transactions_until_their_markers_must_have_passed() {
+        let mut open = OpenTransactions::default();
+        let mut copy_next = |batch: StampedBatch, log_end: i64| {
+            let base = batch.base_offset();
+            let mut fetched = response(&[batch]);
+            fetched.end = Offset(log_end);
+
+            let copied = copy_committed(&fetched, base, base, std::mem::take(&mut open));
+            open = copied.open;
+            copied.runs[0].batches[0].open_transactions_from().0
+        };
+
+        assert_eq!(copy_next(data(100, 1, 7), 110), 100);
+        assert_eq!(copy_next(data(101, 2, 8), 110), 100);
+        assert_eq!(copy_next(abort(103, 7), 110), 100);
+        assert_eq!(copy_next(data(104, 1, 8), 110), 101);
+        // Compaction has removed the marker of producer 8.
+        assert_eq!(copy_next(data(110, 1, 7), 120), 110);
     }
 
     #[test]

@@ -86,6 +86,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "leaderless-counts-as-deleted" "open-producer-expires" "begun-before-all-ended"
         "follower-ignores-lease" "follower-reads-unstable"
         "gap-miscounted" "empty-response-is-gap" "aborted-copied" "mirror-resumes-early" "source-epoch-unchecked"
+        "source-outcomes-unchecked"
         "recreated-topic-followed" "source-producers-tracked" "offsets-before-records" "local-commit-overwritten"
         "promoted-with-lag" "produce-while-mirroring" "verify-blind" "trim-before-records" "queue-before-records"
         "id-reused-after-delete" "stale-check-accepted" "miss-not-confirmed" "referenced-version-deleted"

@@ -4,6 +4,7 @@ mod cutover;
 mod faults;
 mod features;
 mod fetching;
+mod lost_markers;
 mod obstacles;
 mod records;
 mod recovery;

@@ -222,6 +222,9 @@ impl MirrorRun<'_> {
         if !(log.start..=log.end).contains(&from) {
             return Err(KafkaError::OFFSET_OUT_OF_RANGE);
         }
+        if log.withheld_from.is_some_and(|offset| offset <= from) {
+            return Err(KafkaError::NOT_LEADER_OR_FOLLOWER);
+        }
         let mut records = log.read(
             from,
             if log.is_stalled {

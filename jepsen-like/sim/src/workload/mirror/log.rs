@@ -38,6 +38,8 @@ pub(super) struct Log {
     pub(super) visible: BTreeMap<Offset, Visible>,
     /// While this is set, fetches return no records.
     pub(super) is_stalled: bool,
+    /// While this is set, fetches fail from this offset on.
+    pub(super) withheld_from: Option<Offset>,
 }
 
 fn batch_of(records: &[Visible], is_transactional: bool) -> StampedBatch {
@@ -179,10 +181,11 @@ impl Log {
 
     /// Up to `count` stable batches, beginning with the one that reaches beyond `from`.
     pub(super) fn read(&self, from: Offset, count: usize) -> Vec<u8> {
+        let until = self.stable().min(self.withheld_from.unwrap_or(self.end));
         let batches = self
             .batches
             .iter()
-            .filter(|it| it.next_offset() > from && it.base_offset() < self.stable());
+            .filter(|it| it.next_offset() > from && it.base_offset() < until);
         batches
             .take(count)
             .flat_map(StampedBatch::to_bytes)

@@ -181,7 +181,8 @@ impl MirrorRun<'_> {
                 self.writing(Box::pin(self.queue_start())).await;
                 self.source.borrow_mut().logs[1].is_stalled = true;
             }
-            Ending::Truncation | Ending::Recreation => {
+            Ending::Truncation => Box::pin(self.truncate()).await,
+            Ending::Recreation => {
                 let earlier = self.source.borrow().logs.clone();
                 self.writing(tokio::time::sleep(IDLE)).await;
                 self.lose_records(&earlier);
@@ -203,6 +204,27 @@ impl MirrorRun<'_> {
         }
         self.is_source_lost.set(false);
         cutover
+    }
+
+    /// Partition 0 loses records. Partition 1 loses a marker that was not copied, and reverses that transaction's outcome.
+    async fn truncate(&self) {
+        let mut outcomes = [TransactionOutcome::Commit, TransactionOutcome::Abort];
+        if self.rng.chance(0.5) {
+            outcomes.reverse();
+        }
+
+        self.append(1, true);
+        self.append(1, false);
+        let earlier = self.source.borrow().logs.clone();
+        {
+            let log = &mut self.source.borrow_mut().logs[1];
+            log.withheld_from = Some(log.end);
+            log.decide(outcomes[0]);
+        }
+
+        self.writing(tokio::time::sleep(IDLE)).await;
+        self.lose_records(&earlier);
+        self.source.borrow_mut().logs[1].decide(outcomes[1]);
     }
 
     fn lose_records(&self, earlier: &[Log; 2]) {

@@ -9,7 +9,9 @@ use std::ops::Range;
 use std::pin::pin;
 use std::time::Duration;
 
-use floe_kafka_client::{BatchFault, Bound, Error, Layout, PartitionError, SourcePartition};
+use floe_kafka_client::{
+    BatchFault, Bound, Error, Layout, OpenTransactions, PartitionError, SourcePartition,
+};
 use floe_model::{Offset, TopicName, timeouts};
 use floe_record::StampedBatch;
 use floe_rpc::SourceReport;
@@ -59,7 +61,13 @@ impl Cursor {
         };
 
         self.has_old_format |= fetched.has_old_format();
-        let Ok(copied) = mirroring.convert(fetched, Offset::ZERO, self.next).await else {
+        let converted = mirroring.convert(
+            fetched,
+            Offset::ZERO,
+            self.next,
+            OpenTransactions::default(),
+        );
+        let Ok(copied) = converted.await else {
             return;
         };
 

@@ -2,19 +2,23 @@
 //!
 //! Invariants:
 //! - After any failure, copying resumes at the end of the log, so no position is stored.
-//! - Records are fetched only from a source leader that has confirmed the epoch and the records of the last copied batch.
+//! - Records are fetched only from a source leader that has confirmed the epoch and the records of the last copied batch,
+//!   and the outcomes of the transactions that were open there.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_kafka_client::{BatchFault, Bound, Copied, EpochRun, Fetched, PartitionError};
+use floe_kafka_client::{
+    BatchFault, Bound, Copied, EpochRun, Fetched, OpenTransactions, PartitionError,
+};
 use floe_model::{Backoff, LeaderEpoch, Offset};
 use floe_record::StampedBatch;
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::MirroredPartition;
 use super::fault::Fault;
-use super::{MirroredPartition, tail};
+use super::tail::{self, Verdict};
 use crate::error::Error;
 use crate::features::mirror::Mirroring;
 use crate::features::mirror::link::{Link, PartitionReader, Received};
@@ -105,11 +109,9 @@ impl Copier<'_> {
         let reader = link.reader(mirroring, source);
 
         self.check_epoch(&link, &reader, end).await?;
-        if let Some(offset) = tail::difference(mirroring, mirrored, &reader, end).await? {
-            return Err(mirrored.diverge(offset).await);
-        }
+        let open = self.check_tail(&link, &reader, end).await?;
 
-        let mut chunk = fetch(mirroring, mirrored, &link, &reader, end, end).await?;
+        let mut chunk = fetch(mirroring, mirrored, &link, &reader, end, end, open).await?;
         loop {
             if let Some(fault) = chunk.copied.fault {
                 self.append(chunk).await?;
@@ -120,14 +122,9 @@ impl Copier<'_> {
             }
 
             end = chunk.copied.end;
-            let next = fetch(
-                mirroring,
-                mirrored,
-                &link,
-                &reader,
-                end,
-                end.max(chunk.from),
-            );
+            let from = end.max(chunk.from);
+            let open = std::mem::take(&mut chunk.copied.open);
+            let next = fetch(mirroring, mirrored, &link, &reader, end, from, open);
 
             // A failed fetch must not cancel the append, but a failed append makes the fetch useless.
             let (fetched, ()) =
@@ -229,6 +226,29 @@ impl Copier<'_> {
             found_end
         };
         Err(self.mirrored.diverge(lost_from.min(source_end)).await)
+    }
+
+    /// Checks that the source has the same last records, and returns its open transactions.
+    async fn check_tail(
+        &self,
+        link: &Link,
+        reader: &PartitionReader,
+        end: Offset,
+    ) -> Result<OpenTransactions, Fault> {
+        let mirrored = self.mirrored;
+        match tail::compare(self.mirroring, mirrored, link, reader, end).await? {
+            Verdict::Same(open) => Ok(open),
+            Verdict::DiffersAt(offset) => Err(mirrored.diverge(offset).await),
+            // A new leader's high watermark can lag, so only a refused fetch proves a loss. Any records that the source has
+            // gained meanwhile must be compared first.
+            Verdict::SourceIsShorter => match reader.fetch(end).await {
+                Err(PartitionError::OutOfRange) => {
+                    Err(beyond_end(mirrored, link, reader, end).await?)
+                }
+                Err(error) => Err(error.into()),
+                Ok(_) => Err(PartitionError::OutOfRange.into()),
+            },
+        }
     }
 
     /// The offset at which the copy of a source epoch begins, if that is the newest one.
@@ -404,6 +424,7 @@ async fn fetch(
     reader: &PartitionReader,
     end: Offset,
     mut from: Offset,
+    open: OpenTransactions,
 ) -> Result<Chunk, Fault> {
     let Received { fetched, memory } = loop {
         match reader.fetch(from).await {
@@ -445,7 +466,7 @@ async fn fetch(
     };
 
     Ok(Chunk {
-        copied: mirroring.convert(fetched, end, from).await?,
+        copied: mirroring.convert(fetched, end, from, open).await?,
         from,
         source,
         at_ms,

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_kafka_client::{Bound, PartitionError, SourcePartition};
+use floe_kafka_client::{Bound, OpenTransactions, PartitionError, SourcePartition};
 use floe_model::{Offset, RaftGroupId};
 use floe_record::StampedBatch;
 use floe_rpc::{MirrorProgress, MirrorVerification};
@@ -23,7 +23,7 @@ use crate::features::mirror::Mirroring;
 use crate::features::mirror::link::{Link, Received};
 use crate::partition::MirrorStep;
 
-const READ_BYTES: usize = 1 << 20;
+pub(super) const READ_BYTES: usize = 1 << 20;
 /// How often in a row a read may fail or make no progress.
 const ATTEMPTS: u32 = 25;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -172,7 +172,7 @@ async fn verify(
     Ok(result)
 }
 
-/// Compares the records below `before.end`, in as many passes as the pending keys need.
+/// Compares the records below `before.end`.
 async fn compare(
     mirroring: &Mirroring,
     mirrored: &MirroredPartition,
@@ -191,17 +191,40 @@ async fn compare(
         }
     }
 
+    compare_range(mirroring, mirrored, Offset::ZERO..before.end).await
+}
+
+/// The first of `offsets` at which the sides differ in a way that compaction does not explain.
+pub(super) async fn first_difference(
+    mirroring: &Mirroring,
+    mirrored: &MirroredPartition,
+    offsets: Range<Offset>,
+) -> Result<Option<Offset>, Fault> {
+    if let MirrorVerification::Different(offset, _) =
+        compare_range(mirroring, mirrored, offsets).await?
+    {
+        return Ok(Some(offset));
+    }
+    Ok(None)
+}
+
+/// Compares the records at `offsets`, in as many passes as the pending keys need.
+async fn compare_range(
+    mirroring: &Mirroring,
+    mirrored: &MirroredPartition,
+    offsets: Range<Offset>,
+) -> Result<MirrorVerification, Fault> {
     let is_compacted = is_compacted(mirroring, mirrored);
     let mut shards = vec![KeyShard::default()];
     let mut equal = 0;
     while let Some(keys) = shards.pop() {
-        let start = mirrored.partition.log_start_offset();
+        let start = offsets.start.max(mirrored.partition.log_start_offset());
         let mut pass = Pass {
             mirroring,
             mirrored,
             source: None,
             start,
-            end: before.end,
+            end: offsets.end,
             here: Side::default(),
             there: Side::default(),
             source_end: None,
@@ -385,7 +408,10 @@ impl Pass<'_> {
 
         let stable = fetched.stable;
         // A log that ends at 0 has no batch that the first one could overlap.
-        let copied = self.mirroring.convert(fetched, Offset::ZERO, from).await?;
+        let copied = self
+            .mirroring
+            .convert(fetched, Offset::ZERO, from, OpenTransactions::default())
+            .await?;
         self.there
             .add(copied.runs.into_iter().flat_map(|run| run.batches));
         if self.there.next >= self.end {

@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use floe_env::Env;
 use floe_kafka_client::{
-    Copied, Error, FetchOptions, Fetched, PartitionError, Purpose, Source, SourcePartition,
-    Sources, Wait, copy_committed,
+    Copied, Error, FetchOptions, Fetched, OpenTransactions, PartitionError, Purpose, Source,
+    SourcePartition, Sources, Wait, copy_committed,
 };
 use floe_model::{MirrorName, Offset};
 use futures::FutureExt as _;
@@ -206,11 +206,12 @@ impl Mirroring {
         fetched: Fetched,
         end: Offset,
         from: Offset,
+        open: OpenTransactions,
     ) -> Result<Copied, crate::error::Error> {
         // A batch in which the source's log starts is decompressed, as are wrappers, to a size that is not known here.
         let may_decompress = from > end || fetched.has_old_format();
         if fetched.records.len() <= INLINE_BYTES_MAX && !may_decompress {
-            return Ok(copy_committed(&fetched, end, from));
+            return Ok(copy_committed(&fetched, end, from, open));
         }
 
         let threads = if may_decompress {
@@ -218,7 +219,7 @@ impl Mirroring {
         } else {
             &self.core.env.spawn
         };
-        let converted = threads.blocking(move || copy_committed(&fetched, end, from));
+        let converted = threads.blocking(move || copy_committed(&fetched, end, from, open));
         converted
             .await
             .map_err(|_| crate::error::Error::ShuttingDown)
