@@ -67,6 +67,9 @@ pub struct Member {
     pub votes: bool,
     /// The last entry that matches the leader's log. Only the leader knows it.
     pub matching: Option<LogId>,
+    /// Whether `matching` has reached the entry of the newest membership. The member then has everything that was
+    /// committed when it joined.
+    pub has_membership: bool,
 }
 
 type Write = BoxFuture<'static, Result<(), ProposeError>>;

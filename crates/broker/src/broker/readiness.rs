@@ -1,4 +1,7 @@
 //! Decides whether the node should receive traffic, and reports its status.
+//!
+//! A full disk is no reason to be unready. The disks of equal nodes fill together, and clients must still reach a node to
+//! read records and to free space.
 
 use floe_metadata::State;
 use floe_model::Offset;
@@ -38,13 +41,14 @@ impl Broker {
             0 => {}
             remaining => reasons.push(NotReadyReason::Restored { remaining }),
         }
-        match *self.features.replicas.unopened.borrow() {
+        let unopened = *self.features.replicas.unopened.borrow();
+        match unopened.map(|count| count + health.being_healed(&state)) {
             Some(0) => {}
             Some(remaining) => reasons.push(NotReadyReason::OpeningReplicas { remaining }),
             None if reasons.is_empty() => reasons.push(NotReadyReason::NotJoined),
             None => {}
         }
-        match core.journal.damaged_groups().len() {
+        match health.being_rebuilt(&state) {
             0 => {}
             remaining => reasons.push(NotReadyReason::DamagedReplicas { remaining }),
         }
@@ -62,12 +66,8 @@ impl Broker {
             reasons.push(NotReadyReason::WithoutLeaders { partitions });
         }
         reasons.extend(self.features.security.token_readiness());
-        match core.store_health() {
-            StoreHealth::Healthy => {}
-            // A full disk refuses writes only for the partitions that this node leads.
-            StoreHealth::Full if !core.leads_partitions() => {}
-            StoreHealth::Full => reasons.push(NotReadyReason::DiskFull),
-            StoreHealth::Failed => reasons.push(NotReadyReason::StoreFailed),
+        if core.store_health() == StoreHealth::Failed {
+            reasons.push(NotReadyReason::StoreFailed);
         }
         if core.is_disk_hanging() {
             reasons.push(NotReadyReason::DiskHangs);

@@ -53,7 +53,7 @@ pub enum NotReadyReason {
         /// How many are to be opened.
         remaining: usize,
     },
-    /// Some local replicas are damaged and have not been rebuilt yet.
+    /// Some local replicas are damaged, and are being rebuilt from the other replicas.
     DamagedReplicas {
         /// How many.
         remaining: usize,
@@ -67,8 +67,6 @@ pub enum NotReadyReason {
     ComparingClocks,
     /// The node has not obtained the identity provider's keys since it started, although another node may have them.
     WithoutTokenKeys,
-    /// The disk is full, and this node leads partitions that cannot be written now.
-    DiskFull,
     /// The disk has stopped completing writes.
     DiskHangs,
     /// The store failed.
@@ -123,7 +121,6 @@ impl fmt::Display for NotReadyReason {
                 f.write_str("it has not compared its clock with the other nodes yet")
             }
             Self::WithoutTokenKeys => f.write_str("it has not loaded the identity provider's keys"),
-            Self::DiskFull => f.write_str("its disk is full"),
             Self::DiskHangs => f.write_str("its disk has stopped completing writes"),
             Self::StoreFailed => f.write_str("its storage has failed"),
             Self::Draining => f.write_str("it is stopping"),

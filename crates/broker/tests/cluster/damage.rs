@@ -2,6 +2,7 @@
 
 mod failed_repair;
 mod healing;
+mod readiness;
 mod repaired_metadata;
 
 use std::os::unix::fs::FileExt as _;
@@ -9,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use floe_broker::api::Error;
-use floe_broker::{Broker, NodeConfig, NotReadyReason};
+use floe_broker::{Broker, NodeConfig};
 use floe_model::{ErrorCode, Level, LogIndex, NodeId, Offset, RaftGroupId, ReplicaId};
 use floe_raft::RaftGroup;
 use floe_rpc::{PartitionKey, Severity};
@@ -129,10 +130,7 @@ async fn the_only_replica_of_a_partition_stays_closed_when_it_is_damaged() {
         broker.metadata_state().is_damaged(former.unwrap())
     })
     .await;
-    eventually("nothing else keeps the node from being ready", || async {
-        broker.readiness() == [NotReadyReason::DamagedReplicas { remaining: 1 }]
-    })
-    .await;
+    cluster.ready().await;
     let lost = finding(&broker, "records_lost").unwrap();
     assert_eq!(lost.severity, Severity::Error);
     assert!(lost.what.contains("replica of orders-0"), "{lost:?}");

@@ -96,7 +96,7 @@ async fn a_topic_with_one_replica_is_reported_while_there_are_nodes_for_more() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_a_full_disk_is_ready_as_long_as_it_leads_nothing() {
+async fn a_full_disk_under_a_follower_is_a_warning() {
     let cluster = Cluster::start(3).await;
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
     let key = key_of(&topic, 0);
@@ -113,13 +113,13 @@ async fn a_node_with_a_full_disk_is_ready_as_long_as_it_leads_nothing() {
     .await;
     let severity = finding(&broker, "disk_full").unwrap().severity;
     assert_eq!(severity, Severity::Warning);
-    assert!(!broker.readiness().contains(&NotReadyReason::DiskFull));
+    cluster.ready().await;
     cluster.heal();
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_under_a_leader_is_an_error() {
+async fn a_full_disk_under_a_leader_is_an_error_but_the_node_stays_ready() {
     // Only a journal that is written ahead goes on when files cannot grow.
     let cluster = Cluster::start_with(1, |config| config.journal.prewrite = true).await;
     let broker = cluster.broker(1);
@@ -128,14 +128,15 @@ async fn a_full_disk_under_a_leader_is_an_error() {
     // On a full disk, the partition might not get a leader, and an admitted record may wait for space.
     produce(&broker, key, batch(&["a"], None)).await.unwrap();
     cluster.fill_disk(NodeId(1));
-    eventually("the node is not ready", || async {
+    eventually("the disk is full", || async {
         let produced = produce(&broker, key, batch(&["a"], None));
         drop(tokio::time::timeout(Duration::from_millis(100), produced).await);
-        broker.readiness().contains(&NotReadyReason::DiskFull)
+        finding(&broker, "disk_full").is_some()
     })
     .await;
     let severity = finding(&broker, "disk_full").unwrap().severity;
     assert_eq!(severity, Severity::Error);
+    assert_eq!(broker.readiness(), []);
     cluster.heal();
     cluster.stop().await;
 }

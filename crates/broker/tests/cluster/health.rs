@@ -12,13 +12,13 @@ use crate::harness::{
     Cluster, PATIENCE, batch, create_topic, eventually, key_of, no_epoch, produce, topic_name,
 };
 
-fn in_sync(broker: &Broker) -> Vec<NodeId> {
+pub(crate) fn in_sync(broker: &Broker) -> Vec<NodeId> {
     let mut topic = broker.topic_named(&topic_name("orders")).unwrap();
     topic.partitions.remove(0).alive_replicas
 }
 
 /// Sets the limit for replica recovery, in bytes per second.
-async fn throttle(broker: &Broker, limit: Option<u64>) {
+pub(crate) async fn throttle(broker: &Broker, limit: Option<u64>) {
     eventually("the throttle is set", || async {
         let edited = broker.edit_copy_rate(None, |rate| rate.sent_bytes = limit);
         edited.await.is_ok()
@@ -28,7 +28,7 @@ async fn throttle(broker: &Broker, limit: Option<u64>) {
 }
 
 /// Only records that have left the leader's memory are throttled.
-fn small_tail(config: &mut NodeConfig) {
+pub(crate) fn small_tail(config: &mut NodeConfig) {
     config.journal.tail_bytes = 4 << 20;
     config.journal.uncommitted_group_bytes = 512 << 10;
 }

@@ -33,6 +33,7 @@ mod lone_node;
 mod members;
 mod metrics_page;
 mod moves;
+mod new_replicas;
 mod nodes;
 mod offset_expiry;
 mod overload;

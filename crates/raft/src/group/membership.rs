@@ -204,14 +204,19 @@ fn members_in(metrics: &RaftMetrics<Types>) -> Vec<Member> {
         let replication = metrics.replication.as_ref()?;
         replication.get(&id)?.as_ref().map(from_raft)
     };
-    members(membership)
-        .into_iter()
-        .map(|replica| Member {
+    let written_at = membership.log_id().as_ref().map(from_raft);
+    let written_at = written_at.unwrap_or_default().index;
+
+    let member = |replica: Voter| {
+        let matching = matching(replica.replica_id.0);
+        Member {
             replica,
             votes: voters.contains(&replica.replica_id.0),
-            matching: matching(replica.replica_id.0),
-        })
-        .collect()
+            matching,
+            has_membership: matching.is_some_and(|last| last.index >= written_at),
+        }
+    };
+    members(membership).into_iter().map(member).collect()
 }
 
 fn is_joint(metrics: &RaftMetrics<Types>) -> bool {

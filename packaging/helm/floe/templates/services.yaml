@@ -23,7 +23,7 @@ spec:
     {{- end }}
 {{- end }}
 ---
-# The bootstrap address of clients inside Kubernetes, and the web console.
+# The bootstrap address of clients inside Kubernetes, and the web console. It lists the ready pods, including those with a full disk.
 apiVersion: v1
 kind: Service
 metadata:

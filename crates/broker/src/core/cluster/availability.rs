@@ -179,6 +179,17 @@ impl Core {
         intact.map(|replica| replica.node_id)
     }
 
+    /// Whether the other intact voters form a majority, which this node needs to rebuild its replica of `group`.
+    pub(crate) fn can_rebuild(&self, state: &State, group: RaftGroupId) -> bool {
+        let Some(set) = state.replica_set(group) else {
+            return true;
+        };
+
+        let voters = self.intact_voters(state, set);
+        let others = voters.filter(|&node| node != self.config.node_id);
+        2 * others.count() > voter_count(set)
+    }
+
     /// Whether a replica is an intact voter on a running node. Such a replica may still lag behind the leader.
     pub(crate) fn is_healthy_voter(&self, set: &ReplicaSet, replica: &Replica) -> bool {
         is_voter(set, replica)
@@ -273,7 +284,7 @@ pub(super) fn is_voter(set: &ReplicaSet, replica: &Replica) -> bool {
 }
 
 /// The number of Raft voters, including those whose disk was replaced.
-pub(crate) fn voter_count(set: &ReplicaSet) -> usize {
+fn voter_count(set: &ReplicaSet) -> usize {
     let reported = set.membership.as_ref();
     reported.map_or(set.founding.len(), |reported| reported.voters.len())
 }

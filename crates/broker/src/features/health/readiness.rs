@@ -28,6 +28,31 @@ impl Health {
         groups.len() + usize::from(awaits_metadata)
     }
 
+    /// The number of damaged replicas that the node waits for.
+    pub(crate) fn being_rebuilt(&self, state: &State) -> usize {
+        let damaged = self.core.journal.damaged_groups().into_iter();
+        damaged
+            .filter(|&(group, _)| self.is_awaited(state, group))
+            .count()
+    }
+
+    /// The number of closed replicas whose healing the node waits for.
+    pub(crate) fn being_healed(&self, state: &State) -> usize {
+        let mut groups = self.replicas.awaiting_healing.lock().clone();
+        for (group, _) in self.core.journal.unreadable_files() {
+            if groups.contains(&group) && !self.is_awaited(state, group) {
+                groups.remove(&group);
+            }
+        }
+        groups.len()
+    }
+
+    /// Whether a damaged replica holds back readiness. If its group has no intact majority, the group is unavailable
+    /// until an operator acts, and all its nodes would be unready although they serve their other partitions.
+    fn is_awaited(&self, state: &State, group: RaftGroupId) -> bool {
+        group == RaftGroupId::METADATA || self.core.can_rebuild(state, group)
+    }
+
     /// The number of this node's partitions, if it has some and none of them is found to be available.
     pub(crate) fn count_if_all_unavailable(&self, state: &State) -> Option<usize> {
         let core = &*self.core;

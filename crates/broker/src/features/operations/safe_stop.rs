@@ -17,13 +17,12 @@ use futures::future::join_all;
 use super::Operations;
 use crate::error::Error;
 use crate::features::operations::stop_turn::Turn;
+use crate::features::replicas::reconfiguration::is_caught_up;
 
 /// The timeout of the controller's request to each node.
 const ANSWER: Duration = Duration::from_secs(2);
 /// The timeout of the request to the controller, which in turn queries all nodes.
 const VERDICT: Duration = Duration::from_secs(5);
-/// How many entries a replica may lack and still count as in sync, because some entries are always in flight.
-const LAG_MAX: u64 = 100;
 /// The minimum number of replicas that a Raft group needs in order to be considered when deciding whether a node may
 /// stop. A smaller group becomes unavailable whenever one of its nodes stops, so waiting would not help.
 const REPLICAS_MIN: usize = 3;
@@ -163,8 +162,9 @@ impl Operations {
         let mut behind: BTreeSet<_> = led
             .flat_map(|group| self.lacking_in(&state, &group))
             .collect();
-        let is_opening =
-            *self.replicas.unopened.borrow() != Some(0) || self.core.outdated_count(&state) > 0;
+        let is_opening = *self.replicas.unopened.borrow() != Some(0)
+            || !self.replicas.awaiting_healing.lock().is_empty()
+            || self.core.outdated_count(&state) > 0;
         if is_opening
             || self.core.draining.is_cancelled()
             || !self.core.journal.damaged_groups().is_empty()
@@ -177,7 +177,7 @@ impl Operations {
     /// For a Raft group that this node leads, the nodes whose replica is unreachable, lagging or not a voter yet.
     fn lacking_in(&self, state: &State, group: &RaftGroup) -> Vec<NodeId> {
         let members = group.members();
-        let end = group.log().last_log_id().map_or(0, |last| last.index.0);
+        let end = group.log().last_log_id().unwrap_or_default().index;
         let wanted: Vec<(ReplicaId, NodeId)> = if group.id() == RaftGroupId::METADATA {
             let voters = members.iter().filter(|one| one.votes);
             let place = |one: &Member| (one.replica.replica_id, one.replica.node_id);
@@ -194,17 +194,25 @@ impl Operations {
             let place = |one: &Replica| (one.replica_id, one.node_id);
             kept.map(place).collect()
         };
-        // Also check this node's health report, which measures follower lag in time. A follower within `LAG_MAX`
-        // entries of the leader can still be many seconds behind if the entries are large.
+
+        // The health report measures lag in time. A few large entries can put a follower many seconds behind.
         let lagging = self.core.health.report_of(self.core.config.node_id).lagging;
+        let is_in_sync = |member: &Member| {
+            let node = member.replica.node_id;
+            let has_all = member.matching.is_some_and(|at| at.index >= end);
+            let is_lagging = !has_all && lagging.contains(&(group.id(), node));
+
+            // The leader still remembers the progress of a replica whose node has returned with another disk.
+            let disk = self.core.raft.disk_of(node);
+            let is_present = self.core.is_alive(node)
+                && disk.is_none_or(|disk| disk == member.replica.node_uuid);
+
+            member.votes && is_present && is_caught_up(member, end) && !is_lagging
+        };
+
         let is_whole = |replica: ReplicaId, node: NodeId| {
             let member = members.iter().find(|one| one.replica.replica_id == replica);
-            let matching = member.filter(|one| one.votes).and_then(|one| one.matching);
-            let matching =
-                matching.filter(|at| at.index.0 >= end || !lagging.contains(&(group.id(), node)));
-            node == self.core.config.node_id
-                || (self.core.is_alive(node)
-                    && matching.is_some_and(|at| at.index.0 + LAG_MAX >= end))
+            node == self.core.config.node_id || member.is_some_and(is_in_sync)
         };
         let lacking = wanted
             .into_iter()

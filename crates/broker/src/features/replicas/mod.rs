@@ -26,9 +26,12 @@ const REPLAYS_MAX: usize = 128;
 /// The state of the reconciler, which opens and deletes the replicas on this node.
 pub(crate) struct Replicas {
     core: Arc<Core>,
-    /// How many replicas are assigned to this node but not open yet. `None` while the reconciler of a starting node
-    /// has yet to count them.
+    /// How many replicas are assigned to this node but not open yet, apart from those in `awaiting_healing`. `None`
+    /// while the reconciler of a starting node has yet to count them.
     pub(crate) unopened: watch::Sender<Option<usize>>,
+    /// The Raft groups whose replica cannot be opened until it is healed. A group is added before it leaves `unopened`,
+    /// so read that first.
+    pub(crate) awaiting_healing: Mutex<BTreeSet<RaftGroupId>>,
     /// Wakes the task that opens and deletes replicas (the reconciler). Notified when a replica is damaged or must be
     /// reopened, or when a peer has changed its address.
     pub(crate) changed: Notify,
@@ -53,6 +56,7 @@ impl Replicas {
         Arc::new(Self {
             core: Arc::clone(core),
             unopened: watch::Sender::new(None),
+            awaiting_healing: Mutex::default(),
             changed: Notify::default(),
             replays: Semaphore::new(replay_bytes / REPLAY_BYTES),
             peers_turn: Mutex::default(),

@@ -202,7 +202,10 @@ impl Reconciler {
     /// Opens replicas concurrently, and reports the damaged ones. Returns how many need another attempt, or `None` if
     /// the node is shutting down.
     async fn open_all(&mut self, state: &Arc<State>, mut missing: OpeningOrder) -> Option<usize> {
-        let mut remaining = missing.len();
+        // The repeated attempts for a replica that awaits healing must not make the node's readiness flap.
+        let mut retried = self.replicas.awaiting_healing.lock().clone();
+        retried.retain(|&group| missing.contains(group));
+        let mut remaining = missing.len() - retried.len();
         self.replicas.unopened.send_replace(Some(remaining));
 
         let replicas = &self.replicas;
@@ -213,8 +216,12 @@ impl Reconciler {
             .buffer_unordered(CONCURRENT);
 
         let mut damaged = Vec::new();
+        let mut awaiting_healing = BTreeSet::new();
         let mut is_stopping = false;
         while let Some((assigned, opened)) = openings.next().await {
+            // From here on, a retried replica counts like any other.
+            remaining += usize::from(retried.contains(&assigned.group));
+
             match opened {
                 Ok(()) => {
                     self.opened.insert(assigned.group, assigned.replica);
@@ -237,7 +244,12 @@ impl Reconciler {
                     tracing::error!(%group, %replica, %damage, "the replica is damaged and will be rebuilt from the other replicas");
                     damaged.push((group, replica));
                 }
-                Err(error @ OpenRaftGroupError::Healing { .. }) => tracing::debug!(%error),
+                Err(error @ OpenRaftGroupError::Healing { .. }) => {
+                    tracing::debug!(%error);
+                    awaiting_healing.insert(assigned.group);
+                    self.replicas.awaiting_healing.lock().insert(assigned.group);
+                    remaining -= 1;
+                }
                 Err(error) if is_deleted(&error) => {
                     tracing::debug!(group = %assigned.group, "the replica is already deleted");
                 }
@@ -254,7 +266,10 @@ impl Reconciler {
 
         remaining -= self.report_damaged(damaged).await;
         self.replicas.unopened.send_replace(Some(remaining));
-        Some(remaining)
+
+        let unfinished = remaining + awaiting_healing.len();
+        *self.replicas.awaiting_healing.lock() = awaiting_healing;
+        Some(unfinished)
     }
 
     /// Every Raft group that this node stores, should store or must delete.

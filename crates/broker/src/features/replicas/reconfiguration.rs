@@ -17,7 +17,7 @@ use std::time::Duration;
 use floe_metadata::{
     Command, LayoutChanges, LayoutCursor, MembershipReport, Replica, ReplicaSet, State,
 };
-use floe_model::{LeaderEpoch, LogIndex, NodeId, RaftGroupId, ReplicaId};
+use floe_model::{LeaderEpoch, LogId, LogIndex, NodeId, RaftGroupId, ReplicaId};
 use floe_raft::survivor::history_of;
 use floe_raft::{ChangeError, Member, RaftGroup, Voter};
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -35,7 +35,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The timeout of one step of a Raft membership change. A step that takes longer is canceled and retried.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many entries a learner may still lack when it is promoted to a voter.
+/// How many of the newest entries a replica that has caught up may lack, because some are always in flight.
 const CAUGHT_UP_ENTRIES: u64 = 100;
 /// How long a confirmation of the metadata allows steps. A node without a controller must stop soon, because it would
 /// not learn that a reassignment was canceled, or that the learner that it is about to promote was lost.
@@ -509,11 +509,14 @@ async fn transfer_leadership(
     Ok(Progress::Waiting)
 }
 
-/// Whether a member is within `CAUGHT_UP_ENTRIES` of the log end `end`.
+/// Whether a member has everything that was committed when it joined, and is close to the log end `end`.
+///
+/// Promotions, leadership transfers and permissions to stop use this rule. Readiness, reassignments and findings follow
+/// from it, because they count only voters. The membership entry is the target because every leader knows it, and
+/// because writes do not move it.
 pub(crate) fn is_caught_up(member: &Member, end: LogIndex) -> bool {
-    member
-        .matching
-        .is_some_and(|matching| matching.index.0 + CAUGHT_UP_ENTRIES >= end.0)
+    let is_close = |matching: LogId| matching.index.0 + CAUGHT_UP_ENTRIES >= end.0;
+    member.has_membership && member.matching.is_some_and(is_close)
 }
 
 /// Reports the Raft group's current membership to the controller, and that `reassignment`, if any, is complete. If the

@@ -4,11 +4,10 @@ use std::sync::atomic::Ordering;
 
 use floe_journal::StoreStatus;
 use floe_metadata::State;
-use floe_model::{NodeId, RaftGroupId};
+use floe_model::NodeId;
 
 use super::finding::Finding;
 use crate::core::Core;
-use crate::core::cluster::availability::voter_count;
 use crate::features::health::Health;
 use crate::report::wording::{Names, name_of};
 
@@ -104,18 +103,9 @@ fn check_disk(node: NodeId, size_bytes: u64, free_bytes: u64) -> Option<Finding>
 /// A damaged replica can be rebuilt only if the other intact voters form a majority.
 fn check_damage(core: &Core, state: &State) -> Vec<Finding> {
     let node = core.config.node_id;
-    let is_replaced = |group: RaftGroupId| {
-        let Some(set) = state.replica_set(group) else {
-            return true;
-        };
-        let others = core
-            .intact_voters(state, set)
-            .filter(|&other| other != node);
-        2 * others.count() > voter_count(set)
-    };
     let (mut replicas, mut groups) = (0, Names::default());
     for (group, _) in core.journal.damaged_groups() {
-        match is_replaced(group) {
+        match core.can_rebuild(state, group) {
             true => replicas += 1,
             false => groups.add(|| name_of(state, group)),
         }

@@ -55,6 +55,10 @@ impl OpeningOrder {
         self.replicas.len()
     }
 
+    pub(super) fn contains(&self, group: RaftGroupId) -> bool {
+        self.ranks.contains_key(&group)
+    }
+
     /// Moves the newly `requested` groups forward, and removes the first replica.
     pub(super) fn pop(
         &mut self,
