@@ -50,7 +50,7 @@ pub use process::{
 pub use resolver::ResolvingNet;
 pub use rng::Rng;
 pub use runtime_thread::RuntimeThread;
-pub use sim::{CrashPlan, DiskSpeed, Gate, SimVfs};
+pub use sim::{CrashPlan, DiskSpeed, Gate, LostPages, SimVfs};
 pub use spawn::{IoThread, Spawn, yield_to_ready_tasks};
 pub use tls::{
     AcceptedConnection, CertificateFault, CertificateState, Port, RevocationHealth, SecuredStream,

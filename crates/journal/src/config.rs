@@ -48,7 +48,7 @@ pub struct JournalConfig {
     /// The longest time before applied entries are synced to partition segments.
     pub checkpoint_interval_ms: u64,
     /// The number of partition segment files kept open. If more partitions are active, each write
-    /// has to reopen its file.
+    /// has to reopen its file, and is read back after its sync.
     pub segment_files_open: usize,
     /// The memory limit for the indexes of closed segments. One takes 64 KiB per 128 MiB of its segment, and is read again
     /// after it has been evicted.

@@ -6,13 +6,44 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::file_state::{FileState, SECTOR_BYTES, sectors};
 use super::vfs::Node;
 use super::{CrashPlan, SimVfs};
 
+/// What reads return of the pages that a failed writeback has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LostPages {
+    /// The written bytes, until the pages are evicted or read with direct I/O.
+    Cached,
+    /// What the disk held before, or zeros.
+    Evicted,
+    /// An I/O error, as on ext4.
+    Unreadable,
+}
+
 impl SimVfs {
+    /// Fails the kernel's background write of the files under `dir` whose names end with `suffix`, so that their unsynced
+    /// bytes never reach the disk. Returns the number of files that had any.
+    ///
+    /// Only the descriptors that are open now report the failure, each in its next sync. Linux behaves like that once it
+    /// has evicted the inode, or another program has synced the file.
+    pub fn fail_writeback(&self, dir: &Path, suffix: &str, pages: LostPages) -> usize {
+        let disk = &mut *self.disk.lock();
+        let mut count = 0;
+        for (path, node) in &disk.live {
+            if let Node::File(id) = node
+                && path.starts_with(dir)
+                && path.to_string_lossy().ends_with(suffix)
+            {
+                count += usize::from(disk.files[*id].fail_writeback(pages));
+            }
+        }
+        count
+    }
+
     /// Allows `operations` more modifying operations and then fails all further ones with EIO,
     /// which simulates a crash at exactly that point. `None` removes the limit.
     pub fn set_budget(&self, operations: Option<u64>) {
@@ -235,7 +266,9 @@ impl SimVfs {
             let node = match node {
                 Node::Dir => Node::Dir,
                 Node::File(id) => {
-                    files.push(source.files[*id].clone());
+                    let mut file = source.files[*id].clone();
+                    file.descriptors = Arc::default();
+                    files.push(file);
                     Node::File(files.len() - 1)
                 }
             };

@@ -1,12 +1,14 @@
 //! The contents of one simulated file: `live` is what reads return, and `durable` is what survives
 //! a power failure.
 //!
-//! Invariant: `live` and `durable` differ only within the `dirty` range, in their length, and where a sync failed.
+//! Invariant: `live` and `durable` differ only within the `dirty` range, in their length, and where a sync or a
+//! writeback failed.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 
-use super::CrashPlan;
+use super::{CrashPlan, LostPages};
 use crate::Rng;
 
 /// What a disk writes as a whole.
@@ -27,6 +29,12 @@ pub(super) struct FileState {
     pub(super) flipped: BTreeSet<usize>,
     /// The numbers of the sectors that cannot be read until they are written again.
     pub(super) bad_sectors: BTreeSet<usize>,
+    /// The number of failed writebacks. Each is reported once to every descriptor that was open at the time.
+    pub(super) failed_writebacks: u64,
+    /// Shared with each open descriptor.
+    pub(super) descriptors: Arc<()>,
+    /// Covers the bytes of those writebacks.
+    lost: Range<usize>,
     /// The numbers of the pages that have been neither read nor written since the page cache was emptied.
     uncached_pages: BTreeSet<usize>,
 }
@@ -88,6 +96,40 @@ impl FileState {
         for at in bytes.filter(|at| !self.dirty.contains(at)) {
             self.live[at] = self.durable.get(at).copied().unwrap_or(0);
         }
+    }
+
+    /// Marks the dirty pages as clean without writing them. Returns `false` if there are none.
+    pub(super) fn fail_writeback(&mut self, outcome: LostPages) -> bool {
+        let lost = self.dirty.start..self.dirty.end.min(self.live.len());
+        if lost.is_empty() {
+            return false;
+        }
+
+        self.dirty = 0..0;
+        self.failed_writebacks += 1;
+        self.lost = if self.lost.is_empty() {
+            lost.clone()
+        } else {
+            self.lost.start.min(lost.start)..self.lost.end.max(lost.end)
+        };
+
+        if outcome != LostPages::Cached {
+            self.evict(lost.clone());
+            self.uncached_pages.extend(pages(lost.clone()));
+        }
+        if outcome == LostPages::Unreadable {
+            // A page that has reached the disk before keeps its old content.
+            let never_written = self.durable.len().next_multiple_of(PAGE_BYTES);
+            let unreadable = sectors(lost.start.max(never_written)..lost.end);
+            self.bad_sectors.extend(unreadable);
+        }
+        true
+    }
+
+    /// Evicts those of `bytes` that a failed writeback has left only in the page cache.
+    pub(super) fn evict_lost(&mut self, bytes: Range<usize>) {
+        let end = bytes.end.min(self.lost.end).min(self.live.len());
+        self.evict(bytes.start.max(self.lost.start)..end);
     }
 
     /// Flips the `mask` bits of one byte, both in the cache and on disk. Returns `false` if the

@@ -10,6 +10,7 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -141,6 +142,19 @@ impl SimVfs {
         self.disk.lock().bytes_read
     }
 
+    /// The number of open descriptors of the files under `dir`.
+    #[must_use]
+    pub fn open_files(&self, dir: &Path) -> usize {
+        let disk = self.disk.lock();
+        let count = |(path, node): (&PathBuf, &Node)| match node {
+            Node::File(id) if path.starts_with(dir) => {
+                Arc::strong_count(&disk.files[*id].descriptors) - 1
+            }
+            Node::File(_) | Node::Dir => 0,
+        };
+        disk.live.iter().map(count).sum()
+    }
+
     /// How long the reads since the last call have taken. They return at once, and their caller then waits this long.
     pub(crate) fn take_read_time(&self) -> Duration {
         std::mem::take(&mut self.disk.lock().read_time)
@@ -247,6 +261,8 @@ impl Vfs for SimVfs {
             id,
             mode,
             generation,
+            known_failures: AtomicU64::new(disk.files[id].failed_writebacks),
+            _counted: disk.files[id].descriptors.clone(),
         }))
     }
 
@@ -400,6 +416,9 @@ struct SimFile {
     id: usize,
     mode: OpenMode,
     generation: u64,
+    /// The failed writebacks that precede this descriptor, or that it has reported.
+    known_failures: AtomicU64,
+    _counted: Arc<()>,
 }
 
 impl SimFile {
@@ -420,17 +439,19 @@ impl VfsFile for SimFile {
         let (evicts, fails) = (disk.evicts, disk.failing_reads > 0);
         disk.failing_reads = disk.failing_reads.saturating_sub(1);
         let file = &mut disk.files[self.id];
-        let live = &file.live;
         let start = usize::try_from(offset)
             .unwrap_or(usize::MAX)
-            .min(live.len());
-        let count = buffer.len().min(live.len() - start);
+            .min(file.live.len());
+        let count = buffer.len().min(file.live.len() - start);
+        if self.mode.direct {
+            file.evict_lost(start..start + count);
+        }
         let mut bad_sectors = file.bad_sectors.range(sectors(start..start + count));
         if fails || bad_sectors.next().is_some() {
             disk.failed_reads += 1;
             return Err(io::Error::from_raw_os_error(os::EIO));
         }
-        buffer[..count].copy_from_slice(&live[start..start + count]);
+        buffer[..count].copy_from_slice(&file.live[start..start + count]);
         if evicts {
             file.evict(start..start + count);
         }
@@ -447,6 +468,14 @@ impl VfsFile for SimFile {
         let disk = self.disk.lock();
         let file = disk.files.get(self.id);
         file.is_some_and(|file| file.is_uncached(position(range.start)..position(range.end)))
+    }
+
+    fn evict_from_cache(&self, range: Range<u64>) {
+        let position = |at| usize::try_from(at).unwrap_or(usize::MAX);
+        let mut disk = self.disk.lock();
+        if self.alive(&disk).is_ok() {
+            disk.files[self.id].evict_lost(position(range.start)..position(range.end));
+        }
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
@@ -518,6 +547,11 @@ impl VfsFile for SimFile {
         }
         if !lies {
             file.make_durable();
+        }
+
+        let failures = file.failed_writebacks;
+        if self.known_failures.swap(failures, Ordering::Relaxed) < failures {
+            return Err(io::Error::from_raw_os_error(os::EIO));
         }
         Ok(())
     }

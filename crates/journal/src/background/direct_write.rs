@@ -90,11 +90,11 @@ impl DirectWriter {
         let from = start.next_multiple_of(JOURNAL_BLOCK_BYTES);
         let to = end - end % JOURNAL_BLOCK_BYTES;
         if start < from {
-            segment.file.write_at(&bytes[start..from], at)?;
+            segment.file().write_at(&bytes[start..from], at)?;
         }
         direct.write_at(&bytes[from..to], base + from as u64)?;
         if to < end {
-            segment.file.write_at(&bytes[to..], base + to as u64)?;
+            segment.file().write_at(&bytes[to..], base + to as u64)?;
         }
         Ok(true)
     }

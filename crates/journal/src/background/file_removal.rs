@@ -83,6 +83,10 @@ pub(crate) fn clean(
         if let Some((index, FileKind::Log)) = parse_name(&entry.name) {
             node.cache.forget((group.id, index));
         }
+
+        // An open descriptor would keep the file's space in use.
+        let unsynced = group.lock().unsynced.remove(&entry.name);
+        drop(unsynced);
     }
     reclaim(node, &dir, held, reclaimer)?;
     Ok(gone.next().is_some())

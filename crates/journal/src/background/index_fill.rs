@@ -62,7 +62,7 @@ impl Fill {
         let (dir, key) = (node.group_dir(group.id), (group.id, self.first_index));
         let opened = node.cache.open(&*node.vfs, &dir, key, false);
         let scanned = opened.map_err(ScanError::Io).and_then(|segment| {
-            scan(&*segment.file, self.gap, |entry, at| {
+            scan(segment.file(), self.gap, |entry, at| {
                 self.walk.note(&entry, at);
                 match self.walk.passed_bytes() < self.size_bytes {
                     true => ControlFlow::Continue(()),

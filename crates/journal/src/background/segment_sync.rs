@@ -1,20 +1,26 @@
 //! Syncs the files of one Raft group for a checkpoint.
 //!
-//! Invariant: a group's `synced` position advances only over entries that were written before the sync began, and
-//! only if no truncation, purge or snapshot overlapped with it.
+//! Invariants:
+//! - A group's `synced` position advances only over entries that were written before the sync began, and
+//!   only if no truncation, purge or snapshot overlapped with it.
+//! - A write counts as synced only if [its loss would have been noticed](crate::segment::unsynced).
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use floe_env::{OpenMode, VfsFile};
+use floe_model::LogId;
 
 use crate::background::checkpoint_image::GrowingImage;
 use crate::io_failure::IoFailure;
 use crate::log::core::RaftGroupCore;
 use crate::log::state::LogState;
 use crate::metrics::Counters;
-use crate::segment::format::{FileKind, file_name};
+use crate::segment::disk_reader::DiskReader;
+use crate::segment::format::{FileKind, file_name, parse_name};
+use crate::segment::unsynced::is_on_disk;
 use crate::shared::Node;
 use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
 
@@ -78,19 +84,14 @@ pub(super) fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoF
         )
     };
     let dir = node.group_dir(group.id);
-    for name in &dirty.files {
+    let mut names = dirty.files.clone();
+    // A write that has failed halfway is not among the dirty files.
+    names.extend(group.lock().unsynced.names().cloned());
+    for name in &names {
         group.check_written_file(node, name);
-        let path = dir.join(name);
-        let file = match node.vfs.open(&path, OpenMode::WRITE) {
-            Ok(file) => file,
-            // The check above has reported the file unless it was purged.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(IoFailure::write(&path, error)),
+        let Some(file) = sync_writes(node, group, name)? else {
+            continue;
         };
-        group
-            .sync_file(node, &*file, &path)
-            .map_err(|error| IoFailure::sync(&path, error))?;
-        Counters::add(&node.counters.checkpoint_syncs, 1);
         if !is_cached {
             let is_this_file =
                 |before: &&GrowingImage| *name == file_name(before.first_index, FileKind::Log);
@@ -112,11 +113,80 @@ pub(super) fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoF
         return Ok(false);
     }
     if !state.is_stranded && state.synced.next_index() < written.next_index() {
+        debug_assert!(
+            state.unsynced.names().next().is_none(),
+            "a write overlapped with its sync"
+        );
+        debug_assert!(written.next_index() <= state.written.next_index());
         state.synced = written;
         state.synced_growing = growing;
         state.advance_replay_start(answered);
     }
     Ok(true)
+}
+
+/// Syncs the file `name`, and fails if a write to it was lost. Returns the file unless it is missing.
+fn sync_writes(
+    node: &Node,
+    group: &RaftGroupCore,
+    name: &str,
+) -> Result<Option<Arc<dyn VfsFile>>, IoFailure> {
+    let path = node.group_dir(group.id).join(name);
+    let writes = group.lock().unsynced.get(name).cloned().unwrap_or_default();
+
+    let held = writes.held.iter();
+    let mut files: Vec<_> = held.map(|held| held.descriptor.file.clone()).collect();
+    if files.is_empty() || writes.read_back_from.is_some() {
+        match node.vfs.open(&path, OpenMode::WRITE) {
+            Ok(file) => files.push(file),
+            // The caller has reported the file unless it was purged.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(IoFailure::write(&path, error)),
+        }
+    }
+
+    for file in &files {
+        group
+            .sync_file(node, &**file, &path)
+            .map_err(|error| IoFailure::sync(&path, error))?;
+        Counters::add(&node.counters.checkpoint_syncs, 1);
+    }
+    if let Some(from) = writes.read_back_from {
+        read_back(node, group, name, &path, from).map_err(|error| IoFailure::sync(&path, error))?;
+    }
+
+    let synced = group.lock().unsynced.remove(name);
+    drop(synced);
+    Ok(files.pop())
+}
+
+/// Fails unless the disk has the synced segment `name` from byte `from` on.
+fn read_back(
+    node: &Node,
+    group: &RaftGroupCore,
+    name: &str,
+    path: &Path,
+    from: u64,
+) -> io::Result<()> {
+    // The healer replaces a file and its recorded length under this lock.
+    let _no_rewrite = group.segment_reads.read();
+    let segment = parse_name(name).and_then(|(first_index, _)| group.segment_at(first_index));
+    let Some(segment) = segment else {
+        return Ok(());
+    };
+
+    // A failed write can have left the position without any new entry. A stranded log keeps its entries in the journal.
+    let is_synced = segment.end.next_index() <= group.lock().synced.next_index();
+    if is_synced || group.lock().is_stranded {
+        return Ok(());
+    }
+
+    let reader = DiskReader::open(&*node.vfs, path)?;
+    let belongs = |id: LogId| group.lock().log_id_at(id.index).is_none_or(|own| own == id);
+    if is_on_disk(reader, group.id, &segment, from, belongs) {
+        return Ok(());
+    }
+    Err(io::Error::other("the disk has lost a write to this file"))
 }
 
 /// Evicts what was written to `file` since it had `old_bytes`. The older part may have been cached for consumers.

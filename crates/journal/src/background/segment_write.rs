@@ -4,6 +4,7 @@
 //! - Only entries that are both applied and durable in the journal are written, in index order.
 //! - The `written` position advances under the group's lock after the write returns, and only if no
 //!   reset or purge made the write obsolete.
+//! - Every write is [noted](crate::segment::unsynced) for the next sync before it begins.
 //! - Retrying a chunk after a crash or a full disk writes the same bytes again.
 
 use std::io::{self, IoSlice};
@@ -27,6 +28,7 @@ use crate::segment::index_file::{self, SegmentSummary};
 use crate::segment::list::SegmentMeta;
 use crate::segment::sparse_index::{IndexPoint, SparseIndex};
 use crate::segment::state_file;
+use crate::segment::unsynced::Write;
 use crate::shared::Node;
 use crate::wal::write_through::preparation::trim;
 use crate::wal::write_through::state::Prerequisite;
@@ -259,15 +261,13 @@ fn carry_out_roll(
     let mut files = Vec::new();
     let mut bytes = 0;
     let mut write = |name: String, content: &[u8]| {
-        let file = node.vfs.open(&dir.join(&name), OpenMode::CREATE)?;
-        file.set_len(0)?;
-        file.write_at(content, 0)?;
+        write_whole(node, group, &name, content)?;
         bytes += content.len() as u64;
         files.push(name);
         io::Result::Ok(())
     };
     if let Some((summary, index)) = &roll.sealed {
-        // Closing the segment gives up its descriptor.
+        // Closing the segment takes its descriptor out of the cache.
         group.restore_segment(node, summary.first_index);
         match node
             .vfs
@@ -316,6 +316,29 @@ fn carry_out_roll(
     })
 }
 
+/// Writes an index or state file. If its descriptor cannot be held, it gets its one sync now instead of later.
+fn write_whole(node: &Node, group: &RaftGroupCore, name: &str, content: &[u8]) -> io::Result<()> {
+    let path = node.group_dir(group.id).join(name);
+    let descriptors = &node.cache.descriptors;
+    let descriptor = descriptors.count(node.vfs.open(&path, OpenMode::CREATE)?);
+
+    let write = Write {
+        name: name.to_owned(),
+        descriptor: &descriptor,
+        position: 0,
+        size_bytes: content.len() as u64,
+    };
+    let is_held = group.lock().unsynced.hold(descriptors, &write);
+    node.cache.shrink();
+
+    descriptor.file.set_len(0)?;
+    descriptor.file.write_at(content, 0)?;
+    if is_held {
+        return Ok(());
+    }
+    group.sync_file(node, &*descriptor.file, &path)
+}
+
 fn carry_out_write(
     node: &Node,
     group: &Arc<RaftGroupCore>,
@@ -331,10 +354,10 @@ fn carry_out_write(
     let segment = node.cache.open(&*node.vfs, &dir, key, write.is_new)?;
     // If a file with this name already exists, it holds unsynced leftover data from a previous process and must be
     // truncated. Skip the truncation for an empty file, because ext4 flushes a truncated file on close.
-    if write.is_new && segment.file.len_bytes()? > 0 {
-        segment.file.set_len(0)?;
+    if write.is_new && segment.file().len_bytes()? > 0 {
+        segment.file().set_len(0)?;
     }
-    if !write.is_new && segment.file.len_bytes()? < write.len_bytes {
+    if !write.is_new && segment.file().len_bytes()? < write.len_bytes {
         // Another program has replaced or shortened the file, and extending it would hide that.
         return Err(io::ErrorKind::NotFound.into());
     }
@@ -349,11 +372,20 @@ fn carry_out_write(
     }
     let bytes = slices.iter().map(|slice| slice.len() as u64).sum();
     let at = if write.is_new { 0 } else { write.len_bytes };
+
+    let noted = Write {
+        name: file_name(first_index, FileKind::Log),
+        descriptor: &segment.descriptor,
+        position: at,
+        size_bytes: bytes,
+    };
+    group.lock().unsynced.note(&node.cache.descriptors, noted);
+
     let is_direct = !write.is_cached
         && bytes >= direct_bytes_min(node)
         && direct.write(&*node.vfs, &segment, &slices, at)?;
     if !is_direct {
-        segment.file.write_vectored_at(&mut slices, at)?;
+        segment.file().write_vectored_at(&mut slices, at)?;
     }
     Counters::add(&node.counters.segment_bytes_written, bytes);
     Ok(count_as_written(

@@ -28,24 +28,42 @@ use crate::io_failure::is_read_fault;
 use crate::log::position::LogPosition;
 use crate::log::state::LogState;
 use crate::log::tail::{Tail, TailSlot};
+use crate::segment::descriptors::Descriptors;
 use crate::segment::format::{FileKind, file_name};
 use crate::wal::write_through::state::{Excess, Journaled};
 use crate::{Damage, LogKind, OpenError};
 
 /// How often an entry is read from a segment before it counts as unreadable.
 const READ_ATTEMPTS: usize = 3;
+/// The journal is read into the page cache in pieces of this size, because the entries of one group lie far apart.
+const READ_AHEAD_BYTES: u64 = 256 << 10;
+
+/// How a group is recovered.
+#[derive(Clone, Copy)]
+pub(crate) struct GroupOptions<'a> {
+    pub(crate) mode: RecoveryMode,
+    /// Whether committed entries go to the segments instead of the memory.
+    pub(crate) spills: bool,
+    pub(crate) descriptors: &'a Descriptors,
+}
 
 /// Journal files opened to read single entries.
 pub(crate) struct SlotFiles<'a> {
     vfs: &'a dyn Vfs,
     files: &'a [JournalFile],
     open: Mutex<BTreeMap<u32, Arc<dyn VfsFile>>>,
+    /// The slots and positions of the pieces that were read ahead.
+    read_ahead: Mutex<BTreeSet<(u32, u64)>>,
 }
 
 impl<'a> SlotFiles<'a> {
     pub(crate) fn new(vfs: &'a dyn Vfs, files: &'a [JournalFile]) -> Self {
-        let open = Mutex::default();
-        Self { vfs, files, open }
+        Self {
+            vfs,
+            files,
+            open: Mutex::default(),
+            read_ahead: Mutex::default(),
+        }
     }
 
     fn file(&self, slot: u32) -> io::Result<Arc<dyn VfsFile>> {
@@ -64,7 +82,13 @@ impl<'a> SlotFiles<'a> {
     /// Reads an entry of the group whose directory is `dir`. Returns `None` if it is damaged.
     pub(crate) fn read(&self, dir: &Path, locator: &Locator) -> io::Result<Option<Entry>> {
         let Some(first_index) = locator.segment else {
-            return read_entry(&*self.file(locator.slot)?, locator);
+            let file = self.file(locator.slot)?;
+            let piece = locator.position - locator.position % READ_AHEAD_BYTES;
+            let is_new = self.read_ahead.lock().insert((locator.slot, piece));
+            if is_new {
+                file.read_ahead(piece..piece + READ_AHEAD_BYTES);
+            }
+            return read_entry(&*file, locator);
         };
 
         let path = dir.join(file_name(first_index, FileKind::Log));
@@ -90,15 +114,14 @@ pub(super) fn read_entry(file: &dyn VfsFile, locator: &Locator) -> io::Result<Op
 }
 
 /// Rebuilds the in-memory log state of one Raft group from the group's files and from its records in the journal.
-/// If it `spills`, committed entries go to the segments instead of the memory.
 pub(crate) fn recover_group(
     vfs: &dyn Vfs,
     dir: &Path,
     replay: &RaftGroupReplay,
     slots: &SlotFiles<'_>,
-    mode: RecoveryMode,
-    spills: bool,
+    options: GroupOptions<'_>,
 ) -> Result<LogState, OpenError> {
+    let mode = options.mode;
     let image = &replay.image;
     let io = |source| OpenError::io(dir, source);
     let accept_loss = mode == RecoveryMode::AcceptLoss;
@@ -109,11 +132,12 @@ pub(crate) fn recover_group(
         Some(_) => RecoveryMode::ReadOnly,
         None => mode,
     };
-    let segments = match recover_segments(vfs, dir, replay, segments_mode) {
-        // The replica will not run, so its bad blocks must not keep the node from starting.
-        Err(error) if damage.is_some() && mode.heals(&error) => RecoveredSegments::none(image),
-        found => found.map_err(io)?,
-    };
+    let segments =
+        match recover_segments(vfs, dir, replay, slots, options.descriptors, segments_mode) {
+            // The replica will not run, so its bad blocks must not keep the node from starting.
+            Err(error) if damage.is_some() && mode.heals(&error) => RecoveredSegments::none(image),
+            found => found.map_err(io)?,
+        };
 
     let mut state = LogState::new(image.start);
     state.damage = damage.or(segments.damage);
@@ -123,14 +147,15 @@ pub(crate) fn recover_group(
     state.suspects = segments.suspects;
     state.segments.list = segments.list;
     state.segments.states = segments.states;
+    state.unsynced = segments.unsynced;
     state.written = segments.written;
     state.synced = image.synced;
     state.synced_growing.clone_from(&image.growing);
     state.replay_from = image.replay_from;
 
     // An untrimmed file continues with entries that the journal only refers to.
-    if spills && state.damage.is_none() && !segments.is_untrimmed {
-        spill(&mut state, vfs, dir, replay, slots).map_err(io)?;
+    if options.spills && state.damage.is_none() && !segments.is_untrimmed {
+        spill(&mut state, vfs, dir, replay, slots, options.descriptors).map_err(io)?;
     }
     state.tail = Tail::new(state.written);
     refill_tail(&mut state, vfs, dir, replay, slots, accept_loss).map_err(io)?;
@@ -296,7 +321,7 @@ pub(crate) fn unsynced_files(state: &LogState) -> Vec<String> {
         .as_ref()
         .map(|growing| growing.first_index);
 
-    let mut names = Vec::new();
+    let mut names: Vec<_> = state.unsynced.names().cloned().collect();
     for segment in &state.segments.list {
         let first_index = segment.first.next_index();
         let grew = segment.end.next_index() > synced || growing == Some(first_index);

@@ -108,7 +108,7 @@ impl Journal {
             ),
             work: BackgroundQueue::new(wakes.segments.clone()),
             budget: TailBudget::new(config.tail_bytes, config.journal_bytes),
-            cache: SegmentCache::new(config.segment_files_open, config.index_cache_bytes),
+            cache: SegmentCache::new(recovered.descriptors, config.index_cache_bytes),
             compacted: OpenSegments::default(),
             counters: Counters::new(),
             healing: Healing::default(),

@@ -3,14 +3,15 @@
 //! Invariants:
 //! - All data up to the checkpoint image's synced position must be present and valid. Otherwise the
 //!   group is marked as damaged.
-//! - Beyond that position, valid entries that continue the log were committed and are kept. They
-//!   are rewritten, because they may exist only in the page cache.
+//! - Beyond that position, the files are rewritten from the journal, because the disk may lack what they
+//!   appear to hold. Valid entries that then continue the log were committed and are kept.
 //! - In a segment with an `.uncommitted` marker, the journal must confirm that they were committed.
 //! - The remaining entries are restored from the journal. Their bytes are truncated, unless the
 //!   journal refers to them.
 
 mod closed;
 mod holes;
+mod unsynced_end;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,18 +22,19 @@ use std::sync::Arc;
 use floe_env::{OpenMode, Vfs, VfsFile};
 use floe_model::{LogIndex, RaftGroupId};
 
+use self::unsynced_end::UnsyncedSegment;
 use crate::Damage;
 use crate::LogKind;
 use crate::background::checkpoint_image::{GrowingImage, RaftGroupImage};
 use crate::background::segment_write::note_entry;
 use crate::compacted::recovery::{RecoveredCompaction, recover_compaction};
-use crate::crash_recovery::group::continues;
+use crate::crash_recovery::group::{SlotFiles, continues};
 use crate::crash_recovery::replay::{Locator, RaftGroupReplay};
-use crate::crash_recovery::write_back::{write_back, write_back_all};
 use crate::io_failure::{is_out_of_space, is_read_fault};
 use crate::log::healing::suspects::{GroupFile, Suspects};
 use crate::log::position::LogPosition;
 use crate::log::term_index::TermIndex;
+use crate::segment::descriptors::Descriptors;
 use crate::segment::format::{
     FileKind, SEGMENT_HEADER_BYTES, decode_header, file_name, parse_name,
 };
@@ -41,6 +43,7 @@ use crate::segment::list::SegmentMeta;
 use crate::segment::reader::{ScanError, scan};
 use crate::segment::sparse_index::SparseIndex;
 use crate::segment::state_file;
+use crate::segment::unsynced::UnsyncedWrites;
 
 /// The changes that recovery is allowed to make to the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +77,7 @@ pub(crate) struct RecoveredSegments {
     pub(crate) damage: Option<Damage>,
     pub(crate) compaction: Option<Box<RecoveredCompaction>>,
     pub(crate) suspects: Suspects,
+    pub(crate) unsynced: UnsyncedWrites,
 }
 
 impl RecoveredSegments {
@@ -88,6 +92,7 @@ impl RecoveredSegments {
             damage: None,
             compaction: None,
             suspects: Suspects::default(),
+            unsynced: UnsyncedWrites::default(),
         }
     }
 }
@@ -97,6 +102,8 @@ pub(crate) fn recover_segments(
     vfs: &dyn Vfs,
     dir: &Path,
     replay: &RaftGroupReplay,
+    slots: &SlotFiles<'_>,
+    descriptors: &Descriptors,
     mode: RecoveryMode,
 ) -> io::Result<RecoveredSegments> {
     let image = &replay.image;
@@ -129,6 +136,8 @@ pub(crate) fn recover_segments(
         },
         skipped: None,
         replay,
+        slots,
+        descriptors,
         last_reference: replay.last_reference(),
         marked: logs
             .last()
@@ -185,6 +194,8 @@ struct Recovery<'a> {
     /// The first index of the damaged segment that follows those in `out`, if there is one.
     skipped: Option<LogIndex>,
     replay: &'a RaftGroupReplay,
+    slots: &'a SlotFiles<'a>,
+    descriptors: &'a Descriptors,
     last_reference: Option<&'a Locator>,
     /// The first index of the segment that may hold uncommitted entries.
     marked: Option<LogIndex>,
@@ -294,8 +305,8 @@ impl Recovery<'_> {
     }
 
     /// Validates the next segment and adds it to the result. Returns `false` if this segment and
-    /// all later ones must be ignored.
-    fn take_segment(&mut self, first_index: LogIndex) -> io::Result<bool> {
+    /// all later ones must be ignored. `next` is the first index of the following segment.
+    fn take_segment(&mut self, first_index: LogIndex, next: Option<LogIndex>) -> io::Result<bool> {
         let start = self.image.start.next_index();
         let synced = self.image.synced.next_index();
         let is_strict = self.mode != RecoveryMode::AcceptLoss;
@@ -312,14 +323,15 @@ impl Recovery<'_> {
         let must_be_whole = was_synced && growing.is_none();
 
         let file = self.open_segment(first_index)?;
-        let len_bytes = file.len_bytes()?;
         if self.may_write() && !must_be_whole {
-            // Rewrite the unsynced bytes before validating them, which makes their pages dirty. The kernel may drop
-            // clean pages from the page cache between two reads, but it keeps dirty pages.
-            let from = growing.map_or(0, |growing| growing.len_bytes);
-            let from = from.max(self.referenced_bytes(first_index));
-            write_back(&*file, from..len_bytes)?;
+            self.rewrite_unsynced(&UnsyncedSegment {
+                file: &file,
+                first_index,
+                next,
+                growing,
+            })?;
         }
+        let len_bytes = file.len_bytes()?;
 
         let Some(first) = read_first(&*file, self.image.id, first_index)? else {
             self.note_damage_if(was_synced, Damage::Checksum { position: 0 });
@@ -362,6 +374,9 @@ impl Recovery<'_> {
             self.trim(&*file, &meta)?;
         }
         if whole && self.take_summary(&mut meta.clone(), len_bytes)? {
+            if !must_be_whole {
+                self.write_back_file(first_index, FileKind::Index)?;
+            }
             meta.sealed = true;
             meta.index = None;
         }
@@ -425,7 +440,8 @@ impl Recovery<'_> {
         let bytes = match state_file::read_whole(self.vfs, &path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-            Err(error) if self.mode.heals(&error) => return Ok(false),
+            // The segment can be scanned instead.
+            Err(error) if is_read_fault(&error) => return Ok(false),
             Err(error) => return Err(error),
         };
 
@@ -478,8 +494,16 @@ impl Recovery<'_> {
         match scanned {
             Ok(_) => Ok(!broken),
             Err(ScanError::Damage(_)) => Ok(false),
+            Err(ScanError::Io(error)) if self.may_skip(&error, meta.end.next_index()) => Ok(false),
             Err(ScanError::Io(error)) => Err(error),
         }
+    }
+
+    /// Whether a read of the entries from `index` on may fail with `error`, because the journal has or names them.
+    fn may_skip(&self, error: &io::Error, index: LogIndex) -> bool {
+        matches!(self.mode, RecoveryMode::Normal | RecoveryMode::Healing)
+            && is_read_fault(error)
+            && self.replay.entries.contains_key(&index)
     }
 
     /// Marks the group as damaged if the recovered segments end before the synced position.
@@ -501,23 +525,20 @@ impl Recovery<'_> {
 
     /// Returns the log position stored in the state machine snapshot file for `index`, or `None` if the file is
     /// missing or corrupt.
-    fn read_state(&self, index: LogIndex, unsynced: bool) -> io::Result<Option<LogPosition>> {
+    fn read_state(&self, index: LogIndex) -> io::Result<Option<LogPosition>> {
         let path = self.dir.join(file_name(index, FileKind::State));
-        if unsynced && self.may_write() {
-            match write_back_all(self.vfs, &path) {
-                // The file may have been synced long ago. If it is unreadable, the read below fails too.
-                Err(error)
-                    if self.mode.heals(&error)
-                        && state_file::read_whole(self.vfs, &path).is_err() => {}
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        }
-
         match state_file::read(self.vfs, &path, self.image.id) {
             Err(error) if self.mode.heals(&error) => Ok(None),
+            Err(error) if is_read_fault(&error) && self.may_be_torn(index) => Ok(None),
             read => Ok(read?.map(|(position, _)| position)),
         }
+    }
+
+    /// Whether a crash or a failed writeback explains an invalid state file for `index`.
+    fn may_be_torn(&self, index: LogIndex) -> bool {
+        self.image.kind == LogKind::Data
+            && index >= self.image.synced.next_index()
+            && index > self.image.start.next_index()
     }
 
     /// Adds the positions of the usable state files, and removes those that a crash has torn.
@@ -537,15 +558,17 @@ impl Recovery<'_> {
             // A snapshot file is written after the last entry that it covers, so the file can be unsynced even if
             // that entry is synced.
             let unsynced = *index >= self.image.synced.next_index();
+            if unsynced {
+                self.write_back_file(*index, FileKind::State)?;
+            }
             let position = match boundary {
                 Some(at) if is_data && !unsynced => Some(*at),
-                _ => self.read_state(*index, unsynced)?,
+                _ => self.read_state(*index)?,
             };
 
-            let may_be_torn = unsynced && is_data && *index > self.image.start.next_index();
             match position.filter(|position| position.next_index() == *index) {
                 Some(position) => self.out.states.push(position),
-                None if may_be_torn && self.may_write() => {
+                None if self.may_be_torn(*index) && self.may_write() => {
                     // The snapshot file is torn, or reflects entries that were lost in a crash. Remove the file
                     // now. Once later entries are synced, a future recovery would trust the file without reading
                     // it.

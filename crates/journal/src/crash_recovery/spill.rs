@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use floe_env::{OpenMode, Vfs};
+use floe_env::{OpenMode, Vfs, VfsFile};
 use floe_record::Entry;
 
 use crate::JournalConfig;
@@ -22,8 +22,10 @@ use crate::log::core::RaftGroupCore;
 use crate::log::position::LogPosition;
 use crate::log::state::LogState;
 use crate::log::tail::SLOT_OVERHEAD_BYTES;
+use crate::segment::descriptors::{Descriptor, Descriptors};
 use crate::segment::format::{FileKind, encode_header, file_name};
 use crate::segment::list::SegmentMeta;
+use crate::segment::unsynced::Write;
 use crate::shared::Node;
 use crate::wal::queue::FrameBody;
 
@@ -58,14 +60,23 @@ pub(super) fn spill(
     dir: &Path,
     replay: &RaftGroupReplay,
     slots: &SlotFiles<'_>,
+    descriptors: &Descriptors,
 ) -> io::Result<()> {
+    let mut active = None;
     loop {
         let entries = read_chunk(state.written, dir, replay, slots)?;
         if entries.is_empty() {
             return Ok(());
         }
 
-        match write_chunk(state, vfs, dir, replay, &entries) {
+        let mut write = || {
+            let descriptor = match active.take() {
+                Some(descriptor) => descriptor,
+                None => open_active(state, vfs, dir, descriptors)?,
+            };
+            write_chunk(state, replay, &*active.insert(descriptor).file, &entries)
+        };
+        match write() {
             Err(error) if is_out_of_space(&error) => return Ok(()),
             written => written?,
         }
@@ -100,12 +111,36 @@ fn read_chunk(
     Ok(entries)
 }
 
-/// Appends `entries` to the active segment, which is created if there is none.
-fn write_chunk(
+/// Opens the active segment, or creates one, and notes it for the next checkpoint.
+fn open_active(
     state: &mut LogState,
     vfs: &dyn Vfs,
     dir: &Path,
+    descriptors: &Descriptors,
+) -> io::Result<Descriptor> {
+    let active = state.active_segment();
+    let first = active.map_or(state.written, |active| active.first);
+    let position = active.map_or(0, |active| active.len_bytes);
+    let name = file_name(first.next_index(), FileKind::Log);
+
+    vfs.create_dir_all(dir)?;
+    let descriptor = descriptors.count(vfs.open(&dir.join(&name), OpenMode::CREATE)?);
+
+    let write = Write {
+        name,
+        descriptor: &descriptor,
+        position,
+        size_bytes: CHUNK_BYTES as u64,
+    };
+    state.unsynced.note(descriptors, write);
+    Ok(descriptor)
+}
+
+/// Appends `entries` to the `file` of the active segment.
+fn write_chunk(
+    state: &mut LogState,
     replay: &RaftGroupReplay,
+    file: &dyn VfsFile,
     entries: &[Entry],
 ) -> io::Result<()> {
     let active = state.active_segment();
@@ -115,15 +150,12 @@ fn write_chunk(
 
     let mut bytes = Vec::new();
     if is_new {
-        vfs.create_dir_all(dir)?;
         bytes.extend(encode_header(replay.image.id, &first));
     }
     for entry in entries {
         entry.encode_into(&mut bytes);
     }
 
-    let path = dir.join(file_name(first.next_index(), FileKind::Log));
-    let file = vfs.open(&path, OpenMode::CREATE)?;
     if file.len_bytes()? > position {
         file.set_len(position)?;
     }

@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - Recovery can be repeated after a crash. It discards only unsynced or obsolete data, and
-//!   rewrites data that may exist only in the page cache with the same bytes.
+//!   rewrites data that may exist only in the page cache.
 //! - Damage is recorded on every group that it may affect, and is never silently truncated.
 
 use std::cmp::Ordering;
@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use crate::background::checkpoint_image::{self, CheckpointImage, ImageError};
 use crate::background::file_removal::leftover;
 use crate::background::image_file::image_path;
-use crate::crash_recovery::group::{SlotFiles, recover_group, unsynced_files};
+use crate::crash_recovery::group::{GroupOptions, SlotFiles, recover_group, unsynced_files};
 use crate::crash_recovery::journal_scan::{
     JournalFile, ListError, ScanItem, in_order, list_files, read_direct, scan_segment,
 };
@@ -35,6 +35,7 @@ use crate::crash_recovery::write_back::rewrite_and_sync;
 use crate::log::deleted::DeletedGroups;
 use crate::log::state::LogState;
 use crate::node_meta::{JournalExtent, NodeMeta};
+use crate::segment::descriptors::Descriptors;
 use crate::shared::{group_dir, groups_dir, journal_dir};
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::file::open_for_writing;
@@ -58,6 +59,8 @@ pub(crate) struct RecoveredRaftGroup {
 /// A store as recovered.
 pub(crate) struct RecoveredStore {
     pub(crate) groups: Vec<RecoveredRaftGroup>,
+    /// Counts the files that the groups hold until their first sync.
+    pub(crate) descriptors: Descriptors,
     pub(crate) deleted: DeletedGroups,
     pub(crate) covered: JournalPosition,
     /// Deleted groups whose files are still on disk.
@@ -111,8 +114,13 @@ pub(crate) fn recover(
         journal.end.resumable_bytes = None;
     }
 
-    let spills = !is_repair && should_spill(vfs, config, &journal.replay);
-    let groups = recover_groups(vfs, dir, &mut journal, mode, spills)?;
+    let descriptors = Descriptors::new(config.segment_files_open);
+    let options = GroupOptions {
+        mode,
+        spills: !is_repair && should_spill(vfs, config, &journal.replay),
+        descriptors: &descriptors,
+    };
+    let groups = recover_groups(vfs, dir, &mut journal, options)?;
 
     let next_slot = journal
         .files
@@ -126,6 +134,7 @@ pub(crate) fn recover(
 
     Ok(RecoveredStore {
         groups,
+        descriptors,
         leftover,
         deleted: journal.replay.deleted,
         covered: journal.replay.covered,
@@ -144,8 +153,7 @@ fn recover_groups(
     vfs: &dyn Vfs,
     dir: &Path,
     journal: &mut JournalReplay,
-    mode: RecoveryMode,
-    spills: bool,
+    options: GroupOptions<'_>,
 ) -> Result<Vec<RecoveredRaftGroup>, OpenError> {
     let replays: Vec<_> = std::mem::take(&mut journal.replay.groups)
         .into_iter()
@@ -155,7 +163,7 @@ fn recover_groups(
     let states = Mutex::new(BTreeMap::new());
     vfs.run_overlapped(replays.len(), &|nth| {
         let (id, replay) = &replays[nth];
-        let state = recover_group(vfs, &group_dir(dir, *id), replay, &slots, mode, spills);
+        let state = recover_group(vfs, &group_dir(dir, *id), replay, &slots, options);
         states.lock().insert(nth, state);
     });
 

@@ -8,10 +8,8 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::Path;
-use std::sync::Arc;
 
-use floe_env::{OpenMode, Vfs, VfsFile};
+use floe_env::VfsFile;
 
 use crate::io_failure::is_out_of_space;
 
@@ -56,11 +54,10 @@ fn write_around_holes(file: &dyn VfsFile, mut bytes: &[u8], mut at: u64) -> io::
     Ok(())
 }
 
-/// Rewrites a whole file unchanged and returns the open file.
-pub(crate) fn write_back_all(vfs: &dyn Vfs, path: &Path) -> io::Result<Arc<dyn VfsFile>> {
-    let file = vfs.open(path, OpenMode::WRITE)?;
-    write_back(&*file, 0..file.len_bytes()?)?;
-    Ok(file)
+/// Like [`write_back`], and syncs the file while this descriptor can still report a failure.
+pub(crate) fn write_back_and_sync(file: &dyn VfsFile, range: Range<u64>) -> io::Result<()> {
+    write_back(file, range)?;
+    file.sync_data()
 }
 
 /// Writes `bytes` to the start of the file and syncs the file. The caller passes bytes that it read from there

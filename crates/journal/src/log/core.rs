@@ -263,7 +263,9 @@ impl RaftGroupCore {
         let freed_bytes = state.tail.reset(end);
         state.resets += 1;
         state.generation += 1;
+        let unsynced = std::mem::take(&mut state.unsynced);
         drop(state);
+        drop(unsynced);
         node.budget.committed(uncommitted_bytes);
         node.budget.written(unwritten_bytes);
         node.budget.dropped(freed_bytes);

@@ -60,7 +60,7 @@ impl RaftGroupCore {
         };
 
         // The journal writer opens the file for each write, so only one that has already begun can still change it.
-        let file_bytes = || open.file.len_bytes().unwrap_or(0);
+        let file_bytes = || open.file().len_bytes().unwrap_or(0);
         if !node.is_missing(&open.path)
             || self.lock().through.is_claimed
             || file_bytes() < segment.len_bytes
@@ -78,12 +78,12 @@ impl RaftGroupCore {
         let temporary = dir.join(RESTORING_NAME);
         let copy_back = || {
             // This reveals a failed writeback, after which reads could return old bytes.
-            self.sync_file(node, &*open.file, &open.path)?;
+            self.sync_file(node, open.file(), &open.path)?;
             node.vfs.sync_dir(&node.config.dir)?;
 
             node.vfs.create_dir_all(&dir)?;
             let file = node.vfs.open(&temporary, OpenMode::CREATE)?;
-            copy(&*open.file, &*file, len_bytes)?;
+            copy(open.file(), &*file, len_bytes)?;
             file.sync_data()?;
             node.vfs.rename(&temporary, &open.path)
         };

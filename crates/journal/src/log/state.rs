@@ -27,6 +27,7 @@ use crate::log::tail::{Tail, TailSlot};
 use crate::log::term_index::TermIndex;
 use crate::segment::cache_use::CacheUse;
 use crate::segment::list::{Roll, SegmentList};
+use crate::segment::unsynced::UnsyncedWrites;
 use crate::wal::position::JournalPosition;
 use crate::wal::write_through::state::{Prerequisite, WriteThrough};
 use crate::{AppendError, Damage, JournalConfig, LogKind};
@@ -71,6 +72,8 @@ pub(crate) struct LogState {
     pub(crate) synced: LogPosition,
     /// The size and summary of the partition's active segment as of the last time that its file was synced.
     pub(crate) synced_growing: Option<GrowingImage>,
+    /// What the next sync needs in order to notice a lost write.
+    pub(crate) unsynced: UnsyncedWrites,
     /// A snapshot of the state machine that was taken partway through the active segment, with its log position.
     /// The next checkpoint saves this snapshot to disk, so that a restart has fewer entries to replay.
     pub(crate) recent_state: Option<(LogPosition, Bytes)>,
@@ -123,6 +126,7 @@ impl LogState {
             written: start,
             synced: start,
             synced_growing: None,
+            unsynced: UnsyncedWrites::default(),
             recent_state: None,
             bytes_since_state: 0,
             state_every_bytes: STATE_EVERY_BYTES,

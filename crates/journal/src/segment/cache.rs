@@ -4,7 +4,8 @@
 //! on first use and cached with the descriptor.
 //!
 //! Invariants:
-//! - The cache holds at most `capacity` files. An evicted file stays open until its last user drops it.
+//! - Its files and the held ones stay within the limit of [`Descriptors`]. An evicted file stays open until its last user
+//!   drops it.
 //! - Its indexes take at most `index_bytes_max`, unless a single one is larger. An index is evicted with its file.
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use floe_env::{OpenMode, Vfs, VfsFile};
 use floe_model::{LogIndex, RaftGroupId};
 use parking_lot::Mutex;
 
+use crate::segment::descriptors::{Descriptor, Descriptors};
 use crate::segment::file_access::FileAccess;
 use crate::segment::format::{FileKind, SEGMENT_HEADER_BYTES, file_name};
 use crate::segment::index_file;
@@ -26,13 +28,17 @@ use crate::segment::state_file::read_whole;
 
 /// An open segment.
 pub(crate) struct CachedSegment {
-    pub(crate) file: Arc<dyn VfsFile>,
+    pub(crate) descriptor: Descriptor,
     pub(crate) path: PathBuf,
     key: Key,
     index: OnceLock<Option<SparseIndex>>,
 }
 
 impl CachedSegment {
+    pub(crate) fn file(&self) -> &dyn VfsFile {
+        &*self.descriptor.file
+    }
+
     /// Reads the index file. If it is missing or corrupt, rebuilds the index by scanning the segment.
     fn load_index(
         &self,
@@ -59,7 +65,7 @@ impl CachedSegment {
     fn rebuild(&self, len_bytes: u64) -> Option<SparseIndex> {
         let mut index = SparseIndex::with_gap(SEGMENT_HEADER_BYTES..len_bytes);
         let mut walk = index.walk()?;
-        let walked = scan(&*self.file, SEGMENT_HEADER_BYTES..len_bytes, |entry, at| {
+        let walked = scan(self.file(), SEGMENT_HEADER_BYTES..len_bytes, |entry, at| {
             walk.note(&entry, at);
             ControlFlow::Continue(())
         });
@@ -73,7 +79,7 @@ type Key = (RaftGroupId, LogIndex);
 
 /// The cache of one node.
 pub(crate) struct SegmentCache {
-    capacity: usize,
+    pub(crate) descriptors: Descriptors,
     index_bytes_max: u64,
     /// Held only for lookups and updates, never while a file is being opened.
     inner: Mutex<Inner>,
@@ -120,9 +126,9 @@ impl Inner {
 }
 
 impl SegmentCache {
-    pub(crate) fn new(capacity: usize, index_bytes_max: u64) -> Self {
+    pub(crate) fn new(descriptors: Descriptors, index_bytes_max: u64) -> Self {
         Self {
-            capacity,
+            descriptors,
             index_bytes_max,
             inner: Mutex::new(Inner::default()),
         }
@@ -147,7 +153,7 @@ impl SegmentCache {
             OpenMode::WRITE
         };
         let segment = Arc::new(CachedSegment {
-            file: vfs.open(&path, mode)?,
+            descriptor: self.descriptors.count(vfs.open(&path, mode)?),
             path,
             key,
             index: OnceLock::new(),
@@ -164,12 +170,31 @@ impl SegmentCache {
         };
         inner.open.insert(key, slot);
         inner.by_use.insert(used, key);
-        if inner.open.len() > self.capacity
-            && let Some((_, &oldest)) = inner.by_use.first_key_value()
-        {
-            inner.remove(oldest);
-        }
+        drop(inner);
+
+        self.shrink();
         Ok(segment)
+    }
+
+    /// Closes the least recently used files while too many descriptors are open.
+    pub(crate) fn shrink(&self) {
+        let mut inner = self.inner.lock();
+        for _ in 0..inner.open.len() {
+            if !self.descriptors.is_over_limit() {
+                return;
+            }
+            let Some((_, &oldest)) = inner.by_use.first_key_value() else {
+                return;
+            };
+
+            // Evicting a file that is held or in use would not close it.
+            let segment = &inner.open[&oldest].segment;
+            if segment.descriptor.is_shared() || Arc::strong_count(segment) > 1 {
+                inner.touch(oldest);
+            } else {
+                inner.remove(oldest);
+            }
+        }
     }
 
     /// Returns the sparse index of a sealed segment of `len_bytes`, or `None` if it can be neither read nor rebuilt.

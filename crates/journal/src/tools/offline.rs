@@ -18,12 +18,13 @@ use floe_record::{Entry, EntryBody};
 
 use crate::background::checkpoint_image::CheckpointImage;
 use crate::compacted::segment_file::{self, FileError, SegmentFile};
-use crate::crash_recovery::group::{SlotFiles, recover_group};
+use crate::crash_recovery::group::{GroupOptions, SlotFiles, recover_group};
 use crate::crash_recovery::opening::is_segment_size;
 use crate::crash_recovery::segments::RecoveryMode;
 use crate::crash_recovery::store::{JournalReplay, replay_journal};
 use crate::log::state::LogState;
 use crate::node_meta::NodeMeta;
+use crate::segment::descriptors::Descriptors;
 use crate::segment::format::{FileKind, SEGMENT_HEADER_BYTES, file_name};
 use crate::segment::reader::{ScanError, scan};
 use crate::segment::state_file;
@@ -173,14 +174,12 @@ impl OfflineStore {
         let dir = group_dir(&self.dir, id);
         let slots = SlotFiles::new(&*self.vfs, &self.journal.files);
         let io = |error| OpenError::io(&dir, error);
-        let state = recover_group(
-            &*self.vfs,
-            &dir,
-            replay,
-            &slots,
-            RecoveryMode::ReadOnly,
-            false,
-        )?;
+        let options = GroupOptions {
+            mode: RecoveryMode::ReadOnly,
+            spills: false,
+            descriptors: &Descriptors::default(),
+        };
+        let state = recover_group(&*self.vfs, &dir, replay, &slots, options)?;
         let mut group = OfflineRaftGroup {
             id,
             kind: replay.image.kind,

@@ -13,6 +13,7 @@ mod gaps;
 mod healing;
 mod lagging_consumer;
 mod lost_journal;
+mod lost_writes;
 mod point_reads;
 mod pressure;
 mod reads;

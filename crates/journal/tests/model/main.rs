@@ -79,6 +79,29 @@ fn random_lives_lose_nothing_and_invent_nothing() {
     assert!(bytes_written_once > 0);
 }
 
+/// The kernel loses the unsynced writes at some point, and the store continues until it notices that or crashes.
+#[test]
+fn a_failed_writeback_loses_nothing() {
+    let mut files = 0;
+    for seed in 0..number("FLOE_JOURNAL_SEEDS", 150) {
+        let mut world = World::new(3000 + seed);
+        for place in 0..4 {
+            life(&mut world, async |world| {
+                world.open(&format!("seed {seed} life {place}")).await;
+                world.check_all().await;
+                for _ in 0..world.below(120) {
+                    world.operation().await;
+                }
+                files += world.fail_writeback().await;
+            });
+
+            let plan = PLANS[usize::try_from(world.below(3)).unwrap()];
+            world.crash(plan);
+        }
+    }
+    assert!(files > 0);
+}
+
 /// In all kinds of files, at their ends and in their middles.
 #[test]
 fn a_flipped_bit_is_found_or_changes_nothing() {

@@ -1,5 +1,6 @@
 //! A simulated disk, the store on it, and the model beside it.
 
+mod lost_writes;
 pub(crate) mod rot;
 
 use std::collections::BTreeMap;
@@ -44,6 +45,7 @@ fn config(rng: &Rng) -> JournalConfig {
         disk_reserve_bytes: 1 << 10,
         prewrite: true,
         checkpoint_interval_ms: 40,
+        segment_files_open: [512, 512, 3, 1][rng.below(4) as usize],
         ..JournalConfig::new("/data")
     }
 }

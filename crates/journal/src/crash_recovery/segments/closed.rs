@@ -32,7 +32,7 @@ impl Recovery<'_> {
         next: Option<LogIndex>,
     ) -> io::Result<bool> {
         if self.mode != RecoveryMode::Healing {
-            return self.take_segment(first_index);
+            return self.take_segment(first_index, next);
         }
 
         let synced = self.image.synced.next_index();
@@ -41,7 +41,7 @@ impl Recovery<'_> {
             && self.bridge_to(first_index);
         let is_healable = is_reached && next.is_some_and(|next| next <= synced);
         if !is_healable {
-            return match self.take_segment(first_index) {
+            return match self.take_segment(first_index, next) {
                 // One bad block at the end of one log must not keep the whole node from starting.
                 Err(error) if self.mode.heals(&error) && self.has_read_errors(first_index)? => {
                     self.out.damage.get_or_insert(Damage::Unreadable);
@@ -53,7 +53,7 @@ impl Recovery<'_> {
 
         let count_before = self.out.list.len();
         let written_before = self.out.written;
-        let is_whole = match self.take_segment(first_index) {
+        let is_whole = match self.take_segment(first_index, next) {
             Err(error) if self.mode.heals(&error) => false,
             taken => taken? && Some(self.out.written.next_index()) >= next,
         };
@@ -128,7 +128,7 @@ impl Recovery<'_> {
     }
 
     /// Reads a whole segment, and returns whether the disk failed to return any part of it.
-    fn has_read_errors(&self, first_index: LogIndex) -> io::Result<bool> {
+    pub(super) fn has_read_errors(&self, first_index: LogIndex) -> io::Result<bool> {
         let path = self.dir.join(file_name(first_index, FileKind::Log));
         let mut reader = DiskReader::open(self.vfs, &path)?;
 
@@ -142,7 +142,7 @@ impl Recovery<'_> {
     /// The position before the segment that starts at `index`, from its header or from the state that was saved there.
     fn boundary_at(&self, index: LogIndex) -> Option<LogPosition> {
         self.header_of(index).or_else(|| {
-            let saved = self.read_state(index, false).ok()?;
+            let saved = self.read_state(index).ok()?;
             saved.filter(|position| position.next_index() == index)
         })
     }

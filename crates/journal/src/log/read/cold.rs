@@ -166,7 +166,7 @@ impl<T: Default, C: FnMut(&mut T, Entry) -> ControlFlow<()>> ColdScan<T, C> {
             }
         };
 
-        let scanned = started.scan.run(&*opened.file, access, |entry, at| {
+        let scanned = started.scan.run(opened.file(), access, |entry, at| {
             self.appended_at_ms = entry.appended_at_ms;
             if let Some(walk) = &mut cold.walk {
                 walk.note(&entry, at);
@@ -196,7 +196,7 @@ impl<T: Default, C: FnMut(&mut T, Entry) -> ControlFlow<()>> ColdScan<T, C> {
             Seek::Index(_) => {
                 if self.appended_at_ms.saturating_add(RECOVERED_AGE_MS) < clock.wall_ms() {
                     let behind = read.start.saturating_sub(EVICTED_BEHIND_BYTES)..read.start;
-                    segment.file.evict_from_cache(behind);
+                    segment.file().evict_from_cache(behind);
                 }
             }
             Seek::Offset(_) => {
@@ -309,6 +309,6 @@ fn read_ahead(segment: &CachedSegment, fetched: Range<u64>, len_bytes: u64) {
     let fetched_bytes = fetched.end - fetched.start;
     if fetched_bytes >= CHUNK_BYTES {
         let end = len_bytes.min(fetched.end + fetched_bytes + CHUNK_BYTES);
-        segment.file.read_ahead(fetched.end..end);
+        segment.file().read_ahead(fetched.end..end);
     }
 }

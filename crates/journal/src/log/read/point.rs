@@ -74,7 +74,7 @@ impl RaftGroupCore {
             let start = cold.start(&blocking, &opened, access).ok()?;
 
             let mut window = Window {
-                file: &*opened.file,
+                file: opened.file(),
                 access,
                 file_bytes: cold.len_bytes,
                 position: 0,
