@@ -13,4 +13,5 @@ pub(crate) mod segments;
 pub(crate) mod spill;
 pub(crate) mod starts;
 pub(crate) mod store;
+mod suspension;
 pub(crate) mod write_back;

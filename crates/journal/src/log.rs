@@ -13,6 +13,7 @@ mod reappend;
 pub(crate) mod renewal;
 pub(crate) mod start;
 pub(crate) mod state;
+pub(crate) mod suspended;
 pub(crate) mod table;
 pub(crate) mod tail;
 pub(crate) mod tail_budget;

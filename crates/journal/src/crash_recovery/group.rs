@@ -4,7 +4,7 @@
 //! into memory.
 //!
 //! Invariants:
-//! - Every entry that was durable is restored, or the group is marked as damaged.
+//! - Every entry that was durable is restored or suspended, or the group is marked as damaged.
 //! - An entry is restored as applied only if a frame, a checkpoint image, a segment or a state file
 //!   proves it. Each of these is written only after the entries it covers were applied.
 
@@ -24,6 +24,7 @@ use crate::crash_recovery::replay::{Locator, RaftGroupReplay};
 use crate::crash_recovery::rescue;
 use crate::crash_recovery::segments::{RecoveredSegments, RecoveryMode, recover_segments};
 use crate::crash_recovery::spill::spill;
+use crate::crash_recovery::suspension::EntrySources;
 use crate::io_failure::is_read_fault;
 use crate::log::position::LogPosition;
 use crate::log::state::LogState;
@@ -44,6 +45,8 @@ pub(crate) struct GroupOptions<'a> {
     pub(crate) mode: RecoveryMode,
     /// Whether committed entries go to the segments instead of the memory.
     pub(crate) spills: bool,
+    /// Whether the log may wait for an unreadable entry that the journal refers to, instead of being damaged.
+    pub(crate) may_suspend: bool,
     pub(crate) descriptors: &'a Descriptors,
 }
 
@@ -158,7 +161,13 @@ pub(crate) fn recover_group(
         spill(&mut state, vfs, dir, replay, slots, options.descriptors).map_err(io)?;
     }
     state.tail = Tail::new(state.written);
-    refill_tail(&mut state, vfs, dir, replay, slots, accept_loss).map_err(io)?;
+    // Outside a repair, a missing file is left to the damage report.
+    let may_suspend = options.may_suspend && (segments.is_untrimmed || accept_loss);
+    let options = GroupOptions {
+        may_suspend,
+        ..options
+    };
+    refill_tail(&mut state, vfs, dir, replay, slots, options).map_err(io)?;
     restore_positions(&mut state, replay);
 
     let compaction_damage = segments.compaction.as_ref().and_then(|found| found.damage);
@@ -221,22 +230,23 @@ fn update_rescue_file(
 }
 
 /// Whether `entry` can be the next one of a log that ends at `end`.
-pub(super) fn continues(end: &LogPosition, entry: &Entry) -> bool {
+pub(crate) fn continues(end: &LogPosition, entry: &Entry) -> bool {
     entry.index == end.next_index()
         && end.id.is_none_or(|id| entry.term >= id.term)
         && entry.verify_offsets(end.next_offset).is_ok()
 }
 
-/// Loads the entries that are not in a partition segment into memory. If an entry is missing, marks
-/// the group as damaged, unless `accept_loss` is set.
+/// Loads the entries that are not in a partition segment into memory. If an entry is missing, suspends the end of
+/// the log or marks the group as damaged. A repair ends the log there instead of marking it.
 fn refill_tail(
     state: &mut LogState,
     vfs: &dyn Vfs,
     dir: &Path,
     replay: &RaftGroupReplay,
     slots: &SlotFiles<'_>,
-    accept_loss: bool,
+    options: GroupOptions<'_>,
 ) -> io::Result<()> {
+    let accept_loss = options.mode == RecoveryMode::AcceptLoss;
     let rescued = if accept_loss {
         rescue::read(vfs, dir)?
     } else {
@@ -267,10 +277,20 @@ fn refill_tail(
         let entry = match (from_journal, rescued.get(&index)) {
             (Some(entry), _) if continues(&end, &entry) => entry,
             (_, Some(entry)) if continues(&end, entry) => entry.clone(),
-            _ if accept_loss => break,
             _ => {
                 let index = end.next_index();
-                state.damage.get_or_insert(Damage::LogGap { index });
+                if options.may_suspend && is_next {
+                    let sources = EntrySources {
+                        dir,
+                        replay,
+                        slots,
+                        rescued,
+                    };
+                    state.suspects.end = sources.suspend(index, accept_loss)?.map(Box::new);
+                }
+                if state.suspects.end.is_none() && !accept_loss {
+                    state.damage.get_or_insert(Damage::LogGap { index });
+                }
                 break;
             }
         };

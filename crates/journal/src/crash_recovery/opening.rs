@@ -32,6 +32,7 @@ use crate::log::table::RaftGroupTable;
 use crate::log::tail_budget::TailBudget;
 use crate::metrics::Counters;
 use crate::node_meta::{self, JournalExtent, MetaFile, NodeMeta};
+use crate::repair::{RepairMarks, read_marks};
 use crate::segment::cache::SegmentCache;
 use crate::segment::cold_reads::ColdReads;
 use crate::shared::{Node, Wakes, groups_dir, journal_dir};
@@ -134,6 +135,9 @@ impl Journal {
         for group in recovered.groups {
             adopt(&node, group, &mut checkpointer);
         }
+        if opener == Opener::Node && !node.heals() {
+            give_up_ends(&node, &prepared.marks);
+        }
         node.budget.enforce();
 
         let machines = start_io_threads(&node, &wakes, recovered.end, checkpointer, env)
@@ -181,6 +185,7 @@ struct PreparedStore {
     meta: NodeMeta,
     starts: StartHistory,
     recovered: RecoveredStore,
+    marks: RepairMarks,
 }
 
 /// Locks the directory, reads its identity and recovers its contents. A new directory is assigned a
@@ -246,6 +251,11 @@ fn prepare(
     }
 
     Ok(PreparedStore {
+        marks: read_marks(
+            vfs,
+            dir,
+            recovered.groups.iter().map(|group| group.id).collect(),
+        ),
         lock,
         meta,
         starts,
@@ -344,6 +354,16 @@ fn adopt(node: &Arc<Node>, recovered: RecoveredRaftGroup, checkpointer: &mut Che
         node.work.push_dirty(group.clone(), node.clock.now());
     }
     node.groups.lock().live.insert(id, group);
+}
+
+/// Gives up the ends that a repair has left suspended, because this store asks no peer.
+fn give_up_ends(node: &Node, marks: &RepairMarks) {
+    for (id, mark) in marks {
+        let group = node.groups.lock().live.get(id).cloned();
+        if let Some(group) = group {
+            group.give_up_end(node, Some(*mark));
+        }
+    }
 }
 
 fn start_io_threads(

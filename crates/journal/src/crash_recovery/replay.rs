@@ -19,7 +19,8 @@ use crate::background::checkpoint_image::{CheckpointImage, RaftGroupImage};
 use crate::log::deleted::DeletedGroups;
 use crate::log::position::LogPosition;
 use crate::wal::frame::{
-    FLAG_RESET, FrameHeader, FrameKind, header_crc, read_create, read_log_start, read_reference,
+    FLAG_RESET, FrameHeader, FrameKind, Reference, SegmentPosition, header_crc, read_create,
+    read_log_start,
 };
 use crate::wal::position::JournalPosition;
 use crate::{Damage, LogKind};
@@ -39,6 +40,19 @@ pub(crate) struct Locator {
 }
 
 impl Locator {
+    /// The payload of the frame, if it only refers to the entry.
+    pub(crate) fn reference(&self) -> Option<Reference> {
+        let at = SegmentPosition {
+            first_index: self.segment?,
+            position: self.position,
+        };
+        Some(Reference {
+            at,
+            size_bytes: self.len,
+            header_crc: self.header_crc,
+        })
+    }
+
     pub(crate) fn matches(&self, entry: &Entry) -> bool {
         self.id == entry.log_id() && self.header_crc == header_crc(&entry.header_bytes())
     }
@@ -297,14 +311,14 @@ impl RaftGroupReplay {
         match frame.kind {
             FrameKind::Append => self.add(locator),
             FrameKind::Reference => {
-                let Some((at, len, header_crc)) = read_reference(payload) else {
+                let Some(reference) = Reference::read(payload) else {
                     return false;
                 };
                 self.add(Locator {
-                    segment: Some(at.first_index),
-                    position: at.position,
-                    len,
-                    header_crc,
+                    segment: Some(reference.at.first_index),
+                    position: reference.at.position,
+                    len: reference.size_bytes,
+                    header_crc: reference.header_crc,
                     ..locator
                 });
             }

@@ -2,18 +2,19 @@
 //!
 //! A damaged group no longer writes partition segments, so its entries would keep journal segments
 //! from being freed forever. Recovery or a checkpoint copies them to a rescue file instead, in index order and
-//! possibly with gaps. A repair uses them to extend the readable prefix of the log.
+//! possibly with gaps. Peers can fetch them, and a repair uses them to extend the readable prefix of the log.
 //!
 //! Invariant: only a damaged group has a rescue file. The first startup that finds the group
 //! undamaged removes the file, before the log can diverge from it.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
 use floe_env::{OpenMode, Vfs};
-use floe_model::LogIndex;
+use floe_model::{LogId, LogIndex};
 use floe_record::Entry;
 
 use crate::OpenError;
@@ -23,6 +24,7 @@ use crate::crash_recovery::segments::RecoveryMode;
 use crate::crash_recovery::store::replay_journal;
 use crate::log::core::RaftGroupCore;
 use crate::node_meta::temporary;
+use crate::segment::reader::{ScanError, scan};
 use crate::segment::state_file::read_whole;
 use crate::shared::Node;
 
@@ -162,6 +164,25 @@ pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> io::Result<BTreeMap<LogIndex, E
         entries.insert(entry.index, entry);
     }
     Ok(entries)
+}
+
+/// Searches the rescue file for the entry `id`, without loading the whole file.
+pub(crate) fn find(vfs: &dyn Vfs, dir: &Path, id: LogId) -> io::Result<Option<Entry>> {
+    let file = vfs.open(&dir.join(RESCUE_FILE), OpenMode::READ)?;
+
+    let mut found = None;
+    let scanned = scan(&*file, 0..file.len_bytes()?, |entry, _| {
+        if entry.index < id.index {
+            return ControlFlow::Continue(());
+        }
+        found = Some(entry).filter(|entry| entry.log_id() == id);
+        ControlFlow::Break(())
+    });
+
+    match scanned {
+        Ok(_) | Err(ScanError::Damage(_)) => Ok(found),
+        Err(ScanError::Io(error)) => Err(error),
+    }
 }
 
 /// Removes the rescue file once the group is no longer damaged.

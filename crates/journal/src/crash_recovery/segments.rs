@@ -241,8 +241,12 @@ impl Recovery<'_> {
     /// Removes what follows the entries of `meta` in its file, unless the journal refers to it.
     fn trim(&mut self, file: &dyn VfsFile, meta: &SegmentMeta) -> io::Result<()> {
         self.out.is_untrimmed = self.referenced_bytes(meta.first.next_index()) > meta.len_bytes;
-        if self.out.is_untrimmed || !self.may_write() {
+        if !self.may_write() {
             return Ok(());
+        }
+        if self.out.is_untrimmed {
+            // The worker trims the file later, and a bad sector at the new end would then stop the node.
+            return file.read_at(&mut [0], meta.len_bytes - 1).map(drop);
         }
 
         file.set_len(meta.len_bytes)?;

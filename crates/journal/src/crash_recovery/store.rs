@@ -35,6 +35,7 @@ use crate::crash_recovery::write_back::rewrite_and_sync;
 use crate::log::deleted::DeletedGroups;
 use crate::log::state::LogState;
 use crate::node_meta::{JournalExtent, NodeMeta};
+use crate::repair::read_marks;
 use crate::segment::descriptors::Descriptors;
 use crate::shared::{group_dir, groups_dir, journal_dir};
 use crate::wal::aligned_buffer::AlignedBuffer;
@@ -118,6 +119,7 @@ pub(crate) fn recover(
     let options = GroupOptions {
         mode,
         spills: !is_repair && should_spill(vfs, config, &journal.replay),
+        may_suspend: mode == RecoveryMode::Healing,
         descriptors: &descriptors,
     };
     let groups = recover_groups(vfs, dir, &mut journal, options)?;
@@ -160,9 +162,19 @@ fn recover_groups(
         .collect();
     let slots = SlotFiles::new(vfs, &journal.files);
 
+    let marks = read_marks(vfs, dir, replays.iter().map(|(id, _)| *id).collect());
+
     let states = Mutex::new(BTreeMap::new());
     vfs.run_overlapped(replays.len(), &|nth| {
         let (id, replay) = &replays[nth];
+        // A repair leaves it to the running node to ask its peers, unless the journal has lost frames of the log.
+        let is_left_to_peers =
+            marks.contains_key(id) && matches!(replay.damage, None | Some(Damage::Recorded));
+        let options = GroupOptions {
+            may_suspend: options.may_suspend || is_left_to_peers,
+            ..options
+        };
+
         let state = recover_group(vfs, &group_dir(dir, *id), replay, &slots, options);
         states.lock().insert(nth, state);
     });

@@ -263,6 +263,7 @@ impl RaftGroupCore {
         let freed_bytes = state.tail.reset(end);
         state.resets += 1;
         state.generation += 1;
+        state.suspects.end = None;
         let unsynced = std::mem::take(&mut state.unsynced);
         drop(state);
         drop(unsynced);
@@ -334,7 +335,9 @@ impl RaftGroupCore {
                         state.durable = Some(entry.log_id());
                     }
                 }
-                if !reappend {
+                if *reappend {
+                    state.note_suspended_frame(entry.index, bundle_at, Journaled::Whole);
+                } else {
                     let charge_bytes = crate::log::tail::charge_bytes(entry);
                     state.queued_bytes = state.queued_bytes.saturating_sub(charge_bytes);
                     let is_through = stored_at.is_some();
@@ -342,6 +345,9 @@ impl RaftGroupCore {
                         Counters::add(&node.counters.write_switches, 1);
                     }
                 }
+            }
+            FrameBody::Reference(id, _) => {
+                state.note_suspended_frame(id.index, bundle_at, Journaled::Referenced);
             }
             FrameBody::TruncateFrom(_) => state.structural_in_flight -= 1,
             FrameBody::LogStart { position, reset } => {

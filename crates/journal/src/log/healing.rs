@@ -4,12 +4,13 @@
 //! is unreadable from the group's other replicas, and writes the file anew.
 //!
 //! Invariants:
-//! - Healing never changes the id of a log's last entry to a lower one, and never changes a vote.
+//! - Healing never changes a vote. It shortens a log only by the suspended end that a repair has given up.
 //! - Whatever a peer sends is verified before it is written.
 //! - A file is replaced atomically, by one that holds at least its readable content.
 //! - Nothing is healed before every node supports feature level 10. Until then, damage stops the replica.
 
 pub(crate) mod check;
+mod end;
 pub(crate) mod entries;
 mod gaps;
 pub(crate) mod healer;

@@ -42,6 +42,13 @@ impl LogState {
             return;
         }
 
+        if let Some(first) = self.suspended_entries().first() {
+            assert_eq!(
+                first.id.index, appended,
+                "the log has changed while its end is suspended"
+            );
+        }
+
         let in_memory_from = self.tail.front().next_index();
         assert!(
             in_memory_from <= written,

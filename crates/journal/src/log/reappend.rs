@@ -29,11 +29,23 @@ impl RaftGroupCore {
             return 0;
         }
         let applied = state.applied.next_index();
+        // A log whose end is suspended does not write its applied entries either.
+        let is_suspended = state.suspects.end.is_some();
+        let from = if is_suspended {
+            state.written.next_index()
+        } else {
+            applied
+        };
         let stuck = state
             .tail
-            .from(applied)
+            .from(from)
             .filter(|slot| slot.frame_at.is_some_and(|at| at.seg_seq <= seg_seq));
         let mut frames: Vec<QueuedFrame> = stuck.map(|slot| self.copy_of(slot, applied)).collect();
+
+        let suspended = state.suspended_entries().iter();
+        let suspended = suspended.filter(|entry| entry.frame_at.seg_seq <= seg_seq);
+        frames.extend(suspended.map(|entry| entry.frame(self, &state)));
+
         if let Some(last) = frames.last_mut() {
             let in_flight = Arc::clone(in_flight);
             last.done = Some(Box::new(move |_| drop(in_flight)));

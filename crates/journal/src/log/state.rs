@@ -235,6 +235,7 @@ impl LogState {
         self.through.invalidate_from(index);
         self.terms.truncate_from(index);
         let freed_bytes = self.tail.truncate_from(index);
+        self.suspects.end = None;
         self.uncommitted_bytes -= freed_bytes;
         if next_index(self.durable) > index {
             // The truncation removed durable entries, so the new last entry is the last durable
@@ -300,6 +301,7 @@ impl LogState {
         let settled = self.structural_in_flight == 0;
         !self.deleted
             && !self.is_stranded
+            && self.suspects.end.is_none()
             && settled
             && self.written.next_index() < self.writable_end()
     }
@@ -307,7 +309,7 @@ impl LogState {
     /// Whether the background worker has work to do for this Raft group: entries to write, or a segment to close.
     pub(crate) fn has_work(&self) -> bool {
         match self.prerequisite() {
-            _ if self.deleted || self.is_stranded => false,
+            _ if self.deleted || self.is_stranded || self.suspects.end.is_some() => false,
             Some(prerequisite) => prerequisite != Prerequisite::Wait,
             None => self.is_dirty() || self.is_roll_reached(),
         }
@@ -448,7 +450,8 @@ impl LogState {
         }
 
         let needed = self.tail.from(kept).filter_map(|slot| slot.frame_at);
-        self.replay_from = needed.fold(answered, Ord::min);
+        let suspended = self.suspended_entries().iter().map(|entry| entry.frame_at);
+        self.replay_from = needed.chain(suspended).fold(answered, Ord::min);
     }
 
     /// Describes the synced part of the active segment for a data directory of `level`.
@@ -489,6 +492,10 @@ impl LogState {
             .max(self.durable_start.next_index());
         if highest < kept {
             return false;
+        }
+        let mut suspended = self.suspended_entries().iter();
+        if suspended.any(|entry| entry.frame_at.seg_seq <= seg_seq) {
+            return true;
         }
         // Entries that are in a partition segment but not yet synced may have been evicted from memory, so it is
         // unknown which journal segment holds them. Assume that they still need this journal segment.

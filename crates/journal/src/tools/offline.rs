@@ -177,6 +177,7 @@ impl OfflineStore {
         let options = GroupOptions {
             mode: RecoveryMode::ReadOnly,
             spills: false,
+            may_suspend: false,
             descriptors: &Descriptors::default(),
         };
         let state = recover_group(&*self.vfs, &dir, replay, &slots, options)?;

@@ -9,6 +9,7 @@
 //! offsets in the logs safe afterwards.
 //!
 //! Invariants:
+//! - A log that has peers keeps its [suspended end](crate::log::suspended), which the node discards if they lack it too.
 //! - Every changed replica gets a [`RepairMark`].
 //! - After an interrupted repair the directory does not open until the repair has been run again.
 
@@ -16,7 +17,7 @@ mod layout;
 mod marks;
 mod mending;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::path::Path;
@@ -27,6 +28,7 @@ use floe_env::{Env, OpenMode, Vfs};
 use floe_model::{Level, LogId, LogIndex, NodeId, Offset, RaftGroupId};
 use floe_record::{Entry, LostMarkers};
 
+pub(crate) use self::marks::read as read_marks;
 pub use self::marks::{RepairMark, RepairMarks};
 use self::mending::Mending;
 use crate::crash_recovery::group::SlotFiles;
@@ -230,6 +232,10 @@ pub async fn mend(
 ) -> Result<Vec<GivenUp>, RepairError> {
     let (config, node_id) = stopped_config(dir, env).await?;
     let found = damages.clone();
+    let with_peers = plans
+        .iter()
+        .filter(|(_, plan)| plan.gaps == GapPolicy::InSegments);
+    let with_peers: BTreeSet<_> = with_peers.map(|(group, _)| *group).collect();
     let mut mended = offline(dir, env, move |store| mend_all(store, &found, &plans)).await?;
     let journal = Journal::open_in(
         config,
@@ -240,6 +246,11 @@ pub async fn mend(
     .await?;
     journal.node().groups.lock().lost.clear();
     journal.set_unknown_groups_aside().await?;
+    for group in damages.keys().filter(|group| !with_peers.contains(group)) {
+        if let Some(log) = journal.group(*group) {
+            log.core().discard_end();
+        }
+    }
     let (mut marks, mut given_up) = (journal.repair_marks(), Vec::new());
     for (group, found) in damages {
         let (first_gap, mut gaps) = mended.remove(&group).unwrap_or_default();

@@ -11,8 +11,7 @@ use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::bundle::{BUNDLE_HEADER_BYTES, BundleHeader};
 use crate::wal::file_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
 use crate::wal::frame::{
-    FLAG_REAPPEND, FLAG_RESET, FRAME_HEADER_BYTES, FrameHeader, FrameKind, put_log_start,
-    put_reference,
+    FLAG_REAPPEND, FLAG_RESET, FRAME_HEADER_BYTES, FrameHeader, FrameKind, Reference, put_log_start,
 };
 use crate::wal::queue::{FrameBody, QueuedFrame};
 
@@ -165,6 +164,7 @@ fn describe(body: &FrameBody) -> Option<(FrameKind, u8, LogId)> {
             let flags = if *reappend { FLAG_REAPPEND } else { 0 };
             (FrameKind::Append, flags, entry.log_id())
         }
+        FrameBody::Reference(id, _) => (FrameKind::Reference, 0, *id),
         FrameBody::TruncateFrom(index) => (FrameKind::TruncateFrom, 0, at_index(*index)),
         FrameBody::Vote(_) => (FrameKind::Vote, 0, none),
         FrameBody::LogStart { position, reset } => {
@@ -192,7 +192,8 @@ fn put_payload(body: &FrameBody, out: &mut BytesMut) {
             entry,
             stored_at: Some(at),
             ..
-        } => put_reference(entry, *at, out),
+        } => Reference::to(entry, *at).put(out),
+        FrameBody::Reference(_, reference) => reference.put(out),
         FrameBody::Append { entry, .. } => {
             out.put_slice(&entry.header_bytes());
             entry.body_parts().for_each(|part| out.put_slice(part));

@@ -127,23 +127,40 @@ pub(crate) fn header_crc(entry: &[u8]) -> u32 {
     field.map_or(0, |mut field| field.get_u32_le())
 }
 
-/// Appends the payload of a REFERENCE frame.
-pub(crate) fn put_reference(entry: &Entry, at: SegmentPosition, out: &mut impl BufMut) {
-    out.put_u64_le(at.first_index.0);
-    out.put_u64_le(at.position);
-    out.put_u32_le(u32::try_from(entry.encoded_len()).expect("an entry's size is a u32"));
-    out.put_u32_le(header_crc(&entry.header_bytes()));
+/// The payload of a REFERENCE frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Reference {
+    pub(crate) at: SegmentPosition,
+    pub(crate) size_bytes: u32,
+    pub(crate) header_crc: u32,
 }
 
-/// Reads the payload of a REFERENCE frame: the entry's place, its size and its header CRC.
-pub(crate) fn read_reference(mut payload: &[u8]) -> Option<(SegmentPosition, u32, u32)> {
-    (payload.len() == REFERENCE_BYTES).then(|| {
-        let at = SegmentPosition {
-            first_index: LogIndex(payload.get_u64_le()),
-            position: payload.get_u64_le(),
-        };
-        (at, payload.get_u32_le(), payload.get_u32_le())
-    })
+impl Reference {
+    pub(crate) fn to(entry: &Entry, at: SegmentPosition) -> Self {
+        Self {
+            at,
+            size_bytes: u32::try_from(entry.encoded_len()).expect("an entry's size is a u32"),
+            header_crc: header_crc(&entry.header_bytes()),
+        }
+    }
+
+    pub(crate) fn put(&self, out: &mut impl BufMut) {
+        out.put_u64_le(self.at.first_index.0);
+        out.put_u64_le(self.at.position);
+        out.put_u32_le(self.size_bytes);
+        out.put_u32_le(self.header_crc);
+    }
+
+    pub(crate) fn read(mut payload: &[u8]) -> Option<Self> {
+        (payload.len() == REFERENCE_BYTES).then(|| Self {
+            at: SegmentPosition {
+                first_index: LogIndex(payload.get_u64_le()),
+                position: payload.get_u64_le(),
+            },
+            size_bytes: payload.get_u32_le(),
+            header_crc: payload.get_u32_le(),
+        })
+    }
 }
 
 /// Appends the payload of a LOG_START frame.

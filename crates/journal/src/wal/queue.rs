@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{Clock, IoWake};
-use floe_model::LogIndex;
+use floe_model::{LogId, LogIndex};
 use floe_record::Entry;
 use parking_lot::Mutex;
 
 use crate::log::core::RaftGroupCore;
 use crate::log::position::LogPosition;
-use crate::wal::frame::SegmentPosition;
+use crate::wal::frame::{Reference, SegmentPosition};
 use crate::{LogKind, OnDurable};
 
 /// The queue's capacity in bytes. An empty queue also accepts a single larger append.
@@ -45,6 +45,8 @@ pub(crate) enum FrameBody {
         /// Set if the entry was written through, so that the frame holds only a reference.
         stored_at: Option<SegmentPosition>,
     },
+    /// Repeats the reference to an unreadable entry.
+    Reference(LogId, Reference),
     TruncateFrom(LogIndex),
     Vote(Bytes),
     LogStart {

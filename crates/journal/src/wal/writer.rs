@@ -153,6 +153,9 @@ impl CurrentSegment {
                 if !reappend {
                     size_bytes += entry.encoded_len() as u64;
                 }
+            } else if let FrameBody::Reference(id, _) = &frame.body {
+                let highest = self.entries.entry(frame.group.id).or_default();
+                *highest = id.index.max(*highest);
             }
         }
         size_bytes

@@ -2,6 +2,7 @@
 
 mod compacted;
 mod deleted_files;
+mod log_ends;
 mod repaired;
 mod replicas;
 mod slow_peers;

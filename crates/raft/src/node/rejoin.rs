@@ -92,6 +92,8 @@ pub(crate) fn report(core: &NodeCore, group: RaftGroupId) -> Option<LogReport> {
     let log = core.journal.group(group)?;
     let condition = match core.replica(group) {
         _ if log.is_damaged().is_some() => LogCondition::Incomplete,
+        // Where this log ends is known only after it has asked its peers.
+        _ if log.awaits_its_end() => LogCondition::Unopened,
         _ if core.repaired.lock().contains_key(&group) => LogCondition::Incomplete,
         Some(_) => LogCondition::Intact,
         None => LogCondition::Unopened,

@@ -3,7 +3,7 @@
 //! The extent of such a segment is known from its index file, or from the header of the next segment.
 //!
 //! Invariants:
-//! - Only entries that a checkpoint has synced are left to the healer, and never those of the newest segment. The end
+//! - Only synced entries are left to the healer, and never those of the newest segment. The end
 //!   of the log, on which votes depend, is therefore exactly known.
 //! - Without an index file, the terms of the entries are unknown, and the replica stays closed until it has them.
 
@@ -35,7 +35,13 @@ impl Recovery<'_> {
             return self.take_segment(first_index, next);
         }
 
-        let synced = self.image.synced.next_index();
+        // The segments before one that the journal refers to were synced too.
+        let referenced = self.last_reference.and_then(|last| last.segment);
+        let synced = self
+            .image
+            .synced
+            .next_index()
+            .max(referenced.unwrap_or_default());
         let is_reached = self.image.start.next_index() < synced
             && first_index <= synced
             && self.bridge_to(first_index);
@@ -65,6 +71,7 @@ impl Recovery<'_> {
             self.out.list.truncate(count_before);
             self.out.written = written_before;
             self.out.damage = None;
+            self.out.is_untrimmed = false;
             self.skipped = Some(first_index);
         }
         Ok(true)

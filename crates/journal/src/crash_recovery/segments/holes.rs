@@ -2,7 +2,8 @@
 //!
 //! The journal has no copy of such an entry, but it knows its term, and where the next ones begin.
 //!
-//! Invariant: entries are skipped only up to an intact, committed one, so the end of the log is never in doubt.
+//! Invariant: entries are skipped only up to an intact, committed one, so the replica can run. Otherwise the end of
+//! its log is [suspended](crate::log::suspended).
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +12,6 @@ use floe_env::VfsFile;
 
 use super::{Recovery, RecoveryMode};
 use crate::background::segment_write::note_entry;
-use crate::crash_recovery::group::read_entry;
 use crate::log::healing::suspects::GroupFile;
 use crate::segment::list::SegmentMeta;
 
@@ -24,7 +24,7 @@ impl Recovery<'_> {
         len_bytes: u64,
     ) -> io::Result<bool> {
         while !self.scan_rest(file, meta, len_bytes)? {
-            if self.mode == RecoveryMode::AcceptLoss || !self.skip_hole(&**file, meta)? {
+            if self.mode == RecoveryMode::AcceptLoss || !self.skip_hole(meta)? {
                 return Ok(false);
             }
         }
@@ -32,7 +32,7 @@ impl Recovery<'_> {
     }
 
     /// Extends `meta` to the end of the first intact entry after a hole. Returns `false` if there is none.
-    fn skip_hole(&mut self, file: &dyn VfsFile, meta: &mut SegmentMeta) -> io::Result<bool> {
+    fn skip_hole(&mut self, meta: &mut SegmentMeta) -> io::Result<bool> {
         let replay = self.replay;
         let first_index = meta.first.next_index();
         let hole = meta.end.next_index();
@@ -47,7 +47,7 @@ impl Recovery<'_> {
         let later = replay.entries.range(hole.next()..);
         for (&index, locator) in later.take_while(|(index, _)| **index < replay.settled_end()) {
             if locator.segment == Some(first_index)
-                && let Some(entry) = read_entry(file, locator)?
+                && let Some(entry) = self.slots.read(self.dir, locator)?
             {
                 for (index, skipped) in replay.entries.range(hole..=index) {
                     self.out.terms.push(*index, skipped.id.term);

@@ -45,7 +45,7 @@ impl Healer<'_> {
     /// Whether the replica has stayed closed since its repair, and waits for the gaps of this segment.
     pub(super) fn is_settling(&self, first_index: LogIndex) -> bool {
         let file = GroupFile::Segment(first_index);
-        self.is_repaired && self.group.lock().suspects.unsettled.contains_key(&file)
+        self.repair_mark.is_some() && self.group.lock().suspects.unsettled.contains_key(&file)
     }
 
     fn may_narrow(&self, first_index: LogIndex) -> bool {

@@ -16,6 +16,7 @@ use crate::log::healing::patience::Patience;
 use crate::log::healing::protocol::{Peers, Reply, Want};
 use crate::log::healing::suspects::GroupFile;
 use crate::metrics::Counters;
+use crate::repair::RepairMark;
 use crate::shared::Node;
 use crate::{CompactionError, Damage, Journal};
 
@@ -53,8 +54,8 @@ pub(crate) struct Healer<'a> {
     /// The peers that have purged what the current file lacks.
     pub(crate) ahead: BTreeSet<NodeId>,
     pub(crate) is_closed: bool,
-    /// Whether the replica had a repair mark when the node started.
-    pub(crate) is_repaired: bool,
+    /// The repair mark that the replica had when the node started.
+    pub(crate) repair_mark: Option<RepairMark>,
     /// Whether all holders are known and have replied so far.
     pub(crate) has_heard_all: bool,
 }
@@ -87,7 +88,7 @@ impl Journal {
 
             // The restart, or an earlier call, may have left suspect files.
             let logs = self.groups().into_iter().filter_map(|id| self.group(id));
-            for log in logs.filter(|log| !log.core().lock().suspects.files.is_empty()) {
+            for log in logs.filter(|log| !log.core().lock().suspects.is_empty()) {
                 node.healing.report(log.id());
             }
 
@@ -95,9 +96,9 @@ impl Journal {
             let mut patience = Patience::default();
             loop {
                 let (id, mut backoff) = next_due(node, &mut retries).await;
-                let is_repaired = repaired.contains_key(&id);
+                let repair_mark = repaired.get(&id).copied();
 
-                let healing = self.heal_group(id, peers, is_repaired, &mut backoff, &mut patience);
+                let healing = self.heal_group(id, peers, repair_mark, &mut backoff, &mut patience);
                 let unreadable = match healing.await {
                     Remaining::Nothing => {
                         retries.remove(&id);
@@ -120,13 +121,13 @@ impl Journal {
         })
     }
 
-    /// Makes one attempt, unless the group is deleted or damaged. Keeps the `backoff` short while a repaired replica
+    /// Makes one attempt, unless the group is deleted or damaged. Keeps the `backoff` short while a replica
     /// collects the refusals of its peers.
     async fn heal_group(
         &self,
         id: RaftGroupId,
         peers: &dyn Peers,
-        is_repaired: bool,
+        repair_mark: Option<RepairMark>,
         backoff: &mut Backoff,
         patience: &mut Patience,
     ) -> Remaining {
@@ -137,9 +138,13 @@ impl Journal {
             return Remaining::Nothing;
         }
 
-        let count_refusals = || group.lock().suspects.unsettled.values().sum::<u32>();
+        let count_refusals = || {
+            let suspects = &group.lock().suspects;
+            let of_end = suspects.end.as_ref().map_or(0, |end| end.refusals);
+            suspects.unsettled.values().sum::<u32>() + of_end
+        };
         let refusals_before = count_refusals();
-        let attempt = attempt(self.node(), group.clone(), peers, patience, is_repaired);
+        let attempt = attempt(self.node(), group.clone(), peers, patience, repair_mark);
         let remaining = Box::pin(attempt).await;
 
         if count_refusals() > refusals_before {
@@ -186,7 +191,7 @@ async fn attempt(
     group: Arc<RaftGroupCore>,
     peers: &dyn Peers,
     patience: &mut Patience,
-    is_repaired: bool,
+    repair_mark: Option<RepairMark>,
 ) -> Remaining {
     let mut holders = peers.holders(group.id);
     if let Some(holders) = &mut holders {
@@ -211,8 +216,14 @@ async fn attempt(
         holders: holders.unwrap_or_default(),
         ahead: BTreeSet::new(),
         is_closed,
-        is_repaired,
+        repair_mark,
     };
+
+    // The replica may open as soon as it has its end, so the files wait for the next attempt.
+    if group.lock().suspects.end.is_some() {
+        healer.heal_end().await;
+        return healer.remaining_after_end();
+    }
 
     let mut has_progressed = false;
     for file in files {
@@ -237,6 +248,21 @@ async fn attempt(
 }
 
 impl Healer<'_> {
+    /// What an attempt to heal the end of the log has left to do.
+    fn remaining_after_end(&self) -> Remaining {
+        let suspects = &self.group.lock().suspects;
+        if suspects.is_empty() {
+            return Remaining::Nothing;
+        }
+
+        let failures = suspects.end.as_ref().map_or(0, |end| end.failures);
+        if failures == FAILURES_REPORTED {
+            tracing::error!(group = %self.group.id, "the end of a log is unreadable; waiting for the other replicas");
+        }
+        let unreadable = usize::from(failures >= FAILURES_REPORTED);
+        Remaining::Suspects { unreadable }
+    }
+
     /// Lets a closed replica try to open again, or marks it as damaged after too many futile attempts. An attempt
     /// `was_futile` if it healed nothing and there is no peer to wait for.
     fn end_attempt(&self, was_futile: bool) -> Remaining {

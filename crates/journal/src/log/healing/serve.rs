@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes};
-use floe_model::{LogIndex, Term};
+use floe_model::{LogId, LogIndex, Term};
 use floe_record::Entry;
 
 use crate::log::core::RaftGroupCore;
@@ -34,9 +34,15 @@ impl RaftGroupCore {
         let object = match want {
             Want::Entries { from, before, term } => {
                 let entries = match self.committed(from, before, term).await {
-                    Ok(entries) => entries,
+                    Ok(entries) if !entries.is_empty() => entries,
                     Err(ReadError::Purged { .. }) => return Some(Reply::Purged),
-                    Err(_) => return None,
+                    Ok(_) | Err(_) => {
+                        let id = LogId {
+                            term: term?,
+                            index: from,
+                        };
+                        vec![Arc::unwrap_or_clone(self.entry_beyond_end(id).await?)]
+                    }
                 };
                 encode(entries.iter().take_while(|entry| !entry.is_gap()))?
             }

@@ -245,7 +245,7 @@ impl Healer<'_> {
             is_applied = log
                 .applied_floor()
                 .is_some_and(|applied| applied.index.next() >= index);
-            is_settling = self.is_repaired && !log.suspects.unsettled.is_empty();
+            is_settling = self.repair_mark.is_some() && !log.suspects.unsettled.is_empty();
         }
 
         // A repaired replica stays closed until this task has settled its gaps.

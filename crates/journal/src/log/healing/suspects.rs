@@ -16,6 +16,7 @@ use crate::log::healing::check::SegmentReport;
 use crate::log::healing::protocol::PART_BYTES;
 use crate::log::position::{LogPosition, next_index};
 use crate::log::start::newest_state;
+use crate::log::suspended::SuspendedEnd;
 use crate::segment::format::{FileKind, file_name};
 use crate::segment::survey::Hole;
 use crate::shared::Node;
@@ -63,6 +64,8 @@ pub(crate) struct Suspects {
     pub(crate) holes: BTreeMap<LogIndex, Vec<Hole>>,
     /// The files without which the log is not fully known: a lost manifest, or a segment whose terms are unknown.
     pub(crate) essential: BTreeSet<GroupFile>,
+    /// The entries after the tail, of which the first was unreadable at the start.
+    pub(crate) end: Option<Box<SuspendedEnd>>,
     /// The segments in which a repair has left gaps, until the peers have been asked for them. The number counts the
     /// attempts in which every peer replied.
     pub(crate) unsettled: BTreeMap<GroupFile, u32>,
@@ -103,7 +106,12 @@ impl Suspects {
 
     /// Whether the replica is certain not to be running.
     pub(crate) fn keep_closed(&self) -> bool {
-        self.is_held || !self.essential.is_empty()
+        self.is_held || !self.essential.is_empty() || self.end.is_some()
+    }
+
+    /// Whether there is nothing to heal.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.files.is_empty() && self.end.is_none()
     }
 }
 
@@ -186,7 +194,8 @@ impl RaftGroupLog {
     #[must_use]
     pub fn awaits_healing(&self) -> bool {
         let state = self.core().lock();
-        state.damage.is_none() && state.suspects.keep_closed()
+        // A caller that has just found the log undamaged must not open it without its end.
+        state.suspects.end.is_some() || (state.damage.is_none() && state.suspects.keep_closed())
     }
 
     /// Whether the state for a restart or for a snapshot is being healed. It is then not returned by
@@ -259,7 +268,7 @@ impl RaftGroupLog {
     /// Whether a file of this replica may be damaged and has not been healed.
     #[must_use]
     pub fn has_suspects(&self) -> bool {
-        !self.core().lock().suspects.files.is_empty()
+        !self.core().lock().suspects.is_empty()
     }
 
     /// Whether some entries of the log are known to be unreadable.

@@ -60,7 +60,7 @@ impl Journal {
 }
 
 /// Reads the marks. If the file is unreadable, any of `groups` may have lost anything.
-pub(super) fn read(vfs: &dyn Vfs, dir: &Path, groups: Vec<RaftGroupId>) -> RepairMarks {
+pub(crate) fn read(vfs: &dyn Vfs, dir: &Path, groups: Vec<RaftGroupId>) -> RepairMarks {
     let marks = match read_whole(vfs, &dir.join(FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Some(RepairMarks::new()),
         read => read.ok().and_then(|bytes| decode(&bytes)),
