@@ -81,6 +81,8 @@ struct Life {
     rots: u32,
     /// How often a file was damaged or a read was made to fail.
     damages: u32,
+    /// The number of files whose background write has failed.
+    lost_writes: usize,
     deleted_segments: Vec<deletions::DeletedSegment>,
     /// The replicas that the fault `delete-unsynced-segment` has hit. A restart does not repair them.
     lost_log_ends: Vec<(RaftGroupId, floe_model::ReplicaId)>,
@@ -453,7 +455,8 @@ impl Server {
         let stall = self.vfs.stall();
         let paused = life.gate.is_shut();
         let damages = life.damages;
-        format!("{skew_ms} {bad} {full} {stops} {stall:?} {paused} {damages}")
+        let lost_writes = life.lost_writes;
+        format!("{skew_ms} {bad} {full} {stops} {stall:?} {paused} {damages} {lost_writes}")
     }
 
     /// Skews the wall clock by `skew_ms`.

@@ -57,6 +57,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "retention-greedy" "truncation-lost" "direct-append-unsynced"
         "direct-append-unreported"
         "reference-unsynced" "marker-ignored" "referenced-trimmed" "truncated-bytes-kept"
+        "unsynced-end-trusted"
         "newest-cleaned" "tombstone-early" "compacted-not-sent" "rewrite-unsynced" "gap-ends-fetch"
         "purged-uncompacted" "stale-segments-kept"
         "ack-before-quorum" "uncommitted-read" "watermark-regresses" "applied-twice"

@@ -138,6 +138,7 @@ impl Nemesis {
             timed.fault,
             Fault::Damage { .. }
                 | Fault::Delete { .. }
+                | Fault::DamageLogEnds { .. }
                 | Fault::DeleteUnsynced { .. }
                 | Fault::ReadFailsOnce { .. }
         );

@@ -201,6 +201,13 @@ pub enum Fault {
         /// How many syncs fail.
         syncs: u32,
     },
+    /// The kernel's background write of the logs' files fails, and only their open descriptors report that.
+    WritebackFails {
+        /// Whose.
+        victim: Victim,
+        /// The seed that selects the files, and what reads of the lost pages return.
+        choice: u64,
+    },
     /// A machine loses power, and restarts with flipped bits in its durable data.
     Rot {
         /// Whose.
@@ -219,6 +226,11 @@ pub enum Fault {
         /// Whether reads fail, rather than return a flipped bit.
         is_unreadable: bool,
         /// The seed that selects the file and the byte.
+        choice: u64,
+    },
+    /// All nodes are killed, and each restarts with a flipped bit in another of the last entries of one partition.
+    DamageLogEnds {
+        /// The seed that selects the partition and the bytes.
         choice: u64,
     },
     /// Closed segments that no checkpoint covers are deleted while their node runs.
@@ -331,6 +343,8 @@ impl Fault {
             Self::Slow { .. } => "slow",
             Self::DiskSlow { .. } => "disk-slow",
             Self::SyncFailsOnce { .. } => "sync-fails-once",
+            Self::WritebackFails { .. } => "writeback-fails",
+            Self::DamageLogEnds { .. } => "flip-log-ends",
             Self::Rot { .. } => "rot",
             Self::Damage {
                 file,

@@ -1,7 +1,7 @@
 //! Reads from a machine's checkpoint image which entries in its segments still belong to the end of a log.
 //!
-//! The journal has no copy of an entry that was written through. Until a checkpoint covers such an entry, damage to it
-//! has the same effect as damage to the journal.
+//! The journal has no copy of an entry that was written through. Until a checkpoint covers such an entry, a repair
+//! that finds it unreadable may report the rest of the log as lost.
 
 use std::path::Path;
 

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use floe_env::{Env, SimClock, SimVfs, Spawn};
+use floe_env::{Env, LostPages, Rng, SimClock, SimVfs, Spawn};
 use floe_journal::JournalConfig;
 
 use super::{IO_LATENCY, Server, wall_now_ms};
+use crate::plan::pick;
 
 /// The data directory of every node.
 pub const DATA_DIR: &str = "/data";
@@ -33,6 +34,25 @@ impl Server {
         );
         self.life.lock().damages += u32::from(is_hit);
         is_hit
+    }
+
+    /// Makes the kernel lose the unsynced writes to some files of the logs. Returns `false` if they have none.
+    pub fn fail_writeback(&self, rng: &Rng) -> bool {
+        let suffix = pick(rng, &["", ".log"]);
+        let pages = pick(
+            rng,
+            &[LostPages::Cached, LostPages::Evicted, LostPages::Unreadable],
+        );
+        let files = self
+            .vfs
+            .fail_writeback(&Path::new(DATA_DIR).join("p"), suffix, pages);
+        tracing::info!(node = self.node_id, files, ?pages, "a writeback fails");
+
+        // The node may exit, but its disk still counts as sound, because the journal has every entry.
+        let mut life = self.life.lock();
+        life.has_bad_disk |= files > 0;
+        life.lost_writes += files;
+        files > 0
     }
 
     /// Makes the next read of any file fail.

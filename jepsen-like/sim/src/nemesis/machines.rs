@@ -148,6 +148,7 @@ impl Machines {
                 choice,
             } => self.damage(sim, node, file, is_unreadable, choice),
             F::Delete { node, file, choice } => self.delete(node, file, choice),
+            F::DamageLogEnds { choice } => self.damage_log_ends(sim, choice),
             F::DeleteUnsynced { node } => self.delete_unsynced(node),
             F::CorruptFrames {
                 victim,
@@ -159,6 +160,7 @@ impl Machines {
             | F::DiskStops { .. }
             | F::DiskHangs { .. }
             | F::DiskSlow { .. }
+            | F::WritebackFails { .. }
             | F::SyncFailsOnce { .. } => self.land_on_disk(sim, fault),
             F::Cut { a, b } => self.cut_pair(sim, a, b),
             F::CutZone { zone } => self.cut_zone(sim, zone),
@@ -251,6 +253,7 @@ impl Machines {
     pub fn is_moment_for(&self, fault: Fault) -> bool {
         match fault {
             Fault::TornWrite { victim } => self.server(self.resolve(victim)).is_writing(),
+            Fault::DamageLogEnds { .. } => self.nodes().all(|node| self.server(node).works()),
             _ => true,
         }
     }

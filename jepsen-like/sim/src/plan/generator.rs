@@ -44,6 +44,7 @@ const WEIGHTS: &[(&str, u64)] = &[
     ("disk-stops", 2),
     ("disk-slow", 1),
     ("sync-fails-once", 1),
+    ("writeback-fails", 2),
     ("slow", 2),
     ("reset", 1),
     ("hold", 1),
@@ -73,6 +74,7 @@ const WITHOUT_PEERS: &[&str] = &[
     "disk-stops",
     "disk-slow",
     "sync-fails-once",
+    "writeback-fails",
     "reset",
     "pause",
     "accept-fails",
@@ -293,6 +295,17 @@ impl Generator {
             at_ms += self.rng.below(800);
         }
 
+        // This fault misses unless all nodes run.
+        for _ in 0..length_ms / 4_000 {
+            faults.push(TimedFault {
+                at_ms: length_ms / 8 + self.rng.below(length_ms * 3 / 4),
+                for_ms: 20 + self.rng.below(60),
+                fault: Fault::DamageLogEnds {
+                    choice: self.rng.next_u64(),
+                },
+            });
+        }
+
         if let Some(node) = self.rotten
             && self.rng.chance(0.7)
         {
@@ -405,6 +418,10 @@ impl Generator {
             "disk-slow" => Fault::DiskSlow {
                 victim,
                 stall_ms: 1 + self.rng.below(100),
+            },
+            "writeback-fails" => Fault::WritebackFails {
+                victim,
+                choice: self.rng.next_u64(),
             },
             "sync-fails-once" => Fault::SyncFailsOnce {
                 victim,

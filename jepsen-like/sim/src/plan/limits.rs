@@ -35,6 +35,8 @@ pub struct Limits {
     pub partition_segment_bytes: u64,
     /// Whether nodes write some entries only to their segment.
     pub writes_through: bool,
+    /// The open files of all logs. Writes beyond that are read back after their sync.
+    pub segment_files_open: usize,
     /// Produce requests in progress.
     pub produce_bytes: u64,
     /// Unacknowledged bytes of replica recovery to one peer.
@@ -74,6 +76,7 @@ impl Default for Limits {
             journal_segments: 8,
             partition_segment_bytes: 128 * KIB,
             writes_through: false,
+            segment_files_open: 512,
             produce_bytes: 64 * MIB,
             recovery_window_bytes: 16 * MIB,
             throttle_bytes_per_s: None,
@@ -121,7 +124,8 @@ impl Limits {
                     producers_bytes: 192 * KIB,
                 });
             }
-            _ => {}
+            // Where files are damaged, reading them back would stop nodes that must keep running.
+            _ => limits.segment_files_open = pick(rng, &[4, 512]),
         }
         limits.is_tiered = match scenario {
             Scenario::Tiered | Scenario::Backup => true,
@@ -163,6 +167,7 @@ impl Limits {
             journal_bytes: self.journal_segments * self.journal_segment_bytes,
             journal_segment_bytes: self.journal_segment_bytes,
             partition_segment_bytes: self.partition_segment_bytes,
+            segment_files_open: self.segment_files_open,
             tail_bytes: self.tail_bytes,
             uncommitted_group_bytes: self.uncommitted_group_bytes,
             write_through_bytes: match self.writes_through {

@@ -2,8 +2,8 @@
 //!
 //! One node of such a run is fragile: its disk may be replaced, and its votes and log ends may be damaged. Floe must
 //! lose nothing and need no operator, because of these invariants:
-//! - The other nodes keep their votes and log ends, which include written-through entries that no checkpoint covers.
-//!   For a bad sector or a deletion, they include every such entry, because the node cannot sync or rewrite its file.
+//! - The other nodes keep their votes, and access to the files of the entries that no checkpoint covers. After a bad
+//!   sector or a deletion there, a node cannot sync or rewrite the file.
 //! - An entry is damaged on one of them only if the other one has it, and has never had it damaged.
 //!
 //! The scenario `deletions` has no fragile node. Every node loses log ends there, but each Raft group on only one node.
@@ -82,6 +82,83 @@ impl Machines {
         }
         self.undo(sim, &undo);
         FaultOutcome::Missed { target }
+    }
+
+    /// Kills all nodes, and flips a bit on each in another of the last committed entries of one partition.
+    pub(super) fn damage_log_ends(&self, sim: &mut Sim<'_>, choice: u64) -> FaultOutcome {
+        let rng = Rng::from_seed(choice);
+        let nodes: Vec<u32> = self.nodes().collect();
+        let target = "all".to_owned();
+        if !nodes.iter().all(|node| self.server(*node).works()) {
+            return FaultOutcome::Missed { target };
+        }
+
+        let Some((group, last)) = self.uncovered_log_end(nodes[0], &rng) else {
+            return FaultOutcome::Missed { target };
+        };
+
+        let indexes = (0..=last).rev();
+        let flips = nodes.iter().zip(indexes).filter_map(|(node, index)| {
+            let (path, byte) = self.byte_to_flip(*node, group, index, &rng)?;
+            Some((*node, path, byte))
+        });
+        let flips: Vec<_> = flips.collect();
+        if flips.is_empty() {
+            return FaultOutcome::Missed { target };
+        }
+
+        let outcome = self.crash(sim, &nodes, None);
+        for (node, path, byte) in flips {
+            self.server(node).damage(&path, byte, false);
+        }
+        outcome
+    }
+
+    /// A partition that writes through on `node`, and its last common entry, which no checkpoint covers there.
+    fn uncovered_log_end(&self, node: u32, rng: &Rng) -> Option<(RaftGroupId, u64)> {
+        let server = self.server(node);
+        let is_marked = |path: &&PathBuf| {
+            let marker = path.with_extension("uncommitted");
+            server.disk().open(&marker, OpenMode::READ).is_ok()
+        };
+
+        let active = intact_files(server, FileKind::ActiveSegment);
+        let mut marked: Vec<_> = active.iter().filter(is_marked).collect();
+        let first = below(rng, marked.len());
+        marked.rotate_left(first);
+
+        marked.into_iter().find_map(|path| {
+            let group = group_of(path)?;
+            let last = self.last_common_entry(group)?;
+            (last > server.first_vital_entry(group).0).then_some((group, last))
+        })
+    }
+
+    /// The index of the last entry of `group` that every node has applied.
+    fn last_common_entry(&self, group: RaftGroupId) -> Option<u64> {
+        let applied = |node| self.server(node).replica(group)?.log().progress().applied;
+        Some(self.nodes().map(applied).min()??.index.0)
+    }
+
+    /// A byte of the entry at `index`, if that is in the node's active segment and another node keeps a copy.
+    fn byte_to_flip(
+        &self,
+        node: u32,
+        group: RaftGroupId,
+        index: u64,
+        rng: &Rng,
+    ) -> Option<(PathBuf, u64)> {
+        let server = self.server(node);
+        let mut active = intact_files(server, FileKind::ActiveSegment).into_iter();
+        let path = active.find(|path| group_of(path) == Some(group))?;
+
+        let contents = contents(server.disk(), &path);
+        let (_, bytes) = entries_in(&contents).find(|(found, _)| *found == index)?;
+        let byte = bytes.start + rng.below(bytes.end - bytes.start);
+
+        let is_allowed =
+            self.keeps_a_copy(node, FileKind::Segment, &path, &contents, byte..byte + 1);
+        is_allowed.then_some((path, byte))
     }
 
     /// Deletes some or all files of one kind under a running node, as far as another node has their entries.
@@ -202,9 +279,6 @@ impl Machines {
         let (indexes, needed) = match kind {
             FileKind::Segment => {
                 let indexes = indexes_in(contents, &bytes);
-                if indexes.end > self.server(node).first_vital_entry(group).0 {
-                    return false;
-                }
                 (indexes.clone(), Some(indexes.end))
             }
             // These files stand for all entries before them.
@@ -337,20 +411,34 @@ fn written_byte(contents: &[u8], rng: &Rng) -> Option<u64> {
     Some(rng.below(bound as u64))
 }
 
-/// The indexes of the entries of a partition segment that overlap `bytes`. The header stands for all entries.
-fn indexes_in(segment: &[u8], bytes: &Range<u64>) -> Range<u64> {
-    let field = |at: usize, field: Range<usize>| {
-        let bytes = segment.get(at + field.start..at + field.end)?.iter().rev();
+/// The index and the bytes of each entry of a partition segment.
+fn entries_in(segment: &[u8]) -> impl Iterator<Item = (u64, Range<u64>)> {
+    let field = |at: u64, field: Range<usize>| {
+        let bytes = segment
+            .get(usize::try_from(at).ok()?..)?
+            .get(field)?
+            .iter()
+            .rev();
         Some(bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)))
     };
+
+    let mut at = SEGMENT_HEADER_BYTES as u64;
+    std::iter::from_fn(move || {
+        let size_bytes = field(at, ENTRY_SIZE).filter(|size_bytes| *size_bytes > 0)?;
+        let index = field(at, ENTRY_INDEX)?;
+        at += size_bytes;
+        Some((index, at - size_bytes..at))
+    })
+}
+
+/// The indexes of the entries of a partition segment that overlap `bytes`. The header stands for all entries.
+fn indexes_in(segment: &[u8], bytes: &Range<u64>) -> Range<u64> {
     let is_header_hit = bytes.start < SEGMENT_HEADER_BYTES as u64;
-    let (mut at, mut hit) = (SEGMENT_HEADER_BYTES, Vec::new());
-    while let (Some(size @ 1..), Some(index)) = (field(at, ENTRY_SIZE), field(at, ENTRY_INDEX)) {
-        if is_header_hit || ((at as u64) < bytes.end && bytes.start < at as u64 + size) {
-            hit.push(index);
-        }
-        at += usize::try_from(size).unwrap_or(segment.len());
-    }
+    let is_hit =
+        |entry: &Range<u64>| is_header_hit || (entry.start < bytes.end && bytes.start < entry.end);
+
+    let hit = entries_in(segment).filter(|(_, entry)| is_hit(entry));
+    let hit: Vec<u64> = hit.map(|(index, _)| index).collect();
     match (hit.first(), hit.last()) {
         (Some(first), Some(last)) => *first..last + 1,
         _ => 0..u64::MAX,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use floe_env::Rng;
 use turmoil::Sim;
 
 use super::{FaultOutcome, Machines, Undo, sim_runs};
@@ -19,6 +20,7 @@ impl Machines {
         | Fault::DiskStops { victim, .. }
         | Fault::DiskHangs { victim }
         | Fault::DiskSlow { victim, .. }
+        | Fault::WritebackFails { victim, .. }
         | Fault::SyncFailsOnce { victim, .. }) = fault
         else {
             let target = "no disk".to_owned();
@@ -48,6 +50,12 @@ impl Machines {
             Fault::DiskSlow { stall_ms, .. } => {
                 server.slow_disk(Duration::from_millis(stall_ms));
                 Undo::SpeedUpDisk { node }
+            }
+            Fault::WritebackFails { choice, .. } => {
+                if !server.fail_writeback(&Rng::from_seed(choice)) {
+                    return FaultOutcome::Missed { target };
+                }
+                Undo::RepairDisk { node }
             }
             Fault::SyncFailsOnce { syncs, .. } => {
                 server.fail_syncs(syncs);
