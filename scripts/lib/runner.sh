@@ -119,6 +119,7 @@ changes_plan() {
 plan_changes() {
   local lines kind text
   lines=$(changes_plan)
+  echo 'LEFT OUT rustfmt, Clippy, Ruff and mypy, which .ci/run adds to the tests' >>"$job_dir/remarks"
 
   while read -r kind text; do
     case $kind in

@@ -120,6 +120,7 @@ class SmallWorkspace(unittest.TestCase):
         self.assert_selects(plan, "--test bytes --test cluster --test shape", "base", "node")
         self.assertIn("changed: quick_faults", plan)
         self.assertIn("LEFT OUT as unaffected: the other tests of kit;", plan)
+        self.assertIn("LEFT OUT rustfmt, Clippy, Ruff and mypy", plan)
         self.assertRegex(plan, "LEFT OUT the long suites that run changed code: scripts/test .* browser")
 
     def test_a_dev_dependency_reaches_only_tests(self) -> None:

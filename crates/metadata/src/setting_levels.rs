@@ -36,11 +36,11 @@ fn every_level_keeps_its_settings() {
     let pinned: BTreeSet<_> = pinned.map(str::to_owned).collect();
     let declared = declared();
 
-    let added = Vec::from_iter(declared.difference(&pinned));
-    let removed = Vec::from_iter(pinned.difference(&declared));
+    let added = Vec::from_iter(declared.difference(&pinned).cloned()).join("\n");
+    let removed = Vec::from_iter(pinned.difference(&declared).cloned()).join("\n");
     assert!(
         added.is_empty() && removed.is_empty(),
         "The settings of a released feature level must not change. Give a new setting a level that has not been \
-         released, and append its lines to setting_levels.txt.\nAdded: {added:#?}\nRemoved: {removed:#?}"
+         released, and append its lines to setting_levels.txt.\nAdded:\n{added}\nRemoved:\n{removed}"
     );
 }
