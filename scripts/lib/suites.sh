@@ -2,7 +2,7 @@
 # The suites of scripts/test, followed by the commands of their steps.
 
 FIRST_RELEASE=0ba6233
-PREVIOUS_RELEASE=2872bbd
+PREVIOUS_RELEASE=c6ed6f4c
 
 # The quick suite's simulator is not optimized, so the longer runs are left to --full.
 QUICK_FAULT_SECONDS=8

@@ -95,8 +95,10 @@ impl Level {
     pub const PROTECTED_TOPICS: Self = Self::LARGE_CLUSTERS;
     /// Adds the final backup of a deleted topic, and the restores that copy a topic, replace one, or reset a group.
     pub const LIVE_RESTORES: Self = Self::LARGE_CLUSTERS;
+    /// Adds the recovery of single Raft groups that have lost their majority.
+    pub const GROUP_RECOVERY: Self = Self(19);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::LARGE_CLUSTERS;
+    pub const NEWEST: Self = Self::GROUP_RECOVERY;
 
     /// The newest level that lacks the features of this one.
     #[doc(hidden)]

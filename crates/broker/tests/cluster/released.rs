@@ -39,6 +39,8 @@ const FORMAT_15: &[u8] = include_bytes!("format-15.tar.zst");
 const FORMAT_16: &[u8] = include_bytes!("format-16.tar.zst");
 /// Three stopped nodes of commit 2872bbd: two topics that the state machine has placed, one of them with three records.
 const FORMAT_17: &[u8] = include_bytes!("format-17.tar.zst");
+/// Three stopped nodes of commit c6ed6f4, and their bucket: plain, compacted and tiered topics, groups, queues and users.
+const FORMAT_18: &[u8] = include_bytes!("format-18.tar.zst");
 
 /// As the nodes were configured.
 fn as_they_were(config: &mut NodeConfig) {
@@ -119,6 +121,36 @@ fn table_key(cluster: &Cluster) -> PartitionKey {
         topic_id: topic.topic_id,
         partition: topic.partitions[0].index,
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_18_open_whole_and_keep_their_contents_through_an_upgrade() {
+    let contents = async |cluster: &Cluster| {
+        let offsets = committed(cluster, "native-readers").await;
+        assert_eq!(offsets, [131, 7, 129, 131, 108, 194].map(Offset));
+        digest(cluster, "orders").await
+    };
+
+    let mut cluster = Cluster::start_on(unpacked(FORMAT_18), 3, with_small_journal).await;
+    assert_eq!(cluster.broker(1).feature_level(), Level::LARGE_CLUSTERS);
+    let released = contents(&cluster).await;
+    assert_eq!(released.0, 4500);
+
+    eventually("the upgrade", async || {
+        let upgrade = UpgradeCluster {
+            without: Vec::new(),
+            is_question: false,
+        };
+        cluster.broker(1).upgrade_cluster(upgrade).await.is_ok()
+    })
+    .await;
+    await_newest_level(&cluster).await;
+
+    cluster.kill_node(floe_model::NodeId(3)).await;
+    cluster.start_node(floe_model::NodeId(3)).await;
+    cluster.ready().await;
+    assert_eq!(contents(&cluster).await, released);
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
