@@ -22,7 +22,7 @@ enum Check {
 }
 
 /// How each row begins, in the order of the table.
-const CHECKS: [(&str, Check); 15] = [
+const CHECKS: [(&str, Check); 16] = [
     ("A topic was deleted.", Check::Run(scenarios::deleted_topic)),
     (
         "A topic was deleted, and",
@@ -46,6 +46,7 @@ const CHECKS: [(&str, Check); 15] = [
     ),
     ("One node", Check::Run(scenarios::lost_node)),
     ("A replica is damaged", Check::Begins("log repair")),
+    ("Several disks", Check::Begins("cluster recover")),
     ("A majority", Check::Begins("log verify")),
     ("The whole cluster", Check::Begins("restore")),
     ("A region", Check::Begins("mirror failover")),

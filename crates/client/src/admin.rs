@@ -62,6 +62,9 @@ pub use floe_rpc::{
     UpgradeCluster, UserInfo,
 };
 pub use floe_rpc::{GroupOffset, OffsetsSummary, SavedOffsets, SavedTopic};
+pub use floe_rpc::{
+    GroupRecovery, RecoverCluster, RecoveredLog, RecoveryBlockers, RecoveryOrigin, RecoveryPlan,
+};
 
 use std::time::Duration;
 

@@ -16,6 +16,7 @@ mod mirrors;
 mod moves;
 mod nodes;
 mod operations;
+mod recoveries;
 mod recovery;
 mod reports;
 mod restores;
@@ -33,6 +34,7 @@ use floe_model::RequestId;
 
 pub use self::closings::ClosingStep;
 pub use self::mirrors::MirrorEdit;
+pub use self::recoveries::{LostDisk, NewRecovery, RecoveryStep, Takeover};
 pub use self::restores::{NewRestore, RestoreStep};
 pub use self::schemas::{NewVersion, SchemaEdit};
 pub use self::share_groups::ShareEdit;
@@ -163,6 +165,7 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
             step,
             at_ms,
         } => restores::step(state, topic_id, step, at_ms),
+        Command::Recover(step) => recoveries::step(state, step),
         Command::ExpireBackups { before_ms } => Ok(restores::expire_backups(state, before_ms)),
         Command::MarkUnreadable { group, offsets } => {
             state.mark_unreadable(group, offsets);

@@ -411,6 +411,8 @@ pub enum Command {
         /// Time of the proposal.
         at_ms: i64,
     },
+    /// Advances the recovery of Raft groups that have lost their majority.
+    Recover(crate::RecoveryStep),
 }
 
 impl Command {
@@ -422,6 +424,7 @@ impl Command {
                 desired: DesiredNodeState::RemoveLostRack,
                 ..
             } => Level::LARGE_CLUSTERS,
+            Self::Recover(_) => Level::GROUP_RECOVERY,
             Self::AmendGroup(_) => Level::LARGE_GROUPS,
             Self::CloseTopic { .. } => Level::LIVE_RESTORES,
             Self::RestoreTopic { step, .. } => step.level(),

@@ -23,8 +23,8 @@ mod topic_config;
 pub mod voters;
 
 pub use apply::{
-    ClosingStep, MirrorEdit, NewRestore, NewVersion, RestoreStep, SchemaEdit, ShareEdit, apply,
-    apply_request, place_on_live_nodes,
+    ClosingStep, LostDisk, MirrorEdit, NewRecovery, NewRestore, NewVersion, RecoveryStep,
+    RestoreStep, SchemaEdit, ShareEdit, Takeover, apply, apply_request, place_on_live_nodes,
 };
 pub use command::{Command, NewTopic, Rebalance, RebalanceDelta, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
@@ -49,6 +49,7 @@ pub use state::mirrors::{
     MIRRORED_SETTINGS, Mirror, MirroredTopic, Mirrors, Origin, Promotion, TopicPhase,
 };
 pub use state::operations::{DesiredNodeState, MoveRate, Operations};
+pub use state::recoveries::{Recovery, RecoveryBasis, RecoverySource};
 pub use state::replica_move::ReplicaMove;
 pub use state::replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet};
 pub use state::restores::{Restores, RunningRestore};

@@ -294,6 +294,12 @@ pub enum MetadataRefusal {
     /// Resetting `deletion.protection` would lift the protection.
     #[error("removing deletion.protection would lift the protection; to lift it, set it to false")]
     ProtectionReset,
+    /// `floe cluster recover` has retired the disk, and no other has replaced it.
+    #[error("disk {node_uuid} was given up as lost")]
+    DiskGivenUp {
+        /// The disk.
+        node_uuid: NodeUuid,
+    },
 }
 
 /// What the protection of a topic forbids. It is sent over the network, so new variants may only be appended.
@@ -387,6 +393,7 @@ impl MetadataRefusal {
             | Self::StaleIncarnation { .. }
             | Self::RetiredDisk { .. }
             | Self::DiskReplaced { .. }
+            | Self::DiskGivenUp { .. }
             | Self::DiskOfAnotherNode { .. }
             | Self::UnknownNode { .. }
             | Self::TopicIdUsed { .. }

@@ -22,6 +22,7 @@ pub(crate) mod listeners;
 pub(crate) mod mirrors;
 mod node_use;
 pub(crate) mod operations;
+pub(crate) mod recoveries;
 pub(crate) mod replica_move;
 pub(crate) mod replica_set;
 pub(crate) mod restores;
@@ -54,7 +55,7 @@ use self::listeners::NodeListeners;
 use self::token_keys::TokenKeys;
 use crate::{
     DeadReplica, DesiredNodeState, Formation, GroupRecord, MoveRate, NodeRecord, OffsetsPartition,
-    Operations, Partition, ReplicaSet, Tombstone, Topic, TopicDefaults,
+    Operations, Partition, Recovery, ReplicaSet, Tombstone, Topic, TopicDefaults,
 };
 
 /// The first replica id to allocate. Lower ids are reserved for the seed nodes' replicas of the metadata group.
@@ -128,6 +129,9 @@ pub struct State {
     /// The closed and the recently deleted topics. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) deletions: deletions::Deletions,
+    /// The Raft groups that are being recovered. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) recoveries: RedBlackTreeMapSync<RaftGroupId, Recovery>,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
@@ -142,6 +146,7 @@ floe_model::replicated_fields! {
         retired_disks: Nodes,
         dead_replicas: Nodes,
         damaged_replicas: Nodes,
+        recoveries: Nodes,
         metadata_set: Nodes,
         offsets: Nodes,
         next_replica: Nodes,
@@ -239,6 +244,7 @@ impl Default for State {
             restores: restores::Restores::default(),
             copied_acls: copied_acls::CopiedAcls::default(),
             deletions: deletions::Deletions::default(),
+            recoveries: RedBlackTreeMapSync::default(),
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }
@@ -345,7 +351,7 @@ impl State {
         self.damaged_replicas.contains_key(&replica)
     }
 
-    /// Whether a disk was replaced or removed. Such a disk can never rejoin the cluster.
+    /// Whether a disk was replaced, removed or given up. Such a disk can never rejoin the cluster.
     #[must_use]
     pub fn is_retired(&self, disk: &NodeUuid) -> bool {
         self.retired_disks.contains(disk)

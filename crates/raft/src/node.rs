@@ -19,6 +19,7 @@ mod service;
 pub(crate) mod snapshot_inbox;
 mod start_checks;
 mod stopping;
+mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,6 +56,11 @@ pub trait ClusterHandler: Send + Sync + 'static {
 
     /// Whether metadata that is newer than the start of this process shows that a peer is not in the cluster.
     fn is_outside_cluster(&self, _node: NodeId) -> bool {
+        false
+    }
+
+    /// Whether the local metadata shows that a disk has left the cluster for good.
+    fn is_retired(&self, _disk: &NodeUuid) -> bool {
         false
     }
 }

@@ -5,8 +5,7 @@
 //! other replicas can have reached. Entries that never reached this disk are lost.
 //!
 //! Invariants:
-//! - Only the logs of a stopped node are changed, and each change is durable before the node
-//!   starts.
+//! - Only the log of a closed replica is changed, and each change is durable before it opens.
 //! - Every entry in a log is kept, committed or not, because the only member commits all of them. The
 //!   exception is a log that compacted segments cover entirely.
 
@@ -151,6 +150,12 @@ async fn create(
     created.map_err(io::Error::other)
 }
 
+/// The last entry of a log, even if only a snapshot covers it.
+#[must_use]
+pub fn last_entry(log: &RaftGroupLog) -> Option<LogId> {
+    log.last_log_id().or_else(|| log.log_start())
+}
+
 /// The offset after the last record on this disk. A replica that was catching up may have received compacted segments
 /// that reach beyond the end of its log.
 #[must_use]
@@ -260,7 +265,7 @@ async fn take_over(
         .transpose();
     let voted = vote.map_err(invalid_data)?;
     let voted = voted.map_or(0, |vote| vote.leader_id.term());
-    let last = log.last_log_id().or_else(|| log.log_start());
+    let last = last_entry(log);
     let term = voted.max(known.0).max(last.map_or(0, |last| last.term.0)) + TERMS_AHEAD;
     let id = LogId {
         term: Term(term),
@@ -281,8 +286,32 @@ async fn take_over(
 /// The log or its state cannot be read.
 pub async fn replay(log: &RaftGroupLog, machine: &mut dyn StateMachine) -> io::Result<()> {
     let restored = saved_state::restore(log, machine).map_err(invalid_data)?;
-    let (mut next, mut term) =
-        restored.map_or((LogIndex(0), Term(0)), |(id, _)| (id.index.next(), id.term));
+    replay_after(log, restored.map(|(id, _)| id), machine).await
+}
+
+/// Like [`replay`], for a closed replica of a running node, whose tasks must not read files themselves.
+///
+/// # Errors
+/// The log or its state cannot be read.
+pub async fn replay_closed(
+    log: &RaftGroupLog,
+    mut machine: Box<dyn StateMachine>,
+) -> io::Result<()> {
+    let restore = |log: &RaftGroupLog| (saved_state::restore(log, machine.as_mut()), machine);
+    let reading = log.reading_states(restore).await;
+    let (restored, mut machine) = reading.map_err(io::Error::other)?;
+
+    let restored = restored.map_err(invalid_data)?;
+    replay_after(log, restored.map(|(id, _)| id), machine.as_mut()).await
+}
+
+async fn replay_after(
+    log: &RaftGroupLog,
+    restored: Option<LogId>,
+    machine: &mut dyn StateMachine,
+) -> io::Result<()> {
+    let mut next = restored.map_or(LogIndex(0), |id| id.index.next());
+    let mut term = restored.map_or(Term(0), |id| id.term);
     let end = log.last_log_id().map_or(next, |last| last.index.next());
     while next < end {
         let entries = log.read_entries(next..end, REPLAY_BYTES).await;

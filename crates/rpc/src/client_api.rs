@@ -22,6 +22,7 @@ mod nodes;
 mod positions;
 mod queues;
 mod records;
+mod recovery;
 mod remote;
 mod saved_offsets;
 mod schemas;
@@ -78,6 +79,9 @@ pub use records::{
     Ownership, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt, SessionFetch,
     SessionRecords, Trim, WireBatch,
 };
+pub use recovery::{
+    GroupRecovery, RecoverCluster, RecoveredLog, RecoveryBlockers, RecoveryOrigin, RecoveryPlan,
+};
 pub use remote::{BackupMethod, BackupState, BackupSummary, RemoteStatus, TopicBackup};
 pub use saved_offsets::{
     FindSavedOffsets, GroupOffset, OffsetsSummary, ReplaceOffsets, SavedOffsets, SavedTopic,
@@ -111,6 +115,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::StopVerdict;
 use crate::tagged::FailureKind;
+use crate::tagged::{Tagged, TaggedReply};
 
 /// The prefix of the reason text that marks an `InvalidRequest` failure as an authorization failure. A prefix is
 /// used because a new error code would break programs that match on all codes.
@@ -445,4 +450,6 @@ pub trait ClientApi {
     async fn replace_offsets(request: ReplaceOffsets) -> Result<(), Failure>;
     /// Removes topics from a queue, and returns those of them that it did not read.
     async fn remove_queue_topics(request: RemoveQueueTopics) -> Result<Vec<TopicName>, Failure>;
+    /// Lists the partitions and coordinators that have lost their majority, and begins to recover them if the loss is accepted.
+    async fn recover_cluster(request: Tagged<RecoverCluster>) -> TaggedReply<RecoveryPlan>;
 }

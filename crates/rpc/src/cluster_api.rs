@@ -142,6 +142,11 @@ pub enum ClusterRequest {
         /// For pagination: the last group of the previous page.
         after: Option<GroupName>,
     },
+    /// Asks what the receiver has of Raft groups that may have lost their majority. The receiver must support feature level 19.
+    SurveyReplicas {
+        /// The Raft groups.
+        groups: Vec<RaftGroupId>,
+    },
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -219,6 +224,51 @@ pub enum ClusterReply {
     },
     /// To `ListFormerReaders`, sorted by name. The last page is empty.
     FormerReaders(Vec<GroupName>),
+    /// To `SurveyReplicas`.
+    Survey(ReplicaSurvey),
+}
+
+/// What a node knows that matters to the recovery of Raft groups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaSurvey {
+    /// The node's disk.
+    pub node_uuid: NodeUuid,
+    /// The running peers that it is connected to, with their disks.
+    pub contacts: Vec<(NodeId, NodeUuid)>,
+    /// Its replica of each requested group, in the same order.
+    pub replicas: Vec<SurveyedReplica>,
+}
+
+/// What a node has of one Raft group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SurveyedReplica {
+    /// It has no log, or an empty one.
+    Absent,
+    /// The log is damaged, outdated or not open yet, so its end is unknown.
+    Unusable,
+    /// It has this log.
+    Stored(SurveyedLog),
+}
+
+/// A replica's log, and its own view of the membership.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SurveyedLog {
+    /// The replica.
+    pub replica: ReplicaId,
+    /// The newest term in the log or the vote.
+    pub term: floe_model::Term,
+    /// The last entry.
+    pub last_log_id: LogId,
+    /// The log end offset.
+    pub end: Offset,
+    /// The offset up to which the log is known to be committed.
+    pub confirmed_end: Offset,
+    /// When the last entry was appended, in milliseconds since the Unix epoch.
+    pub last_appended_at_ms: i64,
+    /// The voters of each configuration. There are two during joint consensus, and none while a recovery keeps the replica closed.
+    pub voter_sets: Vec<Vec<ReplicaId>>,
+    /// Whether the replica considers itself the leader.
+    pub is_leader: bool,
 }
 
 /// A leader's confirmation that a follower is in sync and may serve consumers.

@@ -35,8 +35,8 @@ pub use client_connection::{
 };
 pub use cluster_api::{
     CleanerState, ClusterReply, ClusterRequest, Founder, FoundingRecord, LogPosition,
-    MetadataGroup, MetadataReplica, ReadLease, SeedState, StopVerdict, StoredReplicas,
-    TransactionCall, TransactionReply, Verification,
+    MetadataGroup, MetadataReplica, ReadLease, ReplicaSurvey, SeedState, StopVerdict,
+    StoredReplicas, SurveyedLog, SurveyedReplica, TransactionCall, TransactionReply, Verification,
 };
 pub use entry_form::WireEntry;
 pub use limits::{LinkLimits, ServerLimits};

@@ -533,6 +533,12 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 is_dry_run: true,
             },
         },
+        R::RecoverCluster {
+            request: tagged::Tagged::new(&RecoverCluster {
+                lost_nodes: vec![NodeId(2)],
+                ..RecoverCluster::default()
+            }),
+        },
     ]
 }
 

@@ -152,6 +152,12 @@ pub(crate) fn explain_failure(failure: &NodeFailure, context: &StartContext) -> 
         NodeFailure::Unguarded => failed
             .at("set tls.cert, tls.key and tls.ca, or set tls.peer = 'off' if only nodes can reach that port")
             .next("issue a certificate:  floe cert node --help"),
+        NodeFailure::GivenUp { .. } => failed
+            .at(format!("floe cluster recover has continued without the data in {dir}"))
+            .next(format!(
+                "to replace the disk, start with an empty directory:  {}",
+                context.elsewhere
+            )),
         NodeFailure::Removed { .. } => failed
             .at(format!("the data in {dir} has been moved to the other nodes"))
             .next(format!(

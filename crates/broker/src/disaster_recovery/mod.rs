@@ -8,7 +8,6 @@
 //! - Afterwards no id, epoch, generation or committed offset refers to lost data (ADR 43).
 //! - The metadata is written last. Until then the node cannot serve, and an interrupted run can be repeated.
 
-mod compacted;
 mod gaps;
 mod offsets;
 pub(crate) mod repair;
@@ -37,6 +36,7 @@ pub use self::restore::{
     list_backups,
 };
 pub use self::restored_disk::accept_restore;
+use crate::features::recovery::compacted;
 use crate::metadata::terms::newest_term;
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};

@@ -180,6 +180,14 @@ pub enum NodeFailure {
         /// Its disk.
         node_uuid: NodeUuid,
     },
+    /// `floe cluster recover` has given this disk up.
+    #[error("disk {node_uuid} of node {node_id} was given up as lost, and must not be used again")]
+    GivenUp {
+        /// This node.
+        node_id: NodeId,
+        /// Its disk.
+        node_uuid: NodeUuid,
+    },
     /// The cluster requires authentication, but this node's peer port would accept any client as a node.
     #[error(
         "the cluster requires authentication, but this node's peer port would accept any client as a node"

@@ -17,6 +17,7 @@ pub(crate) mod mirror;
 pub(crate) mod operations;
 pub(crate) mod produce;
 pub(crate) mod queues;
+pub(crate) mod recovery;
 mod remote;
 pub(crate) mod replicas;
 pub(crate) mod responses;
@@ -46,6 +47,7 @@ use self::mirror::Mirroring;
 use self::operations::Operations;
 use self::produce::Producing;
 use self::queues::Queues;
+use self::recovery::Recoveries;
 use self::remote::Remote;
 use self::replicas::Replicas;
 use self::responses::ResponseBudgets;
@@ -80,6 +82,7 @@ pub(crate) struct Features {
     pub(crate) registry: Arc<Registry>,
     pub(crate) tables: Arc<Tables>,
     pub(crate) replicas: Arc<Replicas>,
+    pub(crate) recoveries: Arc<Recoveries>,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) operations: Arc<Operations>,
     pub(crate) lifecycle: Arc<Lifecycle>,
@@ -114,6 +117,7 @@ impl Features {
         let healing = Healing::new(&core, &tables);
         let replicas = Replicas::new(&core);
         let topic_restores = TopicRestores::new(&core, &groups, &remote, &replicas);
+        let recoveries = Recoveries::new(&core, &replicas);
         let leadership = Leadership::new(&core, &replicas);
         let operations = Operations::new(&core, &cluster, &security, &replicas);
         let controller = Controller::new(&core, &cluster);
@@ -146,6 +150,7 @@ impl Features {
             controller,
             lifecycle.clone(),
             topic_restores.clone(),
+            recoveries.clone(),
         ];
         core.hooks.register(&registered);
         Self {
@@ -168,6 +173,7 @@ impl Features {
             registry,
             tables,
             replicas,
+            recoveries,
             leadership,
             operations,
             lifecycle,

@@ -204,7 +204,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         OpenTransactions, OrderMoves, PreviewAlterTopic, PreviewTopicDefaults, Produce,
         ProduceInTransaction, QueueAcknowledge, QueueClaim, QueueFetch, QueueHeartbeat, QueuePurge,
         QueueRedrive, QueueReopen, RackTolerance, Readiness, ReconcileAcls, RecordTimes,
-        RemoteStatus, RemoveQueueTopics, ReplaceOffsets, ReplicaSizes, ReplicationThrottle,
+        RecoverCluster, RemoteStatus, RemoveQueueTopics, ReplaceOffsets, ReplicaSizes, ReplicationThrottle,
         ResetQueue, RestoreTopic, RestoreTopicWith, SavedOffsets, SchemaRegistry, SetReplication,
         StageOffsets, StopTurn, TakeOverBucket, TopicDefaults, TopicSettings, Topics, Trim,
         UnreadRecords, UpgradeCluster, ValidateTopic, WriteBackup,

@@ -24,6 +24,7 @@ mod transactions;
 use floe_access::{AclEdit, UserName};
 use floe_model::schema::RegistryError;
 use floe_model::{GroupName, MirrorName, NodeAddress, Offset, RequestId, TopicId, TopicName};
+use floe_rpc::tagged::{self, Tagged, TaggedReply};
 use floe_rpc::{
     AbortInPartition, AccessComparison, AccessEdits, AccessQuestion, AccessReport, AclListing,
     AlterQueue, AlterTopic, BackupSummary, ChaosRequest, ChaosState, ClientApi, ClientReport,
@@ -36,13 +37,14 @@ use floe_rpc::{
     NodeStats, OpenTransaction, OrderMoves, PartitionKey, PositionsPage, PositionsRequest, Produce,
     ProducePartReply, ProducerIdentity, QueueAcknowledge, QueueClaim, QueueClaimed,
     QueueDescription, QueueFetch, QueueHeartbeat, QueuePurge, QueueRecords, QueueRedrive,
-    QueueRedriven, QueueReopen, RackTolerance, RecordLookup, RecordTime, RecordTimes, RedriveMark,
-    RemoteStatus, RemoveQueueTopics, ReplaceOffsets, ReplicaSize, ResetQueue, RestoreTopic,
-    RestoreTopicWith, SavedOffsets, SchemaReply, SchemaRequest, SessionFetch, SessionRecords,
-    SetReplication, SourceReport, StageOffsets, StopVerdict, StricterCleanups, TopicDefault,
-    TopicDefaultEdits, TopicInfo, TopicRemovals, TopicRestore, TopicRestoreDetails, TopicSetting,
-    TopicSettingsRequest, Topics, TopicsRequest, TrafficSample, TransactionInfo,
-    TransactionalProduce, TransactionsPage, Trim, UnreadQuery, UnreadRecord, UpgradeCluster,
+    QueueRedriven, QueueReopen, RackTolerance, RecordLookup, RecordTime, RecordTimes,
+    RecoverCluster, RecoveryPlan, RedriveMark, RemoteStatus, RemoveQueueTopics, ReplaceOffsets,
+    ReplicaSize, ResetQueue, RestoreTopic, RestoreTopicWith, SavedOffsets, SchemaReply,
+    SchemaRequest, SessionFetch, SessionRecords, SetReplication, SourceReport, StageOffsets,
+    StopVerdict, StricterCleanups, TopicDefault, TopicDefaultEdits, TopicInfo, TopicRemovals,
+    TopicRestore, TopicRestoreDetails, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest,
+    TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UnreadQuery,
+    UnreadRecord, UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -547,5 +549,13 @@ impl ClientApi for ClientService {
 
     async fn reconcile_acls(self, _: Context, name: MirrorName) -> Reply<AccessComparison> {
         self.reconcile_with_source(name).await
+    }
+
+    async fn recover_cluster(
+        self,
+        _: Context,
+        request: Tagged<RecoverCluster>,
+    ) -> TaggedReply<RecoveryPlan> {
+        tagged::respond(request, |request| self.plan_recovery(request)).await
     }
 }

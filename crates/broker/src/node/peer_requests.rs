@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, OnceLock, Weak};
 
-use floe_model::NodeId;
+use floe_model::{NodeId, NodeUuid};
 use floe_raft::ClusterHandler;
 use floe_rpc::{ClusterReply, ClusterRequest, Failure, PeerIdentity};
 use futures::future::BoxFuture;
@@ -17,6 +17,7 @@ use crate::features::lifecycle::formation::init;
 use crate::features::lifecycle::joining_peers::{propose, seed_state};
 use crate::features::lifecycle::restore::witness;
 use crate::features::operations::upgrade;
+use crate::features::recovery::survey;
 use crate::features::transactions::peers;
 
 /// Handles the requests from other nodes that are not Raft messages, which the Raft layer passes on. The requests are
@@ -46,6 +47,11 @@ impl ClusterHandler for PeerRequestHandler {
                 own.is_some_and(|own| own.registration == core.process.registration)
                     && state.node(node).is_none()
             })
+    }
+
+    fn is_retired(&self, disk: &NodeUuid) -> bool {
+        let features = self.features.get().and_then(Weak::upgrade);
+        features.is_some_and(|features| features.core.metadata.state().is_retired(disk))
     }
 
     #[expect(clippy::too_many_lines, reason = "a table: one arm per request")]
@@ -157,6 +163,9 @@ impl ClusterHandler for PeerRequestHandler {
                 } => Ok(ClusterReply::FormerReaders(
                     Box::pin(features.groups.former_readers(index, topic_id, after)).await?,
                 )),
+                ClusterRequest::SurveyReplicas { groups } => {
+                    Ok(ClusterReply::Survey(survey::answer(core, &groups)))
+                }
                 ClusterRequest::InitCluster => Ok(ClusterReply::Init(
                     Box::pin(init::init_locally(&features.lifecycle)).await?,
                 )),

@@ -4,6 +4,7 @@ use std::fmt;
 
 use floe_metadata::{RaftGroupOwner, State};
 use floe_model::{NodeId, RaftGroupId};
+use floe_rpc::CopyOf;
 
 /// How many names a message lists. The remaining ones are only counted.
 const NAMES_MAX: usize = 3;
@@ -123,6 +124,18 @@ pub(crate) fn name_of(state: &State, group: RaftGroupId) -> String {
             format!("{}-{}", topic.unwrap_or("?"), id.partition)
         }
         None => format!("group {group}"),
+    }
+}
+
+/// The partition or coordinator that a Raft group stores, as clients name it.
+pub(crate) fn partition_of(state: &State, raft_group: RaftGroupId) -> Option<CopyOf> {
+    match state.owner_of(raft_group)? {
+        RaftGroupOwner::Metadata => None,
+        RaftGroupOwner::Offsets(index) => Some(CopyOf::Coordinator(index)),
+        RaftGroupOwner::Partition(id) => {
+            let topic = state.topic(&id.topic_id)?;
+            Some(CopyOf::Partition(topic.name.clone(), id.partition))
+        }
     }
 }
 

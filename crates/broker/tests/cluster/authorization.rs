@@ -86,6 +86,7 @@ fn expected(request: &Request) -> Answer {
         | Request::RackTolerance { .. }
         | Request::NodeStates { .. }
         | Request::DrainRack { .. }
+        | Request::RecoverCluster { .. }
         | Request::OrderMoves { .. }
         | Request::SetReplication { .. }
         | Request::RecordTimes { .. }
@@ -329,6 +330,9 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         },
         Request::Findings {},
         Request::RackTolerance {},
+        Request::RecoverCluster {
+            request: floe_rpc::tagged::Tagged::new(&floe_rpc::RecoverCluster::default()),
+        },
         Request::DrainRack {
             request: floe_rpc::DrainRack {
                 rack: "a".to_owned(),

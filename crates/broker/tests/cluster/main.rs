@@ -30,6 +30,7 @@ mod levels;
 mod limits;
 mod listeners;
 mod lone_node;
+mod lost_disks;
 mod members;
 mod metrics_page;
 mod moves;

@@ -125,6 +125,8 @@ pub(super) const EXAMPLES: &[&str] = &[
     "floe cluster init --server db1:9192",
     "floe cluster upgrade --dry-run",
     "floe cluster balance --dry-run",
+    "floe cluster recover",
+    "floe cluster recover --lost 4,7 --accept-loss",
     "floe doctor",
     "floe node list",
     "floe node drain 4 --dry-run",

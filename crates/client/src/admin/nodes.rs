@@ -1,7 +1,10 @@
-//! Node states, decommissioning and replica reassignment.
+//! Node states, decommissioning, replica reassignment and the recovery from lost disks.
 
 use floe_model::RequestId;
-use floe_rpc::{DrainRack, MoveOrder, MovePlan, NodeState, OrderMoves};
+use floe_rpc::tagged::{self, Tagged};
+use floe_rpc::{
+    DrainRack, MoveOrder, MovePlan, NodeState, OrderMoves, RecoverCluster, RecoveryPlan,
+};
 
 use super::Admin;
 use crate::Error;
@@ -54,6 +57,25 @@ impl Admin {
     /// The same as for `drain_rack`.
     pub async fn planned_rack_drain(&self, rack: &str) -> Result<MovePlan, Error> {
         self.rack_moves(rack, true).await
+    }
+
+    /// Lists the partitions and coordinators that have lost their majority, and how each would continue. If the request
+    /// accepts the loss, this also begins their recovery, without waiting for it. The call can be repeated.
+    ///
+    /// # Errors
+    /// `InvalidInput` if a named node is unknown or reachable, or the backups cannot be read; `Incompatible` if no node's
+    /// release supports this request; `Unavailable`, `TimedOut`.
+    pub async fn recover_cluster(&self, request: &RecoverCluster) -> Result<RecoveryPlan, Error> {
+        let ask = |call: Call| {
+            let request = Tagged::new(request);
+            async move {
+                let reply = call.api.recover_cluster(call.context, request).await;
+                reply.map(tagged::read_reply)
+            }
+        };
+        self.client
+            .ask_any_within(self.timeout, LONG_ATTEMPT_TIMEOUT, ask)
+            .await
     }
 
     async fn rack_moves(&self, rack: &str, is_question: bool) -> Result<MovePlan, Error> {

@@ -179,7 +179,7 @@ fn refuse_unclean(cx: &RequestContext, topic: &TopicName, partition: PartitionIn
         None => AdminError::new(
             KafkaError::ELIGIBLE_LEADERS_NOT_AVAILABLE,
             "a majority of the replicas is needed; a replica that may lack acknowledged records \
-             is never elected",
+             is never elected; if the other disks are lost, run floe cluster recover",
         ),
     }
 }

@@ -122,6 +122,9 @@ fn check_not_retired(
         return Ok(());
     }
     Err(match state.node(node_id) {
+        Some(now) if now.registration.node_uuid == node_uuid => {
+            MetadataRefusal::DiskGivenUp { node_uuid }
+        }
         Some(now) => MetadataRefusal::DiskReplaced {
             node_id,
             node_uuid,

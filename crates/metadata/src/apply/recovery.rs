@@ -40,6 +40,8 @@ impl State {
     pub fn skip_lost_ids(&mut self) {
         // The replicas that a restore of a topic has loaded may be lost too.
         self.restores.running = rpds::RedBlackTreeMapSync::default();
+        // The first voter of a recovery may be lost too, and its group would then never run.
+        self.recoveries = rpds::RedBlackTreeMapSync::default();
         // A cluster that is restored from the final backup of a topic must not delete that topic again.
         self.deletions.closings = rpds::RedBlackTreeMapSync::default();
         self.next_producer.0 = self.next_producer.0.saturating_add(PRODUCER_IDS_AHEAD);

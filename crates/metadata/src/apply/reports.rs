@@ -32,7 +32,7 @@ pub(super) fn membership(
     let set = state
         .replica_set(raft_group)
         .ok_or(MetadataRefusal::UnknownRaftGroup { raft_group })?;
-    if !set.accepts(&membership) {
+    if !set.accepts(&membership) || state.recovery(raft_group).is_some() {
         return Err(MetadataRefusal::StaleReport { raft_group });
     }
     if set.membership.as_ref() == Some(&membership) {

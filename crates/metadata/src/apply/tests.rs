@@ -16,6 +16,7 @@ mod moves;
 mod nodes;
 mod operations;
 mod protection;
+mod recoveries;
 mod recovery;
 mod restores;
 mod scale;

@@ -157,6 +157,7 @@ impl State {
         for partition in &topic.partitions {
             let set = &partition.replica_set;
             self.indexes.partition_by_group.remove_mut(&set.raft_group);
+            self.recoveries.remove_mut(&set.raft_group);
             self.indexes.uncount(set);
         }
         self.log_topic(&topic, 0);
@@ -242,6 +243,11 @@ impl State {
         self.dead_replicas.insert_mut(replica, dead);
         let by_group = &mut self.indexes.dead_by_group;
         by_group.insert_mut((dead.raft_group, replica));
+    }
+
+    pub(crate) fn has_dead_replica(&self, raft_group: RaftGroupId) -> bool {
+        let of_group = (raft_group, ReplicaId(0))..=(raft_group, ReplicaId(u64::MAX));
+        self.indexes.dead_by_group.range(of_group).next().is_some()
     }
 
     /// Forgets the Raft group's dead replicas (replicas on lost disks), except those for which `is_member` returns

@@ -109,6 +109,15 @@ impl ReplicaSet {
         self.kept().find(|replica| replica.node_id == node)
     }
 
+    /// The voters that were reported last, including those on lost disks.
+    #[must_use]
+    pub fn voters(&self) -> Vec<ReplicaId> {
+        match &self.membership {
+            Some(reported) => reported.voters.clone(),
+            None => self.founding.iter().map(|it| it.replica_id).collect(),
+        }
+    }
+
     /// Whether the current reassignment adds a replica on a node that had none.
     #[must_use]
     pub fn is_adding(&self, node: NodeId) -> bool {
@@ -126,6 +135,21 @@ impl ReplicaSet {
         let leaving = &mut self.moving.as_mut()?.leaving;
         let index = leaving.iter().position(|replica| replica.node_id == node)?;
         Some(leaving.remove(index))
+    }
+
+    /// Makes `replica` the group's replica on its node. If that node has none, it takes the preferred leader's place.
+    pub(crate) fn assign(&mut self, replica: Replica) {
+        let leaving = self
+            .moving
+            .iter_mut()
+            .flat_map(|moving| &mut moving.leaving);
+        let mut kept = self.replicas.iter_mut().chain(leaving);
+
+        if let Some(former) = kept.find(|former| former.node_id == replica.node_id) {
+            *former = replica;
+        } else if let Some(preferred) = self.replicas.first_mut() {
+            *preferred = replica;
+        }
     }
 
     /// Stores a leader report if it is newer than the known one, and returns whether it was stored.

@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use floe_access::{Access, Acl, Fingerprint};
-use floe_model::{Level, NodeId};
+use floe_model::{Level, NodeId, RaftGroupId};
+use rpds::RedBlackTreeMapSync;
 
 use crate::state::answered_requests::AnsweredRequests;
 use crate::state::base_terms::BaseTerms;
@@ -24,7 +25,7 @@ use crate::state::share_groups::ShareOrigins;
 use crate::state::token_keys::TokenKeys;
 use crate::versioned::{self, DecodeError};
 use crate::{
-    CopiedAcls, Deletions, Mirrors, Operations, Restores, Schemas, ShareGroups, State,
+    CopiedAcls, Deletions, Mirrors, Operations, Recovery, Restores, Schemas, ShareGroups, State,
     TopicDefaults,
 };
 
@@ -72,6 +73,8 @@ const COPIED_ACLS: u16 = 22;
 const SHARE_ORIGINS: u16 = 23;
 /// The closed and the recently deleted topics. It is present while there are any, which requires feature level 18.
 const DELETIONS: u16 = 26;
+/// The Raft groups that are being recovered. It is present while there are any, which requires feature level 19.
+const RECOVERIES: u16 = 27;
 
 impl State {
     /// The whole state as bytes.
@@ -141,18 +144,11 @@ impl State {
         if self.deletions != Deletions::default() {
             sections.push((DELETIONS, versioned::encode(&self.deletions)));
         }
-
-        let mut bytes = vec![IN_SECTIONS];
-        let lengths = sections
-            .iter()
-            .map(|(_, body)| SECTION_HEAD_BYTES + body.len());
-        bytes.reserve_exact(lengths.sum());
-        for (number, body) in sections {
-            bytes.extend(number.to_le_bytes());
-            bytes.extend(u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes());
-            bytes.extend(body);
+        if !self.recoveries.is_empty() {
+            sections.push((RECOVERIES, versioned::encode(&self.recoveries)));
         }
-        bytes
+
+        join_sections(sections)
     }
 
     /// Decodes a snapshot that this build or an earlier one wrote with [`State::snapshot`].
@@ -175,6 +171,21 @@ impl State {
         state.layout_log = LayoutLog::starting_at(state.layout_version);
         Ok(state)
     }
+}
+
+fn join_sections(sections: Vec<(u16, Vec<u8>)>) -> Vec<u8> {
+    let mut bytes = vec![IN_SECTIONS];
+    let lengths = sections
+        .iter()
+        .map(|(_, body)| SECTION_HEAD_BYTES + body.len());
+    bytes.reserve_exact(lengths.sum());
+
+    for (number, body) in sections {
+        bytes.extend(number.to_le_bytes());
+        bytes.extend(u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes());
+        bytes.extend(body);
+    }
+    bytes
 }
 
 /// Takes the number and the body of the next section.
@@ -217,6 +228,7 @@ struct Sections {
     restores: Restores,
     copied_acls: CopiedAcls,
     deletions: Deletions,
+    recoveries: RedBlackTreeMapSync<RaftGroupId, Recovery>,
 }
 
 impl Sections {
@@ -255,6 +267,7 @@ impl Sections {
             RESTORES => self.restores = versioned::decode_any_size(body)?,
             COPIED_ACLS => self.copied_acls = versioned::decode_any_size(body)?,
             DELETIONS => self.deletions = versioned::decode_any_size(body)?,
+            RECOVERIES => self.recoveries = versioned::decode_any_size(body)?,
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
@@ -303,6 +316,7 @@ impl Sections {
             restores: self.restores,
             copied_acls: self.copied_acls,
             deletions: self.deletions,
+            recoveries: self.recoveries,
             ..state
         })
     }

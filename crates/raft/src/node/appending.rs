@@ -11,7 +11,7 @@ use std::time::Duration;
 use floe_journal::{LogKind, StoreStatus};
 use floe_model::NodeId;
 use floe_record::EntryKind;
-use floe_rpc::{AppendEntries, AppendOutcome, AppendReply, WireEntry};
+use floe_rpc::{AppendEntries, AppendOutcome, AppendReply, PeerIdentity, WireEntry};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture, join};
 use openraft::raft::{AppendEntriesRequest, AppendError};
@@ -50,11 +50,11 @@ impl AppendAttempt {
 /// Starts the appends of one call from the node `sender`, and returns a future for their replies.
 pub(super) fn begin_appends(
     core: &NodeCore,
-    sender: NodeId,
+    peer: &PeerIdentity,
     requests: Vec<AppendEntries>,
 ) -> impl Future<Output = Vec<AppendReply>> + Send + use<> {
     let now = core.now();
-    let begin = |request: AppendEntries| (request.route.group, begin(core, sender, request, now));
+    let begin = |request: AppendEntries| (request.route.group, begin(core, peer, request, now));
     let attempts: Vec<_> = requests.into_iter().map(begin).collect();
     let timeout = disk::follower_append_timeout(core.liveness.lock().write_latency());
 
@@ -78,17 +78,21 @@ pub(super) fn begin_appends(
 
 fn begin(
     core: &NodeCore,
-    sender: NodeId,
+    peer: &PeerIdentity,
     mut request: AppendEntries,
     now: Duration,
 ) -> AppendAttempt {
     let Some(replica) = core.addressed_replica(&request.route) else {
         return AppendAttempt::Answered(AppendOutcome::UnknownReplica);
     };
+    if core.is_left_behind(&replica, peer, request.route.from, Some(&request.vote)) {
+        return AppendAttempt::Answered(AppendOutcome::UnknownReplica);
+    }
     if replica.signals.is_damaged() {
         return AppendAttempt::Answered(AppendOutcome::Damaged);
     }
     let group = request.route.group;
+    let sender = peer.node_id;
     if replica.signals.restraint.is_held() || !core.liveness.lock().may_accept_from(group, sender) {
         return AppendAttempt::Answered(AppendOutcome::Busy);
     }

@@ -6,14 +6,13 @@
 use floe_journal::{CompactionError, RaftGroupLog, SegmentChunk, StoreError};
 use floe_rpc::{CompactedReply, CompactedStep, CompactedTransfer};
 
-use super::core::NodeCore;
+use crate::replica::Replica;
 
 /// Performs one step of a transfer.
-pub(super) async fn receive(core: &NodeCore, request: CompactedTransfer) -> CompactedReply {
-    let replica = core.addressed_replica(&request.route);
-    let Some(replica) = replica.filter(|replica| !replica.is_stopped()) else {
+pub(super) async fn receive(replica: &Replica, request: CompactedTransfer) -> CompactedReply {
+    if replica.is_stopped() {
         return CompactedReply::Failed;
-    };
+    }
     let group = request.route.group;
     store(&replica.log, request).await.unwrap_or_else(|error| {
         // The leader retries twice a second, and a full disk is reported elsewhere.

@@ -36,7 +36,7 @@ use crate::replica::{Replica, Signals};
 use crate::{OpenRaftGroupError, RaftGroupSpec, Role, StateMachine};
 
 impl NodeCore {
-    fn opening_lock(&self, group: RaftGroupId) -> &tokio::sync::Mutex<()> {
+    pub(super) fn opening_lock(&self, group: RaftGroupId) -> &tokio::sync::Mutex<()> {
         let locks = self.openings.len() as u64;
         let index = usize::try_from(group.0 % locks).unwrap_or(0);
         &self.openings[index]
@@ -339,7 +339,7 @@ impl NodeCore {
         self.journal.delete_group(group).await
     }
 
-    async fn close(&self, group: RaftGroupId) {
+    pub(super) async fn close(&self, group: RaftGroupId) {
         if let Some(replica) = self.remove(group) {
             self.liveness.lock().close(group);
             replica.closed.cancel();

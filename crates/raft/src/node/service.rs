@@ -45,7 +45,7 @@ impl PeerService {
     ) -> BoxFuture<'static, Result<PeerApiResponse, ServerError>> {
         match request {
             PeerApiRequest::Append { requests } => {
-                let replies = begin_appends(&self.core, self.peer.node_id, requests);
+                let replies = begin_appends(&self.core, &self.peer, requests);
                 replies
                     .map(|replies| Ok(PeerApiResponse::Append(replies)))
                     .boxed()
@@ -54,12 +54,20 @@ impl PeerService {
         }
     }
 
+    /// The replica that `route` addresses, unless a takeover has left the sender behind.
+    fn addressed(&self, route: &Route, vote: Option<&[u8]>) -> Option<Arc<Replica>> {
+        let replica = self.core.addressed_replica(route)?;
+        let is_left_behind = self
+            .core
+            .is_left_behind(&replica, &self.peer, route.from, vote);
+        (!is_left_behind).then_some(replica)
+    }
+
     /// The replica that `route` addresses, if that replica may vote for the requesting peer. The replica must be
     /// running and, after a restart, its peers must have checked that its log has lost no data.
-    fn voter(&self, route: &Route) -> Result<Arc<Replica>, VoteReply> {
+    fn voter(&self, route: &Route, vote: Option<&[u8]>) -> Result<Arc<Replica>, VoteReply> {
         let replica = self
-            .core
-            .addressed_replica(route)
+            .addressed(route, vote)
             .ok_or(VoteReply::UnknownReplica)?;
         let checked = self
             .core
@@ -74,7 +82,7 @@ impl PeerService {
     }
 
     async fn decide(&self, request: VoteRequest, pre_vote: bool) -> VoteReply {
-        let replica = match self.voter(&request.route) {
+        let replica = match self.voter(&request.route, Some(&request.vote)) {
             Ok(replica) => replica,
             Err(refusal) => return refusal,
         };
@@ -127,7 +135,7 @@ impl PeerService {
     }
 
     fn verdict(&self, request: &LeaderlessQuestion) -> LeaderlessVerdict {
-        let Ok(replica) = self.voter(&request.route) else {
+        let Ok(replica) = self.voter(&request.route, None) else {
             return LeaderlessVerdict::MayNotVote;
         };
         let now = self.core.now();
@@ -167,7 +175,7 @@ impl PeerService {
     }
 
     async fn take_snapshot(&self, chunk: SnapshotChunk) -> SnapshotReply {
-        let Some(replica) = self.core.addressed_replica(&chunk.route) else {
+        let Some(replica) = self.addressed(&chunk.route, Some(&chunk.vote)) else {
             return SnapshotReply::UnknownReplica;
         };
         let group = chunk.route.group;
@@ -221,7 +229,7 @@ impl PeerService {
 
 impl PeerApi for PeerService {
     async fn append(self, _: Context, requests: Vec<AppendEntries>) -> Vec<AppendReply> {
-        begin_appends(&self.core, self.peer.node_id, requests).await
+        begin_appends(&self.core, &self.peer, requests).await
     }
 
     async fn vote(self, _: Context, request: VoteRequest) -> VoteReply {
@@ -233,7 +241,7 @@ impl PeerApi for PeerService {
     }
 
     async fn transfer_leader(self, _: Context, request: TransferLeader) -> TransferReply {
-        let Ok(replica) = self.voter(&request.route) else {
+        let Ok(replica) = self.voter(&request.route, Some(&request.vote)) else {
             return TransferReply::Refused;
         };
         let Ok(vote) = layout::decode_vote(&request.vote) else {
@@ -295,7 +303,10 @@ impl PeerApi for PeerService {
     }
 
     async fn compacted_transfer(self, _: Context, request: CompactedTransfer) -> CompactedReply {
-        Box::pin(super::compacted::receive(&self.core, request)).await
+        match self.addressed(&request.route, None) {
+            Some(replica) => Box::pin(super::compacted::receive(&replica, request)).await,
+            None => CompactedReply::Failed,
+        }
     }
 
     async fn report_logs(

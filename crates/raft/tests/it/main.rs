@@ -13,3 +13,4 @@ mod membership;
 mod replication;
 mod restart;
 mod slow_disks;
+mod takeover;

@@ -7,7 +7,7 @@ use floe_metadata::MoveRate;
 use floe_model::{NodeId, PartitionIndex, TopicName};
 use floe_rpc::{
     ChaosRequest, ChaosState, ClusterLevel, DrainRack, ElectLeaders, MoveOrder, MovePlan,
-    NodeOrder, OrderMoves, SetReplication, UpgradeCluster,
+    NodeOrder, OrderMoves, RecoverCluster, RecoveryPlan, SetReplication, UpgradeCluster,
 };
 
 use super::Admin;
@@ -115,6 +115,27 @@ impl Admin<'_> {
         let change = self.audit("drain_rack", format!("rack {}", request.rack));
         let change = change.unless(request.is_question);
         record_plan(change, self.broker.drain_rack(request).await)
+    }
+
+    pub(crate) async fn recover_cluster(
+        self,
+        request: RecoverCluster,
+    ) -> Result<RecoveryPlan, Error> {
+        let ids = |nodes: &[NodeId]| Vec::from_iter(nodes.iter().map(|node| node.0));
+        let mut change = self
+            .audit("recover_cluster", Resource::Cluster)
+            .with("named_nodes", ids(&request.lost_nodes))
+            .with("without_bucket", request.without_bucket)
+            .unless(!request.accepts_loss);
+
+        let outcome = Box::pin(self.broker.recover_cluster(request)).await;
+        if let Ok(plan) = &outcome {
+            change = change.with("lost_nodes", ids(&plan.lost_nodes)).with(
+                "recovered",
+                plan.groups_total - plan.blocked_total - plan.running_total,
+            );
+        }
+        change.record(outcome)
     }
 
     /// Removes an unreachable node that has no replicas.

@@ -15,6 +15,7 @@ mod operations;
 mod produce;
 mod producer_ids;
 mod queues;
+mod recovery;
 mod replicas;
 mod retention;
 mod schemas;

@@ -1,4 +1,4 @@
-//! Stops a running node after it has been removed from the cluster.
+//! Stops a running node after it has been removed from the cluster, or its disk has been given up.
 //!
 //! A node learns of its removal from the metadata only if that entry reaches it before the controller stops
 //! replicating to it. Otherwise it finds out by trying to register again.
@@ -27,13 +27,26 @@ pub(crate) async fn watch(lifecycle: Arc<Lifecycle>) {
     core.fail(failure);
 }
 
-/// Waits until the metadata shows that this node was removed.
+/// Waits until the metadata shows that this node's disk is retired.
 async fn removed_from_metadata(core: &Core) -> NodeFailure {
     let (node_id, node_uuid) = (core.config.node_id, core.process.identity.node_uuid);
-    let is_removed = |state: &State| state.node(node_id).is_none() && state.is_retired(&node_uuid);
-    let removed = core.metadata.wait_for(|view| is_removed(&view.state));
-    drop(removed.await);
-    NodeFailure::Removed { node_id, node_uuid }
+    let retired = core
+        .metadata
+        .wait_for(|view| view.state.is_retired(&node_uuid));
+    let state = retired.await.state;
+
+    match state.node(node_id) {
+        None => NodeFailure::Removed { node_id, node_uuid },
+        Some(now) if now.registration.node_uuid == node_uuid => {
+            NodeFailure::GivenUp { node_id, node_uuid }
+        }
+        Some(now) => NodeFailure::DiskReplaced {
+            node_id,
+            ours: node_uuid,
+            theirs: now.registration.node_uuid,
+            since_ms: Some(now.registered_at_ms),
+        },
+    }
 }
 
 /// Returns once the cluster refuses this node's registration. The node tries to register again whenever it fails to

@@ -290,6 +290,9 @@ pub(crate) fn rejected(core: &Core, refusal: floe_metadata::MetadataRefusal) -> 
         floe_metadata::MetadataRefusal::RetiredDisk { .. } => {
             NodeFailure::Removed { node_id, node_uuid }
         }
+        floe_metadata::MetadataRefusal::DiskGivenUp { .. } => {
+            NodeFailure::GivenUp { node_id, node_uuid }
+        }
         refusal => NodeFailure::Rejected {
             node_id,
             node_uuid,

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::plan::{self, Cause, Forecast, Move, StuckReplica};
-use floe_metadata::{Command, DesiredNodeState, MetadataRefusal, RaftGroupOwner, State, apply};
-use floe_model::{Level, NodeId, RaftGroupId, RequestId};
+use floe_metadata::{Command, DesiredNodeState, MetadataRefusal, State, apply};
+use floe_model::{Level, NodeId, RequestId};
 use floe_rpc::{
-    CopyOf, DrainRack, Excerpt, MoveOrder, MovePlan, NodeInfo, NodeOrder, NodeState, OrderMoves,
+    DrainRack, Excerpt, MoveOrder, MovePlan, NodeInfo, NodeOrder, NodeState, OrderMoves,
     PlannedMove, StuckCopy,
 };
 
@@ -21,6 +21,7 @@ use crate::core::cluster::node_facts;
 use crate::error::Error;
 use crate::features::cluster::inventory;
 use crate::metadata::METADATA_TIMEOUT;
+use crate::report::wording::partition_of;
 
 /// The maximum number of planned reassignments in one response.
 const MOVES_NAMED: usize = 10_000;
@@ -360,16 +361,4 @@ fn bytes_of_busiest(moves: &[Move]) -> u64 {
     }
 
     by_node.into_values().max().unwrap_or(0)
-}
-
-/// Names the partition or offsets partition that a Raft group stores.
-fn partition_of(state: &State, raft_group: RaftGroupId) -> Option<CopyOf> {
-    match state.owner_of(raft_group)? {
-        RaftGroupOwner::Metadata => None,
-        RaftGroupOwner::Offsets(index) => Some(CopyOf::Coordinator(index)),
-        RaftGroupOwner::Partition(id) => {
-            let topic = state.topic(&id.topic_id)?;
-            Some(CopyOf::Partition(topic.name.clone(), id.partition))
-        }
-    }
 }

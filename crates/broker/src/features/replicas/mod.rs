@@ -32,6 +32,8 @@ pub(crate) struct Replicas {
     /// The Raft groups whose replica cannot be opened until it is healed. A group is added before it leaves `unopened`,
     /// so read that first.
     pub(crate) awaiting_healing: Mutex<BTreeSet<RaftGroupId>>,
+    /// The Raft groups whose replica on this node stays closed, because the group is being recovered.
+    pub(crate) suspended: watch::Sender<BTreeSet<RaftGroupId>>,
     /// Wakes the task that opens and deletes replicas (the reconciler). Notified when a replica is damaged or must be
     /// reopened, or when a peer has changed its address.
     pub(crate) changed: Notify,
@@ -57,6 +59,7 @@ impl Replicas {
             core: Arc::clone(core),
             unopened: watch::Sender::new(None),
             awaiting_healing: Mutex::default(),
+            suspended: watch::Sender::default(),
             changed: Notify::default(),
             replays: Semaphore::new(replay_bytes / REPLAY_BYTES),
             peers_turn: Mutex::default(),

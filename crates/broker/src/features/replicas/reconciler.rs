@@ -190,6 +190,8 @@ impl Reconciler {
         // Delete removed replicas first, because a new replica of the same group may be opened below.
         let are_removed_deleted = self.delete_left(state, &groups).await;
 
+        self.suspend_recovering(state, &groups).await;
+
         let missing = self.missing_replicas(state, &groups).await;
         let Some(unopened) = self.open_all(state, missing).await else {
             return false;
@@ -197,6 +199,29 @@ impl Reconciler {
 
         let are_topics_deleted = self.delete_dead(state, &groups).await;
         are_topics_deleted && are_removed_deleted && unopened == 0
+    }
+
+    /// Closes the replicas of the groups that are being recovered, and then releases their logs to the recovery.
+    async fn suspend_recovering(&mut self, state: &State, groups: &BTreeSet<RaftGroupId>) {
+        let core = &self.replicas.core;
+        let is_recovering = |group: &RaftGroupId| {
+            let set = state.replica_set(*group);
+            state.recovery(*group).is_some()
+                && set.is_some_and(|set| set.kept_on(core.config.node_id).is_some())
+        };
+
+        let recovering: Vec<_> = groups.iter().copied().filter(is_recovering).collect();
+        for &group in &recovering {
+            core.close_partition(group);
+            core.raft.close_group(group).await;
+            self.opened.remove(&group);
+        }
+
+        self.replicas.suspended.send_if_modified(|suspended| {
+            suspended.retain(is_recovering);
+            suspended.extend(&recovering);
+            !recovering.is_empty()
+        });
     }
 
     /// Opens replicas concurrently, and reports the damaged ones. Returns how many need another attempt, or `None` if
@@ -312,7 +337,7 @@ impl Reconciler {
         let mut slices = Slices::default();
         for &group in groups {
             slices.visit(1).await;
-            if group == RaftGroupId::METADATA {
+            if group == RaftGroupId::METADATA || state.recovery(group).is_some() {
                 continue;
             }
 

@@ -3,7 +3,7 @@
 use floe_access::{Operation, Resource};
 use floe_rpc::{
     ChaosRequest, ChaosState, ClusterInfo, ClusterLevel, DrainRack, ElectLeaders, Failure,
-    MovePlan, NodeState, OrderMoves, SetReplication, UpgradeCluster,
+    MovePlan, NodeState, OrderMoves, RecoverCluster, RecoveryPlan, SetReplication, UpgradeCluster,
 };
 
 use crate::native::authorization::{ClientService, to_change_unless};
@@ -37,6 +37,15 @@ impl ClientService {
         let operation = to_change_unless(request.is_question);
         let broker = self.with(operation, Resource::Cluster).await?;
         Ok(self.admin(broker).drain_rack(request).await?)
+    }
+
+    pub(super) async fn plan_recovery(
+        &self,
+        request: RecoverCluster,
+    ) -> Result<RecoveryPlan, Failure> {
+        let operation = to_change_unless(!request.accepts_loss);
+        let broker = self.with(operation, Resource::Cluster).await?;
+        Ok(self.admin(broker).recover_cluster(request).await?)
     }
 
     pub(super) async fn run_elections(&self, request: ElectLeaders) -> Result<u32, Failure> {

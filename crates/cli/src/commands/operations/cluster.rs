@@ -3,6 +3,7 @@
 mod balance;
 mod elect;
 mod init;
+mod recover;
 mod upgrade;
 
 use clap::{Args, Subcommand};
@@ -45,6 +46,11 @@ pub(crate) enum ClusterCommand {
     /// operation, and moves nothing in a balanced cluster. The command waits for completion,
     /// but the reassignment continues if the command is interrupted.
     Balance(balance::BalanceArgs),
+    /// Continue the partitions and coordinators that have lost a majority of their disks
+    ///
+    /// Without --accept-loss, this only shows what each would keep. Disks count as lost if they were replaced, or if
+    /// --lost names their node. Everything else keeps running. The command needs the metadata quorum, and can be repeated.
+    Recover(recover::RecoverArgs),
 }
 
 /// Arguments of `floe cluster status` and `floe cluster nodes`.
@@ -81,6 +87,7 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), CommandError> {
         ClusterCommand::Init(args) => init::init(args).await,
         ClusterCommand::Upgrade(args) => upgrade::upgrade(args).await,
         ClusterCommand::Balance(args) => balance::balance(args).await,
+        ClusterCommand::Recover(args) => recover::recover(args).await,
     }
 }
 

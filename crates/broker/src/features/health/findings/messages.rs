@@ -209,10 +209,11 @@ fn without_leader(Shortage { groups, reason }: &Shortage) -> Message {
                 .to_owned();
     } else if 2 * reason.incomplete.len() >= reason.replicas && reason.unreachable.is_empty() {
         // An unreachable node may have the only intact replica, so it must be started before anything is given up.
-        message.advice = "the intact replicas are not a majority, so waiting does not help; repair a damaged \
-                          replica or recover from a surviving one; see which partitions are affected"
-            .to_owned();
-        message.command = Some("floe cluster partitions --unhealthy".to_owned());
+        message.advice =
+            "the intact replicas are not a majority, so waiting does not help; repair a damaged \
+                          replica or recover from a surviving one; see what a recovery would keep"
+                .to_owned();
+        message.command = Some("floe cluster recover".to_owned());
     }
     message
 }

@@ -95,7 +95,7 @@ pub(super) async fn open(
     }
 }
 
-/// Like `run`, but stops the replica again if the disk turns out to be restored meanwhile.
+/// Like `run`, but stops the replica again if the disk turns out to be restored meanwhile, or a recovery begins.
 async fn run_unless_outdated(
     replicas: &Replicas,
     assigned: AssignedReplica,
@@ -103,7 +103,10 @@ async fn run_unless_outdated(
     machine: Box<dyn StateMachine>,
 ) -> Result<RaftGroup, OpenRaftGroupError> {
     let core = &replicas.core;
-    let is_outdated = || core.journal.starts().is_outdated(assigned.replica);
+    let is_outdated = || {
+        core.journal.starts().is_outdated(assigned.replica)
+            || core.metadata.state().recovery(assigned.group).is_some()
+    };
     if !is_outdated() {
         let raft = run(replicas, assigned, spec, machine).await?;
         if !is_outdated() {

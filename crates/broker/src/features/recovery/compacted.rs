@@ -16,7 +16,7 @@ use crate::metadata::MetadataWatch;
 use crate::partition::{CompactionMarks, PartitionMachine, snapshot};
 
 /// The partition's state at the end of its compacted segments, or `None` if the log reaches that far.
-pub(super) async fn state_beyond_log(
+pub(crate) async fn state_beyond_log(
     log: &RaftGroupLog,
     metadata: &MetadataWatch,
 ) -> io::Result<Option<Bytes>> {
@@ -25,8 +25,8 @@ pub(super) async fn state_beyond_log(
         return Ok(None);
     }
     let state = Arc::new(Mutex::default());
-    let mut machine = PartitionMachine::new(log.id(), Arc::clone(&state), metadata.clone());
-    survivor::replay(log, &mut machine).await?;
+    let machine = PartitionMachine::new(log.id(), Arc::clone(&state), metadata.clone());
+    survivor::replay_closed(log, Box::new(machine)).await?;
     let mut state = state.lock();
     state.next_offset = status.end;
     // The entries that deleted records and allowed this compaction were not received either.
