@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use floe_env::{DirLock, IoThread};
-use floe_model::{ClusterId, Level};
+use floe_model::{ClusterId, Level, NodeUuid};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::node_meta::{NodeMeta, write_cluster_name};
+use crate::node_meta::{NodeMeta, read_id_holder, write_cluster_name, write_id_holder};
 use crate::shared::Node;
 use crate::{JournalMetrics, NodeIdentity, StoreError, StoreStatus};
 
@@ -70,6 +70,26 @@ impl Journal {
                     .await
             }
         }
+    }
+
+    /// The disk that [`note_id_holder`](Self::note_id_holder) has recorded in this directory, if any.
+    pub async fn id_holder(&self) -> Option<NodeUuid> {
+        let node = self.inner.node.clone();
+        let read = move || read_id_holder(&*node.vfs, &node.config.dir);
+        self.inner.node.spawn.blocking(read).await.ok()?
+    }
+
+    /// Durably records that another disk was running under this directory's node id.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub async fn note_id_holder(&self, disk: NodeUuid) -> Result<(), StoreError> {
+        let node = self.inner.node.clone();
+        let written = self.inner.node.spawn.blocking(move || {
+            let written = write_id_holder(&*node.vfs, &node.config.dir, disk);
+            written.map_err(|failure| node.fail(failure))
+        });
+        written.await.unwrap_or(Err(StoreError::Closed))
     }
 
     /// The highest feature level whose data the directory may contain.

@@ -30,6 +30,8 @@ pub const DIRECTORY_VERSION: u16 = Level::NEWEST.0 as u16;
 pub(crate) const NODE_META: &str = "node.meta";
 
 const CLUSTER_NAME: &str = "cluster.name";
+/// The file of a new directory that has found its node id in use. It has the id of the other disk.
+const ID_TAKEN: &str = "id.taken";
 
 const MAGIC: u32 = u32::from_le_bytes(*b"FNOD");
 const META_BYTES: usize = 64;
@@ -197,6 +199,16 @@ pub fn stored_cluster_name(vfs: &dyn Vfs, dir: &Path) -> io::Result<Option<Strin
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// The disk that was running under this directory's node id, if one was.
+pub(crate) fn read_id_holder(vfs: &dyn Vfs, dir: &Path) -> Option<NodeUuid> {
+    let bytes = read_whole(vfs, &dir.join(ID_TAKEN)).ok()?;
+    Some(NodeUuid(bytes[..].try_into().unwrap_or_default()))
+}
+
+pub(crate) fn write_id_holder(vfs: &dyn Vfs, dir: &Path, disk: NodeUuid) -> Result<(), IoFailure> {
+    replace_file(vfs, dir, ID_TAKEN, &disk.0)
 }
 
 /// Notes the name durably.

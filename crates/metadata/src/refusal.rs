@@ -300,6 +300,12 @@ pub enum MetadataRefusal {
         /// The disk.
         node_uuid: NodeUuid,
     },
+    /// A new disk must wait, because some Raft groups have no majority without the node's registered one.
+    #[error("{groups} partitions or coordinators have no majority without the node's old disk")]
+    OldDiskNeeded {
+        /// How many.
+        groups: u64,
+    },
 }
 
 /// What the protection of a topic forbids. It is sent over the network, so new variants may only be appended.
@@ -394,6 +400,7 @@ impl MetadataRefusal {
             | Self::RetiredDisk { .. }
             | Self::DiskReplaced { .. }
             | Self::DiskGivenUp { .. }
+            | Self::OldDiskNeeded { .. }
             | Self::DiskOfAnotherNode { .. }
             | Self::UnknownNode { .. }
             | Self::TopicIdUsed { .. }

@@ -97,6 +97,8 @@ impl Level {
     pub const LIVE_RESTORES: Self = Self::LARGE_CLUSTERS;
     /// Adds the recovery of single Raft groups that have lost their majority.
     pub const GROUP_RECOVERY: Self = Self(19);
+    /// A new disk waits for consent if a Raft group has no majority without the old one.
+    pub const GUARDED_REPLACEMENTS: Self = Self::GROUP_RECOVERY;
     /// The newest that this build reads and writes.
     pub const NEWEST: Self = Self::GROUP_RECOVERY;
 

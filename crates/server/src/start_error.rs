@@ -126,7 +126,9 @@ pub(crate) fn explain_failure(failure: &NodeFailure, context: &StartContext) -> 
                 ))
         }
         NodeFailure::NodeIdTaken { .. } => failed
-            .at("each node of a cluster needs a unique node.id")
+            .at(format!(
+                "each node of a cluster needs a unique node.id; {dir} remembers this conflict, so empty it if it is to replace that node"
+            ))
             // The current data directory is tied to the node id that another node already uses, so a node with a new
             // id needs an empty directory.
             .next(format!(

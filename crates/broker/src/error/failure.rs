@@ -113,7 +113,7 @@ pub enum NodeFailure {
         /// learned of the conflict only from its peers.
         since_ms: Option<i64>,
     },
-    /// This disk is new, and another node with the same id is running.
+    /// This disk is new, and another node with the same id is running, or was at an earlier start.
     #[error("node {node_id} is already running, on disk {theirs}")]
     NodeIdTaken {
         /// This node.

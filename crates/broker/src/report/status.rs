@@ -23,6 +23,11 @@ pub enum NotReadyReason {
     },
     /// The node has found no cluster, and `cluster.bootstrap` is `manual`.
     WaitingForInit,
+    /// The data directory is new, and may not replace the node's old one without `floe cluster recover`.
+    WaitingForOldDisk {
+        /// How many partitions and coordinators have no majority without the old one.
+        groups: u64,
+    },
     /// The data directory was restored to an older state, and some replicas have not been replaced yet.
     Restored {
         /// How many.
@@ -85,6 +90,10 @@ impl fmt::Display for NotReadyReason {
             Self::WaitingForInit => {
                 f.write_str("it is waiting for an existing cluster, or for floe cluster init")
             }
+            Self::WaitingForOldDisk { groups } => write!(
+                f,
+                "it is waiting for its old disk or for floe cluster recover (partitions without a majority otherwise: {groups})"
+            ),
             Self::Restored { remaining } => write!(
                 f,
                 "its data directory was restored to an older state, and its replicas must be rebuilt ({remaining} remaining)"

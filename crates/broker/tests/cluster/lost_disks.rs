@@ -1,7 +1,7 @@
 //! `floe cluster recover`: the Raft groups that have lost their majority continue, and all others notice nothing.
 
 use floe_broker::api::{Claimant, Error};
-use floe_broker::{NodeConfig, NodeFailure};
+use floe_broker::{NodeConfig, NodeFailure, NotReadyReason};
 use floe_metadata::offsets_partition_of;
 use floe_model::{GroupName, Level, NodeId, Offset, RaftGroupId};
 use floe_rpc::{
@@ -149,6 +149,17 @@ async fn place(cluster: &Cluster, topic: &TopicInfo, nodes: &[NodeId]) {
     .await;
 }
 
+/// Waits until one replacement has joined and another waits for its old disk. Returns the latter.
+async fn waiting_node(cluster: &Cluster) -> NodeId {
+    let waiting = || {
+        let is_waiting = |reason: &_| matches!(reason, NotReadyReason::WaitingForOldDisk { .. });
+        let mut brokers = cluster.brokers().into_iter();
+        brokers.find(|broker| broker.readiness().iter().any(is_waiting))
+    };
+    eventually("a waiting replacement", async || waiting().is_some()).await;
+    waiting().unwrap().node_id()
+}
+
 /// Five nodes, with one record in each of ten partitions. The first partition shares its nodes with a coordinator.
 async fn filled() -> (Cluster, TopicInfo, Vec<NodeId>) {
     let cluster = Cluster::start(5).await;
@@ -183,7 +194,9 @@ async fn only_the_groups_of_two_replaced_disks_are_recovered() {
         cluster.start_node(node).await;
     }
 
+    let waiting = waiting_node(&cluster).await;
     let plan = planned(&cluster, &[]).await;
+    assert_eq!(plan.lost_nodes, [waiting]);
     let Some(RecoveryOrigin::Replica(log)) = origin_of(&plan, "orders", 0) else {
         panic!("{plan:?}");
     };
@@ -213,6 +226,41 @@ async fn only_the_groups_of_two_replaced_disks_are_recovered() {
     let repeated = ask(&cluster, &request(true, &[])).await.unwrap();
     assert_eq!(repeated, RecoveryPlan::default());
     assert_eq!(values(&cluster, key_of(&topic, 0)).await, ["old", "new"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_wrong_mounts_lose_nothing() {
+    let (mut cluster, topic, nodes) = filled().await;
+    let unmounted = &nodes[1..];
+    let volume = |cluster: &Cluster, node| cluster.data_dir(node).with_extension("volume");
+
+    for &node in unmounted {
+        cluster.stop_node(node).await;
+        std::fs::rename(cluster.data_dir(node), volume(&cluster, node)).unwrap();
+    }
+    for &node in unmounted {
+        cluster.start_node(node).await;
+    }
+    let waiting = waiting_node(&cluster).await;
+    let name = format!("node {waiting}");
+    let witness = cluster.broker(nodes[0].0);
+    found(&witness, "waiting_for_old_disk", Severity::Error, &[&name]).await;
+
+    cluster.stop_node(waiting).await;
+    cluster.wipe(waiting);
+    std::fs::rename(volume(&cluster, waiting), cluster.data_dir(waiting)).unwrap();
+    cluster.start_node(waiting).await;
+    cluster.ready().await;
+
+    for partition in 0..10 {
+        let key = key_of(&topic, partition);
+        assert_eq!(
+            cluster.produce(key, &batch(&["new"], None)).await,
+            Offset(1)
+        );
+        assert_eq!(values(&cluster, key).await, ["old", "new"]);
+    }
     cluster.stop().await;
 }
 

@@ -65,6 +65,24 @@ async fn a_second_node_of_the_same_id_gives_up_and_the_first_one_stays() {
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copied_configuration_does_not_take_over_while_the_original_restarts() {
+    let mut cluster = Cluster::start(3).await;
+    let third = NodeId(3);
+    failure_of(elsewhere(&cluster, 3, "copy")).await;
+
+    cluster.stop_node(third).await;
+    let failure = failure_of(elsewhere(&cluster, 3, "copy")).await;
+    assert!(
+        matches!(failure, NodeFailure::NodeIdTaken { .. }),
+        "{failure}"
+    );
+
+    cluster.start_node(third).await;
+    cluster.ready().await;
+    cluster.stop().await;
+}
+
 /// Both have the identity of the disk, and both were started once since they were equal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_of_a_running_nodes_disk_gives_up_and_the_node_stays() {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_model::ordering::OrderBy as _;
-use floe_model::{ClusterId, Incarnation, LeaderEpoch, NodeId, NodeUuid, RaftGroupId, ReplicaId};
+use floe_model::{
+    ClusterId, Incarnation, LeaderEpoch, Level, NodeId, NodeUuid, RaftGroupId, ReplicaId,
+};
 
 use super::topics::place;
 use super::{Change, Reach, damage};
@@ -103,7 +105,10 @@ pub(super) fn register(state: &mut State, node: NodeRegistration, at_ms: i64) ->
             admit(state, node, metadata_replica, at_ms);
             metadata_replica
         }
-        Some(former) => replace_disk(state, former, node, at_ms)?,
+        Some(former) => {
+            check_dispensable(state, node_id)?;
+            replace_disk(state, former, node, at_ms)?
+        }
     };
 
     let effect = MetadataEffect::NodeRegistered {
@@ -111,6 +116,19 @@ pub(super) fn register(state: &mut State, node: NodeRegistration, at_ms: i64) ->
         new_disk: true,
     };
     Ok((effect, Reach::Layout))
+}
+
+/// An empty directory may only be a wrong mount, so it replaces a disk that a majority depends on only after the operator
+/// has given that disk up (ADR 124).
+fn check_dispensable(state: &State, node_id: NodeId) -> Result<(), MetadataRefusal> {
+    if state.level() < Level::GUARDED_REPLACEMENTS {
+        return Ok(());
+    }
+
+    match state.groups_needing_disk_of(node_id) as u64 {
+        0 => Ok(()),
+        groups => Err(MetadataRefusal::OldDiskNeeded { groups }),
+    }
 }
 
 fn check_not_retired(

@@ -183,6 +183,8 @@ impl State {
             incarnation,
             ..known.registration.clone()
         };
+        // A restore is the consent to the replacement.
+        self.retired_disks.insert(known.registration.node_uuid);
         super::nodes::register(self, node, at_ms)?;
 
         let sets = self.replica_sets().chain([&self.metadata_set]);
@@ -239,7 +241,7 @@ impl State {
         replica_id
     }
 
-    /// Assigns a replica of a Raft group to the surviving disk, and returns the replica's id. An existing assignment to
+    /// Assigns a Raft group's only voter to the surviving disk, and returns the replica's id. An existing assignment to
     /// that disk is kept. `stored` is the id of the replica that was found on the disk. If `stored` is `None`, a new id
     /// is allocated.
     pub fn assign_to_survivor(
@@ -260,19 +262,17 @@ impl State {
             node_id,
             node_uuid,
         };
-        let set = self.replica_set(raft_group);
-        if set.is_none_or(|set| set.kept_on(node_id) == Some(&replica)) {
-            return replica_id;
-        }
-
         self.update_replica_set(raft_group, |set| {
-            set.replace_on(node_id, replica);
-            if set.replica_on(node_id).is_none()
-                && let Some(first) = set.replicas.first_mut()
-            {
-                *first = replica;
+            if set.kept_on(node_id) != Some(&replica) {
+                set.replace_on(node_id, replica);
+                if set.replica_on(node_id).is_none()
+                    && let Some(first) = set.replicas.first_mut()
+                {
+                    *first = replica;
+                }
             }
 
+            // The replacements of the other disks would wait for them if they still counted as voters.
             let known = set.membership.as_ref().map(|known| known.epoch);
             set.membership = Some(MembershipReport {
                 epoch: known.unwrap_or(LeaderEpoch(0)),

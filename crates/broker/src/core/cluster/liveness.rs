@@ -51,7 +51,16 @@ impl Core {
             return false;
         }
 
-        node == self.config.node_id || self.is_connected(node)
+        node == self.config.node_id || (self.is_connected(node) && self.has_registered_disk(node))
+    }
+
+    /// Whether a peer runs on the disk that the metadata knows, rather than on one that waits to replace it.
+    fn has_registered_disk(&self, peer: NodeId) -> bool {
+        let state = self.metadata.state();
+        let registered = state.node(peer).map(|node| node.registration.node_uuid);
+        self.raft
+            .disk_of(peer)
+            .is_none_or(|disk| registered.is_none_or(|known| known == disk))
     }
 
     /// This node's health report, in the form in which it is sent to a peer.

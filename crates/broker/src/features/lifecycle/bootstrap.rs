@@ -13,11 +13,11 @@ use crate::core::Core;
 use crate::error::{Error, NodeFailure};
 use crate::features::cluster::listeners;
 use crate::features::healing;
-use crate::features::lifecycle::formation::{
-    ask_for_replica, form_or_join, initial_level, watch_for_seekers,
-};
+use crate::features::lifecycle::formation::{ask_for_replica, initial_level, watch_for_seekers};
 use crate::features::lifecycle::restore::witness;
-use crate::features::lifecycle::{foreign_callers, other_cluster, removal, restore, seeds};
+use crate::features::lifecycle::{
+    foreign_callers, other_cluster, removal, replacement, restore, seeds,
+};
 use crate::features::replicas::reconciler;
 use crate::metadata::{METADATA_TIMEOUT, MetadataMachine, MetadataPublisher, ProposalError};
 
@@ -75,7 +75,7 @@ async fn join(lifecycle: &Lifecycle, publisher: MetadataPublisher) -> Result<(),
     let core = &lifecycle.core;
     let spec = match core.raft.stored_spec(RaftGroupId::METADATA) {
         Some(spec) => Some(spec),
-        None => form_or_join(lifecycle).await?,
+        None => replacement::join_unless_copy(lifecycle).await?,
     };
     let Some(spec) = spec else {
         return Ok(());

@@ -25,7 +25,7 @@ use crate::config::Bootstrap;
 use crate::core::Core;
 use crate::error::NodeFailure;
 use crate::features::lifecycle::restore::state::Evidence;
-use crate::features::lifecycle::{cluster_check, seeds};
+use crate::features::lifecycle::{cluster_check, replacement, seeds};
 
 /// The maximum number of voters in the metadata quorum. If there are fewer seed nodes than this, the number of voters
 /// is the largest odd number that the seeds can provide.
@@ -472,6 +472,10 @@ pub(crate) async fn ask_for_replica(
             }
             // This is the controller's answer. Seeds that have not joined either would each take the whole timeout.
             Ok(Err(floe_metadata::MetadataRefusal::NotFormed)) => return Ok(None),
+            Ok(Err(floe_metadata::MetadataRefusal::OldDiskNeeded { groups })) => {
+                replacement::wait_for_consent(lifecycle, groups).await;
+                return Ok(None);
+            }
             Ok(Err(refusal)) => seeds::handle_refusal(lifecycle, refusal)?,
             Ok(Ok(applied)) => tracing::error!(?applied, "unexpected result of a registration"),
             Err(error) => tracing::error!(%error, "could not decode the result of a registration"),

@@ -9,6 +9,7 @@ pub(crate) mod joining_peers;
 mod objections;
 mod other_cluster;
 mod removal;
+mod replacement;
 pub(crate) mod restore;
 pub(crate) mod seeds;
 
@@ -41,6 +42,8 @@ pub(crate) struct Lifecycle {
     foreign_callers: Mutex<ForeignCallers>,
     /// The seed nodes that did not answer this node's last probe.
     missing_seeds: Mutex<BTreeMap<NodeId, MissingSeed>>,
+    /// While this disk may not replace the node's old one: how many Raft groups have no majority without that.
+    groups_needing_old_disk: Mutex<Option<u64>>,
 }
 
 impl Lifecycle {
@@ -54,6 +57,7 @@ impl Lifecycle {
             objections: Objections::default(),
             foreign_callers: Mutex::default(),
             missing_seeds: Mutex::default(),
+            groups_needing_old_disk: Mutex::default(),
         })
     }
 }

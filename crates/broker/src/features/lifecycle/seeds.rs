@@ -189,11 +189,13 @@ pub(crate) fn reasons(lifecycle: &Lifecycle) -> Vec<NotReadyReason> {
         |AwaitedSeed { seed, address, why }| NotReadyReason::WaitingForSeed { seed, address, why };
     let mut awaited = awaited(lifecycle);
     awaited.retain(|one| !by_seed.contains_key(&one.seed));
+    let groups = *lifecycle.groups_needing_old_disk.lock();
     let refusals = by_seed.into_iter().map(reason);
     let init = awaits_init(lifecycle).then_some(NotReadyReason::WaitingForInit);
     refusals
         .chain(awaited.into_iter().map(waiting))
         .chain(init)
+        .chain(groups.map(|groups| NotReadyReason::WaitingForOldDisk { groups }))
         .collect()
 }
 
@@ -223,7 +225,7 @@ fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> 
             node_id: of,
             expected,
             ..
-        } if *of == node_id => Some(match core.process.identity.cluster_id {
+        } if *of == node_id => Some(match core.journal.group(floe_model::RaftGroupId::METADATA) {
             Some(_) => NodeFailure::DiskReplaced {
                 node_id,
                 ours: core.process.identity.node_uuid,

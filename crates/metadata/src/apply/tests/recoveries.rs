@@ -186,3 +186,40 @@ fn golden_bytes_of_the_steps() {
     let encoded = steps.map(|step| floe_model::to_hex(&encode(&step)));
     assert_eq!(encoded, ["GOLDEN1", "GOLDEN2", "GOLDEN3"]);
 }
+
+#[test]
+fn a_replacement_that_costs_a_majority_waits_until_the_old_disk_is_given_up() {
+    let mut state = cluster();
+    register(&mut state, node(2, 22)).unwrap();
+
+    // The second disk is needed for a majority, and the third has the last replica.
+    for (id, new_disk) in [(3, 33), (1, 11)] {
+        let before = state.clone();
+        let refusal = register(&mut state, node(id.into(), new_disk)).unwrap_err();
+        assert!(matches!(refusal, MetadataRefusal::OldDiskNeeded { .. }));
+        assert_eq!(state, before);
+
+        apply(&mut state, give_up(&[id])).unwrap();
+        register(&mut state, node(id.into(), new_disk)).unwrap();
+    }
+}
+
+#[test]
+fn replacements_do_not_wait_below_the_level_or_after_a_disaster_recovery() {
+    let mut older = formed(3);
+    let level = Level::GUARDED_REPLACEMENTS.previous();
+    apply(&mut older, Command::RaiseLevel { level, at_ms: 1 }).unwrap();
+
+    let mut survived = formed(3);
+    let level = Level::GUARDED_REPLACEMENTS;
+    apply(&mut survived, Command::RaiseLevel { level, at_ms: 1 }).unwrap();
+    for set in Vec::from_iter(survived.replica_sets().cloned()) {
+        let stored = set.kept_on(NodeId(1)).map(|it| it.replica_id);
+        survived.assign_to_survivor(set.raft_group, (NodeId(1), NodeUuid([1; 16])), stored);
+    }
+
+    for mut state in [older, survived] {
+        register(&mut state, node(2, 22)).unwrap();
+        register(&mut state, node(3, 33)).unwrap();
+    }
+}
