@@ -16,9 +16,9 @@ from typing import Protocol
 
 from launcher import LISTENERS, TIED, ScriptCluster, address, serve_command
 from launcher.cluster import until
+from launcher.interruption import held_back
 from launcher.kafka import CLUSTER_ID
 
-from .interruption import held_back
 from .tools import SHORT_LIVED, run
 
 NODES = (1, 2, 3)

@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
-from launcher import Unavailable
+from launcher import Unavailable, interruption
 from launcher.kafka import kafka_version
 
-from . import interruption, machine, plot, volumes
+from . import machine, plot, volumes
 from .load_rounds import LoadRounds
 from .load_workloads import COURIERS
 from .options import JAVA_ROUNDS, NAME, PLANS, chosen, chosen_load, java_systems, runs_on

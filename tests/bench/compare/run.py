@@ -6,9 +6,9 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from launcher import Unavailable
+from launcher import Unavailable, interruption
 
-from . import interruption, plot, queues, threads
+from . import plot, queues, threads
 from .options import NAME, parse
 from .report import LoadTable, Report, java_markdown, load_markdown, markdown, without_baseline
 from .rounds import PLOT, RESULTS, Comparison, alone

@@ -175,7 +175,7 @@ class Documentation(unittest.TestCase):
             (root / "saved.json").write_text(json.dumps(report))
             with (
                 mock.patch.dict(os.environ, FLOE_ROOT=name),
-                mock.patch("bench.compare.interruption.listen"),
+                mock.patch("launcher.interruption.listen"),
                 contextlib.redirect_stdout(io.StringIO()),
             ):
                 self.assertEqual(run.main(["--from", str(root / "saved.json"), "--write"]), 0)

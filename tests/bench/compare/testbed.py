@@ -9,11 +9,11 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 from pathlib import Path
 
-from launcher import LaunchError, Unavailable, free_base_port
+from launcher import LaunchError, Unavailable, free_base_port, interruption
 from launcher.cluster import CheckFailure
 from launcher.kafka import kafka_classpath, kafka_version
 
-from . import install, interruption, machine, volumes
+from . import install, machine, volumes
 from .clusters import Children, Cluster, DefaultFloe, Floe, Floor, Kafka, Nats
 from .distant import DistantFloe, Network, SecureFloe, SecureKafka, relayed
 from .systems import FLOES, NATS

@@ -16,9 +16,9 @@ from pathlib import Path
 
 from launcher import Unavailable
 from launcher.cluster import until
+from launcher.interruption import held_back
 
 from .clusters import NODES
-from .interruption import held_back
 from .tools import ToolFailed
 
 MB_PER_S, WRITE_DELAY_MS = 30, 1

@@ -11,9 +11,9 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from launcher import ROOT, TIED, Unavailable
+from launcher import ROOT, TIED, Unavailable, interruption
 
-from ...compare import install, interruption, machine
+from ...compare import install, machine
 from ...compare.clusters import Cluster
 from ...compare.options import base_port, positive
 from ...compare.rounds import alone

@@ -1,4 +1,4 @@
-"""Ctrl-C and SIGTERM: both end the measurement through its clean-up, and neither interrupts that."""
+"""Ctrl-C and SIGTERM: both end a test or a measurement through its clean-up, and neither interrupts that."""
 
 import contextlib
 import signal
