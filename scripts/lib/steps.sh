@@ -6,6 +6,8 @@ steps_lib=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 job_dir=$(mktemp -d)
 : >"$job_dir/counts"
 : >"$job_dir/remarks"
+# With this status, a step reports that this machine cannot run it. The run is then incomplete.
+CANNOT_RUN=77
 
 step() {
   local begun=$SECONDS
@@ -28,21 +30,21 @@ counted() {
   status=${PIPESTATUS[0]}
   set -e
 
-  LC_ALL=C awk -v status="$status" -f "$steps_lib/totals.awk" "$log" >>"$results/counts"
+  LC_ALL=C awk -v status=$((status == CANNOT_RUN ? 0 : status)) -f "$steps_lib/totals.awk" "$log" >>"$results/counts"
   grep -a -E '^SKIPPED |^test .* FAILED$|: SURVIVED |^failed, run again: ' "$log" >>"$results/remarks" || true
   [ "$status" -ne 0 ] || return 0
 
   # Thousands of lines may follow, so the summary repeats why the first tests failed.
   grep -a -m 3 -A 2 '^thread .* panicked at ' "$log" | cut -c 1-300 >>"$results/remarks" || true
-  echo "FAILED step: $*" >>"$results/remarks"
+  if [ "$status" -eq "$CANNOT_RUN" ]; then echo "NOT RUN step: $*"; else echo "FAILED step: $*"; fi >>"$results/remarks"
   echo "$status" >>"$results/statuses"
 }
 
 # Prints the totals from an exit trap, and exits with the status of the first failure. $1 is the script's own status.
 end_with_totals() {
-  local status=${1:-$?} verdict=PASSED
-  [ -z "${is_incomplete:-}" ] || verdict=INCOMPLETE
-  [ ! -e "$job_dir/statuses" ] || { read -r status <"$job_dir/statuses"; verdict=FAILED; }
+  local status=${1:-$?} verdict=PASSED failure
+  [[ -z ${is_incomplete:-} && ! -e $job_dir/statuses ]] || verdict=INCOMPLETE
+  if failure=$(grep -s -m 1 -vx "$CANNOT_RUN" "$job_dir/statuses"); then status=$failure verdict=FAILED; fi
   [ -n "${has_finished:-}" ] || verdict='STOPPED EARLY'
   [ "$verdict" = PASSED ] || [ "$status" -ne 0 ] || status=1
 

@@ -42,7 +42,7 @@ suite all daily 25 '(root) (git)' 'The suites unit and cluster' \
 
 suite dependencies full '~10' '' 'Licenses, banned crates and security advisories, with cargo-deny' \
   dependencies
-suite tools full '<1' 'Python' "This script, the tests' isolation and the benchmark tools" \
+suite tools full '<1' 'Python' "This script, the tests' isolation, the soak's checks and the benchmark tools" \
   test_tools
 suite workspace full 12 '' "The suite unit, beside a cluster for the client's examples" \
   'with_programs beside_cluster unit'
@@ -77,6 +77,10 @@ suite browser full '~10' 'Python (apt)' "The console and the demo's map in Chrom
   'with_programs scripts/test-browser --install'
 suite faults full '~2' 'Linux (root)' 'Kills, network faults and power cuts of real nodes' \
   'with_programs real_faults 12 kill,cut,power-cut,reset'
+suite soak full '~13' 'root Python mkfs.ext4 mkfs.xfs' 'Six real nodes with 2,000 partitions on failing block devices' \
+  soak
+suite soak-self-test full '~2' 'root Python mkfs.ext4 mkfs.xfs' 'The soak catches block devices that ignore flushes' \
+  soak_self_test
 suite simulations full '~100' 'Linux' '358 simulated clusters under faults' \
   build_optimized_simulator 'simulate_optimized '{0,50,100,150,200,250}' --seeds 50' \
   'simulate 0 --seeds 12 --seconds 6 --scenarios days' 'simulate 300 --seeds 4 --twice' \
@@ -222,6 +226,11 @@ require_faults() {
   done
 }
 
+# shellcheck disable=SC2086 # options without spaces
+soak() { scripts/test-soak --seed "$first_seed" $soak_options; }
+
+soak_self_test() { scripts/test-soak --seed "$first_seed" --self-test; }
+
 # Runs the simulator with the remaining arguments, starting $1 seeds after the first.
 simulate() {
   [ "$(uname)" = Linux ] || { echo "SKIPPED the simulations with ${*:2}: they repeat only on Linux"; return; }
@@ -257,6 +266,7 @@ test_tools() {
   has_python || { echo "SKIPPED the tests of scripts/test and scripts/bench compare: $PYTHON_ADVICE"; return; }
 
   python3 -m unittest discover -s tests/runner -t tests
+  python3 -m unittest discover -s tests/soak -t tests
   python3 -m unittest discover -s tests/bench/compare -t tests
 }
 

@@ -22,6 +22,7 @@ check() {
   echo "$1 $PROPTEST_RNG_SEED" >>target/ran
   [ ! -e "target/interrupt-$1" ] || kill -s "$(cat "target/interrupt-$1")" -- -$$
   [ ! -e "target/fail-$1" ] || sh -c 'exit 101'
+  [ ! -e "target/skip-$1" ] || { echo "SKIPPED $1: no device"; sh -c 'exit 77'; }
   echo '2 passed, 0 failed'
 }
 job() { counted check job; }
@@ -108,6 +109,29 @@ class Runner(unittest.TestCase):
         self.assertEqual(self.run_script("--full", "--resume"), "0 PASSED: 8 passed, 0 failed, 0 skipped")
         self.assertEqual((self.steps, self.not_run), (["c"], []))
 
+    def test_a_step_that_cannot_run_has_not_passed_and_hides_no_failure(self) -> None:
+        (self.target / "skip-a").touch()
+        self.assertEqual(self.run_script("--full"), "1 INCOMPLETE: 6 passed, 0 failed, 1 skipped")
+        self.assertEqual(self.not_run, ["step: check a"])
+
+        (self.target / "fail-b").touch()
+        self.assertEqual(self.run_script("first"), "101 FAILED: 0 passed, 1 failed, 1 skipped")
+
+        (self.target / "skip-a").unlink()
+        self.assertEqual(self.run_script("--full", "--resume"), "0 PASSED: 8 passed, 0 failed, 0 skipped")
+        self.assertEqual(self.steps, ["a"])
+
+    def test_the_soak_gets_its_options(self) -> None:
+        shutil.copy(ROOT / "scripts/lib/suites.sh", self.root / "scripts/lib")
+        (self.root / "scripts/test-soak").write_text('#!/bin/sh\necho "options: $*"\n')
+        for tool in ("mkfs.ext4", "mkfs.xfs", "python3"):
+            (self.target / tool).touch(0o755)
+        (self.target / "id").write_text("#!/bin/sh\necho 0\n")
+        (self.target / "id").chmod(0o755)
+
+        self.run_script("soak", "--minutes", "60", "--threads", "4", "--first-seed", "7")
+        self.assertIn("\noptions: --seed 7 --minutes 60 --threads 4\n", self.output)
+
     def test_an_interrupted_run_resumes_at_the_interrupted_step(self) -> None:
         for name in ("INT", "TERM"):
             with self.subTest(name):
@@ -154,7 +178,7 @@ class Runner(unittest.TestCase):
         self.assertRegex(self.run_script("--full", "--resume"), "^2 .*sources have changed")
 
     def test_invalid_usage_runs_nothing(self) -> None:
-        for line in ("first unknown", "--first-seed", "--first-seed 0", "--repeat 2", "--full rare", "--full --resume"):
+        for line in ("first unknown", "--first-seed", "--first-seed 0", "--repeat 2", "first --minutes 5", "--full rare", "--full --resume"):
             self.assertRegex(self.run_script(*line.split()), "^2 ", line)
             self.assertEqual(self.steps, [], line)
 

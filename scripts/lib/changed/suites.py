@@ -36,10 +36,11 @@ class Suite:
 
 
 # The parts of the quick suite.
-TOOLS = Suite(("tests/runner", "tests/bench", ".github"))
+TOOLS = Suite(("tests/runner", "tests/bench", "tests/soak", ".github"))
 TUTORIAL = Suite(("scripts/test-fixtures", "tests/clients/tutorial.py", "tests/clients/python"), runs_floe=True)
 KAFKA_CLIENTS = Suite(("scripts/test-clients", "tests/clients"), runs_floe=True, excluded=("tests/clients/tutorial.py",))
 
+SOAK = Suite(("scripts/test-soak", "tests/soak"), runs_floe=True)
 IMAGE = ("Dockerfile", ".dockerignore", "packaging", "scripts/package")
 # The suites of --full that have more than the quick suite and the process tests.
 LONG_SUITES = {
@@ -58,6 +59,8 @@ LONG_SUITES = {
     "apps": Suite(("scripts/test-apps", "tests/apps"), runs_floe=True),
     "browser": Suite(("scripts/test-browser", "tests/browser"), runs_floe=True),
     "faults": Suite(runs_floe=True, package="floe-jepsen-real"),
+    "soak": SOAK,
+    "soak-self-test": SOAK,
     "simulations": Suite(package="floe-sim"),
     "mutants": Suite(package="floe-sim"),
     "apps-mutants": Suite(("scripts/test-apps-mutants",), package="floe-apps"),
