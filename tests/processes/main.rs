@@ -42,6 +42,7 @@ mod init;
 mod launcher;
 mod ledger;
 mod listeners;
+mod lost_disks;
 mod lost_journal;
 mod manual;
 mod minority;

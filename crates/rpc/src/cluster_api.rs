@@ -261,7 +261,7 @@ pub struct SurveyedLog {
     pub last_log_id: LogId,
     /// The log end offset.
     pub end: Offset,
-    /// The offset up to which the log is known to be committed.
+    /// The offset up to which the log is known to be committed, and has no open transaction.
     pub confirmed_end: Offset,
     /// When the last entry was appended, in milliseconds since the Unix epoch.
     pub last_appended_at_ms: i64,

@@ -43,14 +43,18 @@ async fn planned(cluster: &Cluster, lost: &[NodeId]) -> RecoveryPlan {
     ask(cluster, &question).await.unwrap()
 }
 
-async fn recover(cluster: &Cluster, lost: &[NodeId]) -> RecoveryPlan {
+pub(crate) async fn recover(cluster: &Cluster, lost: &[NodeId]) -> RecoveryPlan {
     planned(cluster, lost).await;
     let plan = ask(cluster, &request(true, lost)).await.unwrap();
     assert_eq!(plan.blocked_total, 0, "{plan:?}");
     plan
 }
 
-fn origin_of(plan: &RecoveryPlan, topic: &str, partition: u32) -> Option<RecoveryOrigin> {
+pub(crate) fn origin_of(
+    plan: &RecoveryPlan,
+    topic: &str,
+    partition: u32,
+) -> Option<RecoveryOrigin> {
     let of = CopyOf::Partition(topic_name(topic), floe_model::PartitionIndex(partition));
     let group = plan.groups.iter().find(|it| it.of.as_ref() == Some(&of));
     group.map(|group| group.origin.clone())
@@ -103,7 +107,7 @@ fn values_in(batch: &floe_record::StampedBatch) -> Vec<String> {
 }
 
 /// Waits until the running replicas of every Raft group have the same log.
-async fn replicated(cluster: &Cluster) {
+pub(crate) async fn replicated(cluster: &Cluster) {
     eventually("equal logs", async || {
         let replicas = cluster.brokers().into_iter().flat_map(|it| it.replicas());
         let replicas = replicas.filter(|raft| raft.id() != RaftGroupId::METADATA);
@@ -137,7 +141,7 @@ fn coordinator_nodes(cluster: &Cluster, node: NodeId) -> Vec<NodeId> {
 }
 
 /// Moves the first partition of a topic to these nodes.
-async fn place(cluster: &Cluster, topic: &TopicInfo, nodes: &[NodeId]) {
+pub(crate) async fn place(cluster: &Cluster, topic: &TopicInfo, nodes: &[NodeId]) {
     let broker = cluster.brokers().remove(0);
     let partition = topic.partitions[0].partition;
     let moved = broker.move_replicas(&topic.name, partition, Some(nodes.to_vec()), PATIENCE);

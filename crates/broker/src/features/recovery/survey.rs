@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_metadata::{NodeRegistration, Replica, State};
-use floe_model::{NodeId, NodeUuid, RaftGroupId};
+use floe_model::{NodeId, NodeUuid, Offset, RaftGroupId};
 use floe_raft::{RaftGroup, RoleState, Voter, survivor};
 use floe_rpc::{ClusterReply, ClusterRequest, ReplicaSurvey, SurveyedLog, SurveyedReplica};
 use futures::future::join_all;
@@ -155,7 +155,10 @@ fn describe(core: &Core, state: &State, group: RaftGroupId, is_withheld: bool) -
         return SurveyedReplica::Unusable;
     }
 
-    let compacted_end = log.compacted_end().unwrap_or_default();
+    // A recovery aborts the open transactions, although their commits may have been acknowledged.
+    let partition = core.partitions.by_group(group);
+    let stable_end = partition.map_or(Offset::ZERO, |partition| partition.last_stable_offset());
+
     let ids_of = |voters: &Vec<Voter>| voters.iter().map(|voter| voter.replica_id).collect();
     let voter_sets = raft.as_ref().map(RaftGroup::voter_sets).unwrap_or_default();
     let role = raft.map(|raft| raft.role().state);
@@ -165,7 +168,7 @@ fn describe(core: &Core, state: &State, group: RaftGroupId, is_withheld: bool) -
         term: survivor::term_of(&log),
         last_log_id,
         end: survivor::end_offset(&log),
-        confirmed_end: log.high_watermark().max(compacted_end),
+        confirmed_end: stable_end.max(log.compacted_end().unwrap_or_default()),
         last_appended_at_ms: log.last_appended_at_ms(),
         voter_sets: voter_sets.iter().map(ids_of).collect(),
         is_leader: matches!(role, Some(RoleState::Leader { .. } | RoleState::Fenced)),

@@ -4,6 +4,7 @@ mod backups;
 mod coordinator;
 mod failures;
 mod kept_offsets;
+mod lost_disks;
 mod lost_records;
 mod offsets;
 mod partitions;

@@ -166,7 +166,8 @@ fn explain_losses(document: &RecoveryDocument, is_accepted: bool) {
 
     if document.groups.iter().any(|row| row.end.is_some()) {
         say(
-            "records below CONFIRMED are safe, those up to END are kept but may differ from acknowledged ones,              and any later ones are lost",
+            "records below CONFIRMED are safe, those up to END are kept but may differ from acknowledged ones, \
+             and any later ones are lost",
         );
     }
     if document.groups.iter().any(|row| row.from == "empty") {
