@@ -10,11 +10,11 @@ mod access;
 mod admin;
 mod chaos;
 mod clients;
+mod cluster;
 mod detail;
 mod findings;
 mod fingerprints;
 mod group;
-mod init;
 mod latest;
 mod mirrors;
 mod node_details;
@@ -30,7 +30,6 @@ mod topic_defaults;
 mod topic_details;
 mod topic_restore;
 mod transaction;
-mod upgrade;
 
 pub use access::{
     AccessEdits, AccessQuestion, AccessReport, AclListing, LetThroughInfo, QuotaInfo, UserInfo,
@@ -53,7 +52,6 @@ pub use group::{
     GroupHeartbeat, GroupHeartbeatReply, GroupListing, GroupMember, GroupPhase, JoinGroup,
     JoinGroupReply, LeaveGroup,
 };
-pub use init::InitOutcome;
 pub use latest::{
     CompactionBounds, KeySelection, Latest, LatestPage, LatestRecord, LocateKeys, OversizedRecord,
 };
@@ -103,7 +101,7 @@ pub use transaction::{
     StageOffsets, TransactionInfo, TransactionPhase, TransactionalProduce, TransactionsPage,
 };
 
-pub use upgrade::{ClusterLevel, NodeLevel, UpgradeCluster};
+pub use cluster::{ClusterLevel, InitOutcome, NodeLevel, UpgradeCluster};
 
 use std::fmt;
 

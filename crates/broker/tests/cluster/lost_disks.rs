@@ -286,6 +286,7 @@ async fn named_nodes_must_be_off_and_their_disks_never_return() {
         }
     })
     .await;
+    drop(broker);
     cluster.heal();
 
     cluster.stop_node(survivor).await;

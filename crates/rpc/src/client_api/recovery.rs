@@ -140,7 +140,14 @@ mod tests {
             wire::encode(&Tagged::new(&plan)),
         ];
         let encoded = encoded.map(|bytes| to_hex(&bytes.unwrap()));
-        assert_eq!(encoded, ["GOLDEN1", "GOLDEN2"]);
+        assert_eq!(
+            encoded,
+            [
+                "010a03010105020102070101",
+                "01630202010204541b0203010103040d0102020112040201100602010e060201040801010f020301010304010206020104080101\
+                 0f0203010103040103060201040801011702030101030409040202010504020106060201040801010601040801010a0103"
+            ]
+        );
         assert_eq!(Tagged::new(&plan).read().unwrap(), plan);
     }
 }

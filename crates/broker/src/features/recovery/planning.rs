@@ -52,33 +52,40 @@ pub(super) async fn plan(
     without_bucket: bool,
 ) -> Result<Vec<PlannedGroup>, Error> {
     let mut slices = Slices::default();
-    let mut leaderless = Vec::new();
+    let is_affected =
+        |set: &ReplicaSet| state.has_lost_replica(set) || state.recovery(set.raft_group).is_some();
+
+    // A leader may not have noticed yet that its followers are gone.
+    let mut suspects = Vec::new();
     for set in state.replica_sets() {
         slices.visit(1).await;
-        let is_recovering = state.recovery(set.raft_group).is_some();
-        if is_recovering || core.availability(state, set).leader.is_none() {
-            leaderless.push(set);
+        if is_affected(set) || core.availability(state, set).leader.is_none() {
+            suspects.push(set);
         }
     }
 
-    let may_need_backup =
-        |set: &&ReplicaSet| state.has_lost_replica(set) || state.recovery(set.raft_group).is_some();
-    let backups = if !without_bucket && leaderless.iter().any(may_need_backup) {
-        read_backups(core, state).await?
-    } else {
-        Backups::default()
-    };
-
-    let groups: Vec<_> = leaderless.iter().map(|set| set.raft_group).collect();
-    let planner = Planner {
+    let groups: Vec<_> = suspects.iter().map(|set| set.raft_group).collect();
+    let mut planner = Planner {
         core,
         state,
         survey: Survey::take(core, state, &groups).await,
-        backups,
+        backups: Backups::default(),
     };
 
+    let mut stopped = Vec::new();
+    for set in suspects {
+        slices.visit(1).await;
+        if !planner.can_continue(set) {
+            stopped.push(set);
+        }
+    }
+
+    if !without_bucket && stopped.iter().any(|set| is_affected(set)) {
+        planner.backups = read_backups(core, state).await?;
+    }
+
     let mut planned = Vec::new();
-    for set in leaderless {
+    for set in stopped {
         slices.visit(1).await;
         planned.extend(planner.plan_group(set));
     }
@@ -116,7 +123,13 @@ async fn list_backups(store: BackupStore<'_>, marker: u64) -> Result<Backups, Ba
 }
 
 impl Planner<'_> {
-    /// Returns `None` if the group needs no recovery.
+    fn can_continue(&self, set: &ReplicaSet) -> bool {
+        let founders: Vec<_> = set.founding.iter().map(|it| it.replica_id).collect();
+        self.state.recovery(set.raft_group).is_none()
+            && verdict::can_continue(&self.remaining(set), &founders)
+    }
+
+    /// Plans a group that cannot continue. Returns `None` if no lost disk is the reason.
     fn plan_group(&self, set: &ReplicaSet) -> Option<PlannedGroup> {
         let state = self.state;
         let group = set.raft_group;
@@ -136,10 +149,6 @@ impl Planner<'_> {
 
         let remaining = self.remaining(set);
         let earlier = state.recovery(group);
-        let founders: Vec<_> = set.founding.iter().map(|it| it.replica_id).collect();
-        if earlier.is_none() && verdict::can_continue(&remaining, &founders) {
-            return None;
-        }
         if let Some(blockers) = verdict::blockers(&remaining) {
             planned.report.origin = RecoveryOrigin::Blocked(blockers);
             return Some(planned);

@@ -184,7 +184,14 @@ fn golden_bytes_of_the_steps() {
 
     let steps = [give_up(&[3]), plan, complete(&state)];
     let encoded = steps.map(|step| floe_model::to_hex(&encode(&step)));
-    assert_eq!(encoded, ["GOLDEN1", "GOLDEN2", "GOLDEN3"]);
+    assert_eq!(
+        encoded,
+        [
+            "01310001030303030303030303030303030303030301",
+            "01310101fbe80303fb0004fb0104fb020400000100fb0004fc47420f00",
+            "01310201fbe803fb0004010101010101010101010101010101010100fb0004fc47420f00fc8e841e0009"
+        ]
+    );
 }
 
 #[test]

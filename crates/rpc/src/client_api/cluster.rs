@@ -1,8 +1,33 @@
-//! Messages about the cluster's feature level, which selects the formats that all nodes must
+//! Messages that create the cluster, and that raise its feature level, which selects the formats that all nodes must
 //! support.
 
-use floe_model::{Level, NodeId};
+use floe_model::{ClusterId, Level, NodeId};
 use serde::{Deserialize, Serialize};
+
+/// The result of asking nodes with `cluster.bootstrap = "manual"` to create their cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum InitOutcome {
+    /// This request created the cluster.
+    Created {
+        /// The new cluster.
+        cluster_id: ClusterId,
+    },
+    /// Nothing was created, because a node already belongs to a cluster.
+    Exists {
+        /// That node.
+        member: NodeId,
+    },
+    /// Nothing was created, because a seed node did not respond.
+    SeedUnavailable {
+        /// The seed node.
+        seed: NodeId,
+        /// Its peer address.
+        address: String,
+        /// Why it did not respond, as text for people.
+        why: String,
+    },
+}
 
 /// A request to raise the cluster's feature level.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
