@@ -6,7 +6,7 @@ import logging
 import time
 from collections.abc import Callable
 
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 from launcher.cluster import check
 
@@ -24,23 +24,24 @@ class Auditor:
     def __init__(self, servers: str, ledger: Ledger) -> None:
         self.servers = servers
         self.ledger = ledger
-        self._admin = AdminClient(connection_settings(servers) | {"logger": logging.getLogger("clients")})
 
     def check_offsets(self) -> bool:
         """Checks the groups' committed offsets, and returns whether all of them could be read."""
-        self._admin.poll(0)
         return all([self._check_offsets_of(topic) for topic in WRITTEN])
 
     def _check_offsets_of(self, topic: str) -> bool:
+        """A consumer that does not join the group asks, because librdkafka's admin client keeps asking a former coordinator."""
         floors = {place: account.committed_offset for place, account in self.ledger.accounts.items() if place.topic == topic}
-        request = ConsumerGroupTopicPartitions(topic, [TopicPartition(*place) for place in floors])
+        consumer = Consumer(consumer_settings(self.servers, topic))
         try:
-            answer = self._admin.list_consumer_group_offsets([request], require_stable=True, request_timeout=CALL_S)[topic].result()
+            answer = consumer.committed([TopicPartition(*place) for place in floors], CALL_S)
         except KafkaException as error:
             logging.info("the offsets of the group %s are unavailable: %s", topic, error)
             return False
+        finally:
+            consumer.close()
 
-        offsets = {place_of(item): max(item.offset, 0) for item in answer.topic_partitions if not item.error}
+        offsets = {place_of(item): max(item.offset, 0) for item in answer if not item.error}
         for place, offset in offsets.items():
             self.ledger.check_committed(place, offset, floors[place])
         return offsets.keys() == floors.keys()
@@ -65,6 +66,7 @@ class Auditor:
                     progressed_at = time.monotonic()
                 elif message.error().code() == KafkaError._PARTITION_EOF:
                     unfinished.discard(place)
+                    progressed_at = time.monotonic()
                 else:
                     check_read_error(message)
 
@@ -75,5 +77,6 @@ class Auditor:
         if not starts:
             return True
 
-        answers = self._admin.delete_records([TopicPartition(*place, offset) for place, offset in starts.items()], request_timeout=3 * CALL_S)
+        admin = AdminClient(connection_settings(self.servers) | {"logger": logging.getLogger("clients")})
+        answers = admin.delete_records([TopicPartition(*place, offset) for place, offset in starts.items()], request_timeout=3 * CALL_S)
         return not any([answer.exception() for answer in answers.values()])

@@ -13,6 +13,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable
+from concurrent.futures import Future
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
@@ -218,6 +219,24 @@ def read_as_member(clients: Clients, topic: str, settings: dict[str, Any]) -> No
     member.consumer.close()
 
 
+def send_offsets(producer: Any, offsets: list[Any], group: Any) -> None:
+    """librdkafka ignores the timeout if the group's coordinator has left the metadata, and waits until another connection changes:
+    https://github.com/confluentinc/librdkafka/issues/5511. Such a call is abandoned, and the next instance fences its producer."""
+    outcome: Future[None] = Future()
+
+    def call() -> None:
+        try:
+            outcome.set_result(producer.send_offsets_to_transaction(offsets, group, CALL_S))
+        except Exception as failure:
+            outcome.set_exception(failure)
+
+    threading.Thread(target=call, daemon=True).start()
+    try:
+        outcome.result(2 * CALL_S)
+    except TimeoutError as failure:
+        raise KafkaException(KafkaError(KafkaError._TIMED_OUT, "send_offsets_to_transaction has ignored its timeout")) from failure
+
+
 class Copier:
     """Copies the orders exactly once. Whatever becomes of a transaction, a new instance can resume at the committed offsets."""
 
@@ -266,7 +285,7 @@ class Copier:
                 producer.produce(COPIES, value, partition=source.partition)
 
         offsets = member.offsets()
-        producer.send_offsets_to_transaction(offsets, member.consumer.consumer_group_metadata(), CALL_S)
+        send_offsets(producer, offsets, member.consumer.consumer_group_metadata())
         if is_aborted:
             # An abort discards the records that have not been sent.
             producer.flush(CALL_S)

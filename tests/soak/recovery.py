@@ -14,12 +14,12 @@ from dataclasses import dataclass
 
 from launcher.cluster import check
 
-from .clients import ROUND_S
 from .drive import PowerCut
 from .ledger import Place
 from .machines import NODES, zone_of
 from .output import say
 from .soak import Soak
+from .topics import WRITTEN
 
 RETRY_S = 5
 
@@ -52,29 +52,35 @@ def lose_two_disks(soak: Soak, rng: random.Random) -> Counter[str]:
     soak.heal()
     soak.wait(machines.is_fully_replicated, "all replicas are equal")
 
-    replicas = {Place(row["topic"], row["partition"]): set(row["replicas"]) for row in machines.ask("cluster", "partitions")}
-    voters = {row["id"] for row in machines.ask("node", "list") if row["votes"]}
+    replicas = {Place(row["topic"], row["partition"]): set(row["replicas"]) for row in soak.ask("cluster", "partitions")}
+    voters = {row["id"] for row in soak.ask("node", "list") if row["votes"]}
     victims = choose_victims(list(replicas.values()), voters, rng)
     loss_floors = {place: account.acknowledged for place, account in soak.ledger.accounts.items() if replicas[place].issuperset(victims.lost)}
     say(f"  node {victims.lagging} falls behind, and then the nodes {victims.lost} lose their disks, and {len(loss_floors)} partitions their majority")
 
-    destroy(soak, victims)
+    doomed = [place for place in loss_floors if place.topic in WRITTEN and victims.lagging in replicas[place]]
+    destroy(soak, victims, doomed)
     soak.wait(lambda: are_offline(soak, loss_floors, victims), "the partitions that have lost their majority are offline")
     recover(soak)
 
     soak.wait(machines.is_fully_replicated, "all replicas are equal")
     audit = soak.read_back(loss_floors)
+    check(audit.excused_records >= len(doomed), f"{len(doomed)} partitions had records only on the lost disks, but only {audit.excused_records} records are gone")
+
     soak.start_clients()
     return Counter({"recovered partitions": len(loss_floors), "records that a recovery was allowed to lose, and lost": audit.excused_records})
 
 
-def destroy(soak: Soak, victims: Victims) -> None:
+def destroy(soak: Soak, victims: Victims, doomed: Collection[Place]) -> None:
+    """Each doomed partition first acknowledges a record that only the two disks have."""
     machines = soak.machines
     soak.start_clients(with_groups=False)
     soak.run_for(RETRY_S)
     machines.cut_power([victims.lagging], PowerCut())
-    # This leaves the time for the elections, and then for a record in each partition.
-    soak.run_for(2 * ROUND_S)
+
+    accounts = soak.ledger.accounts
+    sent = {place: accounts[place].sent for place in doomed}
+    soak.wait(lambda: all(accounts[place].acknowledged > sent[place] for place in doomed), "the lagging node has missed a record of each partition")
 
     machines.cut_power(victims.lost, PowerCut())
     soak.stop_clients()

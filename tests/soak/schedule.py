@@ -19,7 +19,8 @@ from .recovery import can_recover
 from .soak import Soak
 from .topics import WRITTEN
 
-ATTEMPTS = 3
+# About every fourth power cut of a single node loses nothing, and a long run has dozens.
+ATTEMPTS = 10
 EVENTS = ("commits with the classic protocol", "commits with the consumer protocol", "committed transactions", "aborted transactions")
 
 

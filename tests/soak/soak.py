@@ -9,6 +9,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import Any
 
 from launcher.cluster import attempts, check, until
 
@@ -66,6 +67,18 @@ class Soak:
             if unless():
                 return
 
+    def ask(self, *arguments: object) -> Any:
+        """Repeats a `floe` command until it succeeds, and returns its JSON output."""
+        answer = None
+
+        def has_answered() -> bool:
+            nonlocal answer
+            answer = self.machines.try_ask(*arguments)
+            return answer is not None
+
+        self.wait(has_answered, f"floe {' '.join(map(str, arguments))} succeeds")
+        return answer
+
     def heal(self) -> float:
         return self.wait(self.machines.is_healthy, "all nodes are ready and all partitions are fully replicated")
 
@@ -96,6 +109,7 @@ class Soak:
         self.wait(lambda: all(account.acknowledged == account.sent for account in accounts.values()), "all records are acknowledged", pause_s=0.2)
 
         consumed = [place for place in accounts if place.topic in topics.WRITTEN]
+        self.wait(lambda: all(accounts[place].consumed == accounts[place].sent for place in consumed), "the groups have read all records", pause_s=0.2)
         self.wait(lambda: auditor.check_offsets() and all(map(self.ledger.has_caught_up, consumed)), "the groups have committed all records")
 
         for partition in range(topics.TRANSACTIONAL_PARTITIONS):
