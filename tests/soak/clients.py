@@ -8,12 +8,12 @@ Each client has a thread, reports to the ledger, and outlasts every fault. An er
 import functools
 import itertools
 import logging
+import queue
 import random
 import threading
 import time
 from collections import Counter
 from collections.abc import Callable
-from concurrent.futures import Future
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
@@ -222,19 +222,24 @@ def read_as_member(clients: Clients, topic: str, settings: dict[str, Any]) -> No
 def send_offsets(producer: Any, offsets: list[Any], group: Any) -> None:
     """librdkafka ignores the timeout if the group's coordinator has left the metadata, and waits until another connection changes:
     https://github.com/confluentinc/librdkafka/issues/5511. Such a call is abandoned, and the next instance fences its producer."""
-    outcome: Future[None] = Future()
+    # The queue carries the error and not its exception, whose traceback would keep the producer and its connections alive.
+    errors: queue.SimpleQueue[Any] = queue.SimpleQueue()
 
     def call() -> None:
         try:
-            outcome.set_result(producer.send_offsets_to_transaction(offsets, group, CALL_S))
-        except Exception as failure:
-            outcome.set_exception(failure)
+            producer.send_offsets_to_transaction(offsets, group, CALL_S)
+            errors.put(None)
+        except KafkaException as failure:
+            errors.put(failure.args[0])
 
     threading.Thread(target=call, daemon=True).start()
     try:
-        outcome.result(2 * CALL_S)
-    except TimeoutError as failure:
-        raise KafkaException(KafkaError(KafkaError._TIMED_OUT, "send_offsets_to_transaction has ignored its timeout")) from failure
+        error = errors.get(timeout=2 * CALL_S)
+    except queue.Empty:
+        error = KafkaError(KafkaError._TIMED_OUT, "send_offsets_to_transaction has ignored its timeout")
+
+    if error is not None:
+        raise KafkaException(error)
 
 
 class Copier:

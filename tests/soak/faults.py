@@ -13,7 +13,7 @@ import os
 import random
 import signal
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from pathlib import Path
@@ -101,15 +101,14 @@ def fail_writeback(soak: Soak, nodes: Sequence[int], rng: random.Random) -> Coun
     evicts = {node: rng.random() < 0.5 for node in nodes}
     keeps_power = {node for node in nodes if rng.random() < 0.5}
 
-    # All replicas of these partitions are hit, as far as they are on the nodes.
-    segments = {node: recent_segments(machines.data_directory(node)) for node in nodes}
-    newest_first = itertools.chain.from_iterable(itertools.zip_longest(*segments.values()))
-    groups = list(dict.fromkeys(segment.parent.name for segment in newest_first if segment))[:FAILED_SEGMENTS]
-
     effects: Counter[str] = Counter()
-    for node in nodes:
-        chosen = [segment for segment in segments[node] if segment.parent.name in groups]
-        effects += fail_segments(soak, node, chosen, evicts[node])
+
+    def has_failed() -> bool:
+        effects.update(fail_recent_segments(soak, evicts))
+        return bool(effects)
+
+    # Only a segment with unsynced writes can fail, and at times there is none.
+    soak.wait(has_failed, "a write of a segment has failed", pause_s=2)
 
     # A node that has not noticed the errors gets the time to checkpoint the segments, and then loses its page cache.
     soak.run_for(2 * CHECKPOINT_INTERVAL_S, unless=lambda: machines.may_exit.isdisjoint(machines.nodes))
@@ -122,6 +121,19 @@ def fail_writeback(soak: Soak, nodes: Sequence[int], rng: random.Random) -> Coun
     for node in exited & keeps_power:
         machines.start_node(node)
     return effects + losses if effects["segments whose sync failed"] else Counter()
+
+
+def fail_recent_segments(soak: Soak, evicts: Mapping[int, bool]) -> Counter[str]:
+    """Hits all replicas of the most recently written partitions, as far as they are on the nodes in `evicts`."""
+    segments = {node: recent_segments(soak.machines.data_directory(node)) for node in evicts}
+    newest_first = itertools.chain.from_iterable(itertools.zip_longest(*segments.values()))
+    groups = list(dict.fromkeys(segment.parent.name for segment in newest_first if segment))[:FAILED_SEGMENTS]
+
+    effects: Counter[str] = Counter()
+    for node, candidates in segments.items():
+        chosen = [segment for segment in candidates if segment.parent.name in groups]
+        effects += fail_segments(soak, node, chosen, evicts[node])
+    return effects
 
 
 def recent_segments(data_directory: Path) -> list[Path]:
