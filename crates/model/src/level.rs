@@ -99,6 +99,8 @@ impl Level {
     pub const GROUP_RECOVERY: Self = Self(19);
     /// A new disk waits for consent if a Raft group has no majority without the old one.
     pub const GUARDED_REPLACEMENTS: Self = Self::GROUP_RECOVERY;
+    /// After a repair, the leader of a partition replaces the states of all replicas with its own.
+    pub const ALIGNED_STATES: Self = Self::GROUP_RECOVERY;
     /// The newest that this build reads and writes.
     pub const NEWEST: Self = Self::GROUP_RECOVERY;
 

@@ -7,6 +7,7 @@
 //! Kind 6 (replacing the manifest) has the log start offset i64 and a manifest.
 //! From feature level 14 on, kind 7 has the steps of share groups, and from level 15 on, kind 8 a step of a mirror.
 //! From feature level 18 on, kind 9 (closing) has a version u64 of the metadata.
+//! From feature level 19 on, kind 10 (alignment) has a part of the leader's state.
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use floe_record::{Entry, EntryBody};
 use floe_remote::{Manifest, RemoteObject};
 
 use super::MirrorStep;
+use super::state::StatePart;
 
 const VERSION: u8 = 1;
 const TRIM_BEFORE: u8 = 1;
@@ -29,6 +31,7 @@ const REPLACE_MANIFEST: u8 = 6;
 const SHARE: u8 = 7;
 const MIRROR: u8 = 8;
 const CLOSE: u8 = 9;
+const ALIGN: u8 = 10;
 
 /// A point in the history of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +93,8 @@ pub(crate) enum Control {
     Mirror(u64, MirrorStep),
     /// Refuses producers until the leader has this version of the metadata, and then for as long as the topic is closed.
     Close(u64),
+    /// Adds a part of the leader's state. After the last part, that state replaces the replica's own.
+    Align(StatePart),
 }
 
 impl Control {
@@ -120,12 +125,17 @@ impl Control {
             | Self::Mirror(_, MirrorStep::End)
             | Self::Close(_)
             | Self::DropLocalBefore(_) => OnFullDisk::Accept,
-            Self::Share(_) | Self::Mirror(..) => OnFullDisk::Refuse,
+            Self::Share(_) | Self::Mirror(..) | Self::Align(_) => OnFullDisk::Refuse,
         }
     }
 
     pub(crate) fn encode(&self) -> Bytes {
         match *self {
+            Self::Align(ref part) => {
+                let mut bytes = vec![VERSION, ALIGN];
+                part.encode_into(&mut bytes);
+                bytes.into()
+            }
             Self::Close(version) => [&[VERSION, CLOSE][..], &version.to_le_bytes()]
                 .concat()
                 .into(),
@@ -178,6 +188,7 @@ impl Control {
     /// Returns `None` if this build does not know the command.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes {
+            [VERSION, ALIGN, part @ ..] => StatePart::decode(part).map(Self::Align),
             [VERSION, CLOSE, version @ ..] => {
                 Some(Self::Close(u64::from_le_bytes(version.try_into().ok()?)))
             }

@@ -138,6 +138,7 @@ impl StateMachine for PartitionMachine {
             | Control::Share(_)
             | Control::Mirror(..)
             | Control::Close(_)
+            | Control::Align(_)
             | Control::ForgetProducers(_)
             | Control::Uploaded { .. }
             | Control::ReplaceManifest { .. } => None,

@@ -332,6 +332,19 @@ impl Partition {
         epoch: LeaderEpoch,
         control: Control,
     ) -> Result<(), Error> {
+        let released = async {
+            while self.sequencer.lock().is_held {
+                tokio::time::sleep(CONTROL_RETRY).await;
+            }
+        };
+        let waited = tokio::time::timeout(CONTROL_LIMIT, released).await;
+        waited.map_err(|_| Error::Timeout)?;
+
+        self.propose_control(epoch, &control).await
+    }
+
+    /// Like [`Self::control_in`], but does not wait for an alignment of the replicas.
+    async fn propose_control(&self, epoch: LeaderEpoch, control: &Control) -> Result<(), Error> {
         let proposal = Proposal::Control(control.encode(), control.on_full_disk());
         let applied = tokio::time::timeout(CONTROL_LIMIT, async {
             loop {

@@ -140,6 +140,8 @@ pub(crate) struct Sequencer {
     /// While producers are slowed down for the log cleaner, the bytes that may still be proposed. An entry is never
     /// split, so the value can become negative.
     allowance_bytes: Option<i32>,
+    /// Set while the leader writes its state into the log. Queued batches and other commands wait until it has finished.
+    pub(super) is_held: bool,
     /// Whether the partition's proposer runs.
     pub(super) has_proposer: bool,
 }

@@ -1,8 +1,10 @@
 //! Runs the scrub and the healing of damaged files, and tells the storage which nodes hold the other replicas.
+//! After a repair, it also aligns the states of the replicas.
 //!
 //! Healing needs neither a leader nor the controller. It must work before the metadata replica has opened, because the
 //! damage may be in that replica.
 
+mod alignment;
 mod findings;
 mod metrics;
 
@@ -22,7 +24,7 @@ use crate::features::tables::indexing::check_key_files;
 use crate::metadata;
 use crate::metadata::MetadataMachine;
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
-use crate::partition::PartitionMachine;
+use crate::partition::{PartitionEvent, PartitionMachine, Schedule};
 use crate::report::findings::{Findings, Subject};
 use crate::report::gauges::Scrape;
 
@@ -35,6 +37,8 @@ const RETRY: Duration = Duration::from_millis(100);
 pub(crate) struct Healing {
     core: Arc<Core>,
     tables: Arc<Tables>,
+    /// The partitions whose replicas may have to be aligned.
+    alignments: Schedule,
 }
 
 impl Healing {
@@ -42,6 +46,7 @@ impl Healing {
         Arc::new(Self {
             core: Arc::clone(core),
             tables: Arc::clone(tables),
+            alignments: Schedule::default(),
         })
     }
 }
@@ -49,6 +54,17 @@ impl Healing {
 impl Feature for Healing {
     fn start(self: Arc<Self>) {
         self.core.spawn_until_stop(run(Arc::clone(&self)));
+        self.core
+            .spawn_until_stop(alignment::run(Arc::clone(&self)));
+    }
+
+    fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
+        if matches!(
+            event,
+            PartitionEvent::Opened | PartitionEvent::LeadershipChanged
+        ) {
+            self.alignments.now(group);
+        }
     }
 
     fn metrics(&self, scrape: &mut Scrape<'_>) {

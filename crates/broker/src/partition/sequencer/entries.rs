@@ -18,7 +18,8 @@ const _: () = assert!(SHARED_ENTRY_BYTES_MAX < ENTRY_BYTES_MAX);
 impl Sequencer {
     /// From when on the next entry may be proposed, or `None` if the passing of time alone does not allow one.
     pub(in crate::partition) fn next_entry_at(&self) -> Option<Duration> {
-        if self.queue.is_empty() || self.allowance_bytes.is_some_and(|bytes| bytes <= 0) {
+        let is_throttled = self.allowance_bytes.is_some_and(|bytes| bytes <= 0);
+        if self.queue.is_empty() || is_throttled || self.is_held {
             return None;
         }
 
@@ -34,6 +35,11 @@ impl Sequencer {
         }
 
         self.pace.next_at(LANES, self.entries_in_flight)
+    }
+
+    /// Whether a proposed entry has no outcome yet.
+    pub(in crate::partition) fn has_entry_in_flight(&self) -> bool {
+        self.entries_in_flight > 0
     }
 
     /// Allows only `bytes` more to be proposed, less any excess over the previous allowance. `None` removes the limit.

@@ -8,9 +8,9 @@
 //! compaction marks, and section 2 the transactions. Section 3 holds an offset i64, below which the markers of aborted
 //! transactions are left to earlier state files. Section 4 holds the forgotten producers, section 5 the remote
 //! manifest, section 6 the share groups, section 7 the mirror, section 8 the term u64 from which the log was
-//! restored, and section 9 the version u64 of its last closing. A section is written only once its feature is in use,
-//! and a state without sections is written as version 1. A partition that uses no newer feature
-//! therefore stays readable for older releases.
+//! restored, section 9 the version u64 of its last closing, and section 10 the alignment after a repair. A section is
+//! written only once its feature is in use, and a state without sections is written as version 1. A partition that
+//! uses no newer feature therefore stays readable for older releases.
 //!
 //! The encoding has no checksum, because the journal adds one to every state file.
 
@@ -26,7 +26,7 @@ use floe_remote::Manifest;
 
 use super::control::CompactionMarks;
 use super::producer::{ForgottenProducers, KeptBatch, Producer, Producers};
-use super::state::PartitionState;
+use super::state::{Alignment, PartitionState};
 use super::transactions::{AbortedList, Transactions};
 
 const WITHOUT_SECTIONS: u8 = 1;
@@ -49,6 +49,8 @@ const MIRROR: u16 = 7;
 const RESTORED: u16 = 8;
 /// The number of the section with the version of the metadata that last closed the topic.
 const CLOSED: u16 = 9;
+/// The number of the section with the alignment of the replicas after a repair.
+const ALIGNMENT: u16 = 10;
 
 /// Why an encoded partition state cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -109,6 +111,9 @@ fn encode_with(state: &PartitionState, mut sections: Vec<(u16, Vec<u8>)>) -> Byt
     if state.closed_at_version > 0 {
         sections.push((CLOSED, state.closed_at_version.to_le_bytes().to_vec()));
     }
+    if let Some(alignment) = &state.alignment {
+        sections.push((ALIGNMENT, alignment.encode()));
+    }
 
     let mut out = Vec::with_capacity(64 + state.epochs.len() * 12);
     out.put_u8(if sections.is_empty() {
@@ -159,7 +164,7 @@ fn sections(state: &PartitionState, saved_before: Offset) -> Vec<(u16, Vec<u8>)>
     if state.compaction != CompactionMarks::default() {
         sections.push((COMPACTION, state.compaction.encode()));
     }
-    let aborted = state.transactions.aborted.omitting_before(saved_before);
+    let aborted = state.aborted_to_save(saved_before);
     if !state.transactions.is_empty() {
         sections.push((TRANSACTIONS, state.transactions.encode(&aborted)));
     }
@@ -192,6 +197,7 @@ fn read_section(rest: &mut &[u8], state: &mut PartitionState) -> Result<(), Snap
         CLOSED => {
             state.closed_at_version = u64::from_le_bytes(body.try_into().map_err(|_| unreadable)?);
         }
+        ALIGNMENT => state.alignment = Some(Alignment::decode(body).ok_or(unreadable)?.into()),
         // Skipping an unknown section would lose its data and make the replicas diverge.
         _ => return Err(unreadable),
     }

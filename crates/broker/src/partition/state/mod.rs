@@ -5,10 +5,12 @@
 //! - The state is a pure function of the committed entries and reads no clock, so it is equal on all replicas
 //!   at the same log index. However, each replica forgets the aborted transactions below the compaction mark on its
 //!   own, once its cleaner has removed their records, and its list of forgotten producers may be incomplete.
+//!   After a repair, the states are equal only from their alignment on.
 //! - The compaction mark never passes the first offset of an open transaction.
 //! - The log start offset never decreases and never passes the high watermark.
 //! - Log time, the latest timestamp of an applied entry, never decreases.
 
+mod alignment;
 mod mirror;
 mod tiers;
 
@@ -19,6 +21,7 @@ use floe_queue::SharePartitions;
 use floe_record::{Entry, EntryBody, StampedBatch, read_gap, read_marker};
 use floe_remote::Manifest;
 
+pub(super) use self::alignment::{Alignment, StatePart};
 pub(crate) use self::mirror::{MirrorState, MirrorStep};
 use super::control::{CompactionMarks, Control, LogPoint};
 use super::producer::{BatchIdentity, IDLE_STEP_MAX_MS, Producers};
@@ -51,6 +54,8 @@ pub(crate) struct PartitionState {
     pub(crate) restored_from: Term,
     /// The version of the metadata that last closed its topic, or 0. A leader with older metadata accepts no producer.
     pub(crate) closed_at_version: u64,
+    /// When the replicas last took the leader's state. It is `None` until a repair or a disaster recovery.
+    pub(crate) alignment: Option<Box<Alignment>>,
 }
 
 floe_model::replicated_fields! {
@@ -58,6 +63,7 @@ floe_model::replicated_fields! {
         producers: Producers,
         epochs: LeaderEpochs,
         restored_from: LeaderEpochs,
+        alignment: LeaderEpochs,
         log_start_offset: LogStarts,
         next_offset: Records,
         log_time_ms: Records,
@@ -78,6 +84,11 @@ impl PartitionState {
 
     /// Applies a committed entry, whose command the caller has decoded with [`Control::of`].
     pub(crate) fn apply_decoded(&mut self, entry: &Entry, command: Option<Control>) {
+        // This comes first, because the leader's state is older than the entry's time and epoch.
+        if let Some(Control::Align(part)) = &command {
+            self.receive_part(entry, part);
+        }
+
         let previous_ms = self.log_time_ms;
         let passed_ms = entry.appended_at_ms.saturating_sub(self.log_time_ms);
         if passed_ms > 0 {
@@ -114,7 +125,7 @@ impl PartitionState {
                 Some(Control::Close(version)) => {
                     self.closed_at_version = self.closed_at_version.max(version);
                 }
-                None => {}
+                Some(Control::Align(_)) | None => {}
             },
             EntryBody::Blank | EntryBody::Membership(_) => {}
         }

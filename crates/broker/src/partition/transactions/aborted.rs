@@ -177,6 +177,24 @@ impl AbortedList {
         self.omitted_before = self.omitted_before.min(earlier.omitted_before);
     }
 
+    /// Takes the transactions whose markers lie below `offset`, and any that this list omits, from `other` instead.
+    pub(in crate::partition) fn keep_earlier(&mut self, other: &Self, offset: Offset) {
+        let boundary = self
+            .omitted_before
+            .map_or(offset, |before| before.max(offset));
+        let earlier = other.iter().take_while(|one| one.marker_offset < boundary);
+        let later = self.iter().skip_while(|one| one.marker_offset < boundary);
+
+        let mut joined = Self {
+            chunks: None,
+            omitted_before: other.omitted_before.map(|before| before.min(boundary)),
+        };
+        for one in earlier.chain(later) {
+            joined.push(*one);
+        }
+        *self = joined;
+    }
+
     /// Removes the transactions whose markers lie below `offset`.
     pub(crate) fn forget_before(&mut self, offset: Offset) {
         self.omitted_before = self.omitted_before.filter(|before| *before > offset);

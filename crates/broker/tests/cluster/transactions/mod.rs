@@ -1,5 +1,6 @@
 //! Transactions on whole nodes.
 
+mod alignment;
 mod backups;
 mod coordinator;
 mod failures;

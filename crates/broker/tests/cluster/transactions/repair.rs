@@ -27,7 +27,7 @@ pub(crate) const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 pub(crate) const ABORT_MARKER: &[u8] = &[8, 0, 0, 0, 0, 28];
 const COMMIT_MARKER: &[u8] = &[8, 0, 0, 0, 1, 28];
 
-fn small_segments(config: &mut NodeConfig) {
+pub(super) fn small_segments(config: &mut NodeConfig) {
     config.journal.partition_segment_bytes = 64 << 10;
 }
 
@@ -81,7 +81,7 @@ pub(crate) async fn repaired(cluster: &Cluster, node: NodeId) -> Repair {
 }
 
 /// Closes the current segment, so that a state file follows what was written so far.
-async fn fill_segment(cluster: &Cluster, key: PartitionKey) {
+pub(super) async fn fill_segment(cluster: &Cluster, key: PartitionKey) {
     for _ in 0..2 {
         cluster
             .produce(key, &batch(&[&"x".repeat(70 << 10)], None))
@@ -89,13 +89,18 @@ async fn fill_segment(cluster: &Cluster, key: PartitionKey) {
     }
 }
 
-async fn values(cluster: &Cluster, key: PartitionKey) -> Vec<String> {
+pub(super) async fn values(cluster: &Cluster, key: PartitionKey) -> Vec<String> {
     let mut values = committed_values(cluster, key).await;
     values.retain(|value| value.len() < 100);
     values
 }
 
-async fn transact(cluster: &Cluster, producer: &mut Producer, key: PartitionKey, value: &str) {
+pub(super) async fn transact(
+    cluster: &Cluster,
+    producer: &mut Producer,
+    key: PartitionKey,
+    value: &str,
+) {
     producer.write(cluster, key, value).await.unwrap();
     let outcome = if value.starts_with("aborted") {
         Abort
