@@ -122,11 +122,6 @@ impl Oracle {
         }
     }
 
-    /// Lets replicas differ in what they remember of the batches in reported gaps.
-    pub fn excuse(&mut self, loss: &floe_jepsen::Loss) {
-        self.states.gaps.clone_from(&loss.gaps);
-    }
-
     /// Compares the replicated state of all nodes.
     pub fn look_at_states(&mut self, servers: &[Server], signals: &Signals, book: &Book) {
         if self.awaits_manifests {

@@ -1,19 +1,15 @@
 //! Checks that replicas have equal state after applying the same entries, and that fencing tokens are never
 //! reused.
 
-mod gaps;
-
 use std::collections::BTreeMap;
 
 use floe_broker::Broker;
-use floe_jepsen::Key;
 use floe_metadata::State;
 use floe_model::{
-    FencingToken, Generation, GroupName, LogIndex, MemberId, Offset, RaftGroupId, ReplicaId,
+    FencingToken, Generation, GroupName, LogIndex, MemberId, RaftGroupId, ReplicaId,
     TopicIdPartition,
 };
 
-use self::gaps::{BegunInGaps, add_around};
 use crate::book::Book;
 use crate::verdict::Fnv64;
 
@@ -29,9 +25,6 @@ pub struct States {
     /// Replicas whose state differed from the others' at the last check.
     suspects: BTreeMap<(RaftGroupId, ReplicaId), (LogIndex, u64)>,
     compared: u64,
-    /// The offsets that a recovery has reported as lost on all replicas.
-    pub(super) gaps: BTreeMap<Key, Vec<(Offset, Offset)>>,
-    begun_in_gaps: BTreeMap<RaftGroupId, BegunInGaps>,
 }
 
 impl States {
@@ -43,7 +36,7 @@ impl States {
     pub(super) fn compare(&mut self, broker: &Broker, book: &Book) {
         for state in broker.replicated_states() {
             let (group, applied) = (state.group, state.applied);
-            let digest = self.digest(&broker.metadata_state(), group, &state.bytes);
+            let digest = digest_of(&state.bytes);
             let known = self.digests.entry(group).or_default();
             let (first, replica) = *known.entry(applied).or_insert((digest, state.replica_id));
             let suspect = (group, state.replica_id);
@@ -62,32 +55,6 @@ impl States {
             }
         }
         self.check_tokens(&broker.metadata_state(), book);
-    }
-
-    fn digest(&mut self, metadata: &State, group: RaftGroupId, state: &[u8]) -> u64 {
-        let mut digest = Fnv64::default();
-        let Some(gaps) = self.gaps_of(metadata, group).map(<[_]>::to_vec) else {
-            digest.add(state);
-            return digest.0;
-        };
-
-        let begun = self.begun_in_gaps.entry(group).or_default();
-        let known = begun.clone();
-        add_around(&mut digest, state, &gaps, begun);
-
-        // The earlier digests left out other transactions.
-        if *begun != known {
-            self.digests.remove(&group);
-        }
-        digest.0
-    }
-
-    fn gaps_of(&self, state: &State, group: RaftGroupId) -> Option<&[(Offset, Offset)]> {
-        let (topic, partition) = state.partition_of(group)?;
-        let gaps = self
-            .gaps
-            .get(&Key(format!("{}/{}", topic.name, partition.index)))?;
-        gaps.iter().any(|(start, end)| start < end).then_some(gaps)
     }
 
     /// Checks that each token belongs to only one member, and that a partition's tokens increase.
@@ -120,4 +87,10 @@ impl States {
             }
         }
     }
+}
+
+fn digest_of(state: &[u8]) -> u64 {
+    let mut digest = Fnv64::default();
+    digest.add(state);
+    digest.0
 }

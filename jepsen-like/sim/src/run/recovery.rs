@@ -127,7 +127,6 @@ impl Stage {
         book.note(book.new_process(), Action::Loss(loss.clone()));
         // The oracle expects three voters, and that they remember what it has seen.
         (self.oracle, self.is_oracle_paused) = (Oracle::default(), true);
-        self.oracle.excuse(&loss);
         self.signals.report_loss(loss);
         self.nemesis.heal(sim);
 
