@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use floe_broker::NodeConfig;
 use floe_model::NodeId;
-use floe_rpc::{ElectLeaders, TopicInfo};
+use floe_rpc::{ElectLeaders, PartitionKey, TopicInfo};
 
 use crate::findings::finding;
 use crate::harness::{Cluster, batch, create_topic, eventually, key_of, produce};
@@ -65,18 +65,13 @@ async fn leaders_leave_a_full_disk_and_producers_go_on() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_leader_is_replaced_by_a_node_that_was_full_earlier() {
-    // Without a preallocated journal, the full leader could not write at all and would lose an ordinary election.
-    let cluster = Cluster::start_with(3, |config| config.journal.prewrite = true).await;
-    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
-    let leader = cluster.leader(key).await.0;
+/// Leaves all nodes but `leader` with a disk that has space, but was full recently.
+async fn fill_and_free_followers(cluster: &Cluster, key: PartitionKey, leader: NodeId) {
     for follower in cluster.ids().into_iter().filter(|id| *id != leader) {
+        let broker = cluster.broker(follower.0);
+        let full = format!("node {follower}'s disk is full");
+
         cluster.fill_disk(follower);
-        let (broker, full) = (
-            cluster.broker(follower.0),
-            format!("node {follower}'s disk is full"),
-        );
         eventually("a follower's disk to be full", || async {
             // A node checks its free space only while it writes.
             cluster.produce(key, &batch(&["x"], None)).await;
@@ -85,6 +80,40 @@ async fn a_full_leader_is_replaced_by_a_node_that_was_full_earlier() {
         .await;
         cluster.heal();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_leader_is_replaced_by_a_node_that_was_full_earlier() {
+    let cluster = Cluster::start_with(3, |config| config.journal.prewrite = true).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let slow = cluster.leader(key).await.0;
+    let broker = cluster.broker(slow.0);
+    fill_and_free_followers(&cluster, key, slow).await;
+    eventually("the only fit node to be the controller", || async {
+        broker.controller() == Some(slow)
+    })
+    .await;
+
+    cluster.slow_disk(slow, Duration::from_millis(600));
+    eventually("another leader and another controller", || async {
+        drop(produce(&broker, key, batch(&["y"], None)).await);
+        let has_other_controller = broker.controller().is_some_and(|node| node != slow);
+        has_other_controller && cluster.leader(key).await.0 != slow
+    })
+    .await;
+
+    cluster.heal();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_leader_is_replaced_by_a_node_that_was_full_earlier() {
+    // Without a preallocated journal, the full leader could not write at all and would lose an ordinary election.
+    let cluster = Cluster::start_with(3, |config| config.journal.prewrite = true).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let leader = cluster.leader(key).await.0;
+    fill_and_free_followers(&cluster, key, leader).await;
+
     cluster.fill_disk(leader);
     eventually("another leader", || async {
         let broker = cluster.broker(leader.0);

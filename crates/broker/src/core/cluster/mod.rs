@@ -14,6 +14,7 @@ pub(super) mod peer_facts;
 mod placement;
 pub(super) mod reports;
 mod role_changes;
+pub(crate) mod suitability;
 
 use std::sync::atomic::AtomicBool;
 

@@ -1,7 +1,5 @@
 //! Remembers to which nodes a leadership could not be transferred, so that the next attempt tries another one.
 //!
-//! A replica that lacks only a few entries looks like a good successor, but may take long to get them from a slow disk.
-//!
 //! Invariant: a group's counts are dropped as soon as this node no longer tries to give it up.
 
 use std::collections::BTreeMap;

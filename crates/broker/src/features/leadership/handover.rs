@@ -27,12 +27,9 @@ impl Leadership {
         });
 
         let me = self.core.config.node_id;
-        // A slow disk is better only than a full one.
-        let may_lead = |node| {
-            self.core.is_alive(node)
-                && (!self.core.has_slow_disk(node) || self.core.has_full_disk(me))
-        };
-        let moves = moves.into_iter().filter(|(_, node)| may_lead(*node));
+        let moves = moves
+            .into_iter()
+            .filter(|&(_, node)| self.core.is_alive(node));
         let concurrent = match self.core.has_slow_disk(me) {
             true => TRANSFERS_SLOW_DISK,
             false => TRANSFERS,

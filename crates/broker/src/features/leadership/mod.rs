@@ -7,6 +7,7 @@ mod handover;
 mod metrics;
 mod preferred;
 pub(crate) mod reporting;
+mod successor;
 pub(crate) mod transfer;
 
 use std::collections::BTreeSet;

@@ -3,9 +3,9 @@
 //!
 //! Each leader decides for itself, so this works without a controller. A node that cannot write transfers all of
 //! its leaderships immediately, and so does a node with a slow or hanging disk if a faster majority exists.
-//! A draining node transfers a few at a time, as does a node that returns leaderships
-//! to a restarted peer. A leader that an operator chose stays until it becomes unfit or a preferred leader election
-//! is requested.
+//! A draining node transfers a few at a time, as does a node that returns leaderships to a restarted peer. If no fit
+//! node can take over, any node that is more [suitable](Suitability) does. A leader that an operator chose stays until
+//! it becomes unfit or a preferred leader election is requested.
 //!
 //! Invariant: leadership is transferred only to a replica that this node is connected to and that has nearly caught up,
 //! because the group accepts no writes during the transfer.
@@ -21,8 +21,10 @@ use futures::future::join;
 
 use super::Leadership;
 use super::deferral::Deferral;
+use super::successor::{self, Candidate};
 use crate::core::cluster::fitness::{Fitness, fitness};
 use crate::core::cluster::node_facts;
+use crate::core::cluster::suitability::Suitability;
 use crate::core::{Core, Slices};
 use crate::features::replicas::reconfiguration::is_caught_up;
 
@@ -184,17 +186,42 @@ fn target_leader(
     let raft = core.raft.group(group)?;
     raft.role().serving_epoch()?;
     let set = state.replica_set(group)?;
-    let successor = || first_fit(leadership, set, &raft);
-    match fitness {
-        Fitness::Fit => first_before_this(leadership, set, &raft),
-        Fitness::Leaving | Fitness::Unfit => successor(),
-        Fitness::DiskHangs => successor().filter(|_| raft.can_others_take_over()),
-        Fitness::DiskSlow => {
-            let is_drained = state.desired_state(core.config.node_id) != DesiredNodeState::Stay;
-            successor().filter(|_| is_drained || has_fast_majority(core, &raft))
-        }
-        Fitness::DiskFull => successor().or_else(|| first_with_space(core, set, &raft)),
+    if fitness == Fitness::Fit {
+        return first_before_this(leadership, set, &raft);
     }
+
+    let is_drained = state.desired_state(core.config.node_id) != DesiredNodeState::Stay;
+    let would_help = match fitness {
+        Fitness::DiskHangs => raft.can_others_take_over(),
+        Fitness::DiskSlow => is_drained || has_fast_majority(core, &raft),
+        Fitness::Fit | Fitness::Leaving | Fitness::DiskFull | Fitness::Unfit => true,
+    };
+    if !would_help {
+        return None;
+    }
+
+    let candidates = candidates(leadership, set, &raft, |node| core.suitability_of(node));
+    successor::choose(core.own_suitability(fitness), candidates)
+}
+
+/// The other replicas that could take over at once, in the order of the replica list.
+fn candidates<Rank>(
+    leadership: &Leadership,
+    set: &ReplicaSet,
+    raft: &RaftGroup,
+    rank_of: impl Fn(NodeId) -> Rank,
+) -> impl Iterator<Item = Candidate<Rank>> {
+    let core = &leadership.core;
+    let nodes = set.replicas.iter().map(|one| one.node_id);
+    let ready =
+        nodes.filter(move |&node| node != core.config.node_id && is_ready(core, raft, node));
+
+    ready.map(move |node| Candidate {
+        node,
+        rank: rank_of(node),
+        has_slow_writes: core.has_slow_writes(node),
+        failed_transfers: leadership.failures.count(raft.id(), node),
+    })
 }
 
 /// Whether the other voters can elect a leader and commit without a slow disk. Otherwise a transfer would interrupt the
@@ -202,44 +229,13 @@ fn target_leader(
 /// sooner from a leader with a fast disk.
 fn has_fast_majority(core: &Core, raft: &RaftGroup) -> bool {
     let is_fast = |node| {
-        let known = core.cluster.peer_facts.get(node);
-        let is_working = known.is_none_or(|it| it.facts.is_fit || it.facts.is_fallback_controller);
         node != core.config.node_id
-            && is_working
+            && core.suitability_of(node) <= Suitability::Fallback
             && core.is_connected(node)
             && !core.has_slow_writes(node)
-            && !core.has_full_disk(node)
     };
     let voters = raft.voters();
     2 * voters.iter().filter(|voter| is_fast(voter.node_id)).count() > voters.len()
-}
-
-/// While this node's disk is full, the first node that avoids leading but can accept records.
-fn first_with_space(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
-    if !core.has_full_disk(core.config.node_id) {
-        return None;
-    }
-    let mut nodes = set.replicas.iter().map(|one| one.node_id);
-    nodes.find(|&node| {
-        let known = core.cluster.peer_facts.get(node);
-        let is_working = known.is_some_and(|known| known.facts.is_fallback_controller)
-            || core.has_slow_disk(node);
-        is_working
-            && !core.has_full_disk(node)
-            && core.is_connected(node)
-            && has_caught_up(raft, node)
-    })
-}
-
-/// The first other node in the replica list that can lead the group, preferably one whose writes are fast and to which
-/// no transfer has failed.
-fn first_fit(leadership: &Leadership, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
-    let core = &leadership.core;
-    let me = core.config.node_id;
-    let nodes = set.replicas.iter().map(|one| one.node_id);
-    let able = nodes.filter(|&node| node != me && can_lead(core, raft, node));
-    let failures = |node| leadership.failures.count(raft.id(), node);
-    able.min_by_key(|&node| (core.has_slow_writes(node), failures(node)))
 }
 
 /// Returns the first node in the Raft group's replica list that comes before this node, is able to lead the group, and
@@ -258,7 +254,12 @@ fn first_before_this(
     }
     let nodes = set.replicas.iter().map(|one| one.node_id);
     let mut before = nodes.take_while(|&node| node != me);
-    before.find(|&node| has_settled(core, node) && !is_too_slow(node) && can_lead(core, raft, node))
+    before.find(|&node| {
+        core.suitability_of(node) == Suitability::Fit
+            && has_settled(core, node)
+            && !is_too_slow(node)
+            && is_ready(core, raft, node)
+    })
 }
 
 /// The metadata voter that should be the controller instead of this node, if any.
@@ -277,20 +278,19 @@ fn next_controller(leadership: &Leadership, state: &State, fitness: Fitness) -> 
         links.iter().filter(ends_here).count()
     };
     let me = core.config.node_id;
-    // A rank is the number of broken links, and then whether the node is only a fallback. Lower is better.
+
+    // A rank is the number of broken links, and then the suitability.
     let own = match fitness {
         Fitness::DiskHangs if !raft.can_others_take_over() => return None,
-        Fitness::DiskHangs | Fitness::Unfit => (usize::MAX, true),
-        Fitness::DiskSlow => (broken_at(me), has_fast_majority(core, raft)),
-        _ => (broken_at(me), fitness.is_fallback_controller()),
+        Fitness::DiskHangs | Fitness::Unfit => (usize::MAX, Suitability::Unable),
+        Fitness::DiskSlow if has_fast_majority(core, raft) => {
+            (broken_at(me), Suitability::SlowDisk)
+        }
+        Fitness::Fit | Fitness::DiskSlow => (broken_at(me), Suitability::Fit),
+        Fitness::Leaving | Fitness::DiskFull => (broken_at(me), Suitability::Fallback),
     };
+
     let rank_of = |node| {
-        let known = core.cluster.peer_facts.get(node);
-        let is_fallback = known.is_some_and(|known| known.facts.is_fallback_controller);
-        let is_able = match is_fallback {
-            true => core.is_connected(node) && has_caught_up(raft, node),
-            false => can_lead(core, raft, node),
-        };
         // Nodes report a broken link at different moments, and older versions report none. A peer that this node cannot
         // reach therefore also counts against `node`, unless that has reported a connection to it.
         let connected = core.health.report_of(node).connected;
@@ -301,15 +301,18 @@ fn next_controller(leadership: &Leadership, state: &State, fitness: Fitness) -> 
                 && !connected.contains(&peer)
         };
         let broken = broken_at(node) + core.peers().into_iter().filter(is_unproven).count();
-        is_able.then_some((broken, is_fallback))
+
+        // A full disk does not delay changes of the metadata, but a slow one does, however many links work.
+        match core.suitability_of(node) {
+            Suitability::Fit => (broken, Suitability::Fit),
+            Suitability::Unable => (usize::MAX, Suitability::Unable),
+            _ if core.has_slow_disk(node) => (usize::MAX, Suitability::SlowDisk),
+            _ => (broken, Suitability::Fallback),
+        }
     };
+
     let set = state.replica_set(RaftGroupId::METADATA)?;
-    let others = set.replicas.iter().map(|one| one.node_id);
-    let others = others.filter(|&node| node != me);
-    let ranked = others.filter_map(|node| Some((rank_of(node)?, node)));
-    let failures = |node| leadership.failures.count(RaftGroupId::METADATA, node);
-    let (rank, node) = ranked.min_by_key(|&(rank, node)| (rank, failures(node)))?;
-    (rank < own).then_some(node)
+    successor::choose(own, candidates(leadership, set, raft, rank_of))
 }
 
 fn has_settled(core: &Core, node: NodeId) -> bool {
@@ -318,12 +321,9 @@ fn has_settled(core: &Core, node: NodeId) -> bool {
     known.is_some_and(|known| known.has_settled(probation, core.env.clock.now()))
 }
 
-/// Whether `node` can take over as the leader of the Raft group: the node is reachable, reports itself as able to lead,
-/// and has nearly caught up with the group's log.
-fn can_lead(core: &Core, raft: &RaftGroup, node: NodeId) -> bool {
-    let report = core.cluster.peer_facts.get(node);
-    let is_fit = core.is_connected(node) && report.is_none_or(|report| report.facts.is_fit);
-    is_fit && has_caught_up(raft, node)
+/// Whether a transfer to `node` would be quick.
+fn is_ready(core: &Core, raft: &RaftGroup, node: NodeId) -> bool {
+    core.is_connected(node) && has_caught_up(raft, node)
 }
 
 /// Whether `node` is a voter of the Raft group and has nearly all of its log.

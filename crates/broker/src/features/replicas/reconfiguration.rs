@@ -482,7 +482,7 @@ async fn remove_unwanted_learners(
 }
 
 /// Transfers leadership to the first reachable replica among those that remain voters after the membership change.
-/// A replica on a slow disk is the last choice. One that does not replicate is skipped, because a failed transfer ends
+/// The most suitable node is the first choice. One that does not replicate is skipped, because a failed transfer ends
 /// in an election.
 async fn transfer_leadership(
     core: &Core,
@@ -493,7 +493,7 @@ async fn transfer_leadership(
         wanted.voters.contains(&replica.replica_id) && core.is_connected(replica.node_id)
     };
     let mut successors: Vec<_> = wanted.all.iter().filter(is_successor).collect();
-    successors.sort_by_cached_key(|replica| core.has_slow_disk(replica.node_id));
+    successors.sort_by_cached_key(|replica| core.suitability_of(replica.node_id));
 
     for successor in successors {
         match raft.prepare_transfer(successor.node_id).await {
