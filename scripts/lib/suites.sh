@@ -6,6 +6,8 @@ PREVIOUS_RELEASE=c6ed6f4c
 
 # The quick suite's simulator is not optimized, so the longer runs are left to --full.
 QUICK_FAULT_SECONDS=8
+# The seeds of the plans in jepsen-like/sim/plans that are short enough for the quick suite. --full runs all of them.
+QUICK_PLANS='322133'
 
 QUICK_PROCESS_TESTS='
   apply::an_export_changes_nothing_here_and_rebuilds_another_cluster
@@ -26,9 +28,9 @@ SLOW_PROCESS_TESTS='
 # well under an hour, because --full resumes at a step. An `uncounted` step runs in the main shell instead, where it can
 # start background jobs, and its failure ends the run.
 
-suite quick daily '~15' '(Python)' 'The workspace, five process tests, three Kafka clients, real faults and five simulations' \
+suite quick daily '~15' '(Python)' 'The workspace, five process tests, three Kafka clients, real faults and short simulations' \
   test_tools 'uncounted '{build_programs,build_tests} quick_processes 'beside_cluster unit' 'uncounted await_job clients' \
-  quick_faults 'uncounted await_job '{simulations,repeated_simulation}
+  quick_faults 'uncounted await_job '{simulations,repeated_simulation,saved_plans}
 # plan_changes adds the steps of this suite.
 suite changed daily '~1-15' '(Python) (git)' 'The parts of quick that your changes can affect, and the closest process tests'
 suite more-processes daily 11 '(root)' 'The process tests that CI adds to quick: all but the upgrades and the slowest' \
@@ -81,8 +83,8 @@ suite soak full '~13' 'root Python mkfs.ext4 mkfs.xfs' 'Six real nodes with 2,00
   soak
 suite soak-self-test full '~2' 'root Python mkfs.ext4 mkfs.xfs' 'The soak catches block devices that ignore flushes' \
   soak_self_test
-suite simulations full '~100' 'Linux' '358 simulated clusters under faults' \
-  build_optimized_simulator 'simulate_optimized '{0,50,100,150,200,250}' --seeds 50' \
+suite simulations full '~100' 'Linux' 'The saved plans, and 358 simulated clusters under faults' \
+  build_optimized_simulator replay_all_plans 'simulate_optimized '{0,50,100,150,200,250}' --seeds 50' \
   'simulate 0 --seeds 12 --seconds 6 --scenarios days' 'simulate 300 --seeds 4 --twice' \
   'simulate_optimized '{'0 --seeds 40','40 --seeds 2 --twice'}' --seconds 16 --scenarios zones'
 suite mutants full '~90' 'Linux git' 'The simulator finds each planted bug' \
@@ -248,6 +250,28 @@ simulate_optimized() {
   FLOE_SIM_BIN=${FLOE_SIM_BIN:-$target/sim/examples/floe-sim} simulate "$@"
 }
 
+# Runs the saved plans of the given seeds. A plan contains its own length and scenario.
+replay_plans() {
+  local seed status=0
+  [ "$(uname)" = Linux ] || { echo "SKIPPED the saved plans: they repeat only on Linux"; return; }
+
+  for seed; do
+    nice -n 5 scripts/jepsen sim --first-seed "$seed" --plan "jepsen-like/sim/plans/$seed.json" -o json || status=$?
+  done
+  return "$status"
+}
+
+# shellcheck disable=SC2086 # seeds without spaces
+replay_quick_plans() { FLOE_SIM_BIN=${FLOE_SIM_BIN:-$target/debug/examples/floe-sim} replay_plans $QUICK_PLANS; }
+
+replay_all_plans() {
+  local plan seeds=()
+  for plan in jepsen-like/sim/plans/*.json; do seeds+=("$(basename "$plan" .json)"); done
+
+  build_optimized_simulator
+  FLOE_SIM_BIN=${FLOE_SIM_BIN:-$target/sim/examples/floe-sim} replay_plans "${seeds[@]}"
+}
+
 # Tests one part of the planted bugs, such as 3/12. Their seeds are fixed, because a rare bug could survive new ones by chance.
 planted_bugs() {
   local part=${1%/*} parts=${1#*/} index patches=(jepsen-like/sim/mutants/*.patch) options=(-o json)
@@ -317,11 +341,13 @@ clients() { counted quick_clients; }
 simulations() { counted simulate_in_test_build 0 --seeds 4 --seconds "$QUICK_FAULT_SECONDS"; }
 # This is a separate job because it uses only one core, and would otherwise run alone at the end.
 repeated_simulation() { counted simulate_in_test_build 4 --seeds 1 --seconds "$QUICK_FAULT_SECONDS" --twice; }
+saved_plans() { counted replay_quick_plans; }
 
 # The client checks mostly wait, so they run while the tests compile. The simulations use the CPU that all others leave.
 build_tests() {
   start_job clients
   start_job simulations
   start_job repeated_simulation
+  start_job saved_plans
   workspace test --no-run
 }

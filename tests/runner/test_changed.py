@@ -282,6 +282,7 @@ class FloesWorkspace(unittest.TestCase):
             "docs/production.md": "processes .*production::",
             "jepsen-like/README.md": "floe-jepsen,.* --lib",
             "jepsen-like/sim/mutants/new.patch": "--example floe-sim --test shape",
+            "jepsen-like/sim/plans/1.json": "(?s)start_job saved_plans.*--example floe-sim --test shape",
             "crates/token/tests/it/openssl.json": "floe-broker.* --test cluster",
             "tests/processes/launcher/isolation.rs": "--test program",
         }

@@ -382,8 +382,40 @@ impl Fault {
 mod tests {
     use clap::ValueEnum as _;
     use floe_env::Rng;
+    use serde_json::Value;
 
     use super::*;
+
+    /// Whether `parsed` has everything in `saved`. It may also have fields that were added later.
+    fn keeps(parsed: &Value, saved: &Value) -> bool {
+        match (parsed, saved) {
+            (Value::Object(parsed), Value::Object(saved)) => saved
+                .iter()
+                .all(|(name, saved)| parsed.get(name).is_some_and(|parsed| keeps(parsed, saved))),
+            (Value::Array(parsed), Value::Array(saved)) => {
+                let mut pairs = parsed.iter().zip(saved);
+                parsed.len() == saved.len() && pairs.all(|(parsed, saved)| keeps(parsed, saved))
+            }
+            _ => parsed == saved,
+        }
+    }
+
+    /// Most fields have a default, so a plan would still parse after one of them was renamed.
+    #[test]
+    fn saved_plans_parse_without_losing_a_field() {
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/plans");
+
+        for entry in std::fs::read_dir(folder).expect(folder) {
+            let path = entry.expect(folder).path();
+            let name = path.display().to_string();
+            let text = std::fs::read_to_string(&path).expect(&name);
+
+            let saved: Value = serde_json::from_str(&text).expect(&name);
+            let plan: NemesisPlan = serde_json::from_str(&text).expect(&name);
+            let parsed = serde_json::to_value(plan).expect(&name);
+            assert!(keeps(&parsed, &saved), "{name} has an unknown field");
+        }
+    }
 
     #[test]
     fn equal_seeds_give_equal_plans_and_json_keeps_them() {

@@ -71,7 +71,7 @@ class Plan:
         return steps
 
     def jobs(self) -> list[str]:
-        jobs = ["simulations", "repeated_simulation"] if self.runs_simulations else []
+        jobs = ["simulations", "repeated_simulation", "saved_plans"] if self.runs_simulations else []
         if self.runs_tutorial and self.runs_kafka_clients:
             jobs.append("clients")
 
