@@ -151,7 +151,11 @@ fn describe(core: &Core, state: &State, group: RaftGroupId, is_withheld: bool) -
     let Some(last_log_id) = survivor::last_entry(&log) else {
         return SurveyedReplica::Absent;
     };
-    if raft.is_none() && state.recovery(group).is_none() {
+
+    // A closed replica reports no voters. After the takeover it would thus seem lost again, to a node with newer metadata.
+    let recovery = state.recovery(group);
+    let awaits_takeover = recovery.is_some_and(|recovery| last_log_id.term < recovery.term);
+    if raft.is_none() && !awaits_takeover {
         return SurveyedReplica::Unusable;
     }
 
