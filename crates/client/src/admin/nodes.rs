@@ -3,7 +3,8 @@
 use floe_model::RequestId;
 use floe_rpc::tagged::{self, Tagged};
 use floe_rpc::{
-    DrainRack, MoveOrder, MovePlan, NodeState, OrderMoves, RecoverCluster, RecoveryPlan,
+    DrainRack, MoveOrder, MovePlan, NodeState, OrderMoves, RecoverCluster, RecoveryOrigin,
+    RecoveryPlan,
 };
 
 use super::Admin;
@@ -66,6 +67,19 @@ impl Admin {
     /// `InvalidInput` if a named node is unknown or reachable, or the backups cannot be read; `Incompatible` if no node's
     /// release supports this request; `Unavailable`, `TimedOut`.
     pub async fn recover_cluster(&self, request: &RecoverCluster) -> Result<RecoveryPlan, Error> {
+        let mut question = request.clone();
+        question.accepts_loss = false;
+        let preview = self.request_recovery(&question).await?;
+        if !request.accepts_loss {
+            return Ok(preview);
+        }
+
+        let mut plan = self.request_recovery(request).await?;
+        add_earlier_attempts(&mut plan, preview);
+        Ok(plan)
+    }
+
+    async fn request_recovery(&self, request: &RecoverCluster) -> Result<RecoveryPlan, Error> {
         let ask = |call: Call| {
             let request = Tagged::new(request);
             async move {
@@ -106,5 +120,33 @@ impl Admin {
         self.client
             .ask_any_within(self.timeout, LONG_ATTEMPT_TIMEOUT, ask)
             .await
+    }
+}
+
+/// Completes a plan from the dry run before it. An attempt whose response was lost may have begun recoveries, and the
+/// cluster no longer knows what those have lost.
+fn add_earlier_attempts(plan: &mut RecoveryPlan, preview: RecoveryPlan) {
+    plan.lost_nodes.extend(preview.lost_nodes);
+    plan.lost_nodes.sort_unstable();
+    plan.lost_nodes.dedup();
+
+    // A group that a truncated list lacks may still be among the counted ones.
+    let is_listed_in_full = plan.groups.len() as u64 == plan.groups_total;
+    for foreseen in preview.groups {
+        if foreseen.is_running || matches!(foreseen.origin, RecoveryOrigin::Blocked(_)) {
+            continue;
+        }
+
+        match plan.groups.iter_mut().find(|group| group.of == foreseen.of) {
+            Some(group) if group.is_running => {
+                *group = foreseen;
+                plan.running_total = plan.running_total.saturating_sub(1);
+            }
+            None if is_listed_in_full => {
+                plan.groups.push(foreseen);
+                plan.groups_total += 1;
+            }
+            Some(_) | None => {}
+        }
     }
 }
