@@ -338,7 +338,11 @@ quick_clients() {
 }
 
 clients() { counted quick_clients; }
-simulations() { counted simulate_in_test_build 0 --seeds 4 --seconds "$QUICK_FAULT_SECONDS"; }
+simulations() {
+  counted simulate_in_test_build 0 --seeds 4 --seconds "$QUICK_FAULT_SECONDS"
+  # Its episode has faults of its own.
+  counted simulate_in_test_build 0 --seeds 1 --seconds 2 --scenarios recover
+}
 # This is a separate job because it uses only one core, and would otherwise run alone at the end.
 repeated_simulation() { counted simulate_in_test_build 4 --seeds 1 --seconds "$QUICK_FAULT_SECONDS" --twice; }
 saved_plans() { counted replay_quick_plans; }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_broker::{Broker, Node, NodeConfig, NodeStatus, Seed, start_node};
+use floe_broker::{Broker, Node, NodeConfig, NodeFailure, NodeStatus, Seed, start_node};
 use floe_env::{CrashPlan, Env, Gate, Rng, SimClock, SimVfs, Spawn};
 use floe_journal::JournalConfig;
 use floe_kafka::{Gateway, GatewayLimits};
@@ -31,6 +31,7 @@ use crate::workload::{DirectParsers, ModelSources, days, migrate, throttle};
 
 pub use deletions::group_of;
 pub use volume::DATA_DIR;
+use volume::DiskState;
 
 /// Average virtual time of one I/O step.
 const IO_LATENCY: Duration = Duration::from_micros(400);
@@ -66,6 +67,7 @@ pub struct Server {
 struct Life {
     /// Whether the operator has added the machine, although it is not a seed node.
     is_added: bool,
+    disk_state: DiskState,
     broker: Option<Broker>,
     clock: Option<Arc<SimClock>>,
     /// Holds the process of this life still.
@@ -190,9 +192,10 @@ impl Server {
         node_name(self.node_id)
     }
 
-    /// Whether the node may run. A seed node always may.
+    /// Whether the node may run. A seed node may, unless its disk is lost.
     pub fn is_installed(&self) -> bool {
-        self.is_seed() || self.life.lock().is_added
+        let life = self.life.lock();
+        (self.is_seed() || life.is_added) && life.disk_state != DiskState::Lost
     }
 
     /// Lets the supervisor start the node.
@@ -249,7 +252,9 @@ impl Server {
             never = operator => match never {},
         };
         self.life.lock().is_ending = true;
-        if let Some(failure) = &failure {
+        let is_fenced = matches!(failure, Some(NodeFailure::GivenUp { .. }))
+            && self.life.lock().disk_state == DiskState::Returned;
+        if let Some(failure) = failure.filter(|_| !is_fenced) {
             self.give_up(&format!("failed: {failure}"));
         }
         if let Err(error) = node.shutdown(STOP_LIMIT).await {
@@ -258,6 +263,9 @@ impl Server {
         gateway.shutdown().await;
         self.count_writes();
         self.life.lock().broker = None;
+        if is_fenced {
+            self.lose_disk();
+        }
     }
 
     /// Adds how the process has written its entries to the effects of the run. Call this when either of them ends.

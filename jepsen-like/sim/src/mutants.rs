@@ -94,6 +94,8 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "import-keeps-next-id"
         "scrub-idle" "repair-not-reconciled" "restore-unnoticed" "slow-disk-leads"
         "peer-frames-unchecked" "deleted-segment-unnoticed"
+        "recovery-reuses-offsets" "survivor-discarded" "lost-replicas-answered"
+        "recovered-twice" "retry-hides-loss"
         "nemesis-idle" "drain-skipped" "clock-not-monotone" "checker-skips" "oracle-blind"
     }
 });

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use limits::{Limits, pick};
 pub use liveness::{Backlog, LivenessPlan};
-pub use scenario::{Bias, Episode, FileKind, Scenario};
+pub use scenario::{Bias, Episode, FileKind, LostDisks, Scenario};
 pub use zones::{TimedEvent, ZoneEvent, ZonePlan};
 
 /// All faults of a run, in order of time.

@@ -9,6 +9,7 @@ mod days;
 mod disasters;
 mod episodes;
 mod liveness;
+mod lost_disks;
 mod recovery;
 mod repair;
 mod tiered;
@@ -123,6 +124,13 @@ impl Run {
 
         if has_history && let Some(doubt) = stage.oracle.doubt() {
             book.doubt(doubt);
+        }
+        let has_recovered = stage
+            .signals
+            .effects()
+            .contains_key(lost_disks::RECOVERED_PARTITIONS);
+        if self.plan.scenario == Scenario::Recover && !has_recovered {
+            book.doubt("no partition was recovered".to_owned());
         }
         for server in &stage.servers {
             server.count_writes();
@@ -331,7 +339,7 @@ fn start_other_clients(
 
 /// Creates the topics, runs the administrative workloads, and performs the final read.
 async fn direct(workload: &Workload, env: &Env, servers: &[Server]) {
-    make_topics(workload, env, workload.nodes).await;
+    make_topics(workload, env, workload.replication()).await;
     let churning = workload.after_recovery(churn(workload, env));
     tokio::join!(churning, storm(workload, env));
     workload.signals.until(Phase::Drain).await;
@@ -378,6 +386,7 @@ impl Stage {
             has_small_budgets: plan.limits.budgets.is_some(),
             is_tiered: plan.limits.is_tiered,
             has_skew: has_skew(plan),
+            is_recovery_online: plan.scenario == Scenario::Recover,
             backlog_leader: plan.liveness.and_then(|liveness| liveness.backlog?.leader),
         };
         if plan.scenario.has_history() {

@@ -30,12 +30,12 @@ pub enum Phase {
     Drain,
 }
 
-/// How far the run's `floe log repair` or `floe log survive` has come.
+/// How far the run's `floe log repair`, `floe log survive` or `floe cluster recover` has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Recovery {
     /// It is still to come.
     Planned,
-    /// The nodes were stopped, and the clients must not run.
+    /// The clients that restart must not run.
     Underway,
     /// The clients may run again, or the run has no recovery.
     Over,
@@ -112,6 +112,8 @@ struct State {
     backlog_bytes: u64,
     /// The partition and offset of each record that was acknowledged since the oracle's last check.
     placed: Vec<(u32, Offset)>,
+    /// The same since the start of the run.
+    all_acknowledged: BTreeSet<(u32, Offset)>,
     /// How many faults want leaderships to move.
     storms: u32,
     /// How many faults want replicas to move.
@@ -142,6 +144,7 @@ impl Signals {
                 first_in_liveness: BTreeMap::new(),
                 backlog_bytes: 0,
                 placed: Vec::new(),
+                all_acknowledged: BTreeSet::new(),
                 storms: 0,
                 migrations: 0,
                 migrated: BTreeSet::new(),
@@ -276,12 +279,18 @@ impl Signals {
     pub fn acknowledged(&self, partition: u32, offset: Offset) {
         let mut state = self.state.lock();
         state.placed.push((partition, offset));
+        state.all_acknowledged.insert((partition, offset));
         if state.phase == Phase::Liveness {
             state.first_in_liveness.entry(partition).or_insert(offset);
         }
         if state.phase == Phase::Converge {
             state.converged.insert(partition);
         }
+    }
+
+    /// The partition and offset of every acknowledgement so far.
+    pub fn all_acknowledged(&self) -> BTreeSet<(u32, Offset)> {
+        self.state.lock().all_acknowledged.clone()
     }
 
     /// How many partitions acknowledged since everything was healed.

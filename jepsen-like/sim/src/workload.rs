@@ -72,9 +72,9 @@ pub const GROUP: &str = "tally";
 /// The replication factor of a topic, if the cluster has enough nodes.
 const REPLICATION: u32 = 3;
 /// The session timeout of a native consumer. It is short, so that faults outlast it.
-const SESSION: Duration = Duration::from_secs(3);
+pub const SESSION: Duration = Duration::from_secs(3);
 /// The delay before a failed operation is retried.
-const RETRY: Duration = Duration::from_millis(100);
+pub const RETRY: Duration = Duration::from_millis(100);
 /// Longest time between two operations of a burst.
 const BREATH: Duration = Duration::from_millis(60);
 /// Longest time between two bursts.
@@ -91,7 +91,7 @@ pub struct Workload {
     pub signals: Signals,
     /// The network, for workers that provoke a race between nodes.
     pub links: Links,
-    /// The number of nodes. Except in the scenario `zones`, it is also the replication factor.
+    /// The number of nodes.
     pub nodes: u32,
     /// Addresses of all nodes.
     pub seeds: String,
@@ -107,6 +107,8 @@ pub struct Workload {
     pub is_tiered: bool,
     /// Whether the clocks of nodes are changed.
     pub has_skew: bool,
+    /// Whether the recovery leaves the nodes running, so that readers need not restart.
+    pub is_recovery_online: bool,
     /// The node that is to lead the partition of the backlog.
     pub backlog_leader: Option<u32>,
 }
@@ -131,6 +133,11 @@ impl Topic {
 }
 
 impl Workload {
+    /// The replication factor of the topics.
+    pub fn replication(&self) -> u32 {
+        self.nodes.min(REPLICATION)
+    }
+
     fn is_over(&self) -> bool {
         self.signals.phase() >= Phase::Stop
     }
@@ -244,9 +251,17 @@ pub async fn client_host(workload: Workload, env: Env, number: u32) {
         let (producer, reader, member) = (rng("producer"), rng("reader"), rng("member"));
         let (kafka_producer, kafka_member) = (rng("producer"), rng("member"));
         let transactional = rng("transactions");
+        let read = || live::read(&workload, &client, Follower::Reader(0), &reader);
+        let reading = async {
+            if workload.is_recovery_online {
+                Box::pin(read()).await;
+            } else {
+                workload.restarting(read).await;
+            }
+        };
         tokio::join!(
             produce::run(&workload, &client, &producer),
-            workload.restarting(|| live::read(&workload, &client, Follower::Reader(0), &reader)),
+            reading,
             workload.restarting(|| live::consume(&workload, &client, GROUP, SESSION, &member)),
             workload.restarting(|| kafka::produce(&workload, &env, &kafka_producer)),
             workload.restarting(|| kafka::consume(&workload, &env, &kafka_member, number)),

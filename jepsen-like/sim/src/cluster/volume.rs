@@ -1,4 +1,4 @@
-//! The faults that change what a machine's volume holds: damage to single files, and the restore of a snapshot.
+//! The faults that change what a machine's volume holds: damage to single files, the restore of a snapshot, and its loss.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,6 +11,17 @@ use crate::plan::pick;
 
 /// The data directory of every node.
 pub const DATA_DIR: &str = "/data";
+
+/// Whether a disk still belongs to the cluster.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum DiskState {
+    #[default]
+    InUse,
+    /// The node stays off.
+    Lost,
+    /// The node runs on a disk that was given up, until it exits for that reason.
+    Returned,
+}
 
 impl Server {
     /// The machine's disk.
@@ -98,6 +109,27 @@ impl Server {
     /// Whether the volume was put back to a snapshot.
     pub fn was_restored(&self) -> bool {
         self.life.lock().was_restored
+    }
+
+    /// Keeps the node from starting again.
+    pub fn lose_disk(&self) {
+        self.life.lock().disk_state = DiskState::Lost;
+    }
+
+    /// Whether the node is kept from starting.
+    pub fn is_disk_lost(&self) -> bool {
+        self.life.lock().disk_state == DiskState::Lost
+    }
+
+    /// Lets the node start on its lost disk. The disk is lost again once the cluster has refused it.
+    pub fn return_lost_disk(&self) {
+        self.life.lock().disk_state = DiskState::Returned;
+    }
+
+    /// Lets the node start on an empty disk.
+    pub fn replace_lost_disk(&self) {
+        self.wipe_disk();
+        self.life.lock().disk_state = DiskState::InUse;
     }
 
     /// The settings with which a tool creates the data directory.

@@ -14,6 +14,8 @@ use super::{
 };
 
 const NODES: u32 = 3;
+/// The smallest cluster whose metadata keeps its quorum without two disks.
+const RECOVER_NODES: u32 = 5;
 const PARTITIONS: u32 = 4;
 /// The time before the first fault, in which clients write data that could be lost.
 const WARMUP_MS: u64 = 1_500;
@@ -99,10 +101,10 @@ impl NemesisPlan {
             _ => scenario == Scenario::Damage,
         };
         let is_wiped = rng.chance(0.4) && !bias.contains(&"rot");
-        let nodes = if scenario == Scenario::Repair && rng.chance(0.5) {
-            1
-        } else {
-            NODES
+        let nodes = match scenario {
+            Scenario::Repair if rng.chance(0.5) => 1,
+            Scenario::Recover => RECOVER_NODES,
+            _ => NODES,
         };
         let mut generator = Generator {
             rng: rng.clone(),
@@ -151,7 +153,7 @@ impl NemesisPlan {
             faults,
             final_power_cut,
             limits,
-            liveness: (nodes > 1).then(|| LivenessPlan::draw(rng, nodes, rotten, &limits)),
+            liveness: (nodes == NODES).then(|| LivenessPlan::draw(rng, nodes, rotten, &limits)),
             scenario,
             episode: Episode::draw(rng, scenario),
             fragile: generator.rotten,
@@ -488,7 +490,7 @@ impl Generator {
 
     fn pair(&self) -> (u32, u32) {
         let a = one_of(&self.rng, self.nodes);
-        let b = 1 + (a - 1 + one_of(&self.rng, NODES - 1)) % NODES;
+        let b = 1 + (a - 1 + one_of(&self.rng, self.nodes - 1)) % self.nodes;
         (a, b)
     }
 

@@ -109,7 +109,9 @@ impl Limits {
                 limits.partition_segment_bytes = pick(rng, &[16 * KIB, 32 * KIB, 128 * KIB]);
             }
             // Replicas must be rebuilt or moved before the faults end.
-            Scenario::Survive | Scenario::Zones => limits.throttle_bytes_per_s = None,
+            Scenario::Survive | Scenario::Recover | Scenario::Zones => {
+                limits.throttle_bytes_per_s = None;
+            }
             Scenario::Backup => {
                 limits.throttle_bytes_per_s = None;
                 limits.bucket_throttles = rng.chance(0.7);
@@ -129,9 +131,11 @@ impl Limits {
         }
         limits.is_tiered = match scenario {
             Scenario::Tiered | Scenario::Backup => true,
-            Scenario::Damage | Scenario::Restore | Scenario::Repair | Scenario::Survive => {
-                rng.chance(0.3)
-            }
+            Scenario::Damage
+            | Scenario::Restore
+            | Scenario::Repair
+            | Scenario::Survive
+            | Scenario::Recover => rng.chance(0.3),
             _ => false,
         };
         if limits.is_tiered {

@@ -37,6 +37,8 @@ pub enum Scenario {
     Deletions,
     /// Nine nodes in three zones have outages of whole zones instead of the ordinary faults.
     Zones,
+    /// Two of five disks are lost, and `floe cluster recover` continues the Raft groups without a majority.
+    Recover,
 }
 
 impl Scenario {
@@ -52,6 +54,7 @@ impl Scenario {
         Self::Budgets,
         Self::Backup,
         Self::Deletions,
+        Self::Recover,
     ];
 
     /// Whether the ordinary clients run, and record their operations in the history.
@@ -119,10 +122,29 @@ pub enum Episode {
         /// How long that node has been isolated when the others are lost.
         lag_ms: u64,
     },
+    /// Two disks are lost, and `floe cluster recover` runs.
+    Recover(LostDisks),
+}
+
+/// How two replicas of a partition lose their disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostDisks {
+    /// The seed that selects the nodes and the faults.
+    pub choice: u64,
+    /// How long the third replica has been isolated by then.
+    pub lag_ms: u64,
+    /// How many of the two nodes are named as lost, and return later. The others get a new disk at once.
+    pub named_count: usize,
+    /// Whether the named nodes are only suspended. They then return as leaders, without the checks of a start.
+    pub are_named_suspended: bool,
+    /// The number of faults during the recovery.
+    pub interruptions: u64,
+    /// Whether a first voter is kept from learning that its recovery has ended.
+    pub outdates_first_voter: bool,
 }
 
 impl Episode {
-    /// The episode of a scenario in a cluster of three nodes, if it has one.
+    /// The episode of a scenario, if it has one.
     pub(super) fn draw(rng: &Rng, scenario: Scenario) -> Option<Self> {
         let node = pick(rng, &[1, 2, 3]);
         Some(match scenario {
@@ -156,12 +178,23 @@ impl Episode {
                 node,
                 lag_ms: rng.below(3_000),
             },
+            Scenario::Recover => Self::Recover(LostDisks {
+                choice: rng.next_u64(),
+                lag_ms: rng.below(3_000),
+                named_count: pick(rng, &[0, 0, 1, 2, 2]),
+                are_named_suspended: rng.chance(0.5),
+                interruptions: rng.below(5),
+                outdates_first_voter: rng.chance(0.3),
+            }),
         })
     }
 
     /// Whether an operator recovers the cluster and accepts a loss.
     pub fn is_recovery(self) -> bool {
-        matches!(self, Self::Repair { .. } | Self::Survive { .. })
+        matches!(
+            self,
+            Self::Repair { .. } | Self::Survive { .. } | Self::Recover(_)
+        )
     }
 }
 

@@ -56,6 +56,7 @@ impl Stage {
                 is_power_cut,
             } => self.repair(sim, choice, is_power_cut)?,
             Episode::Survive { node, lag_ms } => self.survive(sim, node, lag_ms)?,
+            Episode::Recover(plan) => self.lose_disks(sim, plan)?,
         }
         self.nemesis.heal(sim);
         Ok(())

@@ -23,7 +23,7 @@ use crate::plan::{Fault, Victim};
 use crate::workload::resume_service;
 
 /// How long the nodes are down before the command runs. Every request of a stopped client has timed out by then.
-const OUTAGE: Duration = Duration::from_secs(6);
+pub(super) const OUTAGE: Duration = Duration::from_secs(6);
 
 impl Stage {
     pub(super) fn repair(
@@ -130,6 +130,18 @@ impl Stage {
         self.signals.report_loss(loss);
         self.nemesis.heal(sim);
 
+        self.resume_clients(sim)?;
+        self.require(
+            sim,
+            "the replicas were not rebuilt after the recovery",
+            Self::is_replicated,
+        )?;
+        self.is_oracle_paused = false;
+        Ok(())
+    }
+
+    /// Aborts the orphaned transactions, and starts the clients that were stopped.
+    pub(super) fn resume_clients(&mut self, sim: &mut Sim<'_>) -> turmoil::Result {
         let (servers, book) = (self.servers.clone(), self.book.clone());
         let (seeds, signals) = (client_seeds(self.nodes()), self.signals.clone());
         let resumed = self.operate(sim, "operator", move |env| async move {
@@ -141,17 +153,11 @@ impl Stage {
             return self.give_up(sim, why);
         }
         self.signals.end_recovery();
-        self.require(
-            sim,
-            "the replicas were not rebuilt after the recovery",
-            Self::is_replicated,
-        )?;
-        self.is_oracle_paused = false;
         Ok(())
     }
 
     /// Ends a run that cannot continue.
-    pub(super) fn give_up(&self, sim: &Sim<'_>, why: &str) -> turmoil::Result {
+    pub(super) fn give_up<T>(&self, sim: &Sim<'_>, why: &str) -> turmoil::Result<T> {
         self.book.at(sim.elapsed()).trouble(why);
         Err(FirstTrouble.into())
     }
@@ -186,6 +192,18 @@ impl Stage {
         host: &str,
         work: impl FnOnce(Env) -> F + 'static,
     ) -> turmoil::Result<Option<T>> {
+        let result = self.launch(sim, host, work);
+        self.until(sim, SETTLE_LIMIT, |_, _| result.borrow().is_some())?;
+        Ok(result.take())
+    }
+
+    /// Starts `work` on a new host. The returned cell receives its result.
+    pub(super) fn launch<T: 'static, F: Future<Output = T> + 'static>(
+        &self,
+        sim: &mut Sim<'_>,
+        host: &str,
+        work: impl FnOnce(Env) -> F + 'static,
+    ) -> Rc<RefCell<Option<T>>> {
         let result = Rc::new(RefCell::new(None));
         let (slot, rng, links) = (result.clone(), self.rng.fork(), self.links.clone());
         let name = host.to_owned();
@@ -194,7 +212,6 @@ impl Stage {
             *slot.borrow_mut() = Some(done);
             Ok(())
         });
-        self.until(sim, SETTLE_LIMIT, |_, _| result.borrow().is_some())?;
-        Ok(result.take())
+        result
     }
 }

@@ -95,7 +95,7 @@ async fn make(workload: &Workload, client: &Client) {
         let request = client.admin().create_topic(topic.name);
         match request
             .partitions(topic.partitions)
-            .replication(workload.nodes)
+            .replication(workload.replication())
             .send()
             .await
         {

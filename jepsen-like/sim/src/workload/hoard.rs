@@ -190,7 +190,7 @@ impl Item {
             }
             Self::Topic => admin
                 .create_topic(name)
-                .replication(workload.nodes)
+                .replication(workload.replication())
                 .send()
                 .await
                 .map(drop),

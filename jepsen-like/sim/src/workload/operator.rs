@@ -1,4 +1,4 @@
-//! What an operator does after `floe log repair` or `floe log survive`, before the clients start again.
+//! What an operator does after a recovery, before the clients start again.
 
 use floe_client::{Client, Error, ErrorKind, Start};
 use floe_env::Env;

@@ -67,7 +67,7 @@ pub async fn process_concurrently(workload: &Workload, env: &Env) {
 
     workload.signals.until(Phase::Faults).await;
     let client = &connect(&workload.seeds, env).await;
-    create(client, workload.nodes).await;
+    create(client, workload.replication()).await;
     let run = &ProcessingRun {
         workload,
         env,

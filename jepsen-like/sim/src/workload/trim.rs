@@ -125,7 +125,7 @@ async fn make(workload: &Workload, client: &Client, is_by_size: bool) -> bool {
             request = request.config("retention.bytes", kept_bytes.to_string());
         }
         if request
-            .replication(workload.nodes)
+            .replication(workload.replication())
             .if_not_exists()
             .send()
             .await

@@ -2,7 +2,7 @@
 //!
 //! Invariant: each function returns a time by which its last step has begun, so that the next fault comes after it.
 
-use super::{Generator, NODES, one_of};
+use super::{Generator, one_of};
 use crate::plan::{Fault, TimedFault, Victim, pick};
 
 impl Generator {
@@ -85,7 +85,7 @@ impl Generator {
         };
         add(at_ms, alone_ms, Fault::Isolate { victim });
         for client in 1..=self.clients {
-            for node in (1..=NODES).filter(|other| *other != node) {
+            for node in (1..=self.nodes).filter(|other| *other != node) {
                 add(at_ms, alone_ms + back_ms, Fault::CutClient { client, node });
             }
         }

@@ -149,7 +149,7 @@ async fn create_queue(client: &Client, group: &str) {
 pub async fn use_queues(workload: &Workload, env: &Env) {
     workload.signals.until(Phase::Faults).await;
     let client = &connect(&workload.seeds, env).await;
-    let (topic_id, is_compacted) = create(client, workload.nodes, &env.rng).await;
+    let (topic_id, is_compacted) = create(client, workload.replication(), &env.rng).await;
     let run = &QueueRun {
         workload,
         topic_id,
