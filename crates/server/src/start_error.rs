@@ -91,6 +91,7 @@ pub(crate) fn explain(error: &StartError, context: &StartContext) -> CommandErro
 }
 
 /// The error for a running node that had to stop because of a fatal failure.
+#[expect(clippy::too_many_lines, reason = "a table: one arm per failure")]
 pub(crate) fn explain_failure(failure: &NodeFailure, context: &StartContext) -> CommandError {
     let failed = CommandError::failed(format!("this node stopped: {failure}"));
     let dir = context.dir.display();

@@ -190,6 +190,15 @@ async fn await_recovery(connection: &Connection, args: &RecoverArgs) -> Result<(
     loop {
         let plan = connection.working_admin().recover_cluster(&question).await;
         let plan = plan.map_err(|error| connection.explain(&error).unknown_if(true))?;
+
+        // A first voter or its backup may have been lost meanwhile.
+        let undecided = plan.groups_total - plan.blocked_total - plan.running_total;
+        if undecided > 0 {
+            let what =
+                format!("partitions and coordinators that need another recovery: {undecided}");
+            let next = format!("see what they would keep:  {}", args.command(connection));
+            return Err(CommandError::new(ExitStatus::Partial, what).next(next));
+        }
         if plan.running_total == 0 {
             return Ok(());
         }
