@@ -5,6 +5,7 @@ Each client has a thread, reports to the ledger, and outlasts every fault. An er
 
 # mypy: disable-error-code="import-not-found"
 
+import contextlib
 import functools
 import itertools
 import logging
@@ -28,6 +29,8 @@ ROUND_S = 10
 UNACKNOWLEDGED_MAX = 8
 MEMBERS = 2
 COMMIT_INTERVAL_S = 2
+# librdkafka waits for a coordinator, and then makes three attempts.
+COMMIT_LIMIT_S = 60
 CALL_S = 10
 TRANSACTION_INTERVAL_S = 0.5
 TRANSACTION_RECORDS_MAX = 50
@@ -47,6 +50,7 @@ def consumer_settings(servers: str, group: str) -> dict[str, object]:
     return connection_settings(servers) | {
         "group.id": group,
         "enable.auto.commit": False,
+        "max.poll.interval.ms": 1000 * COMMIT_LIMIT_S,
         "isolation.level": "read_committed",
         "check.crcs": True,
         "queued.max.messages.kbytes": 16 << 10,
@@ -201,45 +205,60 @@ class Member:
             self.uncommitted.pop(place, None)
 
 
-def read_as_member(clients: Clients, topic: str, settings: dict[str, Any]) -> None:
-    member = Member(clients, topic, settings)
-
-    while not clients.is_stopping.is_set():
-        commit_at = time.monotonic() + COMMIT_INTERVAL_S
-        while time.monotonic() < commit_at:
-            member.poll(TICK_S)
-
-        if member.uncommitted:
-            try:
-                member.confirm(member.consumer.commit(offsets=member.offsets(), asynchronous=False))
-                clients.counts[f"commits with the {topic} protocol"] += 1
-            except KafkaException as error:
-                logging.info("a commit of the group %s has failed: %s", topic, error)
-
-    member.consumer.close()
+class Abandoned(KafkaException):  # type: ignore[misc]
+    """A call has not returned, so its client must not be used again."""
 
 
-def send_offsets(producer: Any, offsets: list[Any], group: Any) -> None:
-    """librdkafka ignores the timeout if the group's coordinator has left the metadata, and waits until another connection changes:
-    https://github.com/confluentinc/librdkafka/issues/5511. Such a call is abandoned, and the next instance fences its producer."""
-    # The queue carries the error and not its exception, whose traceback would keep the producer and its connections alive.
-    errors: queue.SimpleQueue[Any] = queue.SimpleQueue()
+def bounded(call: Callable[[], Any], limit_s: float = 2 * CALL_S) -> Any:
+    """Makes a call that librdkafka may never finish, although it has no request in flight. A commit can wait forever after its
+    coordinator has changed, and `send_offsets_to_transaction` ignores its timeout: https://github.com/confluentinc/librdkafka/issues/5511."""
+    # The queue carries the error and not its exception, whose traceback would keep the client and its connections alive.
+    outcomes: queue.SimpleQueue[Any] = queue.SimpleQueue()
 
-    def call() -> None:
+    def run() -> None:
         try:
-            producer.send_offsets_to_transaction(offsets, group, CALL_S)
-            errors.put(None)
+            outcomes.put(call())
         except KafkaException as failure:
-            errors.put(failure.args[0])
+            outcomes.put(failure.args[0])
 
-    threading.Thread(target=call, daemon=True).start()
+    threading.Thread(target=run, daemon=True).start()
     try:
-        error = errors.get(timeout=2 * CALL_S)
+        outcome = outcomes.get(timeout=limit_s)
     except queue.Empty:
-        error = KafkaError(KafkaError._TIMED_OUT, "send_offsets_to_transaction has ignored its timeout")
+        raise Abandoned(KafkaError(KafkaError._TIMED_OUT, "librdkafka has not returned from a call")) from None
 
-    if error is not None:
-        raise KafkaException(error)
+    if isinstance(outcome, KafkaError):
+        raise KafkaException(outcome)
+    return outcome
+
+
+def read_as_member(clients: Clients, topic: str, settings: dict[str, Any]) -> None:
+    """An abandoned member leaves its group when it has not polled for `max.poll.interval.ms`."""
+    while not clients.is_stopping.is_set():
+        member = Member(clients, topic, settings)
+        try:
+            while not clients.is_stopping.is_set():
+                read_and_commit(clients, member, topic)
+            bounded(member.consumer.close)
+        except Abandoned:
+            logging.info("a member of the group %s is abandoned", topic)
+            clients.counts["abandoned members"] += 1
+
+
+def read_and_commit(clients: Clients, member: Member, topic: str) -> None:
+    commit_at = time.monotonic() + COMMIT_INTERVAL_S
+    while time.monotonic() < commit_at:
+        member.poll(TICK_S)
+    if not member.uncommitted:
+        return
+
+    try:
+        member.confirm(bounded(functools.partial(member.consumer.commit, offsets=member.offsets(), asynchronous=False), COMMIT_LIMIT_S))
+        clients.counts[f"commits with the {topic} protocol"] += 1
+    except Abandoned:
+        raise
+    except KafkaException as error:
+        logging.info("a commit of the group %s has failed: %s", topic, error)
 
 
 class Copier:
@@ -260,7 +279,8 @@ class Copier:
                 logging.info("%s starts again: %s", self.transactional_id, error)
                 self.clients.is_stopping.wait(TRANSACTION_INTERVAL_S)
             finally:
-                member.consumer.close()
+                with contextlib.suppress(Abandoned):
+                    bounded(member.consumer.close)
 
     def _run_instance(self, member: Member) -> None:
         """In librdkafka's version of the protocol, a delayed request can affect the next transaction. An instance therefore
@@ -290,7 +310,7 @@ class Copier:
                 producer.produce(COPIES, value, partition=source.partition)
 
         offsets = member.offsets()
-        send_offsets(producer, offsets, member.consumer.consumer_group_metadata())
+        bounded(functools.partial(producer.send_offsets_to_transaction, offsets, member.consumer.consumer_group_metadata(), CALL_S))
         if is_aborted:
             # An abort discards the records that have not been sent.
             producer.flush(CALL_S)
