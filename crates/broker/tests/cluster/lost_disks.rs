@@ -153,15 +153,15 @@ pub(crate) async fn place(cluster: &Cluster, topic: &TopicInfo, nodes: &[NodeId]
     .await;
 }
 
-/// Waits until one replacement has joined and another waits for its old disk. Returns the latter.
-async fn waiting_node(cluster: &Cluster) -> NodeId {
-    let waiting = || {
-        let is_waiting = |reason: &_| matches!(reason, NotReadyReason::WaitingForOldDisk { .. });
-        let mut brokers = cluster.brokers().into_iter();
-        brokers.find(|broker| broker.readiness().iter().any(is_waiting))
-    };
-    eventually("a waiting replacement", async || waiting().is_some()).await;
-    waiting().unwrap().node_id()
+/// Starts a node on an empty directory, and waits until it says that it needs its old disk.
+async fn start_waiting(cluster: &mut Cluster, node: NodeId) {
+    cluster.start_node(node).await;
+
+    let is_waiting = |reason: &_| matches!(reason, NotReadyReason::WaitingForOldDisk { .. });
+    eventually("a waiting replacement", async || {
+        cluster.broker(node.0).readiness().iter().any(is_waiting)
+    })
+    .await;
 }
 
 /// Five nodes, with one record in each of ten partitions. The first partition shares its nodes with a coordinator.
@@ -194,13 +194,15 @@ async fn only_the_groups_of_two_replaced_disks_are_recovered() {
         cluster.kill_node(node).await;
         cluster.wipe(node);
     }
+    // This waits until no member reaches them.
+    planned(&cluster, lost).await;
     for &node in lost {
-        cluster.start_node(node).await;
+        start_waiting(&mut cluster, node).await;
     }
 
-    let waiting = waiting_node(&cluster).await;
     let plan = planned(&cluster, &[]).await;
-    assert_eq!(plan.lost_nodes, [waiting]);
+    assert_eq!(plan.lost_nodes.len(), 2);
+    assert!(lost.iter().all(|node| plan.lost_nodes.contains(node)));
     let Some(RecoveryOrigin::Replica(log)) = origin_of(&plan, "orders", 0) else {
         panic!("{plan:?}");
     };
@@ -243,18 +245,28 @@ async fn two_wrong_mounts_lose_nothing() {
         cluster.stop_node(node).await;
         std::fs::rename(cluster.data_dir(node), volume(&cluster, node)).unwrap();
     }
+    // The first one waits while the other node is only unreachable.
+    planned(&cluster, unmounted).await;
     for &node in unmounted {
+        start_waiting(&mut cluster, node).await;
+    }
+    let witness = cluster.broker(nodes[0].0);
+    found(
+        &witness,
+        "waiting_for_old_disk",
+        Severity::Error,
+        &["new disk"],
+    )
+    .await;
+
+    for &node in unmounted {
+        cluster.stop_node(node).await;
+        cluster.wipe(node);
+    }
+    for &node in unmounted {
+        std::fs::rename(volume(&cluster, node), cluster.data_dir(node)).unwrap();
         cluster.start_node(node).await;
     }
-    let waiting = waiting_node(&cluster).await;
-    let name = format!("node {waiting}");
-    let witness = cluster.broker(nodes[0].0);
-    found(&witness, "waiting_for_old_disk", Severity::Error, &[&name]).await;
-
-    cluster.stop_node(waiting).await;
-    cluster.wipe(waiting);
-    std::fs::rename(volume(&cluster, waiting), cluster.data_dir(waiting)).unwrap();
-    cluster.start_node(waiting).await;
     cluster.ready().await;
 
     for partition in 0..10 {
@@ -326,6 +338,41 @@ async fn named_nodes_must_be_off_and_their_disks_never_return() {
     cluster.ready().await;
     cluster.kill_node(survivor).await;
     assert_eq!(values(&cluster, key).await, ["old", "new"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_returning_disk_does_not_replicate_to_a_group_that_awaits_its_recovery() {
+    let (mut cluster, topic, nodes) = filled().await;
+    let [survivor, returning, blocking] = [nodes[0], nodes[1], nodes[2]];
+    let key = key_of(&topic, 0);
+    replicated(&cluster).await;
+
+    cluster.stop_node(survivor).await;
+    cluster.produce(key, &batch(&["lost"], None)).await;
+    cluster.kill_node(returning).await;
+    cluster.kill_node(blocking).await;
+    cluster.start_node(survivor).await;
+
+    eventually("the disk to be given up", async || {
+        ask(&cluster, &request(true, &[returning])).await.is_ok()
+    })
+    .await;
+    eventually("the survivor to know that", async || {
+        let state = cluster.broker(survivor.0).metadata_state();
+        state
+            .node(returning)
+            .is_some_and(|node| state.is_retired(&node.registration.node_uuid))
+    })
+    .await;
+
+    cluster.start_node(returning).await;
+    let failure = tokio::time::timeout(PATIENCE, cluster.failed(returning.0)).await;
+    failure.unwrap();
+    cluster.kill_node(returning).await;
+
+    recover(&cluster, &[blocking]).await;
+    assert_eq!(values(&cluster, key).await, ["old"]);
     cluster.stop().await;
 }
 

@@ -125,7 +125,8 @@ fn check_dispensable(state: &State, node_id: NodeId) -> Result<(), MetadataRefus
         return Ok(());
     }
 
-    match state.groups_needing_disk_of(node_id) as u64 {
+    // The seed that has forwarded the registration knows which nodes are running.
+    match state.groups_needing_disk_of(node_id, &|_| true) as u64 {
         0 => Ok(()),
         groups => Err(MetadataRefusal::OldDiskNeeded { groups }),
     }

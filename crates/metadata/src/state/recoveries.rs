@@ -90,16 +90,26 @@ impl State {
                 .any(|replica| self.is_retired(&replica.node_uuid))
     }
 
-    /// How many Raft groups with three or more replicas have no majority without the registered disk of `node`.
+    /// How many Raft groups with three or more replicas have no majority without the registered disk of `node`. The
+    /// replicas of another node count only if that node `is_available`.
     #[must_use]
-    pub fn groups_needing_disk_of(&self, node: NodeId) -> usize {
+    pub fn groups_needing_disk_of(
+        &self,
+        node: NodeId,
+        is_available: &dyn Fn(NodeId) -> bool,
+    ) -> usize {
         let needing = self
             .hosted_by(node)
-            .filter(|set| self.needs_disk_of(set, node));
+            .filter(|set| self.needs_disk_of(set, node, is_available));
         needing.count()
     }
 
-    fn needs_disk_of(&self, set: &ReplicaSet, node: NodeId) -> bool {
+    fn needs_disk_of(
+        &self,
+        set: &ReplicaSet,
+        node: NodeId,
+        is_available: &dyn Fn(NodeId) -> bool,
+    ) -> bool {
         let recovery = self.viable_recovery(set);
         if recovery.is_some_and(|recovery| recovery.first_voter.node_id == node) {
             return true;
@@ -111,10 +121,11 @@ impl State {
                 && !self.is_retired(&replica.node_uuid)
                 && !self.is_damaged(replica.replica_id)
         };
-        let intact_count = set.kept().filter(is_intact_voter).count();
+        let others = set.kept().filter(is_intact_voter);
+        let others = others.filter(|other| other.node_id != node && is_available(other.node_id));
 
         voters.len().max(set.replicas.len()) >= PROTECTED_REPLICAS_MIN
             && set.kept_on(node).filter(is_intact_voter).is_some()
-            && 2 * (intact_count - 1) <= voters.len()
+            && 2 * others.count() <= voters.len()
     }
 }

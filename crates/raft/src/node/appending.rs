@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 
 use super::core::NodeCore;
 use super::divergence;
+use super::takeover::is_left_behind;
 use crate::binding::direct_appends::{AppendHeader, DirectState};
 use crate::binding::layout::{self, LayoutError};
 use crate::binding::type_config::{LogEntry, Types, to_raft};
@@ -47,14 +48,20 @@ impl AppendAttempt {
     }
 }
 
-/// Starts the appends of one call from the node `sender`, and returns a future for their replies.
+/// Starts the appends of one call from `peer`, and returns a future for their replies.
 pub(super) fn begin_appends(
     core: &NodeCore,
     peer: &PeerIdentity,
     requests: Vec<AppendEntries>,
 ) -> impl Future<Output = Vec<AppendReply>> + Send + use<> {
     let now = core.now();
-    let begin = |request: AppendEntries| (request.route.group, begin(core, peer, request, now));
+    let is_disk_retired = core.cluster.is_retired(&peer.node_uuid);
+    let begin = |request: AppendEntries| {
+        (
+            request.route.group,
+            begin(core, peer.node_id, is_disk_retired, request, now),
+        )
+    };
     let attempts: Vec<_> = requests.into_iter().map(begin).collect();
     let timeout = disk::follower_append_timeout(core.liveness.lock().write_latency());
 
@@ -78,21 +85,26 @@ pub(super) fn begin_appends(
 
 fn begin(
     core: &NodeCore,
-    peer: &PeerIdentity,
+    sender: NodeId,
+    is_disk_retired: bool,
     mut request: AppendEntries,
     now: Duration,
 ) -> AppendAttempt {
     let Some(replica) = core.addressed_replica(&request.route) else {
         return AppendAttempt::Answered(AppendOutcome::UnknownReplica);
     };
-    if core.is_left_behind(&replica, peer, request.route.from, Some(&request.vote)) {
+    if is_left_behind(
+        &replica,
+        is_disk_retired,
+        request.route.from,
+        Some(&request.vote),
+    ) {
         return AppendAttempt::Answered(AppendOutcome::UnknownReplica);
     }
     if replica.signals.is_damaged() {
         return AppendAttempt::Answered(AppendOutcome::Damaged);
     }
     let group = request.route.group;
-    let sender = peer.node_id;
     if replica.signals.restraint.is_held() || !core.liveness.lock().may_accept_from(group, sender) {
         return AppendAttempt::Answered(AppendOutcome::Busy);
     }

@@ -21,6 +21,7 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use super::appending::begin_appends;
 use super::core::NodeCore;
 use super::snapshot_inbox::ChunkOutcome;
+use super::takeover::is_left_behind;
 use crate::binding::layout;
 use crate::binding::type_config::{Types, from_raft, to_raft};
 use crate::replica::Replica;
@@ -54,13 +55,11 @@ impl PeerService {
         }
     }
 
-    /// The replica that `route` addresses, unless a takeover has left the sender behind.
+    /// The replica that `route` addresses, unless the sender is fenced.
     fn addressed(&self, route: &Route, vote: Option<&[u8]>) -> Option<Arc<Replica>> {
         let replica = self.core.addressed_replica(route)?;
-        let is_left_behind = self
-            .core
-            .is_left_behind(&replica, &self.peer, route.from, vote);
-        (!is_left_behind).then_some(replica)
+        let is_disk_retired = self.core.cluster.is_retired(&self.peer.node_uuid);
+        (!is_left_behind(&replica, is_disk_retired, route.from, vote)).then_some(replica)
     }
 
     /// The replica that `route` addresses, if that replica may vote for the requesting peer. The replica must be

@@ -9,8 +9,7 @@ use std::io;
 
 use bytes::Bytes;
 use floe_journal::RaftGroupLog;
-use floe_model::{LogId, RaftGroupId, ReplicaId, Term};
-use floe_rpc::PeerIdentity;
+use floe_model::{LogId, NodeId, RaftGroupId, ReplicaId, Term};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::RaftNode;
@@ -67,30 +66,38 @@ fn durable(log: &RaftGroupLog, last: LogId) -> io::Result<LogId> {
     Ok(last)
 }
 
+/// Whether a message comes from a retired disk, or from a replica that a takeover has left behind. `vote` is the
+/// message's, if it has one. The metadata group serves a retired disk, which learns from it that it must stop.
+pub(super) fn is_left_behind(
+    replica: &Replica,
+    is_disk_retired: bool,
+    from: ReplicaId,
+    vote: Option<&[u8]>,
+) -> bool {
+    if is_disk_retired && replica.log.id() != RaftGroupId::METADATA {
+        return true;
+    }
+
+    let own_term = last_entry(&replica.log).unwrap_or_default().term;
+    if !is_after_loss(Term(0), own_term) {
+        return false;
+    }
+
+    let metrics = replica.raft.server_metrics();
+    let membership = metrics.borrow_watched().membership_config.clone();
+    if membership.get_node(&from.0).is_some() {
+        return false;
+    }
+
+    // A leader that joined after the end of this log is no member either, but it has a current term.
+    let vote = vote.and_then(|vote| layout::decode_vote(vote).ok());
+    vote.is_some_and(|vote| is_after_loss(Term(vote.leader_id.term), own_term))
+}
+
 impl NodeCore {
-    /// Whether a message comes from a replica that a takeover has left behind. `vote` is the message's, if it has one.
-    pub(super) fn is_left_behind(
-        &self,
-        replica: &Replica,
-        peer: &PeerIdentity,
-        from: ReplicaId,
-        vote: Option<&[u8]>,
-    ) -> bool {
-        let own_term = last_entry(&replica.log).unwrap_or_default().term;
-        if !is_after_loss(Term(0), own_term) {
-            return false;
-        }
-
-        let metrics = replica.raft.server_metrics();
-        let membership = metrics.borrow_watched().membership_config.clone();
-        if membership.get_node(&from.0).is_some() {
-            return false;
-        }
-
-        // A leader that joined after the end of this log is no member either, but it has a current term and disk.
-        let vote = vote.and_then(|vote| layout::decode_vote(vote).ok());
-        let is_earlier =
-            vote.is_some_and(|vote| is_after_loss(Term(vote.leader_id.term), own_term));
-        is_earlier || self.cluster.is_retired(&peer.node_uuid)
+    /// Whether the process that this node reaches under the id `node` has a retired disk.
+    pub(super) fn runs_on_retired_disk(&self, node: NodeId) -> bool {
+        let process = self.links.process_at(node);
+        process.is_some_and(|process| self.cluster.is_retired(&process.node_uuid))
     }
 }

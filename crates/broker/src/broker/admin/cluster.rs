@@ -130,10 +130,13 @@ impl Admin<'_> {
 
         let outcome = Box::pin(self.broker.recover_cluster(request)).await;
         if let Ok(plan) = &outcome {
-            change = change.with("lost_nodes", ids(&plan.lost_nodes)).with(
-                "recovered",
-                plan.groups_total - plan.blocked_total - plan.running_total,
-            );
+            change = change
+                .with("lost_nodes", ids(&plan.lost_nodes))
+                .with("blocked", plan.blocked_total)
+                .with(
+                    "recovered",
+                    plan.groups_total - plan.blocked_total - plan.running_total,
+                );
         }
         change.record(outcome)
     }

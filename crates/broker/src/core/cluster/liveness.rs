@@ -51,16 +51,20 @@ impl Core {
             return false;
         }
 
-        node == self.config.node_id || (self.is_connected(node) && self.has_registered_disk(node))
+        self.reaches_registered_disk(node)
     }
 
-    /// Whether a peer runs on the disk that the metadata knows, rather than on one that waits to replace it.
-    fn has_registered_disk(&self, peer: NodeId) -> bool {
+    /// Whether `node` is connected, and runs on the disk that the metadata knows rather than on one that waits to replace it.
+    pub(crate) fn reaches_registered_disk(&self, node: NodeId) -> bool {
+        if node == self.config.node_id {
+            return true;
+        }
+
         let state = self.metadata.state();
-        let registered = state.node(peer).map(|node| node.registration.node_uuid);
-        self.raft
-            .disk_of(peer)
-            .is_none_or(|disk| registered.is_none_or(|known| known == disk))
+        let registered = state.node(node).map(|node| node.registration.node_uuid);
+        let process = self.raft.process_at(node);
+        self.is_alive(node)
+            && process.is_some_and(|it| registered.is_none_or(|known| known == it.node_uuid))
     }
 
     /// This node's health report, in the form in which it is sent to a peer.

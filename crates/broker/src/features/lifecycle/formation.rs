@@ -440,6 +440,7 @@ pub(crate) async fn ask_for_replica(
         at_ms: core.env.clock.wall_ms(),
     };
     let command = Payload::from(floe_metadata::encode(&command));
+    let mut waiting_groups = None;
     for peer in core.other_seeds() {
         // The registration overwrites the start that the cluster knows, so that must be checked first.
         if core.raft.is_held() || core.raft.must_check_start(peer) {
@@ -472,14 +473,18 @@ pub(crate) async fn ask_for_replica(
             }
             // This is the controller's answer. Seeds that have not joined either would each take the whole timeout.
             Ok(Err(floe_metadata::MetadataRefusal::NotFormed)) => return Ok(None),
+            // Another seed may reach the replicas that this one does not.
             Ok(Err(floe_metadata::MetadataRefusal::OldDiskNeeded { groups })) => {
-                replacement::wait_for_consent(lifecycle, groups).await;
-                return Ok(None);
+                waiting_groups = Some(groups);
             }
             Ok(Err(refusal)) => seeds::handle_refusal(lifecycle, refusal)?,
             Ok(Ok(applied)) => tracing::error!(?applied, "unexpected result of a registration"),
             Err(error) => tracing::error!(%error, "could not decode the result of a registration"),
         }
+    }
+
+    if let Some(groups) = waiting_groups {
+        replacement::wait_for_consent(lifecycle, groups).await;
     }
     Ok(None)
 }

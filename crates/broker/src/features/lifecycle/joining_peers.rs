@@ -1,11 +1,11 @@
 //! Answers the requests with which other nodes probe this seed, register and propose metadata commands.
 
 use floe_metadata::{Command, NodeRegistration};
-use floe_model::RaftGroupId;
+use floe_model::{LogIndex, RaftGroupId};
 use floe_raft::Voter;
 use floe_rpc::{ClusterReply, Founder, FoundingRecord, Payload, PeerIdentity, SeedState};
 
-use super::Lifecycle;
+use super::{Lifecycle, replacement};
 use crate::error::Error;
 use crate::metadata::METADATA_TIMEOUT;
 
@@ -20,6 +20,21 @@ pub(crate) async fn propose(
     let state = core.metadata.state();
     let known = state.node(from.node_id).map(|node| &node.registration);
     let known = known.filter(|known| known.node_uuid == from.node_uuid);
+    if known.is_none()
+        && !state.is_retired(&from.node_uuid)
+        && matches!(
+            floe_metadata::decode(&command.0),
+            Ok((_, Command::RegisterNode { .. }))
+        )
+        && let Some(refusal) = replacement::refusal(core, &state, from.node_id)
+    {
+        // The command has no entry, and the sender of a registration does not wait for one.
+        return Ok(ClusterReply::Proposed {
+            index: LogIndex(0),
+            outcome: floe_metadata::encode_outcome(&Err(refusal)).into(),
+        });
+    }
+
     let is_local = core.controller.is_local();
     if let Some(known) = known.filter(|_| !is_local) {
         note_address(lifecycle, known, &command);

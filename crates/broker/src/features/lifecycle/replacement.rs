@@ -3,17 +3,20 @@
 //! Invariants:
 //! - A new disk that has found its node id in use never joins. A supervisor would otherwise restart a machine with a
 //!   copied configuration until it wins during a restart of the original.
-//! - While the controller refuses the replacement, the node keeps running, and asks again.
+//! - While the cluster refuses the replacement, the node keeps running, and asks again.
 
 use std::time::Duration;
 
+use floe_metadata::{MetadataRefusal, State};
+use floe_model::{Level, NodeId};
 use floe_raft::RaftGroupSpec;
 
 use super::Lifecycle;
 use super::formation::form_or_join;
+use crate::core::Core;
 use crate::error::NodeFailure;
 
-/// The pause after a refused replacement. Each attempt is an entry in the metadata log.
+/// The pause after a refused replacement. An attempt can be an entry in the metadata log.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Like [`form_or_join`], unless this directory has ever met a running node with its id.
@@ -35,7 +38,19 @@ pub(super) async fn join_unless_copy(
     joined
 }
 
-/// Reports that the controller has refused this disk for now, and pauses before the next attempt.
+/// Why this seed does not forward the registration of a new disk for `node`. The metadata makes the same check, but
+/// cannot know that other replicas are unreachable, and may turn out to be lost.
+pub(super) fn refusal(core: &Core, state: &State, node: NodeId) -> Option<MetadataRefusal> {
+    if state.level() < Level::GUARDED_REPLACEMENTS {
+        return None;
+    }
+
+    let is_available = |other| core.reaches_registered_disk(other);
+    let groups = state.groups_needing_disk_of(node, &is_available) as u64;
+    (groups > 0).then_some(MetadataRefusal::OldDiskNeeded { groups })
+}
+
+/// Reports that the cluster has refused this disk for now, and pauses before the next attempt.
 pub(super) async fn wait_for_consent(lifecycle: &Lifecycle, groups: u64) {
     let is_news = lifecycle
         .groups_needing_old_disk

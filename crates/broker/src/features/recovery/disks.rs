@@ -40,7 +40,9 @@ pub(super) async fn to_give_up(
         }
 
         let is_replaced = !is_reached && !disks.is_empty();
-        if is_named || (is_replaced && state.groups_needing_disk_of(node) > 0) {
+        let is_needed =
+            || state.groups_needing_disk_of(node, &|other| survey.has_answered(other)) > 0;
+        if is_named || (is_replaced && is_needed()) {
             lost.push(LostDisk {
                 node_id: node,
                 node_uuid: member.node_uuid,

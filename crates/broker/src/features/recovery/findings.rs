@@ -87,7 +87,11 @@ fn waiting_replacements(core: &Core, state: &State) -> Vec<FindingReport> {
             .raft
             .disk_of(node)
             .is_some_and(|disk| disk != member.node_uuid);
-        if !is_replaced || !core.is_alive(node) || state.groups_needing_disk_of(node) == 0 {
+        let is_available = |other| core.reaches_registered_disk(other);
+        if !is_replaced
+            || !core.is_alive(node)
+            || state.groups_needing_disk_of(node, &is_available) == 0
+        {
             continue;
         }
 

@@ -167,6 +167,13 @@ fn describe(core: &Core, state: &State, group: RaftGroupId, is_withheld: bool) -
     let voter_sets = raft.as_ref().map(RaftGroup::voter_sets).unwrap_or_default();
     let role = raft.map(|raft| raft.role().state);
 
+    // A replica that has just opened has not published its membership, and would seem unable to win an election.
+    let set = state.replica_set(group);
+    let is_voter = set.is_some_and(|set| set.voters().contains(&replica));
+    if role.is_some() && is_voter && voter_sets.is_empty() {
+        return SurveyedReplica::Unusable;
+    }
+
     SurveyedReplica::Stored(SurveyedLog {
         replica,
         term: survivor::term_of(&log),

@@ -110,8 +110,17 @@ impl Report {
             tokio::time::sleep(PAUSE_MAX).await;
         };
 
-        // Of two replacements, the second one must wait for consent.
-        if plan.lost_nodes.len() != outage.named.len().max(1) {
+        // The first replacement is admitted only if the other lost node still seems to run.
+        let is_right = !plan.lost_nodes.is_empty()
+            && outage
+                .named
+                .iter()
+                .all(|node| plan.lost_nodes.contains(node))
+            && plan
+                .lost_nodes
+                .iter()
+                .all(|node| outage.lost.contains(node));
+        if !is_right {
             let nodes = &plan.lost_nodes;
             return Err(format!("the dry run would give up the disks of {nodes:?}"));
         }

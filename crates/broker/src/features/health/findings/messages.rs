@@ -207,6 +207,10 @@ fn without_leader(Shortage { groups, reason }: &Shortage) -> Message {
             "no complete replica is left to recover from, but repaired replicas resume once all of their \
                           nodes run; see which partitions are affected"
                 .to_owned();
+    } else if !reason.unreachable.is_empty() && reason.needed() > 0 {
+        let with_recovery =
+            format!("if the disks are lost, use floe cluster recover; {LIST_NODES}");
+        message.advice = message.advice.replace(LIST_NODES, &with_recovery);
     } else if 2 * reason.incomplete.len() >= reason.replicas && reason.unreachable.is_empty() {
         // An unreachable node may have the only intact replica, so it must be started before anything is given up.
         message.advice =

@@ -49,13 +49,13 @@ fn the_text_names_the_unreachable_nodes_and_which_to_start() {
     let one = Finding::WithoutLeader(shortage(&["orders-3"], 3, &[2, 4], &[]));
     assert_eq!(
         said(&one),
-        "orders-3 has no leader: nodes 2 and 4 have 2 of its 3 replicas and are unreachable. start one of nodes 2 and 4; to list the nodes and their addresses"
+        "orders-3 has no leader: nodes 2 and 4 have 2 of its 3 replicas and are unreachable. start one of nodes 2 and 4; if the disks are lost, use floe cluster recover; to list the nodes and their addresses"
     );
     let many = ["a-0", "a-1", "a-2", "a-3", "b-0"];
     let many = Finding::WithoutLeader(shortage(&many, 1, &[2], &[]));
     assert_eq!(
         said(&many),
-        "a-0, a-1, a-2 and 2 more have no leader: node 2 has their only replicas and is unreachable. start node 2; to list the nodes and their addresses"
+        "a-0, a-1, a-2 and 2 more have no leader: node 2 has their only replicas and is unreachable. start node 2; if the disks are lost, use floe cluster recover; to list the nodes and their addresses"
     );
     let elected = Finding::WithoutLeader(shortage(&["orders-3"], 3, &[], &[]));
     assert!(said(&elected).starts_with("orders-3 has no leader. an election"));
