@@ -1,6 +1,6 @@
 """The process that serves one drive from power-on to power-off.
 
-Usage: python -m soak.device DIRECTORY SEED DESCRIPTOR. The descriptor is a connection on which it receives a `Behavior` or a
+Usage: python -m soak.device DIRECTORY SEED ATOMIC_BYTES DESCRIPTOR. The descriptor is a connection on which it receives a `Behavior` or a
 `PowerCut`, and answers each with the effects since its previous answer.
 
 Invariants:
@@ -79,8 +79,8 @@ def serve_until_power_cut(drive: Drive, export: Export, control: Connection) -> 
         export.answer(request)
 
 
-def main(paths: Paths, seed: int, control: Connection) -> None:
-    drive = Drive(os.open(paths.image, os.O_RDWR), random.Random(seed))
+def main(paths: Paths, seed: int, atomic_bytes: int, control: Connection) -> None:
+    drive = Drive(os.open(paths.image, os.O_RDWR), random.Random(seed), atomic_bytes=atomic_bytes)
     export = Export(paths.export, drive, paths.image.stat().st_size)
 
     try:
@@ -99,4 +99,4 @@ def main(paths: Paths, seed: int, control: Connection) -> None:
 
 
 if __name__ == "__main__":
-    main(Paths(Path(sys.argv[1])), int(sys.argv[2]), Connection(int(sys.argv[3])))
+    main(Paths(Path(sys.argv[1])), int(sys.argv[2]), int(sys.argv[3]), Connection(int(sys.argv[4])))

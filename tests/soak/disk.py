@@ -23,7 +23,7 @@ from launcher.cluster import CheckFailure, check
 from launcher.interruption import held_back
 
 from .device import Paths
-from .drive import Behavior, PowerCut
+from .drive import SECTOR_BYTES, Behavior, PowerCut
 
 SIZE_BYTES = 1 << 30
 LIMIT_S = 120
@@ -35,12 +35,15 @@ class FileSystem:
     name: str
     format_options: tuple[str, ...]
     mount_options: str
+    # Its drive tears no block of this size.
+    atomic_bytes: int
 
 
 FILE_SYSTEMS = (
-    FileSystem("ext4", ("-b", "4096", "-E", "lazy_itable_init=0,lazy_journal_init=0"), "errors=remount-ro"),
-    # The mount from before a power cut may not have been released yet, and has the same UUID.
-    FileSystem("xfs", ("-s", "size=512"), "nouuid"),
+    FileSystem("ext4", ("-b", "4096", "-E", "lazy_itable_init=0,lazy_journal_init=0"), "errors=remount-ro", SECTOR_BYTES),
+    # The mount from before a power cut may not have been released yet, and has the same UUID. XFS can fail to
+    # replay its log over a torn directory block, and then does not mount.
+    FileSystem("xfs", ("-s", "size=512"), "nouuid", 4096),
 )
 
 
@@ -68,7 +71,7 @@ class Disk:
         with held_back():
             self._control, far_end = multiprocessing.Pipe()
             with far_end:
-                arguments = (self.paths.directory, self._rng.getrandbits(32), far_end.fileno())
+                arguments = (self.paths.directory, self._rng.getrandbits(32), self.file_system.atomic_bytes, far_end.fileno())
                 command = [sys.executable, "-m", "soak.device", *map(str, arguments)]
                 with (self.paths.directory / "device.log").open("ab") as log:
                     self._server = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, pass_fds=[far_end.fileno()], start_new_session=True)

@@ -67,7 +67,8 @@ class CachedWrite:
 
 
 class Drive:
-    def __init__(self, image: int, rng: random.Random, capacity_bytes: int = CAPACITY_BYTES) -> None:
+    def __init__(self, image: int, rng: random.Random, capacity_bytes: int = CAPACITY_BYTES, atomic_bytes: int = SECTOR_BYTES) -> None:
+        """A write is torn only at multiples of `atomic_bytes`."""
         self.behavior = Behavior()
         self.cache: deque[CachedWrite] = deque()
         # What the faults have caused, by a description in the plural.
@@ -75,6 +76,7 @@ class Drive:
         self._image = image
         self._rng = rng
         self._capacity_bytes = capacity_bytes
+        self._atomic_bytes = atomic_bytes
         self._cached_bytes = 0
 
     def read(self, offset: int, size: int) -> bytes:
@@ -135,9 +137,13 @@ class Drive:
             self._store(write.offset, write.data)
             return Fate.KEPT
 
-        if fate is Fate.TORN and len(changed) > 1 and write.offset >= SUPERBLOCK_BYTES:
-            for start in self._rng.sample(changed, self._rng.randrange(1, len(changed))):
-                self._store(write.offset + start, write.data[start : start + SECTOR_BYTES])
+        block_of = {start: (write.offset + start) // self._atomic_bytes for start in changed}
+        blocks = sorted(set(block_of.values()))
+        if fate is Fate.TORN and len(blocks) > 1 and write.offset >= SUPERBLOCK_BYTES:
+            kept = set(self._rng.sample(blocks, self._rng.randrange(1, len(blocks))))
+            for start in changed:
+                if block_of[start] in kept:
+                    self._store(write.offset + start, write.data[start : start + SECTOR_BYTES])
             return Fate.TORN
 
         return Fate.LOST

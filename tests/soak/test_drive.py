@@ -44,6 +44,17 @@ class DriveModel(unittest.TestCase):
             for sector, history in enumerate(versions):
                 self.assertIn(drive.read(sector * SECTOR_BYTES, SECTOR_BYTES), [sectors(content) for content in history], seed)
 
+    def test_a_write_is_torn_only_between_atomic_blocks(self) -> None:
+        outcomes = set()
+        for seed in SEEDS:
+            self.drive()
+            drive = Drive(self.image, random.Random(seed), atomic_bytes=4 * SECTOR_BYTES)
+            drive.write(SUPERBLOCK_BYTES, sectors(1) * 8)
+            drive.cut_power()
+            outcomes.add(drive.read(SUPERBLOCK_BYTES, 8 * SECTOR_BYTES))
+
+        self.assertEqual(outcomes, {sectors(first) * 4 + sectors(second) * 4 for first in (0, 1) for second in (0, 1)})
+
     def test_the_reported_effects_are_those_in_the_image(self) -> None:
         seen: set[str] = set()
         for seed in SEEDS:
