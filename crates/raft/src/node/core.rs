@@ -180,6 +180,10 @@ impl NodeCore {
         end: Option<LogId>,
         node: NodeId,
     ) -> bool {
+        if group != RaftGroupId::METADATA && self.runs_on_retired_disk(node) {
+            return false;
+        }
+
         let mut liveness = self.liveness.lock();
         liveness.may_vote(group)
             && !liveness.must_check_start(node)

@@ -204,7 +204,6 @@ impl NodeCore {
             let end = own_log.last_log_id();
             core.upgrade()
                 .filter(|_| own_signals.restraint.may_elect(end))
-                .filter(|core| group == RaftGroupId::METADATA || !core.runs_on_retired_disk(node))
                 .is_some_and(|core| core.may_ask_for_vote(group, end, node))
         };
         let core = Arc::downgrade(self);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use floe_journal::LogKind;
 use floe_model::{LogId, NodeId, RaftGroupId, Term};
-use floe_raft::survivor::TERMS_AFTER_LOSS;
+use floe_raft::survivor::{TERMS_AFTER_LOSS, term_of};
 use floe_raft::{OnFullDisk, Proposal};
 
 use crate::cluster::{TestCluster, replica_of, until};
@@ -43,7 +43,9 @@ async fn returning_replicas_neither_learn_the_new_term_nor_change_the_log() {
     cluster.propose(GROUP, "after").await;
     let leadership = cluster.leader(GROUP).await;
 
+    // They would not campaign while they reach a leader.
     for node in LOST {
+        cluster.cuts.cut_both(SURVIVOR, node);
         cluster.start_node(node).await;
     }
     cluster.connect();
@@ -57,15 +59,24 @@ async fn returning_replicas_neither_learn_the_new_term_nor_change_the_log() {
         LOST.into_iter().find_map(serving)
     })
     .await;
+    let old_group = cluster.group(old_leader, GROUP);
+    let stray = || Proposal::Control("stray".into(), OnFullDisk::Accept);
+    old_group.propose(old_epoch, stray()).await.unwrap();
+
+    cluster.cuts.heal();
+    until("the connection to the survivor", || {
+        cluster.nodes[&old_leader].raft.process_at(SURVIVOR)
+    })
+    .await;
+
+    // The old leader may stop serving once it reaches the survivor's node.
     for _ in 0..20 {
-        let proposal = Proposal::Control("stray".into(), OnFullDisk::Accept);
-        let proposed = cluster
-            .group(old_leader, GROUP)
-            .propose(old_epoch, proposal);
-        proposed.await.unwrap();
+        drop(old_group.propose(old_epoch, stray()).await);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert!(old_epoch.term() < TERM);
+    for node in LOST {
+        assert!(term_of(cluster.group(node, GROUP).log()) < TERM);
+    }
 
     // A replay of old metadata repeats the takeover, which must leave the running group alone.
     take_over(&cluster).await;
