@@ -48,6 +48,9 @@ pub struct RaftConfig {
     pub connection_fill_bytes: usize,
     /// How many connections to the peer port may be in their handshake, if the limit on open files restricts that.
     pub handshakes_max: Option<usize>,
+    /// How many entries a partition's leader commits directly before it reports them to openraft. Zero turns direct
+    /// commits off.
+    pub direct_commit_entries: u64,
     /// A `State` group (metadata or offsets) saves a snapshot after this many entries.
     pub state_entries: u64,
     /// It also saves one after this many bytes of entries, or after the size of its last snapshot if that is more.
@@ -78,6 +81,9 @@ impl RaftConfig {
     /// The default of `fence_after`. It is a little above `SUSPECT_AFTER`, so a leader serves until its followers may
     /// replace it.
     pub const FENCE_AFTER: Duration = Duration::from_millis(600);
+    /// The default of `direct_commit_entries`. A report costs about as much as an ordinary entry, and an election waits
+    /// for it.
+    pub const DIRECT_COMMIT_ENTRIES: u64 = 1024;
     /// Two beat intervals, because a new leader announces itself in a beat, and one beat may be late.
     const CLAIM_GRACE: Duration = Duration::from_millis(300);
     /// A quarter of the lease, so that the lease survives a lost heartbeat while idle groups stay almost silent.
@@ -104,6 +110,7 @@ impl RaftConfig {
             link_append_bytes: LinkLimits::default().append_bytes,
             connection_fill_bytes: LinkLimits::default().connection_fill_bytes,
             handshakes_max: None,
+            direct_commit_entries: Self::DIRECT_COMMIT_ENTRIES,
             // This and `state_bytes` bound the log that a restart replays.
             state_entries: 1000,
             checks_start: false,

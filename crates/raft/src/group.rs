@@ -21,7 +21,8 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
-use crate::binding::responder::{InFlightPermits, Outcome, ProposalResponder};
+use crate::binding::direct_commits::Ticket;
+use crate::binding::responder::{InFlightPermits, Outcome, ProposalResponder, Proposer};
 use crate::binding::type_config::{Command, CommandBody};
 use crate::node::core::NodeCore;
 use crate::replica::Replica;
@@ -74,11 +75,13 @@ pub struct Member {
 
 type Write = BoxFuture<'static, Result<(), ProposeError>>;
 
-/// A proposal that has been accepted for openraft's queue.
+/// A proposal that has been appended directly, or accepted for openraft's queue.
 struct QueuedProposal {
     /// The write that still has to enter openraft's queue. It is set only if the queue was full. No other proposal is
     /// accepted until this write is queued or dropped, because a later proposal could overtake it.
     write: Option<(Write, LateWrite)>,
+    /// `None` if the entry was appended directly.
+    ticket: Option<Ticket>,
     answered: oneshot::Receiver<Outcome>,
 }
 
@@ -323,15 +326,22 @@ impl RaftGroup {
         let size_bytes = proposal.size_bytes();
         let permits = self.acquire_permits(size_bytes)?;
 
+        let now = self.core.now();
         self.core.note_waiting(&self.replica);
-        self.core.note_written(&self.replica, self.core.now());
+        self.core.note_written(&self.replica, now);
         if matches!(proposal, Proposal::Data(_)) {
             let catch_up = &self.core.recovery.catch_up;
             catch_up.produced(self.id(), size_bytes as u64);
         }
 
+        let mut commits = self.replica.commits.lock();
+        let is_direct = commits.allows(&self.core, &self.replica, epoch.term(), &proposal, now);
+        if self.replica.spec.kind == LogKind::Data {
+            self.core.proposed.count(is_direct);
+        }
+
         let (answer, answered) = oneshot::channel();
-        let responder = ProposalResponder::new(answer, permits);
+        let proposer = Proposer::new(answer, permits);
         let command = Command {
             appended_at_ms: self.core.env.clock.wall_ms(),
             body: match proposal {
@@ -341,26 +351,42 @@ impl RaftGroup {
             local,
         };
 
+        let mut queued = QueuedProposal {
+            write: None,
+            ticket: None,
+            answered,
+        };
+        if is_direct {
+            commits.append(&self.replica, command, proposer)?;
+        } else {
+            queued.ticket = Some(commits.begin_queued());
+            queued.write = self.write(epoch, command, proposer)?;
+        }
+        Ok(queued)
+    }
+
+    /// Queues a write in openraft. Returns the write if it has to wait for space there.
+    fn write(
+        &self,
+        epoch: LeaderEpoch,
+        command: Command,
+        proposer: Proposer,
+    ) -> Result<Option<(Write, LateWrite)>, ProposeError> {
         let raft = self.replica.raft.clone();
         let write = async move {
             let write = raft
                 .write(command)
                 .with_leader(epoch.term().0)
-                .responder(responder);
+                .responder(ProposalResponder::new(proposer));
             write.await.map_err(|_| ProposeError::ShuttingDown)
         };
         let mut write: Write = write.boxed();
 
         // The first poll puts the write into openraft's queue, unless that is full.
-        let late = match tokio::task::unconstrained(&mut write).now_or_never() {
-            Some(Ok(())) => None,
-            Some(Err(error)) => return Err(error),
-            None => Some((write, LateWrite::new(&self.replica))),
-        };
-        Ok(QueuedProposal {
-            write: late,
-            answered,
-        })
+        match tokio::task::unconstrained(&mut write).now_or_never() {
+            Some(queued) => queued.map(|()| None),
+            None => Ok(Some((write, LateWrite::new(&self.replica)))),
+        }
     }
 
     /// Waits, after [`ProposeError::Busy`], until a proposal of this size is worth retrying. The callers from all Raft
@@ -467,7 +493,12 @@ impl RaftGroup {
     pub fn trim(&self, before: Offset) -> BoxFuture<'_, Result<bool, ChangeError>> {
         Box::pin(async move {
             let log = &self.replica.log;
-            let advanced = log.advance_log_start(before).is_some();
+            let advanced = {
+                // A snapshot must not be ahead of what openraft knows.
+                let commits = self.replica.commits.lock();
+                let known = commits.unreported_offset().unwrap_or(before);
+                log.advance_log_start(before.min(known)).is_some()
+            };
             // Openraft ignores a snapshot trigger while it is building a snapshot. So even if the log start did not
             // advance, trigger another snapshot as long as entries are waiting to be purged.
             if !advanced && log.purgeable() <= log.log_start() {
@@ -495,7 +526,12 @@ async fn committed(
     }
 
     match queued.answered.await {
-        Ok(Outcome::Applied(applied)) => Ok(applied),
+        Ok(Outcome::Applied(applied)) => {
+            if let Some(ticket) = queued.ticket {
+                replica.commits.lock().note_applied(ticket, applied.log_id);
+            }
+            Ok(applied)
+        }
         Ok(Outcome::NotLeader) => Err(not_leader(replica)),
         Ok(Outcome::Unknown) | Err(_) => Err(ProposeError::Unknown),
     }

@@ -84,6 +84,10 @@ pub struct RaftMetrics {
     pub proposal_bytes: usize,
     /// The requests of peers that failed a checksum since the node started.
     pub corrupt_messages: u64,
+    /// The entries that this node has proposed to partitions as direct commits since it started.
+    pub direct_entries: u64,
+    /// Those that it has proposed to partitions through openraft.
+    pub queued_entries: u64,
 }
 
 impl RaftNode {
@@ -475,6 +479,8 @@ impl RaftNode {
         let corrupt_messages = self.core.corrupt_messages.lock().count();
         RaftMetrics {
             corrupt_messages,
+            direct_entries: self.core.proposed.direct.load(Ordering::Relaxed),
+            queued_entries: self.core.proposed.queued.load(Ordering::Relaxed),
             replicas: self.core.replica_count(),
             leading,
             suspected: healths.values().filter(|health| health.suspected).count(),

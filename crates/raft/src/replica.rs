@@ -19,8 +19,10 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::binding::acknowledged::Acknowledgements;
-use crate::binding::apply::{Applier, ApplyWatch};
+use crate::binding::apply::ApplyWatch;
 use crate::binding::direct_appends::{DirectAppends, Pause};
+use crate::binding::direct_commits::{CommitPause, DirectCommits};
+use crate::binding::shared_applier::{SharedApplier, WeakApplier};
 use crate::binding::type_config::{RaftLogId, RaftVote, StoredMembership, Types};
 use crate::liveness::RaftGroupFacts;
 use crate::node::demand::WriteActivity;
@@ -110,8 +112,10 @@ impl Signals {
 pub(crate) struct Replica {
     pub(crate) spec: RaftGroupSpec,
     pub(crate) log: RaftGroupLog,
-    pub(crate) raft: Raft<Types, Applier>,
+    pub(crate) raft: Raft<Types, SharedApplier>,
+    pub(crate) applier: WeakApplier,
     pub(crate) direct: Arc<DirectAppends>,
+    pub(crate) commits: Arc<DirectCommits>,
     pub(crate) signals: Arc<Signals>,
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) role: watch::Sender<Role>,
@@ -150,8 +154,9 @@ impl Replica {
         drop(trigger.snapshot().await);
     }
 
-    /// Marks the replica as stopped after openraft has shut down.
+    /// Marks the replica as stopped, because it is being closed or has failed.
     pub(crate) fn mark_stopped(&self) {
+        self.commits.close();
         self.signals.stopped.store(true, Ordering::Release);
     }
 
@@ -171,8 +176,14 @@ impl Replica {
         self.spec.kind == LogKind::Data && !self.spec.timers && !self.is_stopped()
     }
 
-    /// Tells openraft about all direct appends, and prevents new ones until the guard is dropped. Every message that
-    /// can change openraft's vote must be sent under this guard.
+    /// Tells openraft about all direct appends and commits, and prevents new ones until the guards are dropped. Every
+    /// message that can change openraft's vote must be sent under these guards.
+    pub(crate) async fn pause_direct_paths(&self) -> (CommitPause, Pause) {
+        let commits = self.commits.pause().await;
+        (commits, self.pause_direct_appends().await)
+    }
+
+    /// Tells openraft about all direct appends, and prevents new ones until the guard is dropped.
     pub(crate) async fn pause_direct_appends(&self) -> Pause {
         let (pause, report) = self.direct.pause();
         if let Some(report) = report {
@@ -183,7 +194,7 @@ impl Replica {
     }
 
     /// Decides on a vote request as if the current leader had no lease, which lasts a day in groups without timers.
-    /// Raft's checks of the candidate's log and term still apply. The caller must have paused direct appends.
+    /// Raft's checks of the candidate's log and term still apply. The caller must have paused the direct paths.
     pub(crate) async fn vote_despite_lease(
         &self,
         vote: RaftVote,

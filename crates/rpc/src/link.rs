@@ -28,7 +28,7 @@ use floe_model::{NodeId, NodeUuid};
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout as within;
 use tokio_util::sync::CancellationToken;
@@ -219,41 +219,53 @@ impl PeerLink {
         &self,
         request: AppendEntries,
     ) -> impl Future<Output = Result<AppendReply, LinkError>> + Send + use<> {
-        let queued = self.queue(request);
-        async move { queued?.await.unwrap_or(Err(LinkError::Closed)) }
+        let (reply, outcome) = oneshot::channel();
+        // The send fails only if the caller has stopped waiting.
+        self.append_then(request, move |outcome| drop(reply.send(outcome)));
+        async move { outcome.await.unwrap_or(Err(LinkError::Closed)) }
     }
 
-    fn queue(
+    /// Like [`append`](Self::append), but calls `on_reply` with the outcome, exactly once. That happens in the link's
+    /// task, or in this call if the append cannot be queued, so `on_reply` must be quick and must not block.
+    pub fn append_then(
         &self,
         request: AppendEntries,
-    ) -> Result<oneshot::Receiver<Result<AppendReply, LinkError>>, LinkError> {
+        on_reply: impl FnOnce(Result<AppendReply, LinkError>) + Send + 'static,
+    ) {
         let size_bytes = request.size_bytes();
-        if size_bytes > APPEND_BYTES_MAX {
-            return Err(LinkError::TooLarge);
-        }
-        let share = u32::try_from(size_bytes.min(self.shared.budget_bytes))
-            .map_err(|_| LinkError::TooLarge)?;
-        let share = Arc::clone(&self.shared.budget)
-            .try_acquire_many_owned(share)
-            .map_err(|_| LinkError::Full)?;
-        let (reply, outcome) = oneshot::channel();
+        let share = match self.reserve(size_bytes) {
+            Ok(share) => share,
+            Err(error) => return on_reply(Err(error)),
+        };
+
         let queued = QueuedAppend {
             request,
             size_bytes,
-            waiter: Waiter {
-                reply,
-                _share: share,
-            },
+            waiter: Waiter::new(Box::new(on_reply), share),
         };
         let queue = match queued.is_urgent() {
             true => &self.shared.urgent_appends,
             false => &self.shared.appends,
         };
+
         match queue.try_send(queued) {
-            Ok(()) => Ok(outcome),
-            Err(TrySendError::Full(_)) => Err(LinkError::Full),
-            Err(TrySendError::Closed(_)) => Err(LinkError::Down),
+            Ok(()) => {}
+            Err(TrySendError::Full(queued)) => queued.waiter.complete(Err(LinkError::Full)),
+            Err(TrySendError::Closed(queued)) => queued.waiter.complete(Err(LinkError::Down)),
         }
+    }
+
+    /// Takes an append's share of the link's memory budget.
+    fn reserve(&self, size_bytes: usize) -> Result<OwnedSemaphorePermit, LinkError> {
+        if size_bytes > APPEND_BYTES_MAX {
+            return Err(LinkError::TooLarge);
+        }
+
+        let share = u32::try_from(size_bytes.min(self.shared.budget_bytes))
+            .map_err(|_| LinkError::TooLarge)?;
+        Arc::clone(&self.shared.budget)
+            .try_acquire_many_owned(share)
+            .map_err(|_| LinkError::Full)
     }
 
     /// Declares whether the peer's disk is so slow that appends need more than the usual timeout.

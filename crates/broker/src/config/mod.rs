@@ -209,7 +209,7 @@ impl Default for ControllerTimings {
     }
 }
 
-/// The timings of failure detection, and the limit on data in flight when a lagging replica catches up.
+/// The timings of failure detection, and the limits of replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftTimings {
     /// The interval between heartbeats.
@@ -224,6 +224,8 @@ pub struct RaftTimings {
     pub recovery_window_bytes: usize,
     /// The bytes in flight from which a link uses another data connection. Only simulations change it.
     pub connection_fill_bytes: usize,
+    /// How many entries a partition's leader commits directly in a row. Zero turns direct commits off.
+    pub direct_commit_entries: u64,
 }
 
 impl Default for RaftTimings {
@@ -235,6 +237,7 @@ impl Default for RaftTimings {
             disk_hangs_after: disk::HANGING_WRITE,
             recovery_window_bytes: 16 << 20,
             connection_fill_bytes: floe_rpc::LinkLimits::default().connection_fill_bytes,
+            direct_commit_entries: RaftConfig::DIRECT_COMMIT_ENTRIES,
         }
     }
 }

@@ -358,6 +358,7 @@ fn raft_config(config: &NodeConfig, journal: &Journal) -> RaftConfig {
         recovery_window_bytes: config.raft.recovery_window_bytes,
         link_append_bytes: config.memory.link_append_bytes(),
         connection_fill_bytes: config.raft.connection_fill_bytes,
+        direct_commit_entries: config.raft.direct_commit_entries,
         handshakes_max: config.client_descriptors.peer_handshakes_max(),
         ..RaftConfig::new(config.node_id)
     }

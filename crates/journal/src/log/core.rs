@@ -112,11 +112,12 @@ impl RaftGroupCore {
         self.high_watermark.subscribe()
     }
 
+    /// Returns the last entry as it was stored.
     pub(crate) fn append(
         self: &Arc<Self>,
         entries: Vec<Entry>,
         done: OnDurable,
-    ) -> Result<(), AppendError> {
+    ) -> Result<Option<Arc<Entry>>, AppendError> {
         let node = self.node()?;
         let bytes = entries
             .iter()
@@ -136,6 +137,7 @@ impl RaftGroupCore {
         let mut done = Some(done);
         let mut charged_bytes = 0;
         let last = stamped.len().saturating_sub(1);
+        let last_entry = stamped.last().cloned();
         let mut frames = Vec::with_capacity(stamped.len());
         for (nth, entry) in stamped.into_iter().enumerate() {
             charged_bytes += state.push(entry.clone());
@@ -164,7 +166,7 @@ impl RaftGroupCore {
             // are durable.
             self.push_frame(&node, FrameBody::Nothing, 0, Some(done));
         }
-        Ok(())
+        Ok(last_entry)
     }
 
     fn has_capacity(&self, node: &Node, bytes: u64) -> bool {

@@ -129,7 +129,16 @@ impl RaftGroupLog {
     /// # Errors
     /// On error the log is unchanged. `Full` means that the caller should retry later.
     pub fn append(&self, entries: Vec<Entry>, done: OnDurable) -> Result<(), AppendError> {
-        self.core.append(entries, done)
+        self.core.append(entries, done).map(drop)
+    }
+
+    /// Like [`append`](Self::append) for one entry, which it returns with its offsets.
+    ///
+    /// # Errors
+    /// See [`append`](Self::append).
+    pub fn append_one(&self, entry: Entry, done: OnDurable) -> Result<Arc<Entry>, AppendError> {
+        let last = self.core.append(vec![entry], done)?;
+        Ok(last.expect("an entry was appended"))
     }
 
     /// Whether the log ends with `prev`, and has the capacity to append entries of `bytes` now.
@@ -242,6 +251,12 @@ impl RaftGroupLog {
     #[must_use]
     pub fn is_in_memory(&self, index: LogIndex) -> bool {
         index >= self.core.lock().tail.front().next_index()
+    }
+
+    /// Like [`read_entries`](Self::read_entries), but returns nothing unless the first entry is in memory.
+    #[must_use]
+    pub fn entries_in_memory(&self, range: Range<LogIndex>, max_bytes: usize) -> Vec<Entry> {
+        self.core.entries_in_memory(&range, max_bytes)
     }
 
     /// Reads consecutive entries starting at `range.start`. Returns at least one entry, but stops

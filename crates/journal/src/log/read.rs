@@ -27,6 +27,19 @@ use crate::segment::reader::CHUNK_BYTES;
 use crate::{ReadError, SegmentInfo};
 
 impl RaftGroupCore {
+    pub(crate) fn entries_in_memory(
+        &self,
+        range: &Range<LogIndex>,
+        max_bytes: usize,
+    ) -> Vec<Entry> {
+        let state = self.lock();
+        let is_in_tail = range.start >= state.tail.front().next_index();
+        if !is_in_tail || check_index(&state, range.start).is_err() {
+            return Vec::new();
+        }
+        entries_in_tail(&state, range, max_bytes)
+    }
+
     /// Reads the first entries of `range` that fit into `max_bytes`, and at least one.
     pub(crate) async fn read_entries(
         self: &Arc<Self>,

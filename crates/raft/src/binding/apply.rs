@@ -154,6 +154,22 @@ impl Applier {
         Ok(())
     }
 
+    pub(crate) fn membership(&self) -> &StoredMembership {
+        &self.membership
+    }
+
+    /// Applies the next committed entry, and returns what its proposer is told.
+    pub(crate) fn apply_entry(&mut self, entry: &Entry) -> io::Result<AppliedEntry> {
+        let outcome = self.apply_one(entry)?;
+        Ok(AppliedEntry {
+            log_id: entry.log_id(),
+            base_offset: entry.base_offset,
+            offset_count: entry.offset_count(),
+            appended_at_ms: entry.appended_at_ms,
+            outcome,
+        })
+    }
+
     /// Applies one entry and reports it to the journal. Returns the state machine's result.
     fn apply_one(&mut self, entry: &Entry) -> io::Result<Bytes> {
         let id = entry.log_id();
@@ -261,16 +277,15 @@ impl RaftStateMachine<Types> for Applier {
     {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            let entry = LogEntry::into_entry(entry)?;
-            let outcome = self.apply_one(&entry)?;
+            let is_applied_directly = entry.is_unread() && Some(entry.id()) <= self.applied;
+            let applied = if is_applied_directly {
+                None
+            } else {
+                Some(self.apply_entry(&LogEntry::into_entry(entry)?)?)
+            };
+
             if let Some(responder) = responder {
-                responder.send(Some(AppliedEntry {
-                    log_id: entry.log_id(),
-                    base_offset: entry.base_offset,
-                    offset_count: entry.offset_count(),
-                    appended_at_ms: entry.appended_at_ms,
-                    outcome,
-                }));
+                responder.send(applied);
             }
         }
         Ok(())

@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::direct_appends::DirectAppends;
+use super::direct_commits::DirectCommits;
 use super::layout;
 use super::type_config::{
     LogEntry, RaftLogId, RaftMembership, RaftVote, ReplicaLocation, Types, from_raft, invalid_data,
@@ -47,6 +48,7 @@ pub(crate) struct LogStore {
     /// The disk error that occurred while reading entries for a follower, if any.
     unreadable: Arc<OnceLock<ReadError>>,
     direct: Arc<DirectAppends>,
+    commits: Arc<DirectCommits>,
 }
 
 impl LogStore {
@@ -55,11 +57,24 @@ impl LogStore {
             log,
             unreadable: Arc::default(),
             direct: Arc::default(),
+            commits: Arc::default(),
         }
     }
 
     pub(crate) fn direct_appends(&self) -> Arc<DirectAppends> {
         Arc::clone(&self.direct)
+    }
+
+    pub(crate) fn direct_commits(&self) -> &Arc<DirectCommits> {
+        &self.commits
+    }
+
+    /// The entries after `prev` up to `last`, if they are all in memory and fit into one append.
+    pub(crate) fn cached(&self, prev: Option<LogId>, last: LogId) -> Option<Vec<Entry>> {
+        let start = prev.map_or(LogIndex(0), |prev| prev.index.next());
+        let range = start..last.index.next();
+        let entries = self.log.entries_in_memory(range, READ_BYTES_MAX);
+        (entries.last()?.log_id() == last).then_some(entries)
     }
 
     pub(crate) fn log(&self) -> &RaftGroupLog {
@@ -147,6 +162,25 @@ impl LogStore {
         convert(entries.map_err(invalid_data)?)
     }
 
+    /// Like [`read`](Self::read), but returns placeholders for entries that are already applied.
+    async fn read_unapplied(&self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
+        let Some(LogId { term, index }) = self.commits.applied_from(LogIndex(start)) else {
+            return self.read(start, end).await;
+        };
+
+        let indexes = (start..end.min(index.next().0)).map(LogIndex);
+        let unread = indexes.map(|index| LogEntry::unread(LogId { term, index }));
+        Ok(unread.collect())
+    }
+
+    /// Placeholders for the first and the last entry from `start` to `end`, or nothing if the log lacks one of them.
+    fn unread_ends(&self, start: u64, end: u64) -> Vec<LogEntry> {
+        let ends = BTreeSet::from([start, end - 1]).into_iter();
+        let ids = ends.map(|index| self.log.log_id_at(LogIndex(index)));
+        let unread: Option<_> = ids.map(|id| id.map(LogEntry::unread)).collect();
+        unread.unwrap_or_default()
+    }
+
     /// Appends entries, retrying while the store is full. `durable` receives the result of the
     /// sync.
     async fn append_all(&self, entries: Vec<Entry>, durable: OnDurable) -> io::Result<()> {
@@ -222,7 +256,7 @@ impl RaftLogReader<Types> for LogStore {
             if next >= end {
                 return None;
             }
-            match store.read(next, end).await {
+            match store.read_unapplied(next, end).await {
                 Ok(run) => {
                     let next = next + run.len() as u64;
                     Some((run.into_iter().map(Ok).collect(), (store, next)))
@@ -233,9 +267,9 @@ impl RaftLogReader<Types> for LogStore {
         Box::pin(futures::StreamExt::flat_map(runs, stream::iter))
     }
 
-    /// Returns the entries to send to a follower. If the entries are no longer cached in memory, returns only
-    /// placeholders for the first and the last entry. The real entries are read from disk later, and only if the
-    /// follower needs them.
+    /// Returns the entries to send to a follower. If the entries are no longer cached in memory, or were committed
+    /// directly, returns only placeholders for the first and the last entry. The real entries are read later, and only
+    /// if the follower needs them.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         if start >= end {
             return Ok(Vec::new());
@@ -243,11 +277,11 @@ impl RaftLogReader<Types> for LogStore {
         if let Some(error) = self.unreadable.get() {
             return Err(invalid_data(error.clone()));
         }
+        if let Some(applied) = self.commits.applied_from(LogIndex(start)) {
+            return Ok(self.unread_ends(start, end.min(applied.index.next().0)));
+        }
         if !self.log.is_in_memory(LogIndex(start)) {
-            let ends = BTreeSet::from([start, end - 1]).into_iter();
-            let ids = ends.map(|index| self.log.log_id_at(LogIndex(index)));
-            let unread: Option<_> = ids.map(|id| id.map(LogEntry::unread)).collect();
-            return Ok(unread.unwrap_or_default());
+            return Ok(self.unread_ends(start, end));
         }
         let range = LogIndex(start)..LogIndex(end);
         match self.log.read_entries(range, READ_BYTES_MAX).await {
@@ -348,6 +382,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
+        self.commits.check_reported()?;
         self.direct.before_vote()?;
         let (done, saved) = oneshot::channel();
         let done = Box::new(move |result| drop(done.send(result)));
@@ -364,6 +399,7 @@ impl RaftLogStorage<Types> for LogStore {
     {
         let mut entries: Vec<_> = entries.into_iter().collect();
         let last = entries.last().map(LogEntry::id);
+        self.commits.take_report(&mut entries)?;
         let _storing = self.direct.begin_storing(&mut entries)?;
 
         let mut next_offset = self.log.next_offset();
@@ -383,7 +419,7 @@ impl RaftLogStorage<Types> for LogStore {
         let entries: Vec<_> = entries.collect::<io::Result<_>>()?;
 
         let waiting = AppendWaiters { callback, local };
-        // Without entries, the append below only waits for the direct appends that openraft has just learned of.
+        // Without entries, the append below only waits for the entries that openraft has just learned of.
         if entries.is_empty() && self.log.durable_log_id() >= last {
             waiting.complete(Ok(()));
             return Ok(());
@@ -394,6 +430,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<RaftLogId>) -> io::Result<()> {
+        self.commits.check_reported()?;
         let from = last_log_id.map_or(self.first_index(), |id| id.index() + 1);
         if from >= self.next_index() {
             return Ok(());

@@ -256,12 +256,13 @@ impl ReplicaClient {
     ///
     /// Openraft sends no commit position until a majority has an entry of the new leader's term. A follower that is far
     /// behind could therefore apply nothing, and would run out of memory before it reached that entry. To prevent this,
-    /// the leader sends its own last applied position instead, which is always committed.
+    /// the leader sends its own last applied position instead, which is always committed. That position is also ahead
+    /// of openraft's after direct commits.
     fn commit_to_send(&self, commit: Option<LogId>, term: Term) -> Option<LogId> {
-        if commit.is_some_and(|commit| commit.term == term) {
+        let applied = self.store.log().progress().applied;
+        if applied <= commit {
             return commit;
         }
-        let applied = self.store.log().progress().applied;
         // An entry that was applied under a later leader may differ from what this stream has sent.
         commit.max(applied.filter(|_| self.is_still_in(term)))
     }
@@ -378,6 +379,11 @@ impl RaftNetworkV2<Types> for ReplicaClient {
             let mut reply = appends.next_reply(client).await?;
             if let Ok(Err(AppendError::Conflict { log_id, hint })) = &mut reply {
                 *hint = client.hint_for(from_raft(log_id));
+            }
+            if let Ok(Err(AppendError::HigherVote(vote))) = &reply {
+                // Openraft steps down when it gets this reply, and would then refuse the report.
+                let commits = client.store.direct_commits();
+                Box::pin(commits.yield_to(Term(vote.leader_id.term))).await;
             }
             client.has_failed.store(reply.is_err(), Ordering::Relaxed);
 

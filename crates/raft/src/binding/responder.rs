@@ -4,7 +4,9 @@
 //! the responder is dropped, which releases those bytes, and the proposer sees an unknown outcome.
 
 use std::any::Any;
+use std::convert::Infallible;
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
@@ -32,18 +34,54 @@ pub(crate) struct InFlightPermits {
     pub(crate) _node: Option<OwnedSemaphorePermit>,
 }
 
-/// Answers one proposal.
-pub(crate) struct ProposalResponder<T> {
+/// The caller that waits for the outcome of one proposal.
+pub(crate) struct Proposer {
     answer: oneshot::Sender<Outcome>,
     _permits: InFlightPermits,
-    _result: PhantomData<fn(T)>,
 }
 
-impl<T> ProposalResponder<T> {
+impl Proposer {
     pub(crate) fn new(answer: oneshot::Sender<Outcome>, permits: InFlightPermits) -> Self {
         Self {
             answer,
             _permits: permits,
+        }
+    }
+
+    pub(crate) fn succeed(self, applied: AppliedEntry) {
+        self.answer(Outcome::Applied(applied));
+    }
+
+    fn answer(self, outcome: Outcome) {
+        // The send fails if the proposer has stopped waiting, which is harmless.
+        drop(self.answer.send(outcome));
+    }
+}
+
+/// A channel that the responders of one report share. It closes when openraft has answered them all.
+type UnansweredReport = Arc<oneshot::Sender<Infallible>>;
+
+/// Receives openraft's answer to one write.
+pub(crate) struct ProposalResponder<T> {
+    proposer: Option<Proposer>,
+    /// Set if the write only reports an entry that the log already has.
+    report: Option<UnansweredReport>,
+    _result: PhantomData<fn(T)>,
+}
+
+impl<T> ProposalResponder<T> {
+    pub(crate) fn new(proposer: Proposer) -> Self {
+        Self {
+            proposer: Some(proposer),
+            report: None,
+            _result: PhantomData,
+        }
+    }
+
+    pub(crate) fn of_report(proposer: Option<Proposer>, report: UnansweredReport) -> Self {
+        Self {
+            proposer,
+            report: Some(report),
             _result: PhantomData,
         }
     }
@@ -56,10 +94,14 @@ impl<T: Send + 'static> Responder<Types, T> for ProposalResponder<T> {
         let mut result = Some(result);
         let result =
             (&mut result as &mut dyn Any).downcast_mut::<Option<ClientWriteResult<Types>>>();
-        if let Some(result) = result.and_then(Option::take) {
-            // The send fails if the proposer has stopped waiting, which is harmless.
-            drop(self.answer.send(outcome(result)));
-        }
+        let (Some(result), Some(proposer)) = (result.and_then(Option::take), self.proposer) else {
+            return;
+        };
+
+        proposer.answer(match outcome(result) {
+            Outcome::NotLeader if self.report.is_some() => Outcome::Unknown,
+            outcome => outcome,
+        });
     }
 }
 
@@ -82,8 +124,6 @@ fn outcome(result: ClientWriteResult<Types>) -> Outcome {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use std::sync::Arc;
-
     use tokio::sync::Semaphore;
 
     use super::*;
@@ -97,7 +137,8 @@ mod tests {
             _group: own,
             _node: None,
         };
-        let responder = ProposalResponder::<ClientWriteResult<Types>>::new(answer, permits);
+        let proposer = Proposer::new(answer, permits);
+        let responder = ProposalResponder::<ClientWriteResult<Types>>::new(proposer);
         assert_eq!(budget.available_permits(), 3);
         drop(responder);
         assert_eq!(budget.available_permits(), 10);

@@ -79,6 +79,17 @@ pub(crate) enum CommandBody {
     Unread,
 }
 
+impl Command {
+    /// A placeholder for an entry that is in the log.
+    pub(crate) fn unread() -> Self {
+        Self {
+            appended_at_ms: 0,
+            body: CommandBody::Unread,
+            local: None,
+        }
+    }
+}
+
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.body {
@@ -153,12 +164,11 @@ impl LogEntry {
 
     /// Creates a placeholder for a log entry that does not need to be read yet.
     pub(crate) fn unread(id: LogId) -> Self {
-        let command = Command {
-            appended_at_ms: 0,
-            body: CommandBody::Unread,
-            local: None,
-        };
-        Self::new(to_raft(id), EntryPayload::Normal(command))
+        Self::new(to_raft(id), EntryPayload::Normal(Command::unread()))
+    }
+
+    pub(crate) fn is_unread(&self) -> bool {
+        matches!(&self.payload, EntryPayload::Normal(command) if matches!(command.body, CommandBody::Unread))
     }
 
     /// Converts the entry to the form used in the journal and on the wire.

@@ -154,6 +154,8 @@ impl RaftGroup {
         epoch: LeaderEpoch,
         mut role: watch::Receiver<Role>,
     ) -> Result<(), ChangeError> {
+        let _pause = self.replica.commits.pause().await;
+
         // Send a heartbeat first: a follower that has not heard from the leader since its restart
         // would not start an election, and openraft sends no heartbeats during a transfer.
         let beat = self.replica.raft.trigger().heartbeat().await;
@@ -215,7 +217,7 @@ impl RaftGroup {
     /// The vote cannot name a real replica. That replica would consider itself a candidate, and a former leader that
     /// considers itself a candidate never starts another election.
     async fn step_down(&self) -> Result<(), ChangeError> {
-        let _pause = self.replica.pause_direct_appends().await;
+        let _pause = self.replica.pause_direct_paths().await;
         let mut vote = self.replica.raft.metrics().borrow_watched().vote;
         let mut last = self.replica.log.last_log_id().map(to_raft);
         for _ in 0..STEP_DOWN_TRIES {

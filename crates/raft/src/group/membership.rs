@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::time::Duration;
 
-use floe_model::{LeaderEpoch, ReplicaId};
+use floe_model::{LeaderEpoch, ReplicaId, Term};
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -14,6 +14,7 @@ use openraft::metrics::RaftMetrics;
 use openraft::raft::Precondition;
 
 use super::{Member, RaftGroup, other_leader};
+use crate::binding::direct_commits::Copies;
 use crate::binding::type_config::{ReplicaLocation, Types, from_raft};
 use crate::replica::members;
 use crate::{ChangeError, Voter};
@@ -52,7 +53,9 @@ impl RaftGroup {
     /// progress.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
-        members_in(&self.replica.raft.metrics().borrow_watched())
+        let copies = self.replica.commits.copies();
+        let metrics = self.replica.raft.metrics();
+        members_in(&metrics.borrow_watched(), copies.as_deref())
     }
 
     /// Whether the group is in joint consensus, that is, a change of voters has started but not
@@ -74,8 +77,9 @@ impl RaftGroup {
             let settled = async {
                 loop {
                     let settled = {
+                        let copies = self.replica.commits.copies();
                         let now = metrics.borrow_watched();
-                        is_settled(&now).then(|| members_in(&now))
+                        is_settled(&now).then(|| members_in(&now, copies.as_deref()))
                     };
                     match settled {
                         Some(members) => return Ok(members),
@@ -169,6 +173,10 @@ impl RaftGroup {
         &self,
         change: impl Future<Output = Result<T, RaftError<Types, ClientWriteError<Types>>>>,
     ) -> Result<(), ChangeError> {
+        let change = async {
+            let _pause = self.replica.commits.pause().await;
+            change.await
+        };
         let Ok(changed) = tokio::time::timeout(CHANGE_TIMEOUT, change).await else {
             return Err(ChangeError::Timeout(CHANGE_TIMEOUT));
         };
@@ -197,12 +205,15 @@ impl RaftGroup {
     }
 }
 
-fn members_in(metrics: &RaftMetrics<Types>) -> Vec<Member> {
+/// `copies` is ahead of the metrics while entries are committed directly.
+fn members_in(metrics: &RaftMetrics<Types>, copies: Option<&Copies>) -> Vec<Member> {
     let membership = &metrics.membership_config;
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let matching = |id| {
         let replication = metrics.replication.as_ref()?;
-        replication.get(&id)?.as_ref().map(from_raft)
+        let known = replication.get(&id)?.as_ref().map(from_raft);
+        let term = Term(metrics.current_term);
+        known.max(copies.and_then(|copies| copies.durable(ReplicaId(id), term)))
     };
     let written_at = membership.log_id().as_ref().map(from_raft);
     let written_at = written_at.unwrap_or_default().index;

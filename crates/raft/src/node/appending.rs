@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_journal::{LogKind, StoreStatus};
-use floe_model::NodeId;
+use floe_model::{NodeId, Term};
 use floe_record::EntryKind;
 use floe_rpc::{AppendEntries, AppendOutcome, AppendReply, PeerIdentity, WireEntry};
 use futures::FutureExt as _;
@@ -182,6 +182,10 @@ fn queue(
     request: AppendEntriesRequest<Types>,
     left_out: bool,
 ) -> AppendAttempt {
+    // A former leader steps down when openraft gets this append.
+    let term = Term(request.vote.leader_id.term);
+    replica.commits.lock().note_term(term);
+
     let (generation, report) = direct.begin_queued(request.vote);
     let raft = replica.raft.clone();
     let mut answer = Box::pin(async move {

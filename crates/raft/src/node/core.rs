@@ -38,6 +38,24 @@ use crate::{RaftConfig, RoleState, StartError};
 /// concurrently.
 const OPENING_LOCKS: usize = 32;
 
+/// The numbers of entries that this node has proposed to its partitions.
+#[derive(Default)]
+pub(crate) struct ProposedEntries {
+    pub(crate) direct: AtomicU64,
+    pub(crate) queued: AtomicU64,
+}
+
+impl ProposedEntries {
+    pub(crate) fn count(&self, is_direct: bool) {
+        let counter = if is_direct {
+            &self.direct
+        } else {
+            &self.queued
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
 pub(crate) struct NodeCore {
     pub(crate) config: RaftConfig,
     pub(crate) env: Env,
@@ -81,6 +99,7 @@ pub(crate) struct NodeCore {
     pub(crate) capacity_queue: tokio::sync::Mutex<()>,
     /// The total number of polls that found no capacity.
     pub(crate) capacity_polls: AtomicU64,
+    pub(crate) proposed: ProposedEntries,
     pub(crate) openings: Vec<tokio::sync::Mutex<()>>,
     openraft_configs: BTreeMap<(LogKind, bool), Arc<openraft::Config>>,
     pub(crate) stop: CancellationToken,
@@ -144,6 +163,7 @@ impl NodeCore {
             wake_queue: Arc::default(),
             capacity_queue: tokio::sync::Mutex::default(),
             capacity_polls: AtomicU64::new(0),
+            proposed: ProposedEntries::default(),
             openings: (0..OPENING_LOCKS)
                 .map(|_| tokio::sync::Mutex::default())
                 .collect(),

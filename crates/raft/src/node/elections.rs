@@ -210,7 +210,7 @@ async fn elect(core: &NodeCore, group: RaftGroupId) {
     let epoch_before = role.borrow_and_update().epoch;
 
     tracing::debug!(%group, "starting an election");
-    let pause = replica.pause_direct_appends().await;
+    let pause = replica.pause_direct_paths().await;
     let triggered = replica.raft.trigger().elect(false).await;
     drop(pause);
     if let Err(error) = triggered {

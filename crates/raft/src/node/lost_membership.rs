@@ -66,7 +66,10 @@ pub(super) async fn write_again(replica: Arc<Replica>, id: LogId) {
             let leads = replica.role.borrow().serving_epoch().is_some();
             if leads {
                 let nothing = openraft::ChangeMembers::RemoveNodes(BTreeSet::new());
-                let change = replica.raft.change_membership(nothing, false);
+                let change = async {
+                    let _pause = replica.commits.pause().await;
+                    replica.raft.change_membership(nothing, false).await
+                };
                 // The next round sees whether the entry was written.
                 drop(tokio::time::timeout(RETRY, change).await);
             }

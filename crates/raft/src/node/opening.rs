@@ -30,6 +30,7 @@ use crate::binding::group_tasks::{DiskPatience, RaftGroupTasks};
 use crate::binding::layout::{self, RaftGroupMeta};
 use crate::binding::log_store::LogStore;
 use crate::binding::network::{Predicate, RaftGroupNetwork, ReplicaPredicate};
+use crate::binding::shared_applier::SharedApplier;
 use crate::binding::type_config::{Types, invalid_data};
 use crate::liveness::QuorumRole;
 use crate::replica::{Replica, Signals};
@@ -240,6 +241,8 @@ impl NodeCore {
         }
 
         let direct = store.direct_appends();
+        let commits = Arc::clone(store.direct_commits());
+        let weak_applier = applier.downgrade();
         let raft = Raft::new(spec.replica_id.0, config, network, store, applier);
         // The metadata and committed offsets do not wait behind partitions.
         let queue = (spec.kind == LogKind::Data).then(|| self.wake_queue.clone());
@@ -256,7 +259,9 @@ impl NodeCore {
             spec,
             log,
             raft,
+            applier: weak_applier,
             direct,
+            commits,
             signals,
             acknowledged,
             role: watch::Sender::new(Role::UNKNOWN),
@@ -274,7 +279,7 @@ impl NodeCore {
         log: &RaftGroupLog,
         machine: Box<dyn StateMachine>,
         signals: &Arc<Signals>,
-    ) -> Result<Applier, OpenRaftGroupError> {
+    ) -> Result<SharedApplier, OpenRaftGroupError> {
         let (group, restraint) = (log.id(), &signals.restraint);
         let reported = machine.reported_voters(group);
         let state_bytes = self.config.state_bytes;
@@ -287,7 +292,7 @@ impl NodeCore {
             *restraint.assumed_at.lock() = applier.assume(&reported);
             *restraint.reported.lock() = restraint.is_held().then(|| Box::new(reported));
         }
-        Ok(applier)
+        Ok(SharedApplier::new(applier))
     }
 
     /// The signals of a replica that is being opened. A repaired replica starts held.
@@ -399,6 +404,12 @@ fn end_of(spec: &RaftGroupSpec, log: &RaftGroupLog) -> Result<LogEnd, OpenRaftGr
 pub(crate) async fn stop_raft(replica: &Replica) {
     // Another instance of openraft may open the log next.
     replica.direct.pause().0.keep();
+    replica.commits.close();
+    if let Some(applier) = replica.applier.upgrade() {
+        // The task of a run may be applying its last entry.
+        drop(applier.lock().await);
+    }
+
     if let Err(error) = replica.raft.shutdown().await {
         tracing::error!(group = %replica.spec.group, %error, "the Raft replica did not stop cleanly");
     }

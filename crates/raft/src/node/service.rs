@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use floe_model::{LeaderEpoch, RaftGroupId};
+use floe_model::{LeaderEpoch, RaftGroupId, Term};
 use floe_rpc::{
     AgreeLeaderless, AgreeLeaderlessReply, AppendEntries, AppendReply, Beat, BeatReply,
     ClusterReply, ClusterRequest, CompactedReply, CompactedTransfer, Context, Failure, LastLogIds,
@@ -114,7 +114,7 @@ impl PeerService {
             .lock()
             .may_bypass_lease(group, self.peer.node_id, now);
         let vote_request = openraft::raft::VoteRequest::new(vote, last_log_id);
-        let _pause = replica.pause_direct_appends().await;
+        let _pause = replica.pause_direct_paths().await;
         let decision = if pre_vote {
             replica.raft.pre_vote(vote_request).await
         } else if request.leadership_transfer || passes {
@@ -209,6 +209,7 @@ impl PeerService {
         let snapshot = SnapshotOf::<Types, _> { meta, snapshot };
 
         let term = vote.leader_id.term;
+        replica.commits.yield_to(Term(term)).await;
         let pause = replica.pause_direct_appends().await;
         let install = replica.raft.install_full_snapshot(vote, snapshot);
         let Ok(response) = pause.until(install).await else {
@@ -248,7 +249,7 @@ impl PeerApi for PeerService {
         };
         let last_log_id = request.last_log_id.map(to_raft);
         let request = TransferLeaderRequest::new(vote, request.route.to.0, last_log_id);
-        let _pause = replica.pause_direct_appends().await;
+        let _pause = replica.pause_direct_paths().await;
         match replica.raft.handle_transfer_leader(request).await {
             Ok(Ok(())) => TransferReply::Accepted,
             Ok(Err(_)) | Err(_) => TransferReply::Refused,

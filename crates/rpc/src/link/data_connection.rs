@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use floe_model::RaftGroupId;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::link::connection::LinkConnection;
 use crate::{AppendEntries, AppendReply, LinkError, LinkLimits};
@@ -41,17 +41,37 @@ pub(crate) struct AppendLoad {
     pub(crate) size_bytes: usize,
 }
 
-/// The caller that waits for an append's reply.
+type OnReply = Box<dyn FnOnce(Result<AppendReply, LinkError>) + Send>;
+
+/// The caller that waits for an append's reply. If this is dropped without an outcome, the outcome is unknown.
 pub(crate) struct Waiter {
-    pub(crate) reply: oneshot::Sender<Result<AppendReply, LinkError>>,
+    on_reply: Option<OnReply>,
     /// The append's share of the link's memory budget.
-    pub(crate) _share: OwnedSemaphorePermit,
+    share: Option<OwnedSemaphorePermit>,
 }
 
 impl Waiter {
-    pub(crate) fn complete(self, outcome: Result<AppendReply, LinkError>) {
-        // The send fails only if the caller has stopped waiting.
-        drop(self.reply.send(outcome));
+    pub(crate) fn new(on_reply: OnReply, share: OwnedSemaphorePermit) -> Self {
+        Self {
+            on_reply: Some(on_reply),
+            share: Some(share),
+        }
+    }
+
+    pub(crate) fn complete(mut self, outcome: Result<AppendReply, LinkError>) {
+        // The caller may send its next append at once.
+        drop(self.share.take());
+        if let Some(on_reply) = self.on_reply.take() {
+            on_reply(outcome);
+        }
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        if let Some(on_reply) = self.on_reply.take() {
+            on_reply(Err(LinkError::Closed));
+        }
     }
 }
 

@@ -372,6 +372,9 @@ keys! {
     FENCE_AFTER = "raft.fence_after", Kind::Time(50, 60 * SECOND), "600ms",
         "A leader stops serving after this time without contact with a majority. It must be at \
          least twice raft.beat_interval.";
+    DIRECT_COMMITS = "raft.direct_commits", Kind::Bool, "true",
+        "Whether the leaders of busy partitions take a shorter path to commit records, which saves CPU time. \
+         The guarantees are the same, and nodes may differ in this setting.";
 }
 
 /// The keys of a named listener, in which `NAME` stands for the listener's name.

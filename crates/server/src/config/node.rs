@@ -134,12 +134,17 @@ fn state_limits(settings: &Settings) -> StateLimits {
 }
 
 fn raft_timings(settings: &Settings) -> RaftTimings {
-    RaftTimings {
+    let mut timings = RaftTimings {
         beat_interval: time(settings, &keys::BEAT_INTERVAL),
         suspect_after: time(settings, &keys::SUSPECT_AFTER),
         fence_after: time(settings, &keys::FENCE_AFTER),
         ..RaftTimings::default()
+    };
+
+    if !settings.flag(&keys::DIRECT_COMMITS) {
+        timings.direct_commit_entries = 0;
     }
+    timings
 }
 
 fn journal_config(settings: &Settings) -> JournalConfig {

@@ -210,9 +210,11 @@ where
         append.prev = append.prev.max(known.min(Some(last)));
         let missing = request.entries.into_iter();
         let missing = missing.filter(|entry| Some(entry.id()) > append.prev);
+        let entries = missing.map(|entry| entry.into_entry().ok());
+        let entries: Option<Vec<_>> = entries.collect();
 
-        match missing.map(LogEntry::into_entry).collect() {
-            Ok(entries) => {
+        match entries.or_else(|| client.store.cached(append.prev, last)) {
+            Some(entries) => {
                 append.entries = entries;
                 self.growth = LogGrowth::default();
                 if is_overdue(client, &append) {
@@ -223,7 +225,7 @@ where
                 self.commit_delay.note_entries(client.clock.now());
                 self.send(client, link, append);
             }
-            Err(_) => self.read_next(client, append, last),
+            None => self.read_next(client, append, last),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The replication lag of each peer in the Raft groups that this node leads, and corrupt messages.
+//! The replication lag of each peer in the Raft groups that this node leads, proposed entries and corrupt messages.
 
 use std::collections::BTreeMap;
 
@@ -35,10 +35,21 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
         family(lags.map(|(peer, entries)| (PeerLabel { peer: peer.0 }, entries))),
     );
 
+    let raft = core.raft.metrics();
+    to.register(
+        "raft_entries",
+        "Raft entries that this node has proposed as the leader of a partition",
+        ConstCounter::new(raft.direct_entries + raft.queued_entries),
+    );
+    to.register(
+        "raft_direct_entries",
+        "Those of the proposed Raft entries that took the path of direct commits",
+        ConstCounter::new(raft.direct_entries),
+    );
     to.register(
         "raft_corrupt_messages",
         "Requests of peers that this node refused because a frame or a record batch failed its checksum",
-        ConstCounter::new(core.raft.metrics().corrupt_messages),
+        ConstCounter::new(raft.corrupt_messages),
     );
 }
 
