@@ -9,6 +9,8 @@ pub(crate) mod demand;
 mod divergence;
 mod elections;
 pub(crate) mod healing;
+#[cfg(test)]
+pub(crate) mod lone_node;
 pub(crate) mod lost_membership;
 mod opening;
 mod peer_listener;

@@ -287,3 +287,6 @@ impl Drop for CommitPause {
         self.0.lock().gate.end_pause();
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,6 +7,7 @@ mod cluster;
 mod corruption;
 mod demand;
 mod direct_appends;
+mod direct_commits;
 mod failover;
 mod levels;
 mod membership;
