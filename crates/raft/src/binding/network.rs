@@ -252,6 +252,13 @@ impl ReplicaClient {
         Some(ConflictHint::new(vec![to_raft(known)]))
     }
 
+    /// Every reply that carries the remote replica's vote must wait for this. If the vote is higher, openraft steps down
+    /// when it gets the reply, and would then refuse the report of direct commits.
+    fn before_higher_vote(&self, vote: &RaftVote) -> BoxFuture<'_, ()> {
+        let term = Term(vote.leader_id.term);
+        Box::pin(self.store.direct_commits().yield_to(term))
+    }
+
     /// The commit position to send with an append.
     ///
     /// Openraft sends no commit position until a majority has an entry of the new leader's term. A follower that is far
@@ -381,9 +388,7 @@ impl RaftNetworkV2<Types> for ReplicaClient {
                 *hint = client.hint_for(from_raft(log_id));
             }
             if let Ok(Err(AppendError::HigherVote(vote))) = &reply {
-                // Openraft steps down when it gets this reply, and would then refuse the report.
-                let commits = client.store.direct_commits();
-                Box::pin(commits.yield_to(Term(vote.leader_id.term))).await;
+                client.before_higher_vote(vote).await;
             }
             client.has_failed.store(reply.is_err(), Ordering::Relaxed);
 
@@ -424,13 +429,13 @@ impl RaftNetworkV2<Types> for ReplicaClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        tokio::select! {
-            closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = self.send_snapshot(&vote, snapshot) => match sent {
-                Ok(vote) => Ok(SnapshotResponse::new(vote)),
-                Err(error) => Err(streaming(error)),
-            },
-        }
+        let answered = tokio::select! {
+            closed = cancel => return Err(StreamingError::Closed(closed)),
+            sent = self.send_snapshot(&vote, snapshot) => sent.map_err(streaming)?,
+        };
+
+        self.before_higher_vote(&answered).await;
+        Ok(SnapshotResponse::new(answered))
     }
 
     async fn transfer_leader(
