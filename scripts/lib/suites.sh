@@ -83,6 +83,8 @@ suite soak full '~13' 'root Python mkfs.ext4 mkfs.xfs' 'Six real nodes with 2,00
   soak
 suite soak-self-test full '~2' 'root Python mkfs.ext4 mkfs.xfs' 'The soak catches block devices that ignore flushes' \
   soak_self_test
+suite model full '~2' 'gcc (apt)' 'Every state of a model of direct appends and commits, with SPIN' \
+  'scripts/jepsen model --install'
 suite simulations full '~100' 'Linux' 'The saved plans, and 358 simulated clusters under faults' \
   build_optimized_simulator replay_all_plans 'simulate_optimized '{0,50,100,150,200,250}' --seeds 50' \
   'simulate 0 --seeds 12 --seconds 6 --scenarios days' 'simulate 300 --seeds 4 --twice' \

@@ -61,6 +61,7 @@ LONG_SUITES = {
     "faults": Suite(runs_floe=True, package="floe-jepsen-real"),
     "soak": SOAK,
     "soak-self-test": SOAK,
+    "model": Suite(("jepsen-like/model",)),
     "simulations": Suite(package="floe-sim"),
     "mutants": Suite(package="floe-sim"),
     "apps-mutants": Suite(("scripts/test-apps-mutants",), package="floe-apps"),
