@@ -56,13 +56,28 @@ def client_settings(directory: Path) -> Path:
     return directory / "client.properties"
 
 
-def _issue_credentials(floe: Path, directory: Path) -> str:
-    """Writes the certificates and the clients' settings, and returns the user's password."""
+def issue_certificates(floe: Path, directory: Path) -> None:
     directory.mkdir(parents=True, exist_ok=True)
     nodes = [["node", "--id", str(node), "--cluster", CLUSTER_NAME, "--host", "127.0.0.1"] for node in NODES]
     for arguments in (["ca"], *nodes):
         command = [str(floe), "cert", *arguments, "--dir", str(directory)]
         subprocess.run(command, check=True, capture_output=True, timeout=SCRIPT_LIMIT_S)
+
+
+def tls_settings(directory: Path, node: int) -> list[str]:
+    """The settings of a Floe node for the certificates in the directory."""
+    return [
+        f"cluster.name={CLUSTER_NAME}",
+        f"tls.ca={directory}/ca.pem",
+        f"tls.cert={directory}/node-{node}.pem",
+        f"tls.key={directory}/node-{node}.key",
+        "tls.peer=required",
+    ]
+
+
+def _issue_credentials(floe: Path, directory: Path) -> str:
+    """Writes the certificates and the clients' settings, and returns the user's password."""
+    issue_certificates(floe, directory)
 
     password = secrets.token_hex(16)
     client_settings(directory).write_text(CLIENT_SETTINGS.format(directory=directory, user=USER, password=password))
@@ -86,11 +101,7 @@ class SecureFloe(DistantFloe):
     def _settings(self, node: int) -> list[str]:
         return [
             *super()._settings(node),
-            f"cluster.name={CLUSTER_NAME}",
-            f"tls.ca={self.directory}/ca.pem",
-            f"tls.cert={self.directory}/node-{node}.pem",
-            f"tls.key={self.directory}/node-{node}.key",
-            "tls.peer=required",
+            *tls_settings(self.directory, node),
             "access.closed=true",
             f"access.first_user_file={self.directory}/user",
         ]

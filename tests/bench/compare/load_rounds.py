@@ -86,7 +86,7 @@ class LoadRounds:
         if workload.storage:
             with self.testbed.started_on(system, workload.storage) as (cluster, volumes):
                 return self._measure(workload, cluster, volumes)
-        with self.testbed.started(system) as cluster:
+        with self.testbed.started(system, workload.variant) as cluster:
             return self._measure(workload, cluster)
 
     def _record(self, title: str, measure: Callable[[], tuple[Measurement, float]]) -> None:

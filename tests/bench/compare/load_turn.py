@@ -53,10 +53,10 @@ class Attempt:
         self._count([result], is_timed)
         return result
 
-    def create_topic(self, options: str) -> None:
+    def create_topic(self, options: str, stopped: int = 0) -> None:
         """Creates a topic in a separate run, so that the nodes can finish that work before the measurement."""
         seconds = FLOE_SEGMENT_DELAY_S if self.cluster.name in FLOES else 0.1
-        self.load(f"{options} -conns 1 -rate 1", warm=0, seconds=seconds, is_timed=False)
+        self.load(f"{options} -conns 1 -rate 1", warm=0, seconds=seconds, is_timed=False, stopped=stopped)
 
     def load_together(self, loads: Sequence[str], *, is_timed: bool = True) -> list[Result]:
         """Runs several load generators, and measures them in the same interval."""

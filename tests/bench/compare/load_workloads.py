@@ -7,15 +7,19 @@ from dataclasses import dataclass, replace
 from . import machine, threads
 from .clusters import NODES, DefaultFloe, running_nodes
 from .distant import Network
+from .generator import Result
 from .load_report import Figure
 from .load_turn import Attempt
 from .systems import BROKERS, FLOES, NATS
 from .tools import ToolFailed
+from .variants import Variant, VariantFloe
 from .volumes import Storage
 
 Measure = Callable[[Attempt], list[Figure]]
 
 SINGLE_RECORDS = "-size 150 -conns 300 -window 1"
+SPREAD_RECORDS = "-size 150 -conns 18 -window 1 -spread 16"
+SPREAD_TITLE = "16 single records per request"
 SMALL_BATCHES = "-conns 12 -records 15"
 TYPICAL_BATCHES = "-conns 12 -records 125 -spread 4"
 LARGE_BATCHES = "-conns 6 -records 500 -window 2"
@@ -46,6 +50,10 @@ class LoadWorkload:
     storage: Storage | None = None
     # The nodes of its new cluster are apart.
     network: Network | None = None
+    # Its new cluster of Floe differs in this respect.
+    variant: Variant | None = None
+    # It runs only if --only names it.
+    is_on_request: bool = False
     # What it needs from the testbed, besides the servers.
     programs: Sequence[str] = ("load",)
 
@@ -64,22 +72,52 @@ def _topic(partitions: int) -> str:
     return f"-topic load-{partitions} -partitions {partitions}"
 
 
+def _flood_figures(attempt: Attempt, result: Result) -> list[Figure]:
+    attempt.threads = threads.costs(result)
+    return [
+        Figure("throughput", "records/s", result["records_per_s"]),
+        Figure("CPU", "µs/batch", result["cpu_us_per_batch"]),
+    ]
+
+
 def flood(key: str, title: str, partitions: int, options: str, systems: Sequence[str] = KAFKA_PROTOCOL) -> LoadWorkload:
     def measure(attempt: Attempt) -> list[Figure]:
         if partitions > 12:
             attempt.create_topic(_topic(partitions))
-        result = attempt.load(f"{_topic(partitions)} {options}")
-        attempt.threads = threads.costs(result)
-        return [
-            Figure("throughput", "records/s", result["records_per_s"]),
-            Figure("CPU", "µs/batch", result["cpu_us_per_batch"]),
-        ]
+        return _flood_figures(attempt, attempt.load(f"{_topic(partitions)} {options}"))
 
     return LoadWorkload(key, f"{title}, {partitions:,} partitions", measure, systems, partitions)
 
 
 def bulk_flood(key: str, title: str, partitions: int, options: str) -> LoadWorkload:
     return replace(flood(key, title, partitions, options), writes_gigabytes=True)
+
+
+def spread_variant(key: str, title: str, options: str = "", variant: Variant | None = None, stopped: int = 0) -> LoadWorkload:
+    """The workload spread-1000 with one difference, which shows whether a gain there depends on the circumstances."""
+
+    def measure(attempt: Attempt) -> list[Figure]:
+        cluster = attempt.cluster
+        assert isinstance(cluster, VariantFloe)
+        topic = f"{_topic(1000)} {options} {cluster.client_options()}"
+        attempt.create_topic(topic)
+
+        for node in NODES[:stopped]:
+            cluster.stop(node)
+            # This run waits for the new leaders, and lets the nodes finish that work.
+            attempt.create_topic(topic, stopped)
+
+        return _flood_figures(attempt, attempt.load(f"{topic} {SPREAD_RECORDS}", stopped=stopped))
+
+    return LoadWorkload(
+        f"spread-1000-{key}",
+        f"{SPREAD_TITLE}, 1,000 partitions, {title}",
+        measure,
+        FLOES,
+        needs_new_cluster=True,
+        variant=variant or Variant(),
+        is_on_request=True,
+    )
 
 
 def flood_in_memory(attempt: Attempt) -> list[Figure]:
@@ -101,10 +139,8 @@ def flood_in_memory(attempt: Attempt) -> list[Figure]:
     machine.await_quiet(running_nodes(cluster))
     written_mb = cluster.written_mb() - before_mb
 
-    attempt.threads = threads.costs(result)
     return [
-        Figure("throughput", "records/s", result["records_per_s"]),
-        Figure("CPU", "µs/batch", result["cpu_us_per_batch"]),
+        *_flood_figures(attempt, result),
         Figure("written per byte of a replica", "bytes", written_mb / REPLICAS / result["acknowledged_mb"]),
     ]
 
@@ -238,6 +274,12 @@ LOAD_WORKLOADS = (
     flood("single-12", "single records", 12, SINGLE_RECORDS, (*KAFKA_PROTOCOL, *NATS)),
     flood("single-12-idempotent", "idempotent single records", 12, f"{SINGLE_RECORDS} -idempotent"),
     flood("single-1000", "single records", 1000, SINGLE_RECORDS),
+    flood("spread-1000", SPREAD_TITLE, 1000, SPREAD_RECORDS),
+    spread_variant("node-down", "one node down", stopped=1),
+    spread_variant("idempotent", "idempotent", "-idempotent"),
+    spread_variant("tls", "TLS", variant=Variant(has_tls=True)),
+    spread_variant("key-index", "key index", "-indexed"),
+    spread_variant("four-threads", "four threads", variant=Variant(("node.threads=4",))),
     LoadWorkload("couriers", f"{COURIERS:,} couriers, one record a second each", couriers, (*KAFKA_PROTOCOL, *NATS)),
     # Kafka is overloaded at this rate of unbatched records on a small machine, so a ratio would mislead.
     LoadWorkload("live-groups", "three groups reading live at 1,000 records/s", live_groups, FLOES),

@@ -224,7 +224,8 @@ def chosen_load(options: argparse.Namespace, table: LoadTable = "load") -> list[
 
     found = []
     for workload in PLANS[table].workloads:
-        if workload.key in options.skip or (options.only and workload.key not in options.only):
+        is_wanted = workload.key in options.only if options.only else not workload.is_on_request
+        if not is_wanted or workload.key in options.skip:
             continue
 
         own = [system for system in workload.systems if runs_on(options, workload.key, system)]

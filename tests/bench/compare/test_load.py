@@ -64,6 +64,10 @@ class Choice(unittest.TestCase):
         self.assertEqual(self.keys("--systems", "nats"), (["single-12", "couriers"], []))
         self.assertEqual(self.keys("--systems", "nats", "--skip", "couriers"), (["single-12"], []))
 
+    def test_a_variant_runs_only_on_request(self) -> None:
+        self.assertEqual([key for key in self.keys("--table", "load")[0] if "spread" in key], ["spread-1000"])
+        self.assertEqual(self.keys("--only", "spread-1000-tls"), (["spread-1000-tls"], []))
+
     def test_a_second_binary_adds_the_baseline(self) -> None:
         self.assertNotIn("baseline", parse([]).systems)
         with mock.patch("bench.compare.options.floe_version"):
@@ -77,11 +81,11 @@ class Choice(unittest.TestCase):
 
     def test_large_topics_come_last(self) -> None:
         shared, separate = schedule(LOAD_WORKLOADS, "kafka")
-        self.assertEqual([one.partitions for one in shared][-4:], [100, 288, 1000, 1000])
+        self.assertEqual([one.partitions for one in shared][-5:], [100, 288, 1000, 1000, 1000])
         self.assertEqual(separate, [])
 
     def test_bulk_writes_and_memory_have_new_clusters(self) -> None:
-        _, separate = schedule(LOAD_WORKLOADS, "floe")
+        _, separate = schedule(chosen_load(parse([])), "floe")
         bulk = ["500k-12", "125k-288", "125k-288-memory", "15k-12", "15k-12-idempotent", "15k-100", "15k-1000"]
         others = ["backlog", "restart-1000", "replica-memory", "connection-memory"]
         self.assertEqual([one.key for one in separate], [*bulk, *others])

@@ -18,6 +18,7 @@ from .clusters import Children, Cluster, DefaultFloe, Floe, Floor, Kafka, Nats
 from .distant import DistantFloe, Network, SecureFloe, SecureKafka, relayed
 from .systems import FLOES, NATS
 from .tools import ToolFailed
+from .variants import Variant, VariantFloe
 from .volumes import Storage, Volume
 
 BASE_PORTS = range(24000, 27000, 100)
@@ -75,8 +76,17 @@ class Testbed:
     def versions(self, systems: Sequence[str]) -> dict[str, str]:
         return {system: self._versions[system] for system in systems if system in self._versions}
 
-    def _new(self, system: str, port: int, has_defaults: bool = False, network: Network | None = None) -> Cluster:
+    def _new(
+        self,
+        system: str,
+        port: int,
+        has_defaults: bool = False,
+        network: Network | None = None,
+        variant: Variant | None = None,
+    ) -> Cluster:
         directory = self.home / system
+        if variant:
+            return VariantFloe(system, self.floes[system], directory, port, variant)
         if network and system in FLOES:
             return (SecureFloe if network.is_secure else DistantFloe)(system, self.floes[system], directory, port)
         if network:
@@ -91,12 +101,14 @@ class Testbed:
         return Kafka(self.classpath, directory, port)
 
     @contextlib.contextmanager
-    def cluster(self, system: str, has_defaults: bool = False, network: Network | None = None) -> Iterator[Cluster]:
+    def cluster(
+        self, system: str, has_defaults: bool = False, network: Network | None = None, variant: Variant | None = None
+    ) -> Iterator[Cluster]:
         """A cluster that is not started yet. Only the logs of its nodes remain afterwards."""
         # A run that was killed may have left nodes and data.
         self._new(system, self.base_ports[0]).delete()
         try:
-            cluster = self._new(system, free_base_port(self.base_ports), has_defaults, network)
+            cluster = self._new(system, free_base_port(self.base_ports), has_defaults, network, variant)
         except LaunchError as error:
             raise Unavailable(f"{error}; choose others with --base-port") from error
         try:
@@ -110,8 +122,8 @@ class Testbed:
                 machine.settle(self.home)
 
     @contextlib.contextmanager
-    def started(self, system: str) -> Iterator[Cluster]:
-        with self.cluster(system) as cluster:
+    def started(self, system: str, variant: Variant | None = None) -> Iterator[Cluster]:
+        with self.cluster(system, variant=variant) as cluster:
             cluster.prepare()
             cluster.start()
             yield cluster

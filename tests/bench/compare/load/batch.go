@@ -31,7 +31,11 @@ const (
 	stampBytes = 8
 )
 
-const positionBytes = 150
+const (
+	positionBytes = 150
+	// With -indexed, every partition receives the same few keys.
+	indexedKeys = 100
+)
 
 var codecs = map[string]kgo.CompressionCodec{
 	"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
@@ -47,6 +51,8 @@ type batch struct {
 	// A CRC is linear: flipping one bit of the sequence number always flips the same bits of the CRC, whatever
 	// the rest of the batch contains. A new sequence number therefore needs no pass over the records.
 	crcFlips *[32]uint32
+	// The position of the key in records, or 0 if there is none.
+	keyAt int
 }
 
 func randomValue(size int) []byte {
@@ -61,6 +67,16 @@ func randomValue(size int) []byte {
 func newBatch(count, size int) batch {
 	value := randomValue(size)
 	return sealedBatch(count, encodeRecords(count, func() []byte { return value }), kgo.CodecNone)
+}
+
+// newKeyedBatch encodes a batch of one record, whose key can be changed.
+func newKeyedBatch(size int) batch {
+	record := kmsg.Record{Key: appendKey(nil, 0), Value: randomValue(size)}
+	record.Length = int32(len(record.AppendTo(nil)) - 1)
+
+	b := sealedBatch(1, record.AppendTo(nil), kgo.CodecNone)
+	b.keyAt = bytes.Index(b.records, record.Key)
+	return b
 }
 
 // newJSONBatch encodes distinct records, and compresses them as franz-go's producer does.
@@ -138,12 +154,17 @@ func (b *batch) setSequence(sequence int32) {
 	binary.BigEndian.PutUint32(b.header[crcAt:], crc)
 }
 
-// unshare must precede stamp.
+// unshare must precede stamp and setKey.
 func (b *batch) unshare() { b.records = slices.Clone(b.records) }
 
 // stamp stores the time for the consumer groups. Only the record's header count follows the value.
 func (b *batch) stamp(due time.Duration) {
 	binary.BigEndian.PutUint64(b.records[len(b.records)-1-stampBytes:], uint64(due))
+	b.seal()
+}
+
+func (b *batch) setKey(key int) {
+	appendKey(b.records[:b.keyAt], key)
 	b.seal()
 }
 

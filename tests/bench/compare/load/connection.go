@@ -1,9 +1,12 @@
-// A plain socket to a Kafka broker.
+// A socket to a Kafka broker, without a client library.
 
 package main
 
 import (
 	"bufio"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -25,9 +28,24 @@ type kafkaConn struct {
 	response []byte
 }
 
+// dial opens a connection, with TLS if -ca is set.
+func dial(ctx context.Context, network, address string) (net.Conn, error) {
+	plain := &net.Dialer{Timeout: setupLimit}
+	if *ca == "" {
+		return plain.DialContext(ctx, network, address)
+	}
+
+	trusted := x509.NewCertPool()
+	if !trusted.AppendCertsFromPEM([]byte(readText(*ca))) {
+		check(fmt.Errorf("%s has no certificate", *ca))
+	}
+	secure := tls.Dialer{NetDialer: plain, Config: &tls.Config{RootCAs: trusted}}
+	return secure.DialContext(ctx, network, address)
+}
+
 // dialKafka returns when the broker has accepted the connection and has answered ApiVersions.
 func dialKafka(address string) *kafkaConn {
-	conn := must(net.DialTimeout("tcp", address, setupLimit))
+	conn := must(dial(context.Background(), "tcp", address))
 	c := &kafkaConn{Conn: conn, in: bufio.NewReaderSize(conn, 512)}
 	c.SetDeadline(time.Now().Add(setupLimit))
 	if !*isFloor {

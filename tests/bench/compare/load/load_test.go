@@ -27,6 +27,17 @@ func TestPatchedCRCEqualsComputedCRC(t *testing.T) {
 	}
 }
 
+func TestAChangedKeyDecodes(t *testing.T) {
+	b := newKeyedBatch(150)
+	b.setKey(7)
+
+	response := kmsg.FetchResponseTopicPartition{RecordBatches: append(b.header[:], b.records...)}
+	read, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{}, &response, kgo.DefaultDecompressor(), nil)
+	if len(read.Records) != 1 || !slices.Equal(read.Records[0].Key, appendKey(nil, 7)) || len(read.Records[0].Value) != 150 {
+		t.Errorf("records %v, error %v", read.Records, read.Err)
+	}
+}
+
 func TestJSONBatchesDecodeWithTheirCodec(t *testing.T) {
 	for kind, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
 		b := newJSONBatch(5, codec)

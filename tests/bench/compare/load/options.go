@@ -27,6 +27,8 @@ var (
 	topic      = flag.String("topic", "load", "the topic, which is created if it does not exist")
 	partitions = flag.Int("partitions", 12, "partitions of the topic")
 	synced     = flag.Bool("synced", false, "create the topic with flush.messages=1")
+	indexed    = flag.Bool("indexed", false, "create the topic with Floe's key index, and give each record a key")
+	ca         = flag.String("ca", "", "connect with TLS, and trust the certificate authority in this PEM file")
 	idempotent = flag.Bool("idempotent", false, "give each connection a producer id and send sequence numbers")
 	conns      = flag.Int("conns", 12, "connections")
 	window     = flag.Int("window", 5, "requests in flight on each connection of a flood")
@@ -88,6 +90,10 @@ func invalidOption() string {
 		return "-codec must be none, gzip, snappy, lz4 or zstd, and excludes -readers, -nats and -keys"
 	case *hot < 0 || *hot > 0 && (*rate > 0 || *idempotent || *isNats || *spread > hotPerCold+1):
 		return "-hot must not be negative, excludes -rate, -idempotent and -nats, and allows a -spread of at most 5"
+	case *indexed && (*isNats || *isFloor || *codec != "" || *records > 1):
+		return "-indexed excludes -nats, -floor, -codec and -records"
+	case *ca != "" && (*isNats || *isFloor || *keys > 0):
+		return "-ca excludes -nats, -floor and -keys"
 	case *catchUp && *fill > 0:
 		return "-catch-up excludes -fill"
 	case min(*keys, *writes, *from, *watchers) < 0:

@@ -73,6 +73,9 @@ func (p *kafkaProducer) next(due time.Duration) request {
 	if p.stamps {
 		p.batch.stamp(due)
 	}
+	if p.batch.keyAt > 0 {
+		p.batch.setKey(rand.Intn(indexedKeys))
+	}
 	headers, start := append(p.headers, p.prefix...), 0
 	p.parts = p.parts[:0]
 	for range p.perRequest {
@@ -95,6 +98,10 @@ func (p *kafkaProducer) next(due time.Duration) request {
 
 func (p *kafkaProducer) flush() error {
 	p.unwritten = p.parts
+	if *ca != "" {
+		// TLS has no writev, and would send each part in a record of its own.
+		p.unwritten = net.Buffers{slices.Concat(p.parts...)}
+	}
 	_, err := p.unwritten.WriteTo(p.Conn)
 	return err
 }

@@ -29,7 +29,7 @@ type kafkaTopic struct {
 }
 
 func newClient(options ...kgo.Opt) *kgo.Client {
-	return must(kgo.NewClient(append(options, kgo.SeedBrokers(strings.Split(*boot, ",")...))...))
+	return must(kgo.NewClient(append(options, kgo.Dialer(dial), kgo.SeedBrokers(strings.Split(*boot, ",")...))...))
 }
 
 // createTopic returns when every partition accepts writes.
@@ -37,6 +37,9 @@ func createTopic(counts *ledger) *kafkaTopic {
 	t := &kafkaTopic{batch: newBatch(*records, *size), counts: counts}
 	if *codec != "" {
 		t.batch = newJSONBatch(*records, *codec)
+	}
+	if *indexed {
+		t.batch = newKeyedBatch(*size)
 	}
 	if *isFloor {
 		t.setLeaders(slices.Repeat([]string{*boot}, *partitions))
@@ -57,6 +60,9 @@ func (t *kafkaTopic) create() error {
 	spec := kmsg.CreateTopicsRequestTopic{Topic: *topic, NumPartitions: int32(*partitions), ReplicationFactor: replicationFactor}
 	if *synced {
 		spec.Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "flush.messages", Value: kmsg.StringPtr("1")}}
+	}
+	if *indexed {
+		spec.Configs = append(spec.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: "key.index.enable", Value: kmsg.StringPtr("true")})
 	}
 	request := kmsg.CreateTopicsRequest{TimeoutMillis: 60000, Topics: []kmsg.CreateTopicsRequestTopic{spec}}
 	response, err := request.RequestWith(context.Background(), t.admin)
@@ -140,6 +146,9 @@ func (t *kafkaTopic) connect(index int) producer {
 	one := newKafkaProducer(dialKafka(address), to, min(*spread, len(to)), t.batch, t.counts)
 	if *idempotent {
 		one.makeIdempotent(t.initProducerID())
+	}
+	if *indexed {
+		one.batch.unshare()
 	}
 	if *readers > 0 {
 		one.enableStamps()
