@@ -24,9 +24,11 @@ class LoadRounds:
         seconds: float,
         findings: Findings,
         warm: float | None = None,
+        warm_up_kafka: Callable[[Attempt], None] = warm_up_kafka,
     ) -> None:
         self.testbed, self.workloads, self.seconds, self.findings = testbed, workloads, seconds, findings
         self.warm = warm
+        self.warm_up_kafka = warm_up_kafka
         self.systems = [system for system in testbed.systems if any(system in one.systems for one in workloads)]
         # Kafka is first, because the production workload depends on its result.
         self.order = sorted(self.systems, key=lambda system: system != "kafka")
@@ -59,7 +61,7 @@ class LoadRounds:
         say(f"{title}: start")
         with self.testbed.started(system) as cluster:
             if system == "kafka":
-                warm_up_kafka(self._attempt(cluster))
+                self.warm_up_kafka(self._attempt(cluster))
 
             while pending:
                 workload = pending.pop(0)

@@ -49,7 +49,7 @@ class Attempt:
         stopped: int = 0,
     ) -> Result:
         """Runs the load generator on a quiet cluster. Stolen CPU time is relevant only if the run `is_timed`."""
-        result = generator.run(self.testbed.load, [*self._prepare(warm, seconds, stopped), *options.split()])
+        result = generator.run(self.testbed.load, [*self.prepare(warm, seconds, stopped), *options.split()])
         self._count([result], is_timed)
         return result
 
@@ -60,7 +60,7 @@ class Attempt:
 
     def load_together(self, loads: Sequence[str], *, is_timed: bool = True) -> list[Result]:
         """Runs several load generators, and measures them in the same interval."""
-        shared = self._prepare()
+        shared = self.prepare()
         with generator.started(self.testbed.load, [[*shared, *options.split()] for options in loads]) as generators:
             results = generator.results(generators)
 
@@ -70,7 +70,7 @@ class Attempt:
     @contextlib.contextmanager
     def background(self, options: str, limit_s: float) -> Iterator[None]:
         """Keeps the cluster under a load that has warmed up."""
-        arguments = [*self._prepare(warm=0, seconds=limit_s), *options.split()]
+        arguments = [*self.prepare(warm=0, seconds=limit_s), *options.split()]
         with generator.started(self.testbed.load, [arguments]) as generators:
             time.sleep(WARM_S)
             yield
@@ -86,7 +86,7 @@ class Attempt:
         """Kills all nodes after `seconds` of load. The caller restarts them, and their logs are then verified."""
         assert isinstance(self.cluster, DefaultFloe)
         # The generator cannot read the usage of killed processes.
-        arguments = [*self._prepare(warm=0, seconds=seconds + generator.LIMIT_S), *options.split(), "-pids", ""]
+        arguments = [*self.prepare(warm=0, seconds=seconds + generator.LIMIT_S), *options.split(), "-pids", ""]
         with generator.started(self.testbed.load, [arguments]) as generators:
             time.sleep(seconds)
             self.cluster.kill()
@@ -100,7 +100,7 @@ class Attempt:
         if not result["records_acknowledged"]:
             raise ToolFailed("no record was acknowledged before the nodes were killed")
 
-    def _prepare(self, warm: float | None = None, seconds: float | None = None, stopped: int = 0) -> list[str]:
+    def prepare(self, warm: float | None = None, seconds: float | None = None, stopped: int = 0) -> list[str]:
         """Waits until the cluster is quiet, and returns the arguments that all runs have."""
         system = self.cluster.name
         nodes = running_nodes(self.cluster, stopped)

@@ -65,9 +65,9 @@ def settle(directory: Path) -> None:
     subprocess.run(["sync", "-f", str(directory)], check=True, timeout=SYNC_LIMIT_S)
 
 
-def await_quiet(processes: Sequence[int]) -> None:
+def await_quiet(processes: Sequence[int], limit_s: float = QUIET_LIMIT_S) -> None:
     """Waits a limited time for the processes to finish the background work of an earlier workload."""
-    deadline = time.monotonic() + QUIET_LIMIT_S
+    deadline = time.monotonic() + limit_s
     while time.monotonic() < deadline:
         before = cpu_s(processes)
         time.sleep(QUIET_INTERVAL_S)

@@ -5,23 +5,33 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 type group struct {
+	client  *kgo.Client
 	isReady atomic.Bool
 	records atomic.Int64
 }
 
 type groups []group
 
+// A recordHandler receives each new record, with the index of its group and the time of the poll that returned it.
+type recordHandler func(group int, record *kgo.Record, at time.Duration)
+
 // startGroups returns when every group has read the last record of every partition, which the probe has written.
-func startGroups(reads *latencies) groups {
+func startGroups(take recordHandler, options ...kgo.Opt) groups {
 	all := make(groups, *readers)
 	for i := range all {
-		go all[i].consume(fmt.Sprintf("%s-%d-%d", *topic, epoch.UnixMilli(), i), reads)
+		name := fmt.Sprintf("%s-%d-%d", *topic, epoch.UnixMilli(), i)
+		own := []kgo.Opt{kgo.ConsumerGroup(name), kgo.ConsumeTopics(*topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd().Relative(-1))}
+		all[i].client = newClient(slices.Concat(own, options)...)
+		go all[i].consume(i, take)
 	}
 	for i := range all {
 		retry("starting the consumer groups", func() error {
@@ -34,20 +44,29 @@ func startGroups(reads *latencies) groups {
 	return all
 }
 
-func (g *group) consume(name string, reads *latencies) {
-	last := kgo.NewOffset().AtEnd().Relative(-1)
-	client := newClient(kgo.ConsumerGroup(name), kgo.ConsumeTopics(*topic), kgo.ConsumeResetOffset(last))
+func (g *group) consume(index int, take recordHandler) {
 	started := map[int32]bool{}
 	for {
-		client.PollFetches(context.Background()).EachRecord(func(record *kgo.Record) {
+		fetches := g.client.PollFetches(context.Background())
+		at := now()
+		fetches.EachRecord(func(record *kgo.Record) {
 			if !g.isReady.Load() {
 				started[record.Partition] = true
 				g.isReady.Store(len(started) == *partitions)
 				return
 			}
-			reads.add(stampOf(record.Value), 1)
+			take(index, record, at)
 			g.records.Add(1)
 		})
+	}
+}
+
+// commit commits what each group has read since its last automatic commit, and passes the outcome to done.
+func (all groups) commit(done func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)) {
+	ctx, cancel := context.WithTimeout(context.Background(), drainLimit)
+	defer cancel()
+	for i := range all {
+		all[i].client.CommitOffsetsSync(ctx, all[i].client.UncommittedOffsets(), done)
 	}
 }
 

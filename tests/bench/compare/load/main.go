@@ -7,6 +7,7 @@
 //	-rate R   paced: the connections share R requests a second, and latency counts from when a request was due
 //
 // With -keys, it instead writes, verifies or watches records with keys, for the drills (see keyed.go).
+// With -couriers, it runs the delivery workload through an ordinary client (see couriers.go).
 //
 // Exit codes: 0 the run was measured, even if requests failed; 1 the run could not be measured; 2 invalid usage.
 package main
@@ -19,6 +20,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // dialers is below the length of Kafka's accept queue, whose overflow delays a connection by a second.
@@ -72,10 +75,19 @@ func connectAll(to target) []producer {
 
 func main() {
 	parseOptions()
-	if *keys > 0 {
+	switch {
+	case *deletes:
+		deleteTopic()
+	case *couriers > 0:
+		runCouriers()
+	case *keys > 0:
 		runKeyed()
-		return
+	default:
+		runLoad()
 	}
+}
+
+func runLoad() {
 	listenForEnd()
 	out := result{Topic: *topic}
 	var to target
@@ -93,7 +105,7 @@ func main() {
 	before := to.endOffsets()
 	measured := &interval{}
 	acks, reads := &latencies{interval: measured}, &latencies{interval: measured}
-	groups := startGroups(reads)
+	groups := startGroups(func(_ int, record *kgo.Record, _ time.Duration) { reads.add(stampOf(record.Value), 1) })
 	out.MemoryBeforeConnecting = residentBytes()
 	producers := connectAll(to)
 	finishStep("connected")

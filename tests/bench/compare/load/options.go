@@ -46,6 +46,11 @@ var (
 	stepped    = flag.Bool("stepped", false, "print a line after each step of the run, and wait for an empty line")
 	pids       = flag.String("pids", "", "comma-separated ids of the processes whose CPU time and memory are reported")
 	devices    = flag.String("devices", "", "comma-separated names of the block devices whose writes are reported")
+	deletes    = flag.Bool("delete", false, "delete the topic instead of sending a load")
+
+	couriers = flag.Int("couriers", 0, "send one position a second for this many couriers to a new topic, with franz-go")
+	goal     = flag.Duration("goal", 250*time.Millisecond, "with -cut-short: the limit of the p99 latency")
+	cutShort = flag.Bool("cut-short", false, "with -couriers: end the run once it can no longer meet -goal")
 
 	keys     = flag.Int("keys", 0, "use this many distinct keys in an existing topic, with one connection per partition")
 	writes   = flag.Int("writes", 0, "with -keys: end before the write with this number")
@@ -96,6 +101,10 @@ func invalidOption() string {
 		return "-ca excludes -nats, -floor and -keys"
 	case *catchUp && *fill > 0:
 		return "-catch-up excludes -fill"
+	case *couriers < 0 || *couriers == 0 && *cutShort:
+		return "-couriers must not be negative, and -cut-short needs it"
+	case *couriers > 0 && (*readers == 0 || *keys > 0 || *rate > 0 || *fill > 0 || *catchUp || *stepped):
+		return "-couriers needs -readers, and excludes -keys, -rate, -fill, -catch-up and -stepped"
 	case min(*keys, *writes, *from, *watchers) < 0:
 		return "-keys, -writes, -from and -watchers must not be negative"
 	case *keys == 0 && (*writes > 0 || *from > 0 || *random || *verify || *watchers > 0):

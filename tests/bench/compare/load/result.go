@@ -64,15 +64,12 @@ func (r *result) addMeasurements(acks *latencies, first, last usage) {
 	r.MBPerS = r.RecordsPerS * float64(*size) / 1e6
 	r.P50, r.P99, r.Max = acks.percentileMs(50), acks.percentileMs(99), acks.percentileMs(100)
 	elapsed := (last.at - first.at).Seconds()
-	r.NodeCores, r.ClientCores = (last.nodes-first.nodes)/elapsed, (last.own-first.own)/elapsed
+	r.NodeCores, r.ClientCores, r.StolenShare = last.since(first)
 	r.RequestsPerS, r.LongestWait = float64(acks.requests)/r.Seconds, acks.longest.Seconds()
 	r.WrittenMBPerS, r.WritesPerS = (last.writtenBytes-first.writtenBytes)/1e6/elapsed, (last.writes-first.writes)/elapsed
 	r.Threads = groupThreads(first.threads, last.threads, elapsed)
 	if batchesPerS > 0 && *pids != "" {
 		r.CPUPerBatch = new(r.NodeCores / batchesPerS * 1e6)
-	}
-	if last.machine > first.machine {
-		r.StolenShare = (last.stolen - first.stolen) / (last.machine - first.machine)
 	}
 }
 

@@ -72,6 +72,19 @@ func (t *kafkaTopic) create() error {
 	return kerr.ErrorForCode(response.Topics[0].ErrorCode)
 }
 
+// deleteTopic also succeeds if the topic does not exist.
+func deleteTopic() {
+	admin := newClient(kgo.RequestTimeoutOverhead(setupLimit))
+	request := kmsg.DeleteTopicsRequest{TimeoutMillis: 60000, TopicNames: []string{*topic}, Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: topic}}}
+	retry("deleting the topic", func() error {
+		response, err := request.RequestWith(context.Background(), admin)
+		if err != nil || response.Topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code {
+			return err
+		}
+		return kerr.ErrorForCode(response.Topics[0].ErrorCode)
+	})
+}
+
 func (t *kafkaTopic) findLeaders() error {
 	request := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: topic}}}
 	metadata, err := request.RequestWith(context.Background(), t.admin)

@@ -60,6 +60,15 @@ func readUsage() usage {
 	return u
 }
 
+// since returns the cores that the nodes and this program have used, and the share of all CPU time that was stolen.
+func (u usage) since(first usage) (nodeCores, ownCores, stolenShare float64) {
+	if u.machine > first.machine {
+		stolenShare = (u.stolen - first.stolen) / (u.machine - first.machine)
+	}
+	elapsed := (u.at - first.at).Seconds()
+	return (u.nodes - first.nodes) / elapsed, (u.own - first.own) / elapsed, stolenShare
+}
+
 // residentBytes returns the resident memory of all nodes.
 func residentBytes() (total int) {
 	for _, pid := range nodeIDs() {
