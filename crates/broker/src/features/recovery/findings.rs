@@ -1,6 +1,7 @@
 //! Reports the Raft groups and the new disks that wait for `floe cluster recover`.
 
 use floe_metadata::{ReplicaSet, State};
+use floe_model::NodeId;
 use floe_rpc::FindingReport;
 
 use crate::core::Core;
@@ -41,14 +42,26 @@ fn majority_lost(core: &Core, state: &State) -> Option<FindingReport> {
         groups.choose("has", "have"),
         groups.choose("its", "their")
     );
-    let message = Message::new(
-        what,
-        "waiting does not help; to see what a recovery would keep",
-    );
-    Some(message.command(COMMAND).error("majority_lost", None))
+    Some(advise_recovery(what).error("majority_lost", None))
 }
 
-fn needs_recovery(state: &State, set: &ReplicaSet) -> bool {
+/// The message for Raft groups that [need a recovery](needs_recovery).
+pub(crate) fn advise_recovery(what: String) -> Message {
+    let advice = "waiting does not help; to see what a recovery would keep";
+    Message::new(what, advice).command(COMMAND)
+}
+
+/// Those of the `nodes` whose disks were given up, and have not been replaced yet.
+pub(crate) fn given_up_among(state: &State, nodes: &[NodeId]) -> Vec<NodeId> {
+    let is_given_up = |node: &NodeId| {
+        let member = state.node(*node);
+        member.is_some_and(|member| state.is_retired(&member.registration.node_uuid))
+    };
+    nodes.iter().copied().filter(is_given_up).collect()
+}
+
+/// Whether the group's last reported voters have no majority outside the retired disks, and no recovery is running.
+pub(crate) fn needs_recovery(state: &State, set: &ReplicaSet) -> bool {
     if state.recovery(set.raft_group).is_some() {
         return state.viable_recovery(set).is_none();
     }

@@ -5,7 +5,7 @@
 
 pub(crate) mod compacted;
 mod disks;
-mod findings;
+pub(crate) mod findings;
 mod planning;
 mod requests;
 pub(crate) mod survey;

@@ -9,6 +9,7 @@ use floe_raft::RaftGroup;
 
 use super::finding::{Finding, MetadataVotes};
 use crate::core::Core;
+use crate::features::recovery::findings::given_up_among;
 use crate::report::wording::Names;
 
 /// The replication factor that a partition needs in order to tolerate a failure.
@@ -21,8 +22,10 @@ impl MetadataVotes {
         let voters = core.controller.group().as_ref().map(RaftGroup::voters)?;
         let voters: Vec<_> = voters.iter().map(|voter| voter.node_id).collect();
         let unreachable = voters.iter().filter(|&&node| !core.is_running(node));
+        let unreachable: Vec<_> = unreachable.copied().collect();
         Some(Self {
-            unreachable: unreachable.copied().collect(),
+            given_up: given_up_among(&core.metadata.state(), &unreachable),
+            unreachable,
             voters,
         })
     }
@@ -45,6 +48,7 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
         let mut candidates = unreachable.iter().copied();
         let removable = candidates.find(|&node| has_controller && can_remove(core, state, node));
         findings.push(Finding::NodesUnreachable {
+            given_up: given_up_among(state, &unreachable),
             nodes: unreachable,
             removable,
         });

@@ -56,7 +56,12 @@ pub(crate) enum Finding {
         rack_count: usize,
     },
     /// All nodes of this rack are unreachable, and the others could take over their replicas.
-    RackUnreachable(String),
+    RackUnreachable {
+        /// The rack.
+        rack: String,
+        /// Those of its nodes whose disks were given up.
+        given_up: Vec<NodeId>,
+    },
     /// Several running nodes advertise the same address.
     DuplicateAddress {
         /// The listener, as it is named in the configuration.
@@ -80,6 +85,8 @@ pub(crate) enum Finding {
     NodesUnreachable {
         /// The nodes.
         nodes: Vec<NodeId>,
+        /// Those of them whose disks were given up.
+        given_up: Vec<NodeId>,
         /// One of them whose replicas can all be moved to other nodes, so that it can be removed.
         removable: Option<NodeId>,
     },
@@ -197,7 +204,7 @@ impl Finding {
             | Self::ProducersLimited(_)
             | Self::BudgetFilling { .. }
             | Self::QuorumInOneRack { .. }
-            | Self::RackUnreachable(_)
+            | Self::RackUnreachable { .. }
             | Self::DuplicateAddress { .. }
             | Self::ListenerMissing(_)
             | Self::DataInMemory(_)
@@ -228,7 +235,7 @@ impl Finding {
             Self::BackPressure(_) => "back_pressure",
             Self::BudgetFilling { .. } => "budget_filling",
             Self::QuorumInOneRack { .. } => "quorum_in_one_rack",
-            Self::RackUnreachable(_) => "rack_unreachable",
+            Self::RackUnreachable { .. } => "rack_unreachable",
             Self::DuplicateAddress { .. } => "duplicate_address",
             Self::ListenerMissing(_) => "listener_missing",
             Self::DataInMemory(_) => "data_in_memory",
@@ -277,7 +284,7 @@ impl Finding {
             | Self::CannotCommit(_)
             | Self::LinkDown(..)
             | Self::QuorumInOneRack { .. }
-            | Self::RackUnreachable(_)
+            | Self::RackUnreachable { .. }
             | Self::DuplicateAddress { .. }
             | Self::ListenerMissing(_)
             | Self::AtRisk(_)
@@ -297,6 +304,8 @@ pub(crate) struct MetadataVotes {
     pub(crate) voters: Vec<NodeId>,
     /// The voters that are unreachable.
     pub(crate) unreachable: Vec<NodeId>,
+    /// Those of the `unreachable` voters whose disks were given up.
+    pub(crate) given_up: Vec<NodeId>,
 }
 
 /// A set of Raft groups that have the same availability problem (such as no leader, or too few in-sync replicas) for
@@ -316,6 +325,8 @@ pub(crate) struct Reason {
     pub(crate) replicas: usize,
     /// Unreachable nodes.
     pub(crate) unreachable: Vec<NodeId>,
+    /// Those of the `unreachable` nodes whose disks were given up.
+    pub(crate) given_up: Vec<NodeId>,
     /// Running nodes whose replica is damaged or is not a voter yet.
     pub(crate) incomplete: Vec<NodeId>,
     /// Running nodes whose replica lags or cannot be reached by the leader.
@@ -324,6 +335,8 @@ pub(crate) struct Reason {
     pub(crate) disk_full: Vec<NodeId>,
     /// Those of the `lagging` nodes whose disk has stopped completing writes.
     pub(crate) disk_hangs: Vec<NodeId>,
+    /// Whether so many disks are gone for good that only `floe cluster recover` can bring a leader back.
+    pub(crate) is_majority_lost: bool,
 }
 
 impl Reason {

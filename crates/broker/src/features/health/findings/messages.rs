@@ -11,6 +11,7 @@ use self::storage::{
 };
 use super::finding::{Finding, MetadataVotes, Reason, Shortage};
 use crate::core::{ClockDifference, UnresolvedName};
+use crate::features::recovery::findings::advise_recovery;
 use crate::report::message::Message;
 use crate::report::wording::{Names, choose, nodes, span};
 
@@ -33,7 +34,7 @@ pub(super) fn of(finding: &Finding) -> Message {
             groups,
             rack_count,
         } => quorum_in_one_rack(rack, groups, *rack_count),
-        Finding::RackUnreachable(rack) => rack_unreachable(rack),
+        Finding::RackUnreachable { rack, given_up } => rack_unreachable(rack, given_up),
         Finding::DuplicateAddress {
             listener,
             address,
@@ -50,7 +51,11 @@ pub(super) fn of(finding: &Finding) -> Message {
             lacking(&format!("{groups} {lacks}"), groups, reason)
         }
         Finding::MetadataAtRisk(votes) => metadata_at_risk(votes),
-        Finding::NodesUnreachable { nodes, removable } => nodes_unreachable(nodes, *removable),
+        Finding::NodesUnreachable {
+            nodes,
+            given_up,
+            removable,
+        } => nodes_unreachable(nodes, given_up, *removable),
         Finding::FewReplicas {
             topics,
             replicas,
@@ -82,9 +87,13 @@ fn cannot_commit(Shortage { groups, reason }: &Shortage) -> Message {
     if !reason.disk_full.is_empty() || !reason.disk_hangs.is_empty() {
         return message;
     }
+
+    let mut advice = "writes resume when a lagging replica has caught up".to_owned();
+    if reason.given_up.is_empty() || reason.given_up != reason.unreachable {
+        advice += " or an unreachable node returns";
+    }
     Message {
-        advice: "writes resume when a lagging replica has caught up or an unreachable node returns"
-            .to_owned(),
+        advice,
         ..message.command("floe cluster partitions --unhealthy")
     }
 }
@@ -139,11 +148,19 @@ fn quorum_in_one_rack(rack: &str, groups: &Names, rack_count: usize) -> Message 
     .command("floe cluster balance")
 }
 
-fn rack_unreachable(rack: &str) -> Message {
+fn rack_unreachable(rack: &str, given_up: &[NodeId]) -> Message {
+    let step = match given_up {
+        [] => "start them".to_owned(),
+        _ => format!(
+            "start them, but {} only with an empty data directory",
+            nodes(given_up)
+        ),
+    };
+
     let escaped = rack.replace('\'', r"'\''");
     Message::new(
         format!("all nodes of rack '{rack}' are unreachable"),
-        "start them; if the rack is permanently lost, give it up, which re-creates its replicas in the other racks",
+        format!("{step}; if the rack is permanently lost, give it up, which re-creates its replicas in the other racks"),
     )
     .command(format!("floe node drain --rack '{escaped}'"))
 }
@@ -163,8 +180,12 @@ fn without_controller(votes: &MetadataVotes) -> Message {
     let MetadataVotes {
         voters,
         unreachable,
+        given_up,
     } = votes;
-    if unreachable.is_empty() {
+
+    // An empty disk can neither vote nor join without a controller.
+    let intact = with_disks(unreachable, given_up);
+    if intact.is_empty() {
         let what =
             "the metadata quorum has no leader, so topics, groups and nodes cannot be changed"
                 .to_owned();
@@ -183,13 +204,13 @@ fn without_controller(votes: &MetadataVotes) -> Message {
         choose(unreachable.len(), "is", "are"),
     );
     let needed = (voters.len() / 2 + 1).saturating_sub(voters.len() - unreachable.len());
-    to_start(what, needed, unreachable)
+    with_node_list(what, &[start(needed, &intact)])
 }
 
 fn without_leader(Shortage { groups, reason }: &Shortage) -> Message {
     let what = format!("{groups} {} no leader", groups.choose("has", "have"));
     let mut reason = reason.clone();
-    if reason.unreachable.is_empty() {
+    if reason.unreachable == reason.given_up {
         // The lag was measured against the previous leader, and it does not prevent an election.
         reason.lagging.clear();
         reason.disk_hangs.clear();
@@ -201,29 +222,50 @@ fn without_leader(Shortage { groups, reason }: &Shortage) -> Message {
         )
         .command("floe cluster partitions --unhealthy");
     }
-    let mut message = lacking(&what, groups, &reason);
-    if reason.incomplete.len() == reason.replicas {
-        message.advice =
-            "no complete replica is left to recover from, but repaired replicas resume once all of their \
-                          nodes run; see which partitions are affected"
-                .to_owned();
-    } else if !reason.unreachable.is_empty() && reason.needed() > 0 {
-        let with_recovery =
-            format!("if the disks are lost, use floe cluster recover; {LIST_NODES}");
-        message.advice = message.advice.replace(LIST_NODES, &with_recovery);
-    } else if 2 * reason.incomplete.len() >= reason.replicas && reason.unreachable.is_empty() {
+
+    let what = with_causes(&what, groups, &reason);
+    let intact = with_disks(&reason.unreachable, &reason.given_up);
+    if !intact.is_empty() {
         // An unreachable node may have the only intact replica, so it must be started before anything is given up.
-        message.advice =
-            "the intact replicas are not a majority, so waiting does not help; repair a damaged \
-                          replica or recover from a surviving one; see what a recovery would keep"
-                .to_owned();
-        message.command = Some("floe cluster recover".to_owned());
+        let mut steps = disk_steps(&reason);
+        steps.push(start(reason.needed(), &intact));
+        if reason.is_majority_lost {
+            steps.push("then use floe cluster recover".to_owned());
+        } else if reason.needed() > 0 {
+            steps.push("if the disks are lost, use floe cluster recover".to_owned());
+        }
+        return with_node_list(what, &steps);
     }
-    message
+
+    if reason.is_majority_lost {
+        return advise_recovery(what);
+    }
+    if reason.incomplete.len() == reason.replicas {
+        return Message::new(
+            what,
+            "no complete replica is left to recover from, but repaired replicas resume once all of their nodes run; \
+             see which partitions are affected",
+        )
+        .command("floe cluster partitions --unhealthy");
+    }
+    if !reason.incomplete.is_empty() && 2 * reason.missing() >= reason.replicas {
+        return Message::new(
+            what,
+            "the intact replicas are not a majority, so waiting does not help; repair a damaged replica or recover \
+             from a surviving one; see what a recovery would keep",
+        )
+        .command("floe cluster recover");
+    }
+    to_restore_replicas(what, &reason)
 }
 
-/// Describes the state of under-replicated groups, and which nodes cause it.
+/// Describes the state of under-replicated groups, which nodes cause it, and what helps.
 fn lacking(what: &str, groups: &Names, reason: &Reason) -> Message {
+    to_restore_replicas(with_causes(what, groups, reason), reason)
+}
+
+/// Appends the nodes whose replicas are not in sync to the problem description `what`.
+fn with_causes(what: &str, groups: &Names, reason: &Reason) -> String {
     let its = groups.choose("its", "their");
     let mut why = Vec::new();
     let unreachable = reason.unreachable.len();
@@ -255,24 +297,23 @@ fn lacking(what: &str, groups: &Names, reason: &Reason) -> Message {
             choose(lagging.len(), "is", "are"),
         ));
     }
-    let mut steps = Vec::new();
     if !reason.disk_hangs.is_empty() {
-        let hanging = nodes(&reason.disk_hangs);
-        why.push(format!("disk writes hang on {hanging}"));
-        steps.push(format!("check the disk and the kernel log on {hanging}"));
+        why.push(format!("disk writes hang on {}", nodes(&reason.disk_hangs)));
     }
-    let what = format!("{what}: {}", why.join("; "));
-    if !reason.disk_full.is_empty() {
-        steps.push(format!(
-            "free disk space on {}, because a replica on a full disk cannot catch up",
-            nodes(&reason.disk_full)
+    format!("{what}: {}", why.join("; "))
+}
+
+fn to_restore_replicas(what: String, reason: &Reason) -> Message {
+    let mut steps = disk_steps(reason);
+    if !reason.unreachable.is_empty() {
+        steps.extend(steps_to_return(
+            reason.needed(),
+            &reason.unreachable,
+            &reason.given_up,
         ));
+        return with_node_list(what, &steps);
     }
-    if unreachable > 0 {
-        steps.push(start(reason.needed(), &reason.unreachable));
-        let advice = format!("{}; {LIST_NODES}", steps.join("; "));
-        return Message::new(what, advice).command("floe cluster nodes");
-    }
+
     let step = steps
         .first()
         .map_or("wait until replica recovery has finished", String::as_str);
@@ -280,10 +321,49 @@ fn lacking(what: &str, groups: &Names, reason: &Reason) -> Message {
         .command("floe cluster partitions --unhealthy")
 }
 
-/// Builds a message from the problem description `what` and the advice to start `needed` of the unreachable nodes.
-fn to_start(what: String, needed: usize, unreachable: &[NodeId]) -> Message {
-    let advice = format!("{}; {LIST_NODES}", start(needed, unreachable));
+/// The advice for the disks that keep replicas from catching up.
+fn disk_steps(reason: &Reason) -> Vec<String> {
+    let mut steps = Vec::new();
+    if !reason.disk_hangs.is_empty() {
+        let hanging = nodes(&reason.disk_hangs);
+        steps.push(format!("check the disk and the kernel log on {hanging}"));
+    }
+    if !reason.disk_full.is_empty() {
+        steps.push(format!(
+            "free disk space on {}, because a replica on a full disk cannot catch up",
+            nodes(&reason.disk_full)
+        ));
+    }
+    steps
+}
+
+/// A message whose advice consists of `steps`, and of the command that lists the nodes.
+fn with_node_list(what: String, steps: &[String]) -> Message {
+    let advice = format!("{}; {LIST_NODES}", steps.join("; "));
     Message::new(what, advice).command("floe cluster nodes")
+}
+
+/// The unreachable nodes that can still start on their disks.
+fn with_disks(unreachable: &[NodeId], given_up: &[NodeId]) -> Vec<NodeId> {
+    let intact = unreachable.iter().filter(|node| !given_up.contains(node));
+    intact.copied().collect()
+}
+
+/// The advice to [`start`] the unreachable nodes that have their disks, and to replace the others.
+fn steps_to_return(needed: usize, unreachable: &[NodeId], given_up: &[NodeId]) -> Vec<String> {
+    let intact = with_disks(unreachable, given_up);
+    let first = (!intact.is_empty()).then(|| start(needed, &intact));
+    first.into_iter().chain(replace(given_up)).collect()
+}
+
+/// The advice for nodes whose disks were given up, if there are any.
+fn replace(given_up: &[NodeId]) -> Option<String> {
+    let how = match given_up.len() {
+        0 => return None,
+        1 => "with an empty data directory or remove it, because its disk was given up",
+        _ => "with empty data directories or remove them, because their disks were given up",
+    };
+    Some(format!("start {} {how}", nodes(given_up)))
 }
 
 /// The advice to start `needed` of the unreachable nodes, or all of them if `needed` is zero.
@@ -300,6 +380,7 @@ fn metadata_at_risk(votes: &MetadataVotes) -> Message {
     let MetadataVotes {
         voters,
         unreachable,
+        given_up,
     } = votes;
     if unreachable.is_empty() {
         let what = format!(
@@ -325,21 +406,35 @@ fn metadata_at_risk(votes: &MetadataVotes) -> Message {
         nodes(unreachable),
         choose(unreachable.len(), "is a voter and is", "are voters and are"),
     );
-    to_start(what, 0, unreachable)
+    with_node_list(what, &steps_to_return(0, unreachable, given_up))
 }
 
-fn nodes_unreachable(unreachable: &[NodeId], removable: Option<NodeId>) -> Message {
+fn nodes_unreachable(
+    unreachable: &[NodeId],
+    given_up: &[NodeId],
+    removable: Option<NodeId>,
+) -> Message {
     let is = choose(unreachable.len(), "is", "are");
     let what = format!("{} {is} unreachable", nodes(unreachable));
-    let advice = format!(
-        "{}; if a machine is permanently lost, start a new one with the same node.id",
-        start(0, unreachable)
-    );
-    match removable {
-        Some(node) => Message::new(what, format!("{advice}, or remove the node"))
-            .command(format!("floe node remove {node}")),
-        None => Message::new(what, format!("{advice}; {LIST_NODES}")).command("floe cluster nodes"),
+
+    let intact = with_disks(unreachable, given_up);
+    let mut steps = Vec::new();
+    if !intact.is_empty() {
+        steps.push(start(0, &intact));
+        steps.push(
+            "if a machine is permanently lost, start a new one with the same node.id".to_owned(),
+        );
     }
+    steps.extend(replace(given_up));
+
+    let Some(node) = removable else {
+        return with_node_list(what, &steps);
+    };
+    let advice = match given_up {
+        [] => format!("{}, or remove the node", steps.join("; ")),
+        _ => format!("{}; to remove node {node}", steps.join("; ")),
+    };
+    Message::new(what, advice).command(format!("floe node remove {node}"))
 }
 
 fn few_replicas(topics: &Names, replicas: u32, possible: u32) -> Message {

@@ -13,6 +13,7 @@ use super::finding::{Finding, MetadataVotes};
 use crate::core::Core;
 use crate::error::Error;
 use crate::features::health::Health;
+use crate::features::recovery::findings::given_up_among;
 use crate::report::wording::Names;
 
 /// Smaller Raft groups tolerate no failure regardless of placement, and are reported as `few_replicas`.
@@ -27,7 +28,10 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (&rack, nodes) in &racks {
         if can_be_given_up(core, state, nodes) {
-            findings.push(Finding::RackUnreachable(rack.to_owned()));
+            findings.push(Finding::RackUnreachable {
+                rack: rack.to_owned(),
+                given_up: given_up_among(state, nodes),
+            });
         }
     }
 

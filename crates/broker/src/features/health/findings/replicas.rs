@@ -10,10 +10,11 @@ use floe_model::NodeId;
 
 use super::finding::{Finding, Reason, Shortage};
 use crate::core::Core;
+use crate::features::recovery::findings::{given_up_among, needs_recovery};
 use crate::report::wording::Names;
 
 impl Reason {
-    fn of(core: &Core, set: &ReplicaSet, leader: Option<NodeId>) -> Self {
+    fn of(core: &Core, state: &State, set: &ReplicaSet, leader: Option<NodeId>) -> Self {
         let mut replicas = 0;
         // Use sorted sets, so that Raft groups that have the same replicas in a different order are reported as one
         // problem.
@@ -38,11 +39,13 @@ impl Reason {
         let disk_hangs = hanging.copied().collect();
         Self {
             replicas,
+            given_up: given_up_among(state, &unreachable),
             unreachable,
             incomplete,
             lagging: lagging.into_iter().collect(),
             disk_full,
             disk_hangs,
+            is_majority_lost: false,
         }
     }
 
@@ -105,7 +108,9 @@ impl Survey {
         add_to: impl FnOnce(&mut Names),
     ) -> (Option<Lack>, usize) {
         let availability = core.availability(state, set);
-        let reason = Reason::of(core, set, availability.elected);
+        let mut reason = Reason::of(core, state, set, availability.elected);
+        reason.is_majority_lost = availability.leader.is_none() && needs_recovery(state, set);
+
         let missing = reason.missing();
         let lack = match availability.leader {
             None => Lack::Leader,

@@ -17,10 +17,12 @@ fn shortage(groups: &[&str], replicas: usize, unreachable: &[u32], incomplete: &
         reason: Reason {
             replicas,
             unreachable: ids(unreachable),
+            given_up: Vec::new(),
             incomplete: ids(incomplete),
             lagging: Vec::new(),
             disk_hangs: Vec::new(),
             disk_full: Vec::new(),
+            is_majority_lost: false,
         },
     }
 }
@@ -137,9 +139,13 @@ fn removal_is_suggested_only_if_the_replicas_can_be_replaced() {
     assert!(!can_replace(&[1], &[2, 3]), "the only replica");
     let command = |removable| {
         let nodes = vec![NodeId(1)];
-        Finding::NodesUnreachable { nodes, removable }
-            .report()
-            .command
+        Finding::NodesUnreachable {
+            nodes,
+            given_up: Vec::new(),
+            removable,
+        }
+        .report()
+        .command
     };
     assert_eq!(command(None).unwrap(), "floe cluster nodes");
     assert_eq!(command(Some(NodeId(1))).unwrap(), "floe node remove 1");
@@ -151,6 +157,7 @@ fn metadata_on_one_node_is_told_from_metadata_that_lacks_a_voter() {
         let ids = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect();
         MetadataVotes {
             voters: ids(voters),
+            given_up: Vec::new(),
             unreachable: ids(unreachable),
         }
     };
@@ -169,4 +176,61 @@ fn metadata_on_one_node_is_told_from_metadata_that_lacks_a_voter() {
         "{text}"
     );
     assert!(text.contains("can tolerate 1 more node failure:"), "{text}");
+}
+
+#[test]
+fn a_node_is_never_to_be_started_on_a_disk_that_was_given_up() {
+    let advice = |finding: Finding| finding.report().advice;
+    let given_up = || vec![NodeId(3)];
+    let without_3 = |unreachable: &[u32], is_majority_lost| {
+        let mut shortage = shortage(&["orders-3"], 3, unreachable, &[]);
+        shortage.reason.given_up = given_up();
+        shortage.reason.is_majority_lost = is_majority_lost;
+        shortage
+    };
+    let votes = |unreachable: &[u32]| MetadataVotes {
+        voters: [1, 2, 3].map(NodeId).into(),
+        unreachable: unreachable.iter().copied().map(NodeId).collect(),
+        given_up: given_up(),
+    };
+
+    let silent = Finding::NodesUnreachable {
+        nodes: given_up(),
+        given_up: given_up(),
+        removable: Some(NodeId(3)),
+    };
+    for finding in [
+        silent,
+        Finding::AtRisk(without_3(&[3], false)),
+        Finding::MetadataAtRisk(votes(&[3])),
+    ] {
+        let text = advice(finding);
+        assert!(
+            text.starts_with("start node 3 with an empty data directory or remove it"),
+            "{text}"
+        );
+    }
+
+    // An empty disk does not help to elect a leader.
+    for finding in [
+        Finding::WithoutLeader(without_3(&[2, 3], false)),
+        Finding::WithoutLeader(without_3(&[2, 3], true)),
+        Finding::WithoutController(votes(&[2, 3])),
+    ] {
+        let text = advice(finding);
+        assert!(
+            text.starts_with("start node 2;") && !text.contains('3'),
+            "{text}"
+        );
+    }
+
+    let lost = advice(Finding::WithoutLeader(without_3(&[3], true)));
+    assert!(lost.starts_with("waiting does not help"), "{lost}");
+    let stuck = advice(Finding::CannotCommit(without_3(&[3], false)));
+    assert!(!stuck.contains("returns"), "{stuck}");
+    let rack = advice(Finding::RackUnreachable {
+        rack: "a".to_owned(),
+        given_up: given_up(),
+    });
+    assert!(rack.contains("node 3 only with an empty"), "{rack}");
 }
