@@ -8,6 +8,9 @@ use serde_json::Value;
 use crate::cluster::Cluster;
 use crate::process::{floe, refused, stdout};
 
+/// What a node logs for each partition that it continues.
+const TAKEOVER: &str = "continuing without the lost replicas";
+
 #[test]
 fn a_lost_node_is_named_and_its_loss_accepted_before_anything_changes() {
     let cluster = Cluster::up(3);
@@ -47,7 +50,7 @@ fn a_lost_node_is_named_and_its_loss_accepted_before_anything_changes() {
 
     let accepted = ["--lost", "3", "--accept-loss"];
     refused(&recover(&accepted), 0, &["recovered", "transactional"]);
-    refused(&recover(&accepted), 0, &["no partition"]);
+    refused(&recover(&accepted), 0, &["no partition", TAKEOVER]);
 
     let consumed = stdout(&cluster.floe(&["consume", "t", "--until-end"]));
     let mut consumed: Vec<_> = consumed.lines().collect();
@@ -57,4 +60,7 @@ fn a_lost_node_is_named_and_its_loss_accepted_before_anything_changes() {
     let logs = [1, 2].map(|node| fs::read_to_string(cluster.home(node).join("log")).unwrap());
     let is_audit = |line: &str| line.contains("recover_cluster") && line.contains("success");
     assert!(logs.concat().lines().any(is_audit));
+
+    let is_takeover = |line: &str| line.contains(TAKEOVER) && line.contains(r#""end":1,"#);
+    assert!(logs.concat().lines().any(is_takeover));
 }

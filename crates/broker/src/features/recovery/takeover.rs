@@ -3,6 +3,7 @@
 //! Invariants:
 //! - A log is written only after the reconciler has closed its replica, and only on confirmed metadata.
 //! - Every step can be repeated. A log that has reached the recovery's term is complete, and is never changed here again.
+//! - What a group keeps is logged before its takeover, because the command may not live to report it.
 //! - The term jumps after a backup has been loaded, so that the state machine learns of the loss (ADR 62).
 
 use std::io;
@@ -164,9 +165,13 @@ async fn execute(
             let store =
                 backup_store(core, state).ok_or_else(|| unusable("remote.url is not set"))?;
             let backup = read_backup(store, Stamp { at_ms, random }, backup).await?;
-            load(core, state, store, backup, log, recovery.term).await?;
+            load(core, state, store, backup, log.clone(), recovery.term).await?;
         }
         RecoverySource::Replica(_) | RecoverySource::Backup { .. } | RecoverySource::Empty => {}
+    }
+
+    if !is_complete {
+        log_what_is_kept(state, &log, recovery.source);
     }
 
     let last = core
@@ -180,6 +185,25 @@ async fn execute(
         epoch: epoch.ok_or_else(|| io::Error::other("the leader epochs are exhausted"))?,
         log_index: last.index,
     })
+}
+
+/// The manual and `floe cluster recover` quote this message.
+fn log_what_is_kept(state: &State, log: &RaftGroupLog, source: RecoverySource) {
+    let (from, last_write_at_ms) = match source {
+        RecoverySource::Replica(_) => ("replica", Some(log.last_appended_at_ms())),
+        RecoverySource::Backup { at_ms, .. } => ("backup", Some(at_ms)),
+        RecoverySource::Empty => ("empty", None),
+    };
+    let end = (log.kind() == LogKind::Data).then(|| survivor::end_offset(log).0);
+    let name = name_of(state, log.id());
+
+    tracing::warn!(
+        name,
+        from,
+        end,
+        last_write_at_ms,
+        "continuing without the lost replicas; any later writes are lost"
+    );
 }
 
 async fn read_backup<'a>(

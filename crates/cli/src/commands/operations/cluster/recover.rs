@@ -22,6 +22,8 @@ const HEADER: [&str; 6] = [
     "END",
     "LAST WRITE",
 ];
+/// The cluster forgets a finished recovery, and the command that began it may have failed before its report.
+const EARLIER_LOSSES: &str = "for the losses of an earlier recovery, search the nodes' logs for 'continuing without the lost replicas'";
 /// The interval between two questions whether the recovery has ended.
 const POLL: Duration = Duration::from_millis(500);
 /// How long the command waits without `--timeout`. The recovery continues afterwards.
@@ -82,10 +84,12 @@ pub(super) async fn recover(args: RecoverArgs) -> Result<(), CommandError> {
     let document = RecoveryDocument::from(plan);
     print(&document, args.output.output)?;
     if document.total == 0 && document.lost_nodes.is_empty() {
-        say("no partition or coordinator has lost its majority");
+        say("no partition or coordinator needs a recovery now");
+        say(EARLIER_LOSSES);
         return Ok(());
     }
     explain_losses(&document, args.accept_loss);
+    say(EARLIER_LOSSES);
 
     let command = args.command(&connection);
     let has_decisions = document.total > document.blocked + document.running;
