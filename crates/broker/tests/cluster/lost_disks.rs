@@ -50,6 +50,24 @@ pub(crate) async fn recover(cluster: &Cluster, lost: &[NodeId]) -> RecoveryPlan 
     plan
 }
 
+/// Asks without a pause until the recoveries have ended. No step of one may look like a further loss.
+async fn await_recoveries(cluster: &Cluster) {
+    let polling = async {
+        loop {
+            let plan = ask(cluster, &request(false, &[])).await.unwrap();
+            assert_eq!(
+                plan.groups_total,
+                plan.running_total + plan.blocked_total,
+                "{plan:?}"
+            );
+            if plan.groups_total == 0 {
+                return;
+            }
+        }
+    };
+    tokio::time::timeout(PATIENCE, polling).await.unwrap();
+}
+
 pub(crate) fn origin_of(
     plan: &RecoveryPlan,
     topic: &str,
@@ -211,6 +229,7 @@ async fn only_the_groups_of_two_replaced_disks_are_recovered() {
     assert_eq!(state.recoveries().count(), 0, "a dry run changes nothing");
 
     let plan = recover(&cluster, &[]).await;
+    await_recoveries(&cluster).await;
     cluster.ready().await;
     assert!(origin_of(&plan, "orders", 0).is_some());
     assert!((0..10).any(|partition| origin_of(&plan, "orders", partition).is_none()));
@@ -316,8 +335,18 @@ async fn named_nodes_must_be_off_and_their_disks_never_return() {
     .await;
 
     recover(&cluster, lost).await;
+    await_recoveries(&cluster).await;
     let offset = cluster.produce(key, &batch(&["new"], None)).await;
     assert_eq!(offset, Offset(1 + GAP), "the lost offset is not used again");
+
+    let broker = cluster.broker(survivor.0);
+    for name in ["nodes_silent", "at_risk"] {
+        eventually("the advice to replace the disks", async || {
+            finding(&broker, name).is_some_and(|it| it.advice.contains("given up"))
+        })
+        .await;
+    }
+    drop(broker);
 
     for &node in lost {
         cluster.start_node(node).await;
@@ -482,6 +511,8 @@ async fn the_doctor_leads_to_the_recovery_of_an_only_replica() {
     cluster.start_node(lost).await;
     let broker = cluster.broker(others(&cluster, &[lost])[0].0);
     found(&broker, "majority_lost", Severity::Error, &["orders-0"]).await;
+    let advice = |name| finding(&broker, name).map(|it| (it.advice, it.command));
+    assert_eq!(advice("without_leader"), advice("majority_lost"));
 
     let plan = recover(&cluster, &[]).await;
     assert_eq!(origin_of(&plan, "orders", 0), Some(RecoveryOrigin::Empty));

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - The disks are retired before the replicas are surveyed, so the survey misses no replica that can still return.
-//! - A dry run makes the same plan, on a copy of the metadata.
+//! - A dry run makes the same plan, on a copy of the metadata. It too reports no decision whose basis has changed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,11 +41,8 @@ impl Recoveries {
         let lost_nodes = lost.iter().map(|disk| disk.node_id).collect();
 
         if !request.accepts_loss {
-            let mut assumed = State::clone(&state);
-            floe_metadata::apply(&mut assumed, Command::Recover(RecoveryStep::GiveUp(lost)))?;
-            let planned = planning::plan(core, &assumed, request.without_bucket).await?;
-            let reports = planned.into_iter().map(|planned| planned.report);
-            return Ok(summary(lost_nodes, reports.collect()));
+            let reports = self.preview(lost, request.without_bucket).await?;
+            return Ok(summary(lost_nodes, reports));
         }
 
         if !lost.is_empty() {
@@ -53,6 +50,32 @@ impl Recoveries {
         }
         let reports = self.begin_all(request.without_bucket).await?;
         Ok(summary(lost_nodes, reports.into_values().collect()))
+    }
+
+    /// The reports of all groups that would have no majority without the `lost` disks.
+    async fn preview(
+        &self,
+        lost: Vec<LostDisk>,
+        without_bucket: bool,
+    ) -> Result<Vec<GroupRecovery>, Error> {
+        let core = &*self.core;
+        let give_up = Command::Recover(RecoveryStep::GiveUp(lost));
+        let mut state = core.confirmed_metadata().await?;
+
+        for _ in 0..ATTEMPTS {
+            let mut assumed = State::clone(&state);
+            floe_metadata::apply(&mut assumed, give_up.clone())?;
+            let planned = planning::plan(core, &assumed, without_bucket).await?;
+
+            // A group would seem to have no majority if its voters include replicas that were assigned meanwhile.
+            state = core.confirmed_metadata().await?;
+            if planned.iter().all(|it| is_current(&state, it)) {
+                return Ok(planned.into_iter().map(|it| it.report).collect());
+            }
+        }
+
+        // The client repeats the request.
+        Err(Error::Timeout)
     }
 
     async fn give_up(&self, lost: Vec<LostDisk>) -> Result<(), Error> {
@@ -126,6 +149,14 @@ impl Recoveries {
         // The client repeats the request.
         Err(Error::Timeout)
     }
+}
+
+/// Whether the group is still as its decision assumes, if there is one.
+fn is_current(state: &State, planned: &PlannedGroup) -> bool {
+    planned.decision.as_ref().is_none_or(|decision| {
+        let set = state.replica_set(planned.group);
+        set.is_some_and(|set| state.recovery_basis(set) == decision.basis)
+    })
 }
 
 /// Whether the metadata has accepted the group's decision, if there is one. The recovery may already be complete.

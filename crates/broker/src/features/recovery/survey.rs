@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_metadata::{NodeRegistration, Replica, State};
-use floe_model::{NodeId, NodeUuid, Offset, RaftGroupId};
+use floe_model::{NodeId, NodeUuid, Offset, RaftGroupId, Term};
 use floe_raft::{RaftGroup, RoleState, Voter, survivor};
 use floe_rpc::{ClusterReply, ClusterRequest, ReplicaSurvey, SurveyedLog, SurveyedReplica};
 use futures::future::join_all;
@@ -152,13 +152,6 @@ fn describe(core: &Core, state: &State, group: RaftGroupId, is_withheld: bool) -
         return SurveyedReplica::Absent;
     };
 
-    // A closed replica reports no voters. After the takeover it would thus seem lost again, to a node with newer metadata.
-    let recovery = state.recovery(group);
-    let awaits_takeover = recovery.is_some_and(|recovery| last_log_id.term < recovery.term);
-    if raft.is_none() && !awaits_takeover {
-        return SurveyedReplica::Unusable;
-    }
-
     // A recovery aborts the open transactions, although their commits may have been acknowledged.
     let partition = core.partitions.by_group(group);
     let stable_end = partition.map_or(Offset::ZERO, |partition| partition.last_stable_offset());
@@ -167,14 +160,7 @@ fn describe(core: &Core, state: &State, group: RaftGroupId, is_withheld: bool) -
     let voter_sets = raft.as_ref().map(RaftGroup::voter_sets).unwrap_or_default();
     let role = raft.map(|raft| raft.role().state);
 
-    // A replica that has just opened has not published its membership, and would seem unable to win an election.
-    let set = state.replica_set(group);
-    let is_voter = set.is_some_and(|set| set.voters().contains(&replica));
-    if role.is_some() && is_voter && voter_sets.is_empty() {
-        return SurveyedReplica::Unusable;
-    }
-
-    SurveyedReplica::Stored(SurveyedLog {
+    let surveyed = SurveyedLog {
         replica,
         term: survivor::term_of(&log),
         last_log_id,
@@ -183,5 +169,55 @@ fn describe(core: &Core, state: &State, group: RaftGroupId, is_withheld: bool) -
         last_appended_at_ms: log.last_appended_at_ms(),
         voter_sets: voter_sets.iter().map(ids_of).collect(),
         is_leader: matches!(role, Some(RoleState::Leader { .. } | RoleState::Fenced)),
-    })
+    };
+    unless_voters_unknown(
+        surveyed,
+        state.recovery(group).map(|recovery| recovery.term),
+    )
+}
+
+/// A replica reports no voters while it is closed, and for a moment after it has opened. It would then seem unable to
+/// win an election, even as the only voter of a recovered group. Only a log that awaits a takeover needs no voters.
+fn unless_voters_unknown(log: SurveyedLog, recovery_term: Option<Term>) -> SurveyedReplica {
+    let awaits_takeover = recovery_term.is_some_and(|term| log.last_log_id.term < term);
+    if log.voter_sets.is_empty() && !awaits_takeover {
+        return SurveyedReplica::Unusable;
+    }
+
+    SurveyedReplica::Stored(log)
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::{LogId, LogIndex, ReplicaId};
+
+    use super::*;
+
+    #[test]
+    fn a_first_voter_is_not_judged_until_its_voters_are_known() {
+        let recovery_term = Term(1_000_002);
+        let is_judged = |term, voter_sets, recovery_term| {
+            let log = SurveyedLog {
+                replica: ReplicaId(1),
+                term,
+                last_log_id: LogId {
+                    term,
+                    index: LogIndex(5),
+                },
+                end: Offset(0),
+                confirmed_end: Offset(0),
+                last_appended_at_ms: 0,
+                voter_sets,
+                is_leader: false,
+            };
+            unless_voters_unknown(log, recovery_term) != SurveyedReplica::Unusable
+        };
+
+        assert!(is_judged(Term(2), Vec::new(), Some(recovery_term)));
+
+        // After the takeover, its node may or may not know that the recovery has ended.
+        assert!(!is_judged(recovery_term, Vec::new(), Some(recovery_term)));
+        assert!(!is_judged(recovery_term, Vec::new(), None));
+        assert!(is_judged(recovery_term, vec![vec![ReplicaId(1)]], None));
+    }
 }
