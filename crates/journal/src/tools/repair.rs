@@ -377,6 +377,8 @@ fn mend_all(
         let mark = RepairMark {
             term: mending.newest.unwrap_or_default().term,
             has_gaps: mending.first_gap.is_some() || earlier.is_some_and(|mark| mark.has_gaps),
+            has_lost_state: mending.new_start_state(vfs, &files, &plan).is_some()
+                || earlier.is_some_and(|mark| mark.has_lost_state),
             former_end: match earlier {
                 Some(earlier) => earlier
                     .former_end

@@ -238,7 +238,9 @@ async fn step(
             term,
             is_loss_possible,
         } => {
-            let jump = match (is_loss_possible, keeps_gaps(replica, mark, answers)) {
+            // A later replica may start from the replaced state, so the leader must align the states in a new history.
+            let needs_new_history = mark.has_lost_state || keeps_gaps(replica, mark, answers);
+            let jump = match (is_loss_possible, needs_new_history) {
                 (true, _) if core.journal.level() >= Level::BUDGETS_AND_REPAIR => TERMS_AFTER_LOSS,
                 (false, false) => 0,
                 _ => TERMS_AHEAD,

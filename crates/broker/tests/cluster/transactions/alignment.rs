@@ -1,10 +1,11 @@
 //! After `floe log repair`, all replicas have the same state, although only some had saved what the gaps contained.
 
 use floe_broker::api::Error;
-use floe_broker::{Broker, NodeConfig, ReplicatedState};
+use floe_broker::{Broker, NodeConfig, ReplicatedState, survive};
+use floe_env::Env;
 use floe_model::TransactionOutcome::Abort;
 use floe_model::{Level, Offset};
-use floe_rpc::{PartitionKey, UpgradeCluster};
+use floe_rpc::{PartitionKey, Trim, UpgradeCluster};
 
 use super::producer::{Producer, Version};
 use super::repair::{
@@ -13,7 +14,7 @@ use super::repair::{
 };
 use crate::compaction::make_leader;
 use crate::harness::{Cluster, batch, create_topic, eventually, key_of};
-use crate::moves;
+use crate::{moves, retention};
 
 /// Creates a partition whose only replica is on the first node.
 async fn unreplicated(cluster: &Cluster) -> PartitionKey {
@@ -178,5 +179,84 @@ async fn replicas_differ_below_the_feature_level_and_agree_once_it_rises() {
     start_all(&mut cluster, &ALL).await;
     replicas_agree(&cluster).await;
     assert_eq!(values(&cluster, key).await, ["kept", "committed"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_later_replica_knows_what_a_replaced_start_state_has_forgotten() {
+    let trimming = |config: &mut NodeConfig| {
+        small_segments(config);
+        retention::often(config);
+    };
+    let mut cluster = Cluster::start_with(3, trimming).await;
+    let topic = retention::create(&cluster.broker(1), "orders", &[("retention.ms", "-1")]).await;
+    let key = key_of(&topic, 0);
+    moves::order(&cluster, Some(&ALL[..2])).await.unwrap();
+    moves::settled(&cluster, &ALL[..2]).await;
+    make_leader(&cluster, key, ALL[0]).await;
+
+    // Only the states remember this producer once its segment is deleted.
+    let identity = cluster.broker(1).init_producer().await.unwrap();
+    cluster
+        .produce(key, &batch(&["trimmed"], Some((identity, 0))))
+        .await;
+    fill_segment(&cluster, key).await;
+    let start = cluster.produce(key, &batch(&["kept"], None)).await;
+    fill_segment(&cluster, key).await;
+    fill_segment(&cluster, key).await;
+
+    let parts = vec![(key, start)];
+    cluster.broker(1).trim(Trim { parts }).await.unwrap();
+    eventually("the deletion of the first segment", async || {
+        let segments = cluster.segments(ALL[0], PARTITION);
+        segments.len() >= 3 && !segments[0].ends_with(format!("{:020}.log", 0))
+    })
+    .await;
+    stop_all(&mut cluster).await;
+
+    // The replica itself continues from the newest state.
+    let segments = cluster.segments(ALL[0], PARTITION).into_iter();
+    let states = segments.map(|segment| segment.with_extension("state"));
+    for state in states.filter(|state| state.exists()).rev().skip(1) {
+        std::fs::write(state, b"garbage").unwrap();
+    }
+    let lost = repaired(&cluster, ALL[0]).await.groups.remove(0);
+    assert!(
+        lost.is_repaired && lost.gaps.is_empty() && lost.lost_from.is_none(),
+        "{lost:?}"
+    );
+
+    start_all(&mut cluster, &ALL).await;
+    cluster.ready().await;
+    make_leader(&cluster, key, ALL[0]).await;
+    replicate(&cluster).await;
+    replicas_agree(&cluster).await;
+    assert_eq!(values(&cluster, key).await, ["kept"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_agree_after_a_disaster_recovery_from_a_repaired_disk() {
+    let mut cluster = started(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let identity = cluster.broker(1).init_producer().await.unwrap();
+    cluster
+        .produce(key, &batch(&["rotten"], Some((identity, 0))))
+        .await;
+    cluster.produce(key, &batch(&["kept"], None)).await;
+    fill_segment(&cluster, key).await;
+    stop_all(&mut cluster).await;
+
+    damage(&cluster, ALL[0], PARTITION, b"rotten");
+    repaired(&cluster, ALL[0]).await;
+    let (dir, env) = (cluster.data_dir(ALL[0]), Env::real().unwrap());
+    Box::pin(survive(&dir, &env, false)).await.unwrap();
+
+    cluster.wipe(ALL[1]);
+    cluster.wipe(ALL[2]);
+    start_all(&mut cluster, &ALL).await;
+    cluster.ready().await;
+    replicas_agree(&cluster).await;
+    assert_eq!(values(&cluster, key).await, ["kept"]);
     cluster.stop().await;
 }

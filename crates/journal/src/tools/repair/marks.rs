@@ -1,8 +1,8 @@
 //! The file `repaired`, which lists the replicas that a repair has changed and that have not rejoined their groups yet.
 //!
 //! Layout, little-endian: magic "FREP" u32, version u16, then per replica {group u64, term u64, flags u8, end term u64,
-//! end index u64}, and a crc32c u32 of all preceding bytes. Flag 1 means that records are missing within the log, and
-//! flag 2 that the former end of the log is known.
+//! end index u64}, and a crc32c u32 of all preceding bytes. Flag 1 means that records are missing within the log, flag 2
+//! that the former end of the log is known, and flag 4 that the state at its start was replaced.
 //!
 //! Invariant: a mark is durable before the replica's log is changed.
 
@@ -24,6 +24,7 @@ const HEADER: &[u8] = b"FREP\x01\x00";
 const MARK_BYTES: usize = 33;
 const HAS_GAPS: u8 = 1;
 const HAS_END: u8 = 2;
+const HAS_LOST_STATE: u8 = 4;
 
 /// What a repair knows about the loss of one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub struct RepairMark {
     pub term: Term,
     /// Whether records are missing within the log.
     pub has_gaps: bool,
+    /// Whether the state at the start of the log was replaced by one that remembers nothing.
+    pub has_lost_state: bool,
     /// The last entry that the log had before it was damaged, or `None` if that is unknown.
     pub former_end: Option<LogId>,
 }
@@ -88,7 +91,11 @@ fn encode(marks: &RepairMarks) -> Vec<u8> {
         out.put_u64_le(group.0);
         out.put_u64_le(mark.term.0);
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-        out.put_u8(flag(mark.has_gaps, HAS_GAPS) | flag(mark.former_end.is_some(), HAS_END));
+        out.put_u8(
+            flag(mark.has_gaps, HAS_GAPS)
+                | flag(mark.has_lost_state, HAS_LOST_STATE)
+                | flag(mark.former_end.is_some(), HAS_END),
+        );
         let end = mark.former_end.unwrap_or_default();
         out.put_u64_le(end.term.0);
         out.put_u64_le(end.index.0);
@@ -110,6 +117,7 @@ fn decode(bytes: &[u8]) -> Option<RepairMarks> {
         let mark = RepairMark {
             term,
             has_gaps: flags & HAS_GAPS != 0,
+            has_lost_state: flags & HAS_LOST_STATE != 0,
             former_end: (flags & HAS_END != 0).then_some(end),
         };
         (group, mark)
@@ -127,6 +135,7 @@ mod tests {
         let mark = RepairMark {
             term: Term(2),
             has_gaps: true,
+            has_lost_state: true,
             former_end: Some(LogId {
                 term: Term(3),
                 index: LogIndex(9),
@@ -135,7 +144,7 @@ mod tests {
         let marks = RepairMarks::from([(RaftGroupId(1000), mark)]);
         let bytes = encode(&marks);
         let expected =
-            "465245500100e80300000000000002000000000000000303000000000000000900000000000000";
+            "465245500100e80300000000000002000000000000000703000000000000000900000000000000";
         assert_eq!(floe_model::to_hex(&bytes[..bytes.len() - 4]), expected);
         assert_eq!(decode(&bytes), Some(marks));
         for bit in 0..bytes.len() * 8 {

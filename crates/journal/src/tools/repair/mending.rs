@@ -12,12 +12,13 @@ use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use floe_env::{OpenMode, Vfs, VfsFile};
 use floe_model::{LogId, LogIndex, Offset};
 use floe_record::{Entry, EntryBody, LostMarkers, StampedBatch, gap_batches};
 
 use super::layout::{Outline, Part, PlannedSegment, Planner, after, before, replacements};
-use super::{GapPolicy, LogPlan, LogStart, ReadableLog, StartState};
+use super::{GapPolicy, LogPlan, LogStart, ReadableLog};
 use crate::LogKind;
 use crate::background::checkpoint_image::RaftGroupImage;
 use crate::compacted::manifest::{MANIFEST_NAME, Manifest};
@@ -128,17 +129,17 @@ impl Mending {
         (self.first_gap, self.gaps) = (first_gap, gaps);
     }
 
-    /// Replaces the state file for the start of a partition's log, if it is lost.
-    fn restore_start_state(
+    /// The replacement for the state at the start of a partition's log, if that is lost and can be replaced.
+    pub(super) fn new_start_state(
         &self,
         vfs: &dyn Vfs,
         dir: &Path,
-        encode: &StartState,
-    ) -> io::Result<()> {
+        plan: &LogPlan,
+    ) -> Option<Bytes> {
         let (start, states) = (self.image.start, &self.outline.intact_states);
-        let Some(id) = start.id.filter(|_| !states.contains(&start.next_index())) else {
-            return Ok(());
-        };
+        let encode = plan.start_state.as_ref()?;
+        let id = start.id.filter(|_| !states.contains(&start.next_index()))?;
+
         let manifest = state_file::read_whole(vfs, &dir.join(MANIFEST_NAME)).ok();
         let manifest = manifest.and_then(|bytes| Manifest::decode(self.image.id, &bytes));
         let described = LogStart {
@@ -149,12 +150,7 @@ impl Mending {
                 .min(start.next_offset),
             has_later_state: states.last() > Some(&start.next_index()),
         };
-        let Some(state) = encode(described) else {
-            return Ok(());
-        };
-        let mut file = NewFile::create(vfs, dir, file_name(start.next_index(), FileKind::State))?;
-        file.buffer = state_file::encode(self.image.id, &start, &state);
-        file.finish()
+        encode(described)
     }
 
     /// Changes the files.
@@ -163,8 +159,12 @@ impl Mending {
         for index in &self.outline.broken_states {
             vfs.remove_file(&dir.join(file_name(*index, FileKind::State)))?;
         }
-        if let Some(encode) = &plan.start_state {
-            self.restore_start_state(vfs, dir, encode)?;
+        if let Some(state) = self.new_start_state(vfs, dir, plan) {
+            let start = self.image.start;
+            let name = file_name(start.next_index(), FileKind::State);
+            let mut file = NewFile::create(vfs, dir, name)?;
+            file.buffer = state_file::encode(self.image.id, &start, &state);
+            file.finish()?;
         }
         // This comes first, because a rewritten segment lacks the entries that may be uncommitted.
         if !self.rescued.is_empty() {
