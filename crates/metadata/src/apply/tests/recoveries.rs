@@ -158,6 +158,50 @@ fn a_recovery_ends_with_its_topic_or_with_a_disaster_recovery() {
 }
 
 #[test]
+fn a_recovery_can_end_after_a_week_and_leaves_no_record() {
+    const WEEK_MS: i64 = 7 * 24 * 3_600_000;
+
+    let mut state = cluster();
+    apply(&mut state, give_up(&[2, 3])).unwrap();
+    for attempt in 1..=3 {
+        let plan = begin(&state, 1, Term(attempt * TERM.0));
+        apply(&mut state, plan).unwrap();
+        assert_eq!(state.recoveries().count(), 1);
+    }
+
+    let completion = complete(&state);
+    let replacement = Command::RegisterNode {
+        node: node(2, 22),
+        at_ms: WEEK_MS,
+    };
+    apply(&mut state, replacement).unwrap();
+    apply(&mut state, completion).unwrap();
+    assert_eq!(state.recoveries().count(), 0);
+    assert_eq!(set(&state).voters(), ids(&state)[..1]);
+}
+
+#[test]
+fn a_backup_from_during_a_recovery_is_restored_without_it() {
+    let mut state = cluster();
+    apply(&mut state, give_up(&[2, 3])).unwrap();
+    let plan = begin(&state, 1, TERM);
+    apply(&mut state, plan).unwrap();
+
+    // The restore runs on a node whose disk was given up.
+    let mut restored = State::from_snapshot(&state.snapshot()).unwrap();
+    let disk = (NodeId(2), NodeUuid([99; 16]));
+    restored.skip_lost_ids();
+    restored
+        .move_to_new_cluster(ClusterId([99; 16]), disk, Incarnation(1), 10)
+        .unwrap();
+
+    assert_eq!(restored.recoveries().count(), 0);
+    let voter = set(&restored).kept_on(NodeId(2)).unwrap();
+    assert_eq!(voter.node_uuid, disk.1);
+    assert_eq!(set(&restored).voters(), [voter.replica_id]);
+}
+
+#[test]
 fn a_disk_is_not_given_up_after_it_has_returned_and_never_returns_after_that() {
     let mut state = cluster();
     let restarted = |id: u8| NodeRegistration {

@@ -5,8 +5,8 @@ use floe_model::{LeaderEpoch, ProducerId, to_hex};
 use floe_record::{EntryBody, LostMarkers, StampedBatch, gap_batches, marker_batch};
 
 use super::*;
-use crate::partition::Control;
 use crate::partition::transactions::tests::{apply, batch, marker};
+use crate::partition::{Control, MirrorStep};
 
 const TERM: Term = Term(100_001);
 /// The index of the last entry before the parts.
@@ -90,6 +90,50 @@ fn a_displaced_or_incomplete_state_has_no_effect_and_can_be_repeated() {
         assert!(state.producers.get(ProducerId(7)).is_none());
         assert_eq!(aligned(state, &informed()).aligned_term(), TERM);
     }
+}
+
+#[test]
+fn interrupted_attempts_keep_at_most_one_state_and_a_finished_one_none() {
+    let received_bytes = |state: &PartitionState| state.alignment.as_ref().unwrap().received.len();
+    let parts = informed().into_parts(APPLIED, 16);
+    let unfinished = &parts[..parts.len() - 1];
+
+    let mut state = uninformed();
+    for _ in 0..3 {
+        for part in unfinished {
+            apply_at(&mut state, part.index, part);
+        }
+        assert_eq!(received_bytes(&state), 16 * unfinished.len());
+    }
+
+    // The next leader's state does not contain the previous alignment either.
+    let state = aligned(state, &informed());
+    assert_eq!(received_bytes(&state), 0);
+    assert_eq!(aligned(uninformed(), &state), state);
+}
+
+#[test]
+fn an_alignment_outlasts_an_idle_week() {
+    const WEEK_MS: i64 = 7 * 24 * 3_600_000;
+
+    let mut states = [informed(), uninformed()].map(|state| aligned(state, &informed()));
+    for state in &mut states {
+        apply(state, WEEK_MS, EntryBody::Data(vec![batch(9, 0, 0, false)]));
+        assert_eq!(state.aligned_term(), TERM);
+    }
+    assert_eq!(states[0], states[1]);
+}
+
+#[test]
+fn a_replica_that_has_lost_the_failover_of_a_mirror_learns_of_it() {
+    let step = |step| EntryBody::Control(Control::Mirror(1, step).encode());
+    let mut follower = informed();
+    apply(&mut follower, 9, step(MirrorStep::Begin));
+    let mut leader = follower.clone();
+    apply(&mut leader, 9, step(MirrorStep::End));
+
+    let mirror = aligned(follower, &leader).mirror.unwrap();
+    assert_eq!(mirror.cutover, Some(Offset(3)));
 }
 
 #[test]
