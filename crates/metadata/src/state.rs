@@ -146,7 +146,7 @@ floe_model::replicated_fields! {
         retired_disks: Nodes,
         dead_replicas: Nodes,
         damaged_replicas: Nodes,
-        recoveries: Nodes,
+        recoveries: Recoveries,
         metadata_set: Nodes,
         offsets: Nodes,
         next_replica: Nodes,

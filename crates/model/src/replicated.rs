@@ -153,6 +153,16 @@ kinds! {
         survive: "Cancels them",
         mirror: "Does not copy them",
     }
+    Recoveries = "Running recoveries of partitions and coordinators" {
+        backup: "Cancels them",
+        survive: "Cancels them",
+        mirror: "Does not copy them",
+    }
+    Alignment = "The last alignment of a partition's replicas after a loss" {
+        backup: "Aligns them again",
+        survive: "Aligns them again",
+        mirror: "Does not copy it",
+    }
     Outcomes = "Outcomes of recent requests, for retries" {
         backup: "Forgets them",
         survive: "Keeps them",

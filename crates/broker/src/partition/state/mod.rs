@@ -63,7 +63,7 @@ floe_model::replicated_fields! {
         producers: Producers,
         epochs: LeaderEpochs,
         restored_from: LeaderEpochs,
-        alignment: LeaderEpochs,
+        alignment: Alignment,
         log_start_offset: LogStarts,
         next_offset: Records,
         log_time_ms: Records,
