@@ -90,6 +90,8 @@ pub struct RaftMetrics {
     pub direct_entries: u64,
     /// Those that it has proposed to partitions through openraft.
     pub queued_entries: u64,
+    /// The replicas that have stopped since then because openraft missed a report of direct appends or commits.
+    pub missed_reports: u64,
 }
 
 impl RaftNode {
@@ -483,6 +485,7 @@ impl RaftNode {
             corrupt_messages,
             direct_entries: self.core.proposed.direct.load(Ordering::Relaxed),
             queued_entries: self.core.proposed.queued.load(Ordering::Relaxed),
+            missed_reports: self.core.missed_reports.load(Ordering::Relaxed),
             replicas: self.core.replica_count(),
             leading,
             suspected: healths.values().filter(|health| health.suspected).count(),

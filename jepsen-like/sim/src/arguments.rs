@@ -21,9 +21,9 @@ pub struct Arguments {
     /// The length of the fault phase, in simulated seconds.
     #[arg(long, default_value_t = 30)]
     pub seconds: u64,
-    /// The scenarios to choose from.
+    /// The options of the seed's series.
     #[command(flatten)]
-    pub scenarios: Scenarios,
+    pub series: Series,
     /// Read the fault plan from this file instead of deriving it from the seed.
     #[arg(long)]
     pub plan: Option<PathBuf>,
@@ -55,19 +55,36 @@ pub struct Arguments {
     pub output: Output,
 }
 
-/// The scenarios of a series of seeds.
+/// The options that all seeds of a series share.
 #[derive(Args, Debug)]
-pub struct Scenarios {
+pub struct Series {
     /// The scenarios, separated by commas. Consecutive seeds take them in turn.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Scenario::DEFAULT.to_vec())]
     scenarios: Vec<Scenario>,
+    /// Let every leader commit this many entries directly before it reports them, whatever the plan says.
+    #[arg(long, value_name = "N")]
+    pub report_limit: Option<u64>,
 }
 
-impl Scenarios {
+impl Series {
     /// The scenario of a seed.
-    pub fn of(&self, seed: u64) -> Scenario {
+    fn scenario_of(&self, seed: u64) -> Scenario {
         let turn = usize::try_from(seed % self.scenarios.len() as u64).unwrap_or(0);
         self.scenarios[turn]
+    }
+
+    /// The command that runs a seed again.
+    pub fn reproduce(&self, seed: u64, seconds: u64) -> String {
+        let scenario = self.scenario_of(seed).name();
+        let limit = self.report_limit_option();
+        format!(
+            "scripts/jepsen sim --seeds 1 --first-seed {seed} --seconds {seconds} --scenarios {scenario}{limit} -o json"
+        )
+    }
+
+    fn report_limit_option(&self) -> String {
+        let option = self.report_limit.map(|it| format!(" --report-limit {it}"));
+        option.unwrap_or_default()
     }
 }
 
@@ -113,9 +130,9 @@ pub enum Command {
         /// The length of each fault phase, in simulated seconds.
         #[arg(long)]
         seconds: u64,
-        /// The scenarios of the runs.
+        /// The options of the runs.
         #[command(flatten)]
-        scenarios: Scenarios,
+        series: Series,
         /// The directory with the results, `SEED.json`.
         dir: PathBuf,
     },
@@ -141,7 +158,7 @@ impl Arguments {
         let Some(mutant) = self.mutant.as_deref().and_then(mutants::named) else {
             return Bias {
                 faults: &[],
-                scenario: self.scenarios.of(self.seed),
+                scenario: self.series.scenario_of(self.seed),
             };
         };
         match mutant
@@ -167,23 +184,17 @@ impl Arguments {
 
     /// The command that runs this again.
     pub fn reproduce(&self) -> String {
-        let mut command = reproduce(self.seed, self.seconds, self.bias().scenario);
+        let mut command = self.series.reproduce(self.seed, self.seconds);
         if let Some(mutant) = &self.mutant {
             let (seed, seconds) = (self.seed, self.seconds);
-            command =
-                format!("floe-sim-planted --mutant {mutant} --seed {seed} --seconds {seconds}");
+            let limit = self.series.report_limit_option();
+            command = format!(
+                "floe-sim-planted --mutant {mutant} --seed {seed} --seconds {seconds}{limit}"
+            );
         }
         match &self.plan {
             Some(plan) => format!("{command} --plan {}", plan.display()),
             None => command,
         }
     }
-}
-
-/// The command that runs a seed again.
-pub fn reproduce(seed: u64, seconds: u64, scenario: Scenario) -> String {
-    let scenario = scenario.name();
-    format!(
-        "scripts/jepsen sim --seeds 1 --first-seed {seed} --seconds {seconds} --scenarios {scenario} -o json"
-    )
 }

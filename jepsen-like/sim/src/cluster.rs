@@ -5,6 +5,7 @@
 
 pub mod calendar;
 mod checkpoint;
+mod counters;
 mod deletions;
 mod volume;
 
@@ -266,14 +267,6 @@ impl Server {
         if is_fenced {
             self.lose_disk();
         }
-    }
-
-    /// Adds how the process has written its entries to the effects of the run. Call this when either of them ends.
-    pub fn count_writes(&self) {
-        let size_bytes = self.broker().map_or(0, |it| it.bytes_written_once());
-        self.signals.count_effect("bytes-written-once", size_bytes);
-        let switches = self.broker().map_or(0, |it| it.write_switches());
-        self.signals.count_effect("write-switches", switches);
     }
 
     /// Starts the node and its Kafka gateway, in the same order as the binary.

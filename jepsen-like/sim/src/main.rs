@@ -38,7 +38,7 @@ use std::process::ExitCode;
 use clap::Parser as _;
 use floe_jepsen::{Verdict, check, read_history};
 
-use crate::arguments::{Arguments, Command, Scenarios};
+use crate::arguments::{Arguments, Command, Series};
 use crate::plan::NemesisPlan;
 use crate::run::Run;
 use crate::summary::Summary;
@@ -55,9 +55,9 @@ fn main() -> ExitCode {
             first_seed,
             seeds,
             seconds,
-            scenarios,
+            series,
             dir,
-        }) => sum_up(dir, *first_seed..*first_seed + *seeds, *seconds, scenarios),
+        }) => sum_up(dir, *first_seed..*first_seed + *seeds, *seconds, series),
         Some(Command::Mutants { table }) => {
             list_mutants(*table);
             Ok(Verdict::Valid)
@@ -92,6 +92,9 @@ fn simulate(arguments: &Arguments) -> Result<Verdict, Box<dyn Error>> {
     if let Some(path) = &arguments.plan {
         let file = BufReader::new(File::open(path)?);
         run.plan = serde_json::from_reader::<_, NemesisPlan>(file)?;
+    }
+    if let Some(entries) = arguments.series.report_limit {
+        run.plan.limits.fix_report_limit(entries);
     }
     run.lying_disks = arguments.lying_disks;
     if arguments.print_plan {
@@ -193,9 +196,9 @@ fn sum_up(
     dir: &Path,
     seeds: std::ops::Range<u64>,
     seconds: u64,
-    scenarios: &Scenarios,
+    series: &Series,
 ) -> Result<Verdict, Box<dyn Error>> {
-    let summary = Summary::of(dir, seeds, seconds, scenarios);
+    let summary = Summary::of(dir, seeds, seconds, series);
     for command in summary.reproduce() {
         eprintln!("failed, run again: {command}");
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use floe_jepsen::Verdict;
 use serde::{Deserialize, Serialize};
 
-use crate::arguments::{Scenarios, reproduce};
+use crate::arguments::Series;
 
 /// The JSON document that is printed after a series of seeds.
 #[derive(Debug, Default, Serialize)]
@@ -44,12 +44,7 @@ struct Run {
 
 impl Summary {
     /// Summarizes the results `SEED.json` in `dir`. A missing or unreadable result counts as invalid.
-    pub fn of(
-        dir: &Path,
-        seeds: impl Iterator<Item = u64>,
-        seconds: u64,
-        scenarios: &Scenarios,
-    ) -> Self {
+    pub fn of(dir: &Path, seeds: impl Iterator<Item = u64>, seconds: u64, series: &Series) -> Self {
         let mut summary = Self::default();
         for seed in seeds {
             let text = std::fs::read(dir.join(format!("{seed}.json"))).unwrap_or_default();
@@ -60,7 +55,7 @@ impl Summary {
                 faults: BTreeMap::new(),
                 scenario: None,
                 effects: BTreeMap::new(),
-                reproduce: reproduce(seed, seconds, scenarios.of(seed)),
+                reproduce: series.reproduce(seed, seconds),
             });
             summary.add(seed, run);
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use floe_metadata::State;
 use floe_model::{LogIndex, Offset, RaftGroupId, ReplicaId};
-use floe_raft::RaftGroup;
+use floe_raft::{RaftGroup, RaftMetrics};
 use floe_remote::Manifest;
 
 use crate::broker::Broker;
@@ -31,6 +31,12 @@ impl Broker {
     #[must_use]
     pub fn replicas(&self) -> Vec<RaftGroup> {
         self.core().raft.groups()
+    }
+
+    /// The counters of this process's Raft layer.
+    #[must_use]
+    pub fn raft_metrics(&self) -> RaftMetrics {
+        self.core().raft.metrics()
     }
 
     /// The metadata as applied here.

@@ -51,6 +51,8 @@ pub(crate) struct DirectState {
     is_storing: bool,
     unreported: Option<Unreported>,
     reported_at: Duration,
+    /// Whether the second line of defense has refused a change.
+    was_bypassed: bool,
 }
 
 /// Entries of one term that are in the journal, but not in openraft's view of the log.
@@ -110,6 +112,7 @@ impl DirectAppends {
             let count = entries.partition_point(|entry| entry.id().index <= unreported.last.index);
             for id in entries.drain(..count).map(|entry| entry.id()) {
                 if id.term != unreported.last.term {
+                    state.was_bypassed = true;
                     return Err(io::Error::other("an entry conflicts with a direct append"));
                 }
                 unreported.prev = id;
@@ -127,10 +130,16 @@ impl DirectAppends {
     pub(crate) fn before_vote(&self) -> io::Result<()> {
         let mut state = self.lock();
         if state.unreported.is_some() {
+            state.was_bypassed = true;
             return Err(io::Error::other("a vote ignores unreported entries"));
         }
         state.is_accepted = false;
         Ok(())
+    }
+
+    /// Whether openraft has tried to change the log or the vote without a report.
+    pub(crate) fn was_bypassed(&self) -> bool {
+        self.lock().was_bypassed
     }
 }
 

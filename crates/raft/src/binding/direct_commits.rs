@@ -14,6 +14,7 @@
 //!   and reopens from its log.
 //! - Each entry is applied once, by the run or by openraft.
 
+mod audit;
 mod copies;
 mod gate;
 mod report;
@@ -56,6 +57,8 @@ pub(crate) struct CommitState {
     /// The entries of the newest run, which may have ended.
     span: Option<Box<Span>>,
     is_closed: bool,
+    /// Whether the second line of defense has refused a change before the replica was closed.
+    was_bypassed: bool,
 }
 
 /// The entries of one run. They all have the term of `prev`.
@@ -118,13 +121,15 @@ impl DirectCommits {
         let mut state = self.lock();
         let is_running = state.run.is_some();
         let Some(span) = state.span.as_mut().filter(|span| span.known < span.last) else {
-            return check(!is_running);
+            return state.check(!is_running);
         };
 
         let count = entries.partition_point(|entry| entry.id() <= span.last);
         let placeholders = &entries[..count];
         let is_whole = count as u64 == span.last.index.0 - span.prev.index.0;
-        check(!is_running && is_whole && placeholders.iter().all(LogEntry::is_unread))?;
+        if is_running || !is_whole || !placeholders.iter().all(LogEntry::is_unread) {
+            return state.check(false);
+        }
 
         entries.drain(..count);
         span.known = span.last;
@@ -139,8 +144,14 @@ impl DirectCommits {
     /// # Errors
     /// Openraft has decided without knowing the whole log.
     pub(crate) fn check_reported(&self) -> io::Result<()> {
-        let state = self.lock();
-        check(state.run.is_none() && !state.has_unreported())
+        let mut state = self.lock();
+        let knows_log = state.run.is_none() && !state.has_unreported();
+        state.check(knows_log)
+    }
+
+    /// Whether openraft has tried to change the log or the vote without a report.
+    pub(crate) fn was_bypassed(&self) -> bool {
+        self.lock().was_bypassed
     }
 
     /// If the newest run has applied the entry `index`, returns the last entry that it has applied.
@@ -268,15 +279,18 @@ impl CommitState {
     fn has_unreported(&self) -> bool {
         self.unreported_offset().is_some()
     }
-}
 
-fn check(knows_log: bool) -> io::Result<()> {
-    if !knows_log {
-        return Err(io::Error::other(
+    fn check(&mut self, knows_log: bool) -> io::Result<()> {
+        if knows_log {
+            return Ok(());
+        }
+
+        // A closed replica sends no report, so a refusal is expected there.
+        self.was_bypassed |= !self.is_closed;
+        Err(io::Error::other(
             "a change of the log or the vote ignores direct commits",
-        ));
+        ))
     }
-    Ok(())
 }
 
 /// Prevents direct commits while a message is on its way to openraft.

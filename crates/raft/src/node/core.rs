@@ -100,6 +100,8 @@ pub(crate) struct NodeCore {
     /// The total number of polls that found no capacity.
     pub(crate) capacity_polls: AtomicU64,
     pub(crate) proposed: ProposedEntries,
+    /// The number of replicas that have stopped because openraft did not know their whole log.
+    pub(crate) missed_reports: AtomicU64,
     pub(crate) openings: Vec<tokio::sync::Mutex<()>>,
     openraft_configs: BTreeMap<(LogKind, bool), Arc<openraft::Config>>,
     pub(crate) stop: CancellationToken,
@@ -164,6 +166,7 @@ impl NodeCore {
             capacity_queue: tokio::sync::Mutex::default(),
             capacity_polls: AtomicU64::new(0),
             proposed: ProposedEntries::default(),
+            missed_reports: AtomicU64::new(0),
             openings: (0..OPENING_LOCKS)
                 .map(|_| tokio::sync::Mutex::default())
                 .collect(),
@@ -297,6 +300,10 @@ impl NodeCore {
         }
 
         self.queue_wake.notify_one();
+    }
+
+    pub(crate) fn note_missed_report(&self) {
+        self.missed_reports.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn mark_changed(&self, group: RaftGroupId) {

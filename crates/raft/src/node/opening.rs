@@ -463,6 +463,10 @@ async fn watch_role(core: Arc<NodeCore>, replica: Arc<Replica>) {
                 .clone();
             let cause = state.err().map(|fatal| fatal.to_string());
             tracing::error!(group = %replica.spec.group, cause, "the Raft replica stopped because of an error");
+            if replica.commits.was_bypassed() || replica.direct.was_bypassed() {
+                core.note_missed_report();
+            }
+
             replica.mark_stopped();
             core.refresh(&replica);
             return;

@@ -88,6 +88,13 @@ const WITHOUT_PEERS: &[&str] = &[
 impl NemesisPlan {
     /// Derives the plan of a seed.
     pub fn from_seed(rng: &Rng, length_ms: u64, clients: u32, bias: Bias) -> Self {
+        let mut plan = Self::draw(rng, length_ms, clients, bias);
+        // These draws come last, so that they do not change a seed's faults.
+        plan.limits.draw_direct_commits(rng, plan.nodes);
+        plan
+    }
+
+    fn draw(rng: &Rng, length_ms: u64, clients: u32, bias: Bias) -> Self {
         let Bias {
             faults: bias,
             scenario,

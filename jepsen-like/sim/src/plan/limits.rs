@@ -8,6 +8,7 @@ use std::time::Duration;
 use floe_broker::NodeConfig;
 use floe_env::Rng;
 use floe_journal::JournalConfig;
+use floe_raft::RaftConfig;
 use serde::{Deserialize, Serialize};
 
 use super::Scenario;
@@ -49,6 +50,10 @@ pub struct Limits {
     pub is_tiered: bool,
     /// Whether the bucket refuses some requests at all times, including those of a restore.
     pub bucket_throttles: bool,
+    /// The most entries that a leader commits directly before it reports them to openraft.
+    pub report_limit: u64,
+    /// The nodes up to this number have direct commits turned off.
+    pub nodes_without_direct_commits: u32,
 }
 
 /// Budgets that leave the ordinary clients room, and that a few dozen more items fill.
@@ -83,6 +88,8 @@ impl Default for Limits {
             budgets: None,
             is_tiered: false,
             bucket_throttles: false,
+            report_limit: RaftConfig::DIRECT_COMMIT_ENTRIES,
+            nodes_without_direct_commits: 0,
         }
     }
 }
@@ -144,6 +151,20 @@ impl Limits {
         limits
     }
 
+    /// Draws the limits of direct commits. One of the `nodes` always has them.
+    pub(super) fn draw_direct_commits(&mut self, rng: &Rng, nodes: u32) {
+        self.report_limit = pick(rng, &[2, RaftConfig::DIRECT_COMMIT_ENTRIES]);
+        if rng.chance(0.15) {
+            self.nodes_without_direct_commits = pick(rng, &[1, 2]).min(nodes - 1);
+        }
+    }
+
+    /// Gives all nodes the same report limit.
+    pub fn fix_report_limit(&mut self, entries: u64) {
+        self.report_limit = entries;
+        self.nodes_without_direct_commits = 0;
+    }
+
     /// A backlog size that exceeds the smaller journals, and twice the tail memory unless that is 4 MiB.
     pub(super) fn backlog_bytes(&self) -> u64 {
         (3 * self.tail_bytes).clamp(MIB, 2 * MIB)
@@ -156,6 +177,12 @@ impl Limits {
         config.raft.recovery_window_bytes = size(self.recovery_window_bytes);
         // This gives the product's value, and two at which a few ordinary entries need several connections.
         config.raft.connection_fill_bytes = size(self.recovery_window_bytes / 128);
+        let commits_directly = config.node_id.0 > self.nodes_without_direct_commits;
+        config.raft.direct_commit_entries = if commits_directly {
+            self.report_limit
+        } else {
+            0
+        };
         // Node 1 compacts one partition at a time, and the others several.
         config.compaction_cleaners = size(u64::from(config.node_id.0));
         if let Some(budgets) = self.budgets {

@@ -71,6 +71,10 @@ impl Copies {
         position.durable.filter(|_| tally.committed.term == term)
     }
 
+    pub(super) fn positions(&self) -> Vec<Position> {
+        self.tally.lock().positions.clone()
+    }
+
     /// The last entry that all replicas in the run have synced.
     pub(super) fn slowest(&self) -> Option<LogId> {
         let tally = self.tally.lock();

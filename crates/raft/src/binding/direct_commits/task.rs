@@ -10,8 +10,10 @@ use std::io;
 use std::sync::Arc;
 
 use floe_model::LogId;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::oneshot;
 
+use super::audit;
 use super::copies::{Copies, Event};
 use super::gate::STEADY_GAP;
 use super::report::QueuedReport;
@@ -78,7 +80,11 @@ impl RunTask {
 
     fn take(&self, committed: LogId) -> Option<PendingEntry> {
         let state = &mut *self.replica.commits.lock();
-        state.run.as_mut()?.take(state.span.as_mut()?, committed)
+        let pending = state.run.as_mut()?.take(state.span.as_mut()?, committed)?;
+
+        audit::check_copies(&self.replica, &self.copies, committed.term);
+        audit::check_commit(&self.replica, pending.entry.log_id());
+        Some(pending)
     }
 
     fn note_applied(&self, id: LogId) {
@@ -91,6 +97,10 @@ impl RunTask {
     /// Whatever has ended this run may well end the next one, so that one has to wait.
     fn end_run(&self) {
         let mut state = self.replica.commits.lock();
+        if state.run.is_some() {
+            audit::check_copies(&self.replica, &self.copies, self.applied.term);
+        }
+
         state.gate.restart_streak();
         state.end_run();
     }
@@ -102,9 +112,16 @@ impl RunTask {
         let is_refused = is_missing && !state.is_closed;
         drop(state);
 
-        if is_refused {
-            self.stop(&io::Error::other("the direct commits were not accepted"));
+        if !is_refused {
+            return;
         }
+
+        // If openraft has failed, it has dropped the report for another reason.
+        let metrics = self.replica.raft.metrics();
+        if metrics.borrow_watched().running_state.is_ok() {
+            self.core.note_missed_report();
+        }
+        self.stop(&io::Error::other("the direct commits were not accepted"));
     }
 
     fn stop(&self, cause: &io::Error) {

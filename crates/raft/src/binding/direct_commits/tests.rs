@@ -41,6 +41,7 @@ async fn assert_stops_and_reopens_with(node: RaftNode, last: LogId) {
     let replica = lone_replica(&node);
     let is_stopped = || (replica.role.borrow().state == RoleState::Stopped).then_some(());
     until("the replica to stop", is_stopped).await;
+    assert_eq!(node.metrics().missed_reports, 1);
 
     node.close_group(GROUP).await;
     let reopened = node.open_group(replica.spec.clone(), Box::new(EmptyMachine));
