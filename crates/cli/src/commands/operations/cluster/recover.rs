@@ -29,6 +29,9 @@ const POLL: Duration = Duration::from_millis(500);
 /// How long the command waits without `--timeout`. The recovery continues afterwards.
 const WAIT: Duration = Duration::from_secs(10 * 60);
 
+/// How long a recovered group may be blocked. That is normal for a moment, while its first voter opens its replica.
+const BLOCKED_LIMIT: Duration = Duration::from_secs(30);
+
 /// Arguments of `floe cluster recover`.
 #[derive(Args, Debug)]
 pub(crate) struct RecoverArgs {
@@ -100,7 +103,7 @@ pub(super) async fn recover(args: RecoverArgs) -> Result<(), CommandError> {
     }
 
     if args.accept_loss && document.total > document.blocked {
-        await_recovery(&connection, &args).await?;
+        await_recovery(&connection, &args, document.blocked).await?;
         advise_clients(&document);
     }
     if document.blocked > 0 {
@@ -186,10 +189,16 @@ fn is_recovered_coordinator(row: &RecoveryRow) -> bool {
     row.coordinator.is_some() && row.node.is_some()
 }
 
-async fn await_recovery(connection: &Connection, args: &RecoverArgs) -> Result<(), CommandError> {
+/// Waits until every group can continue, apart from the `blocked` ones that the first plan has left out.
+async fn await_recovery(
+    connection: &Connection,
+    args: &RecoverArgs,
+    blocked: u64,
+) -> Result<(), CommandError> {
     let deadline = Instant::now() + args.connect.timeout.unwrap_or(WAIT);
     let mut question = RecoverCluster::default();
     question.without_bucket = args.without_bucket;
+    let mut ended_at = None;
 
     loop {
         let plan = connection.working_admin().recover_cluster(&question).await;
@@ -203,15 +212,20 @@ async fn await_recovery(connection: &Connection, args: &RecoverArgs) -> Result<(
             let next = format!("see what they would keep:  {}", args.command(connection));
             return Err(CommandError::new(ExitStatus::Partial, what).next(next));
         }
-        if plan.running_total == 0 {
+
+        let running = plan.running_total;
+        let stalled = plan.blocked_total.saturating_sub(blocked);
+        if running == 0 && stalled == 0 {
             return Ok(());
         }
 
-        if Instant::now() >= deadline {
-            let what = format!(
-                "the recovery continues; still running: {}",
-                plan.running_total
-            );
+        let now = Instant::now();
+        let has_stalled = running == 0 && now >= *ended_at.get_or_insert(now) + BLOCKED_LIMIT;
+        if now >= deadline || has_stalled {
+            let what = match running {
+                0 => format!("partitions and coordinators that have become blocked: {stalled}"),
+                _ => format!("the recovery continues; still running: {running}"),
+            };
             let next = format!("see what remains:  {}", args.command(connection));
             return Err(CommandError::new(ExitStatus::Partial, what).next(next));
         }
