@@ -440,6 +440,37 @@ async fn the_longer_of_two_surviving_logs_continues() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_is_ahead_of_the_survivor_is_loaded_on_another_node() {
+    let mut cluster = Cluster::start_with(5, backed_up).await;
+    let topic = retention::create(&cluster.broker(1), "orders", &ONLY_REMOTE).await;
+    let key = key_of(&topic, 0);
+    let [survivor, first_lost, second_lost] = [3, 4, 5].map(NodeId);
+    place(&cluster, &topic, &[survivor, first_lost, second_lost]).await;
+
+    cluster.produce(key, &batch(&["both"], None)).await;
+    replicated(&cluster).await;
+    cluster.stop_node(survivor).await;
+    cluster.produce(key, &batch(&["saved"], None)).await;
+    backup_with_progress(&cluster, &[("orders", 2)]).await;
+
+    cluster.kill_node(first_lost).await;
+    cluster.kill_node(second_lost).await;
+    cluster.start_node(survivor).await;
+    let plan = recover(&cluster, &[first_lost, second_lost]).await;
+
+    // The survivor's log is needed again if the bucket fails.
+    let of = Some(CopyOf::Partition(topic.name.clone(), key.partition));
+    let planned = plan.groups.iter().find(|group| group.of == of).unwrap();
+    assert_ne!(planned.node, Some(survivor));
+    assert_eq!(values(&cluster, key).await, ["both", "saved"]);
+
+    let state = cluster.broker(survivor.0).metadata_state();
+    let set = state.replica_set(group_of(&cluster, key)).unwrap();
+    assert!(set.replica_on(survivor).is_some(), "{set:?}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn groups_without_a_survivor_continue_from_the_backup_or_empty() {
     // The sixth node is no metadata voter, so the quorum outlives it and two others.
     let mut cluster = Cluster::start_with(6, backed_up).await;

@@ -121,6 +121,10 @@ fn begin(state: &mut State, plan: &NewRecovery) -> Result<bool, MetadataRefusal>
         return Ok(false);
     }
 
+    // A first voter on another node must displace no survivor, which is needed again if a backup cannot be loaded.
+    let is_retired = |replica: &Replica| state.is_retired(&replica.node_uuid);
+    let spare = set.replicas.iter().position(is_retired).unwrap_or(0);
+
     let replica_id = match plan.source {
         RecoverySource::Replica(survivor) => survivor,
         RecoverySource::Backup { .. } | RecoverySource::Empty => reserve_replicas(state, 1)?,
@@ -136,7 +140,7 @@ fn begin(state: &mut State, plan: &NewRecovery) -> Result<bool, MetadataRefusal>
         term: plan.term,
     };
 
-    state.update_replica_set(group, |set| set.assign(first_voter));
+    state.update_replica_set(group, |set| set.assign(first_voter, spare));
     state.recoveries.insert_mut(group, recovery);
     Ok(true)
 }

@@ -137,8 +137,8 @@ impl ReplicaSet {
         Some(leaving.remove(index))
     }
 
-    /// Makes `replica` the group's replica on its node. If that node has none, it takes the preferred leader's place.
-    pub(crate) fn assign(&mut self, replica: Replica) {
+    /// Makes `replica` the group's replica on its node. If that node has none, it takes the place at the index `spare`.
+    pub(crate) fn assign(&mut self, replica: Replica, spare: usize) {
         let leaving = self
             .moving
             .iter_mut()
@@ -147,8 +147,8 @@ impl ReplicaSet {
 
         if let Some(former) = kept.find(|former| former.node_id == replica.node_id) {
             *former = replica;
-        } else if let Some(preferred) = self.replicas.first_mut() {
-            *preferred = replica;
+        } else if let Some(former) = self.replicas.get_mut(spare) {
+            *former = replica;
         }
     }
 

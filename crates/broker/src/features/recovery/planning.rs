@@ -211,11 +211,11 @@ impl Planner<'_> {
         let survivor = verdict::best_survivor(remaining);
 
         // A new replica displaces the one on its node, so that should be a node without a log.
-        let host = remaining
-            .iter()
-            .find(|it| it.is_absent())
-            .or(remaining.first());
-        let host = host.map_or_else(|| self.any_node(group), |it| it.replica.node_id);
+        let absent = remaining.iter().find(|it| it.is_absent());
+        let host = absent.map_or_else(
+            || self.other_node(group, remaining),
+            |it| it.replica.node_id,
+        );
 
         // Committed offsets from a survivor are kept even if they are older, as by `floe log survive`.
         let saved = self.backups.newest.group(group).filter(|saved| {
@@ -251,11 +251,12 @@ impl Planner<'_> {
         }
     }
 
-    /// A running node for a group whose own nodes are all lost. Such groups are spread over all running nodes.
-    fn any_node(&self, group: RaftGroupId) -> NodeId {
+    /// A running node that has none of the `remaining` replicas, if there is one. The groups are spread over such nodes.
+    fn other_node(&self, group: RaftGroupId, remaining: &[Remaining<'_>]) -> NodeId {
+        let has_replica = |node| remaining.iter().any(|it| it.replica.node_id == node);
         let nodes = self.state.nodes().map(|node| node.registration.node_id);
         let running: Vec<_> = nodes
-            .filter(|&node| self.survey.has_answered(node))
+            .filter(|&node| self.survey.has_answered(node) && !has_replica(node))
             .collect();
 
         let place = group.0 as usize % running.len().max(1);
