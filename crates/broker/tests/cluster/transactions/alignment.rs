@@ -197,9 +197,8 @@ async fn a_later_replica_knows_what_a_replaced_start_state_has_forgotten() {
 
     // Only the states remember this producer once its segment is deleted.
     let identity = cluster.broker(1).init_producer().await.unwrap();
-    cluster
-        .produce(key, &batch(&["trimmed"], Some((identity, 0))))
-        .await;
+    let trimmed = batch(&["trimmed"], Some((identity, 0)));
+    cluster.produce(key, &trimmed).await;
     fill_segment(&cluster, key).await;
     let start = cluster.produce(key, &batch(&["kept"], None)).await;
     fill_segment(&cluster, key).await;
@@ -231,7 +230,9 @@ async fn a_later_replica_knows_what_a_replaced_start_state_has_forgotten() {
     make_leader(&cluster, key, ALL[0]).await;
     replicate(&cluster).await;
     replicas_agree(&cluster).await;
-    assert_eq!(values(&cluster, key).await, ["kept"]);
+
+    make_leader(&cluster, key, ALL[2]).await;
+    assert_eq!(cluster.produce(key, &trimmed).await, Offset(0));
     cluster.stop().await;
 }
 
