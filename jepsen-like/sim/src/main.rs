@@ -31,7 +31,6 @@ mod workload;
 use std::error::Error;
 use std::fs::File;
 use std::io::{BufReader, Read as _, Write as _};
-use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -39,7 +38,7 @@ use clap::Parser as _;
 use floe_jepsen::{Verdict, check, read_history};
 
 use crate::arguments::{Arguments, Command, Series};
-use crate::plan::NemesisPlan;
+use crate::plan::{NemesisPlan, Scenario};
 use crate::run::Run;
 use crate::summary::Summary;
 
@@ -111,33 +110,52 @@ fn simulate(arguments: &Arguments) -> Result<Verdict, Box<dyn Error>> {
         println!("{}", serde_json::to_string_pretty(&smallest)?);
         return Ok(Verdict::Valid);
     }
-    // A panic in a node is a finding, so report it with the command that reproduces it.
-    let verdict = std::panic::catch_unwind(AssertUnwindSafe(|| run.execute()));
-    let reproduce = arguments.reproduce();
-    let failed = |why: String| {
-        let document = serde_json::json!({
-            "seed": arguments.seed, "verdict": "invalid", "trace": null, "acked": 0, "faults": {},
-            "scenario": run.plan.scenario, "anomalies": {}, "troubles": [why], "doubts": [], "reproduce": reproduce,
-        });
-        println!("{document}");
-        Verdict::Invalid
-    };
-    match verdict {
-        Ok(Ok(mut verdict)) => {
-            verdict.reproduce = reproduce;
+
+    let failed = failure_printer(arguments, run.plan.scenario);
+    exit_at_panic(failed.clone());
+    match run.execute() {
+        Ok(mut verdict) => {
+            verdict.reproduce = arguments.reproduce();
             if let Some(path) = &arguments.history {
                 std::fs::write(path, &verdict.history)?;
             }
             println!("{}", serde_json::to_string(&verdict)?);
             Ok(verdict.verdict)
         }
-        Ok(Err(error)) => Ok(failed(error.to_string())),
-        Err(panic) => {
-            let text = panic.downcast_ref::<String>().cloned();
-            let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
-            Ok(failed(format!("panic: {}", text.unwrap_or_default())))
+        Err(error) => {
+            failed(error.to_string());
+            Ok(Verdict::Invalid)
         }
     }
+}
+
+/// Returns a function that prints the result of a run that could not finish, with the given reason.
+fn failure_printer(arguments: &Arguments, scenario: Scenario) -> impl Fn(String) + Clone + use<> {
+    let seed = arguments.seed;
+    let reproduce = arguments.reproduce();
+
+    move |why| {
+        let document = serde_json::json!({
+            "seed": seed, "verdict": "invalid", "trace": null, "acked": 0, "faults": {},
+            "scenario": scenario, "anomalies": {}, "troubles": [why], "doubts": [], "reproduce": reproduce,
+        });
+        println!("{document}");
+    }
+}
+
+/// Makes a panic the result of the run. Unwinding through the hosts' runtimes could abort the process without one.
+fn exit_at_panic(failed: impl Fn(String) + Send + Sync + 'static) {
+    let print_panic = std::panic::take_hook();
+
+    std::panic::set_hook(Box::new(move |panic| {
+        print_panic(panic);
+
+        let payload = panic.payload();
+        let text = payload.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
+        failed(format!("panic: {}", text.unwrap_or_default()));
+        std::process::exit(1);
+    }));
 }
 
 fn list_mutants(table: bool) {

@@ -56,6 +56,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "checksum-unchecked" "index-shifted" "disk-full-swallowed" "snapshot-not-durable"
         "retention-greedy" "truncation-lost" "direct-append-unsynced"
         "direct-append-unreported"
+        "direct-commit-unsynced" "direct-commit-stale-reply" "direct-commit-unreported" "direct-commit-joint"
         "reference-unsynced" "marker-ignored" "referenced-trimmed" "truncated-bytes-kept"
         "unsynced-end-trusted"
         "newest-cleaned" "tombstone-early" "compacted-not-sent" "rewrite-unsynced" "gap-ends-fetch"

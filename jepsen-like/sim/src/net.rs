@@ -51,6 +51,8 @@ struct Breakage {
     resets: BTreeMap<String, CancellationToken>,
     /// How often each host's connections were reset.
     reset_counts: BTreeMap<String, u32>,
+    /// For each host, a gate through which the other ends of its current connections read.
+    deliveries: BTreeMap<String, Gate>,
     /// The maximum message latency of each slowed host.
     latencies: BTreeMap<String, Duration>,
     /// Hosts whose messages are held back.
@@ -118,6 +120,13 @@ impl Links {
         }
     }
 
+    /// Delays what a host sends on its current connections until the returned gate opens. Later connections work.
+    pub fn delay_deliveries(&self, host: &str) -> Option<Gate> {
+        let gate = self.broken.lock().deliveries.remove(host)?;
+        gate.shut();
+        Some(gate)
+    }
+
     /// Notes how long a host's messages take.
     pub fn note_latency(&self, host: &str, latency: Duration) {
         let mut broken = self.broken.lock();
@@ -180,6 +189,16 @@ impl Links {
     fn reset_of(&self, host: &str) -> CancellationToken {
         let mut broken = self.broken.lock();
         broken.resets.entry(host.to_owned()).or_default().clone()
+    }
+
+    /// Shut while the connections that `host` has now deliver nothing from it.
+    fn delivery_from(&self, host: &str) -> Gate {
+        let mut broken = self.broken.lock();
+        broken
+            .deliveries
+            .entry(host.to_owned())
+            .or_default()
+            .clone()
     }
 
     fn is_cut(&self, one: &str, other: &str) -> bool {

@@ -35,7 +35,7 @@ use durability::Durability;
 use leaders::Leaders;
 use logs::Logs;
 use manifests::Manifests;
-pub use quorums::required_progress;
+pub use quorums::{partitions, required_progress};
 use replacements::Replacements;
 use states::States;
 pub use transactions::{open_transaction, unfinished_transactions};

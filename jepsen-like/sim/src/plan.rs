@@ -269,6 +269,11 @@ pub enum Fault {
         /// Whose.
         victim: Victim,
     },
+    /// What a node sends on its current connections arrives when the fault ends, even if it has restarted meanwhile.
+    LateReplies {
+        /// Whose.
+        victim: Victim,
+    },
     /// Segments to and from a node get lost; TCP sends them again.
     Lossy {
         /// Whose.
@@ -365,6 +370,7 @@ impl Fault {
             Self::ReadFailsOnce { .. } => "read-fails-once",
             Self::Reset { .. } => "reset",
             Self::Hold { .. } => "hold",
+            Self::LateReplies { .. } => "late-replies",
             Self::Lossy { .. } => "lossy",
             Self::Spikes { .. } => "spikes",
             Self::Pause { .. } => "pause",

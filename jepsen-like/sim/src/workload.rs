@@ -9,6 +9,7 @@ mod churn;
 mod contents;
 pub mod days;
 mod hoard;
+mod joint;
 mod kafka;
 mod liveness;
 mod lookups;

@@ -8,6 +8,7 @@ mod processes;
 use std::cell::RefCell;
 use std::time::Duration;
 
+use floe_env::Gate;
 use turmoil::Sim;
 
 use crate::cluster::{Server, client_name, is_node_name, node_name, zone_of};
@@ -80,6 +81,8 @@ pub enum Undo {
     },
     /// What was held back arrives.
     Release { node: u32 },
+    /// What was sent on the delayed connections arrives.
+    Deliver(Gate),
     /// The process goes on.
     Resume { node: u32 },
     /// Messages arrive, and in time.
@@ -172,6 +175,7 @@ impl Machines {
                 self.slow_down(sim, self.resolve(victim), Duration::from_millis(latency_ms))
             }
             F::Hold { victim } => self.hold(sim, self.resolve(victim)),
+            F::LateReplies { victim } => self.delay_replies(sim, self.resolve(victim)),
             F::Reset { victim } => self.reset(sim, self.resolve(victim)),
             F::AcceptFails { victim } => self.refuse(self.resolve(victim)),
             F::Lossy { victim, percent } => {
@@ -238,6 +242,7 @@ impl Machines {
                 self.start_wiped(sim, *node);
             }
             Undo::Release { node } => self.release(sim, *node),
+            Undo::Deliver(gate) => gate.open(),
             Undo::Resume { node } => self.server(*node).resume(),
             Undo::ClearUp { node } | Undo::EndCorruption { node } => {
                 self.links.set_impairment(&node_name(*node), None)
@@ -370,6 +375,7 @@ impl Undo {
             | Self::ClearUp { node } => *node == minority,
             // Mending a cut also releases that link, which can leave only the clients' messages held.
             Self::Release { .. }
+            | Self::Deliver(_)
             | Self::EndCorruption { .. }
             | Self::Accept { .. }
             | Self::EndStorm

@@ -29,6 +29,8 @@ pub struct BreakableStream {
     /// Runs from the first write that a cut has dropped.
     user_timeout: Option<Pin<Box<Sleep>>>,
     gate: Gate,
+    /// While it is shut, nothing arrives from the other end, not even the end of the connection.
+    delivery: Gate,
     /// Keeps the connection counted as open while the stream exists.
     _dialled: Option<DialAttempt>,
 }
@@ -43,6 +45,7 @@ impl BreakableStream {
         dialled: Option<DialAttempt>,
     ) -> Self {
         let waiting = Box::pin(reset.clone().cancelled_owned());
+        let delivery = route.links.delivery_from(&route.to);
         Self {
             stream,
             reset,
@@ -51,6 +54,7 @@ impl BreakableStream {
             late: None,
             user_timeout: None,
             gate,
+            delivery,
             _dialled: dialled,
         }
     }
@@ -97,6 +101,7 @@ impl AsyncRead for BreakableStream {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         self.check_user_timeout(context)?;
+        ready!(self.delivery.poll_pass(context));
 
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
@@ -117,7 +122,11 @@ impl AsyncWrite for BreakableStream {
         self.check_user_timeout(context)?;
 
         let corrupted = self.route.corrupted(bytes);
-        Pin::new(&mut self.stream).poll_write(context, corrupted.as_deref().unwrap_or(bytes))
+        let sent = corrupted.as_deref().unwrap_or(bytes);
+        match Pin::new(&mut self.stream).poll_write(context, sent) {
+            Poll::Ready(Err(_)) if self.delivery.is_shut() => Poll::Ready(Ok(bytes.len())),
+            written => written,
+        }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

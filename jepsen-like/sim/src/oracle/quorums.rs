@@ -121,7 +121,7 @@ fn of_transactions(state: &State, available: &BTreeSet<RaftGroupId>) -> Vec<Prog
 }
 
 /// The index and the Raft group of each partition of a topic.
-pub(super) fn partitions(state: &State, topic: &str) -> Vec<(u32, RaftGroupId)> {
+pub fn partitions(state: &State, topic: &str) -> Vec<(u32, RaftGroupId)> {
     let name = TopicName::new(topic).ok();
     let topic = name.and_then(|name| state.topic_named(&name));
     let all = topic.into_iter().flat_map(|topic| &topic.partitions);

@@ -91,6 +91,12 @@ impl NemesisPlan {
         let mut plan = Self::draw(rng, length_ms, clients, bias);
         // These draws come last, so that they do not change a seed's faults.
         plan.limits.draw_direct_commits(rng, plan.nodes);
+        if plan.scenario == Scenario::Ordinary {
+            let at_ms = length_ms / 8 + rng.below(length_ms * 3 / 4 + 1);
+            compound::late_replies(rng, plan.nodes, at_ms, &mut plan.faults);
+            plan.faults.retain(|timed| timed.at_ms < length_ms);
+            plan.faults.sort_by_key(|timed| timed.at_ms);
+        }
         plan
     }
 
@@ -216,6 +222,7 @@ impl Generator {
             "rejoin" => return self.rejoin(at_ms, faults),
             "stale-leader" => return self.stale_leader(at_ms, faults),
             "comeback" => return self.comebacks(at_ms, faults),
+            "late-replies" => return compound::late_replies(&self.rng, self.nodes, at_ms, faults),
             _ => {}
         }
         // Corrupt a disk only once it holds data, and after it has had time to recover from the last

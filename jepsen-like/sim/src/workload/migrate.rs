@@ -8,6 +8,7 @@ use floe_broker::Broker;
 use floe_env::Rng;
 use floe_model::{NodeId, PartitionIndex, TopicName};
 
+use super::joint::abandon_changes;
 use super::{RETRY, TOPIC};
 use crate::signals::Signals;
 
@@ -15,8 +16,16 @@ use crate::signals::Signals;
 const PAUSE_MS: u64 = 800;
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// Requests reassignments through this node for as long as it runs.
+/// Requests reassignments through this node, and abandons membership changes on it, for as long as it runs.
 pub async fn migrate(broker: &Broker, signals: &Signals, rng: &Rng, nodes: u32) -> Infallible {
+    tokio::select! {
+        biased;
+        never = abandon_changes(broker, signals, rng) => never,
+        never = reassign(broker, signals, rng, nodes) => never,
+    }
+}
+
+async fn reassign(broker: &Broker, signals: &Signals, rng: &Rng, nodes: u32) -> Infallible {
     loop {
         if !signals.is_migration() {
             tokio::time::sleep(RETRY).await;

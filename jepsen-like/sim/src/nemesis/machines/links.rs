@@ -122,6 +122,19 @@ impl Machines {
         }
     }
 
+    /// Delays what a node sends on its current connections.
+    pub(super) fn delay_replies(&self, sim: &mut Sim<'_>, node: u32) -> FaultOutcome {
+        let target = node_name(node);
+        if !sim_runs(sim, node) {
+            return FaultOutcome::Missed { target };
+        }
+
+        match self.links.delay_deliveries(&target) {
+            Some(gate) => FaultOutcome::on(target, Undo::Deliver(gate)),
+            None => FaultOutcome::Missed { target },
+        }
+    }
+
     /// Resets all connections of a node at once.
     pub(super) fn reset(&self, sim: &mut Sim<'_>, node: u32) -> FaultOutcome {
         let target = node_name(node);

@@ -2,8 +2,30 @@
 //!
 //! Invariant: each function returns a time by which its last step has begun, so that the next fault comes after it.
 
+use floe_env::Rng;
+
 use super::{Generator, one_of};
 use crate::plan::{Fault, TimedFault, Victim, pick};
+
+/// Restarts a node while its last replies are delayed, so that they arrive after its peers have checked its logs.
+pub(super) fn late_replies(rng: &Rng, nodes: u32, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
+    let victim = Victim::Node(one_of(rng, nodes));
+    let dies_at_ms = at_ms + 100 + rng.below(200);
+
+    faults.extend([
+        TimedFault {
+            at_ms,
+            for_ms: 700 + rng.below(600),
+            fault: Fault::LateReplies { victim },
+        },
+        TimedFault {
+            at_ms: dies_at_ms,
+            for_ms: 1 + rng.below(30),
+            fault: Fault::Kill { victim },
+        },
+    ]);
+    dies_at_ms
+}
 
 impl Generator {
     /// Crashes one node repeatedly during its crash recovery.
