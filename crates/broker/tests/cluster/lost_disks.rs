@@ -3,7 +3,7 @@
 use floe_broker::api::{Claimant, Error};
 use floe_broker::{NodeConfig, NodeFailure, NotReadyReason};
 use floe_metadata::offsets_partition_of;
-use floe_model::{GroupName, Level, NodeId, Offset, RaftGroupId};
+use floe_model::{GroupName, Level, NodeId, NodeUuid, Offset, RaftGroupId};
 use floe_rpc::{
     CopyOf, PartitionKey, RecoverCluster, RecoveryOrigin, RecoveryPlan, Severity, TopicInfo,
 };
@@ -297,6 +297,45 @@ async fn two_wrong_mounts_lose_nothing() {
         assert_eq!(values(&cluster, key).await, ["old", "new"]);
     }
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replacement_waits_until_a_running_voter_has_caught_up() {
+    let mut cluster = Cluster::start(5).await;
+    let topic = create_topic(&cluster.broker(1), "orders", 1).await;
+    let key = key_of(&topic, 0);
+    let [lagging, complete, replaced] = [3, 4, 5].map(NodeId);
+    place(&cluster, &topic, &[complete, lagging, replaced]).await;
+    compaction::make_leader(&cluster, key, complete).await;
+
+    // All nodes run, and the other seeds reach them all.
+    cluster.cut_link(lagging, complete);
+    cluster.produce(key, &batch(&["two copies"], None)).await;
+    let old_disk = disk_of(&cluster, replaced);
+
+    cluster.stop_node(replaced).await;
+    cluster.wipe(replaced);
+    start_waiting(&mut cluster, replaced).await;
+    assert_eq!(disk_of(&cluster, replaced), old_disk);
+
+    eventually("an offer to give up the old disk", async || {
+        let plan = ask(&cluster, &request(false, &[])).await;
+        plan.is_ok_and(|plan| plan.lost_nodes == [replaced])
+    })
+    .await;
+
+    cluster.heal();
+    eventually("the replacement", async || {
+        disk_of(&cluster, replaced) != old_disk
+    })
+    .await;
+    assert_eq!(values(&cluster, key).await, ["two copies"]);
+    cluster.stop().await;
+}
+
+fn disk_of(cluster: &Cluster, node: NodeId) -> NodeUuid {
+    let state = cluster.broker(1).metadata_state();
+    state.node(node).unwrap().registration.node_uuid
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -104,7 +104,9 @@ impl State {
         needing.count()
     }
 
-    fn needs_disk_of(
+    /// Whether `set` is one of the [`groups_needing_disk_of`](Self::groups_needing_disk_of) `node`.
+    #[must_use]
+    pub fn needs_disk_of(
         &self,
         set: &ReplicaSet,
         node: NodeId,

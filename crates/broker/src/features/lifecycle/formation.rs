@@ -34,6 +34,8 @@ const VOTERS_MAX: usize = 5;
 const POLL: Duration = Duration::from_millis(10);
 /// The timeout of a request to one node.
 const ANSWER: Duration = Duration::from_secs(1);
+/// Replaces `ANSWER` for the registration of a new disk, for which a seed may have to survey the replicas.
+const NEW_DISK_ANSWER: Duration = Duration::from_secs(3);
 /// The interval between rounds of seed probes while the node waits for `floe cluster init`, which can take days.
 const MANUAL_POLL: Duration = Duration::from_millis(100);
 /// The interval at which such a node asks the possible members for their cluster.
@@ -449,7 +451,8 @@ pub(crate) async fn ask_for_replica(
         let request = ClusterRequest::ProposeMetadata {
             command: command.clone(),
         };
-        let outcome = match core.raft.cluster_call(peer, request, ANSWER).await {
+        let timeout = registration_timeout(core, peer);
+        let outcome = match core.raft.cluster_call(peer, request, timeout).await {
             Ok(ClusterReply::Proposed { outcome, .. }) => outcome,
             Ok(_) => continue,
             Err(CallError::Failed { failure, .. }) if failure.code != ErrorCode::NotController => {
@@ -487,6 +490,16 @@ pub(crate) async fn ask_for_replica(
         replacement::wait_for_consent(lifecycle, groups).await;
     }
     Ok(None)
+}
+
+fn registration_timeout(core: &Core, seed: NodeId) -> Duration {
+    let is_new_disk = core.journal.group(RaftGroupId::METADATA).is_none();
+    let process = core.raft.process_at(seed);
+    if is_new_disk && process.is_some_and(|it| it.cluster_id.is_some()) {
+        NEW_DISK_ANSWER
+    } else {
+        ANSWER
+    }
 }
 
 /// Durably records in the data directory that it belongs to this cluster.

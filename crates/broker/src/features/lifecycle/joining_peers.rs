@@ -26,7 +26,7 @@ pub(crate) async fn propose(
             floe_metadata::decode(&command.0),
             Ok((_, Command::RegisterNode { .. }))
         )
-        && let Some(refusal) = replacement::refusal(core, &state, from.node_id)
+        && let Some(refusal) = replacement::refusal(core, &state, from.node_id).await
     {
         // The command has no entry, and the sender of a registration does not wait for one.
         return Ok(ClusterReply::Proposed {

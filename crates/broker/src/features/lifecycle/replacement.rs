@@ -15,6 +15,7 @@ use super::Lifecycle;
 use super::formation::form_or_join;
 use crate::core::Core;
 use crate::error::NodeFailure;
+use crate::features::recovery::old_disk;
 
 /// The pause after a refused replacement. An attempt can be an entry in the metadata log.
 const RETRY: Duration = Duration::from_secs(1);
@@ -39,14 +40,13 @@ pub(super) async fn join_unless_copy(
 }
 
 /// Why this seed does not forward the registration of a new disk for `node`. The metadata makes the same check, but
-/// cannot know that other replicas are unreachable, and may turn out to be lost.
-pub(super) fn refusal(core: &Core, state: &State, node: NodeId) -> Option<MetadataRefusal> {
+/// cannot know that other replicas lag or are unreachable, and may turn out to be lost.
+pub(super) async fn refusal(core: &Core, state: &State, node: NodeId) -> Option<MetadataRefusal> {
     if state.level() < Level::GUARDED_REPLACEMENTS {
         return None;
     }
 
-    let is_available = |other| core.reaches_registered_disk(other);
-    let groups = state.groups_needing_disk_of(node, &is_available) as u64;
+    let groups = Box::pin(old_disk::groups_needing(core, state, node)).await as u64;
     (groups > 0).then_some(MetadataRefusal::OldDiskNeeded { groups })
 }
 

@@ -5,6 +5,7 @@
 use floe_metadata::{LostDisk, State};
 use floe_model::NodeId;
 
+use super::old_disk;
 use super::survey::Survey;
 use crate::core::Core;
 use crate::error::Error;
@@ -40,9 +41,7 @@ pub(super) async fn to_give_up(
         }
 
         let is_replaced = !is_reached && !disks.is_empty();
-        let is_needed =
-            || state.groups_needing_disk_of(node, &|other| survey.has_answered(other)) > 0;
-        if is_named || (is_replaced && is_needed()) {
+        if is_named || (is_replaced && old_disk::groups_needing(core, state, node).await > 0) {
             lost.push(LostDisk {
                 node_id: node,
                 node_uuid: member.node_uuid,

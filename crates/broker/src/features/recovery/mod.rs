@@ -6,6 +6,7 @@
 pub(crate) mod compacted;
 mod disks;
 pub(crate) mod findings;
+pub(crate) mod old_disk;
 mod planning;
 mod requests;
 pub(crate) mod survey;

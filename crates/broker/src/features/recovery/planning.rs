@@ -255,9 +255,19 @@ impl Planner<'_> {
     fn other_node(&self, group: RaftGroupId, remaining: &[Remaining<'_>]) -> NodeId {
         let has_replica = |node| remaining.iter().any(|it| it.replica.node_id == node);
         let nodes = self.state.nodes().map(|node| node.registration.node_id);
-        let running: Vec<_> = nodes
+        let mut running: Vec<_> = nodes
             .filter(|&node| self.survey.has_answered(node) && !has_replica(node))
             .collect();
+
+        // The node takes the place of the first lost replica, so one in that replica's rack keeps the spread.
+        let rack_of = |node| self.state.node(node).map(|it| &it.registration.rack);
+        let set = self.state.replica_set(group);
+        let mut replicas = set.into_iter().flat_map(|set| &set.replicas);
+        let lost = replicas.find(|it| self.state.is_retired(&it.node_uuid));
+        let rack = lost.and_then(|lost| rack_of(lost.node_id));
+        if running.iter().any(|&node| rack_of(node) == rack) {
+            running.retain(|&node| rack_of(node) == rack);
+        }
 
         let place = group.0 as usize % running.len().max(1);
         running
