@@ -60,7 +60,7 @@ pub(super) async fn compare(
     reader: &PartitionReader,
     end: Offset,
 ) -> Result<Verdict, Fault> {
-    let tail = find_tail(mirroring, mirrored, end).await;
+    let tail = find_tail(mirroring, mirrored, end).await?;
     let mut from = tail.start;
     let mut open = OpenTransactions::default();
     let mut comparison = Comparison {
@@ -235,8 +235,13 @@ async fn read_copy(
     }
 }
 
-/// Searches backwards on this node's disk for the last batch with records, and for the transactions that were open there.
-async fn find_tail(mirroring: &Mirroring, mirrored: &MirroredPartition, end: Offset) -> Tail {
+/// Searches backwards for the last batch with records, and for the transactions that were open there. It may have to wait
+/// for the bucket, because a shorter tail would leave a loss at the source unnoticed.
+async fn find_tail(
+    mirroring: &Mirroring,
+    mirrored: &MirroredPartition,
+    end: Offset,
+) -> Result<Tail, Error> {
     let partition = &mirrored.partition;
     let mut start = end;
     let mut records_end = end;
@@ -247,13 +252,7 @@ async fn find_tail(mirroring: &Mirroring, mirrored: &MirroredPartition, end: Off
         }
 
         let last = Offset(records_end.0 - 1)..records_end;
-        let read = mirroring
-            .fetching
-            .read_range(partition, last, 1, Isolation::HideAborted)
-            .await;
-        let Ok(Ok(batches)) = read else {
-            break;
-        };
+        let batches = read_copy(mirroring, mirrored, last).await?;
         let Some(batch) = batches.into_iter().next() else {
             break;
         };
@@ -270,8 +269,8 @@ async fn find_tail(mirroring: &Mirroring, mirrored: &MirroredPartition, end: Off
         records_end = batch.base_offset();
     }
 
-    Tail {
+    Ok(Tail {
         start: start.max(partition.log_start_offset()),
         records_end,
-    }
+    })
 }
