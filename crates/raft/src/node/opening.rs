@@ -29,7 +29,7 @@ use crate::binding::apply::{Applier, RestoreError};
 use crate::binding::group_tasks::{DiskPatience, RaftGroupTasks};
 use crate::binding::layout::{self, RaftGroupMeta};
 use crate::binding::log_store::LogStore;
-use crate::binding::network::{Predicate, RaftGroupNetwork, ReplicaPredicate};
+use crate::binding::network::{Predicate, QuorumRoleOf, RaftGroupNetwork, ReplicaPredicate};
 use crate::binding::shared_applier::SharedApplier;
 use crate::binding::type_config::{Types, invalid_data};
 use crate::liveness::QuorumRole;
@@ -207,11 +207,6 @@ impl NodeCore {
                 .filter(|_| own_signals.restraint.may_elect(end))
                 .is_some_and(|core| core.may_ask_for_vote(group, end, node))
         };
-        let core = Arc::downgrade(self);
-        let quorum_role_of = move |node| match core.upgrade() {
-            Some(core) => core.quorum_role_of(group, node),
-            None => QuorumRole::Learner,
-        };
 
         let config = self.openraft_config(spec.kind, spec.timers);
         let kept = config.max_in_snapshot_log_to_keep;
@@ -228,7 +223,7 @@ impl NodeCore {
             store: store.clone(),
             clock: self.env.clock.clone(),
             may_request_votes: Arc::new(may_request_votes),
-            quorum_role_of: Arc::new(quorum_role_of),
+            quorum_role_of: self.quorum_roles_of(group),
             purge_overdue: purge_overdue(log.clone(), signals.clone(), kept),
             is_member: self.membership_test_of(group, &signals),
             retry_turn: self.retry_turn_of(group),
@@ -302,6 +297,14 @@ impl NodeCore {
             signals.restraint.hold();
         }
         Arc::new(signals)
+    }
+
+    fn quorum_roles_of(self: &Arc<Self>, group: RaftGroupId) -> QuorumRoleOf {
+        let core = Arc::downgrade(self);
+        Arc::new(move |node| match core.upgrade() {
+            Some(core) => core.quorum_role_of(group, node),
+            None => QuorumRole::Learner,
+        })
     }
 
     fn membership_test_of(

@@ -175,7 +175,8 @@ impl Run {
             copies.note_durable(me, id);
         });
 
-        let entry = replica.log.append_one(entry, on_synced).map_err(refusal)?;
+        let entry = replica.log.append_one(entry, on_synced);
+        let entry = entry.map_err(|error| refusal(&error))?;
         debug_assert_eq!(entry.base_offset, self.next_offset);
         self.next_offset = entry.next_offset();
         span.last = id;
@@ -315,7 +316,7 @@ fn is_appended(reply: Option<AppendReply>) -> bool {
     reply.is_some_and(|reply| reply.outcome == AppendOutcome::Appended)
 }
 
-fn refusal(error: AppendError) -> ProposeError {
+fn refusal(error: &AppendError) -> ProposeError {
     match error {
         AppendError::Full => ProposeError::Busy,
         AppendError::Closed | AppendError::Deleted => ProposeError::ShuttingDown,
