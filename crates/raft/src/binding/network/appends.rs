@@ -213,7 +213,12 @@ where
         let entries = missing.map(|entry| entry.into_entry().ok());
         let entries: Option<Vec<_>> = entries.collect();
 
-        match entries.or_else(|| client.store.cached(append.prev, last)) {
+        let cached = || {
+            let entries = client.store.cached(append.prev, last);
+            entries.filter(|_| client.is_still_in(Term(append.vote.leader_id.term)))
+        };
+
+        match entries.or_else(cached) {
             Some(entries) => {
                 append.entries = entries;
                 self.growth = LogGrowth::default();
