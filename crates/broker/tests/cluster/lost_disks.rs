@@ -310,7 +310,7 @@ async fn a_replacement_waits_until_a_running_voter_has_caught_up() {
 
     // All nodes run, and the other seeds reach them all.
     cluster.cut_link(lagging, complete);
-    cluster.produce(key, &batch(&["two copies"], None)).await;
+    cluster.produce(key, &batch(&["acknowledged"], None)).await;
     let old_disk = disk_of(&cluster, replaced);
 
     cluster.stop_node(replaced).await;
@@ -329,7 +329,7 @@ async fn a_replacement_waits_until_a_running_voter_has_caught_up() {
         disk_of(&cluster, replaced) != old_disk
     })
     .await;
-    assert_eq!(values(&cluster, key).await, ["two copies"]);
+    assert_eq!(values(&cluster, key).await, ["acknowledged"]);
     cluster.stop().await;
 }
 
