@@ -65,6 +65,11 @@ pub trait ClusterHandler: Send + Sync + 'static {
     fn is_retired(&self, _disk: &NodeUuid) -> bool {
         false
     }
+
+    /// Whether the local metadata shows that the peer runs on a new disk, and that its old one may still return.
+    fn awaits_admission(&self, _peer: &PeerIdentity) -> bool {
+        false
+    }
 }
 
 /// A handle to the Raft layer of a node. Clones refer to the same node.
@@ -318,6 +323,12 @@ impl RaftNode {
                 .is_none_or(|one| one.signals.restraint.is_held())
         };
         repaired.into_iter().filter(is_held).collect()
+    }
+
+    /// Whether the local replica of `group` was repaired, and may still lack entries that it had acknowledged.
+    #[must_use]
+    pub fn is_rejoining(&self, group: RaftGroupId) -> bool {
+        self.core.repaired.lock().contains_key(&group)
     }
 
     /// An open group.

@@ -269,6 +269,8 @@ pub struct SurveyedLog {
     pub voter_sets: Vec<Vec<ReplicaId>>,
     /// Whether the replica considers itself the leader.
     pub is_leader: bool,
+    /// Whether the replica was repaired, and may still lack entries that it had acknowledged.
+    pub is_rejoining: bool,
 }
 
 /// A leader's confirmation that a follower is in sync and may serve consumers.

@@ -54,6 +54,16 @@ impl ClusterHandler for PeerRequestHandler {
         features.is_some_and(|features| features.core.metadata.state().is_retired(disk))
     }
 
+    fn awaits_admission(&self, peer: &PeerIdentity) -> bool {
+        let Some(features) = self.features.get().and_then(Weak::upgrade) else {
+            return false;
+        };
+
+        let state = features.core.metadata.state();
+        let registered = state.node(peer.node_id).map(|it| it.registration.node_uuid);
+        registered.is_some_and(|disk| disk != peer.node_uuid && !state.is_retired(&disk))
+    }
+
     #[expect(clippy::too_many_lines, reason = "a table: one arm per request")]
     fn handle(
         &self,

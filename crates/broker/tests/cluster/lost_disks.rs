@@ -1,5 +1,8 @@
 //! `floe cluster recover`: the Raft groups that have lost their majority continue, and all others notice nothing.
 
+use std::path::PathBuf;
+use std::time::Duration;
+
 use floe_broker::api::{Claimant, Error};
 use floe_broker::{NodeConfig, NodeFailure, NotReadyReason};
 use floe_metadata::offsets_partition_of;
@@ -14,10 +17,13 @@ use crate::members::{commit_to, somewhere, stored_by};
 use crate::moves::others;
 use crate::tiered::ONLY_REMOTE;
 use crate::tiered::backups::{backed_up, backup_with_progress};
+use crate::transactions::repair::{damage, repaired};
 use crate::{compaction, retention};
 
 /// The length of the gap that follows a loss.
 const GAP: i64 = 1 << 30;
+/// A repaired replica needs about half of this time to accept that its peers cannot fill a gap.
+const GAP_SETTLING: Duration = Duration::from_secs(3);
 
 fn request(accepts_loss: bool, lost: &[NodeId]) -> RecoverCluster {
     let mut request = RecoverCluster::default();
@@ -258,7 +264,6 @@ async fn only_the_groups_of_two_replaced_disks_are_recovered() {
 async fn two_wrong_mounts_lose_nothing() {
     let (mut cluster, topic, nodes) = filled().await;
     let unmounted = &nodes[1..];
-    let volume = |cluster: &Cluster, node| cluster.data_dir(node).with_extension("volume");
 
     for &node in unmounted {
         cluster.stop_node(node).await;
@@ -331,6 +336,76 @@ async fn a_replacement_waits_until_a_running_voter_has_caught_up() {
     .await;
     assert_eq!(values(&cluster, key).await, ["acknowledged"]);
     cluster.stop().await;
+}
+
+/// Leaves the first record intact only on the disk of the returned node, which then starts on an empty directory. One
+/// other replica has missed the record, and a repair has taken it from the third.
+async fn wrong_mount_beside_a_repair() -> (Cluster, PartitionKey, NodeId) {
+    let mut cluster = Cluster::start(5).await;
+    let topic = create_topic(&cluster.broker(1), "orders", 1).await;
+    let key = key_of(&topic, 0);
+    let [lagging, damaged, unmounted] = [3, 4, 5].map(NodeId);
+    place(&cluster, &topic, &[damaged, lagging, unmounted]).await;
+
+    cluster.stop_node(lagging).await;
+    for value in ["rotten", "intact"] {
+        cluster.produce(key, &batch(&[value], None)).await;
+    }
+    let group = group_of(&cluster, key);
+    cluster.stop_node(unmounted).await;
+    cluster.stop_node(damaged).await;
+
+    damage(&cluster, damaged, group, b"rotten");
+    repaired(&cluster, damaged).await;
+    std::fs::rename(cluster.data_dir(unmounted), volume(&cluster, unmounted)).unwrap();
+
+    cluster.start_node(lagging).await;
+    cluster.start_node(damaged).await;
+    start_waiting(&mut cluster, unmounted).await;
+
+    (cluster, key, unmounted)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_mount_beside_a_repaired_replica_loses_nothing() {
+    let (mut cluster, key, unmounted) = wrong_mount_beside_a_repair().await;
+    let witness = cluster.broker(1);
+    found(&witness, "waiting_for_old_disk", Severity::Error, &[]).await;
+
+    // The repaired replica would open with its gap if it took the empty directory's answer for that of the old disk.
+    let group = group_of(&cluster, key);
+    let opened = eventually("the repaired replica to open", async || {
+        let replicas = cluster.broker(4).replicas();
+        replicas.iter().any(|raft| raft.id() == group)
+    });
+    assert!(tokio::time::timeout(GAP_SETTLING, opened).await.is_err());
+
+    cluster.stop_node(unmounted).await;
+    cluster.wipe(unmounted);
+    std::fs::rename(volume(&cluster, unmounted), cluster.data_dir(unmounted)).unwrap();
+    cluster.start_node(unmounted).await;
+    cluster.ready().await;
+
+    compaction::make_leader(&cluster, key, NodeId(4)).await;
+    assert_eq!(values(&cluster, key).await, ["rotten", "intact"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repaired_replica_continues_once_the_old_disk_is_given_up() {
+    let (cluster, key, unmounted) = wrong_mount_beside_a_repair().await;
+
+    let plan = ask(&cluster, &request(true, &[])).await.unwrap();
+    assert_eq!(plan.lost_nodes, [unmounted]);
+
+    cluster.ready().await;
+    assert_eq!(values(&cluster, key).await, ["intact"]);
+    cluster.stop().await;
+}
+
+/// Where the disk of a node is while it is not mounted.
+fn volume(cluster: &Cluster, node: NodeId) -> PathBuf {
+    cluster.data_dir(node).with_extension("volume")
 }
 
 fn disk_of(cluster: &Cluster, node: NodeId) -> NodeUuid {

@@ -10,6 +10,7 @@ use floe_record::{Entry, EntryBody};
 use floe_rpc::LinkState;
 use futures::future::BoxFuture;
 
+use super::rejoin::answers_for_its_disk;
 use crate::binding::layout::{self, RaftGroupState};
 use crate::binding::type_config::{StoredMembership, to_raft};
 use crate::survivor::is_after_loss;
@@ -32,11 +33,13 @@ impl RaftNode {
             let call = link.bulk(READ_TIMEOUT, |api, ctx| async move {
                 api.read_stored(ctx, group, request.into()).await
             });
-            tokio::select! {
+            let reply = tokio::select! {
                 biased;
-                _ = state.wait_for(|state| matches!(state, LinkState::Down { .. })) => None,
-                reply = call => reply.ok().map(|reply| reply.0),
-            }
+                _ = state.wait_for(|state| matches!(state, LinkState::Down { .. })) => return None,
+                reply = call => reply.ok()?,
+            };
+
+            answers_for_its_disk(&self.core, node, group).then_some(reply.0)
         })
     }
 

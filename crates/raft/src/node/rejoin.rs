@@ -174,6 +174,13 @@ pub(super) async fn reports_of(
     call.await.ok()
 }
 
+/// Whether it counts that `node` lacks something of `group`. An empty directory may be a wrong mount, so it says nothing
+/// about the old disk until the cluster has admitted it. The metadata cannot wait for that, because it decides it.
+pub(super) fn answers_for_its_disk(core: &NodeCore, node: NodeId, group: RaftGroupId) -> bool {
+    let process = core.links.process_at(node);
+    group == RaftGroupId::METADATA || process.is_some_and(|it| !core.cluster.awaits_admission(&it))
+}
+
 /// Asks all peers, because a repaired log may have lost a change of the membership.
 async fn ask(core: &NodeCore, groups: Vec<RaftGroupId>) -> Vec<Answers> {
     let of_peer = |node: NodeId| {
@@ -186,8 +193,9 @@ async fn ask(core: &NodeCore, groups: Vec<RaftGroupId>) -> Vec<Answers> {
         .into_iter()
         .flatten()
     {
-        for (answers, report) in answers.iter_mut().zip(reports) {
-            if report.is_none_or(|report| report.condition != LogCondition::Unopened) {
+        for ((answers, report), &group) in answers.iter_mut().zip(reports).zip(&groups) {
+            let is_open = report.is_none_or(|report| report.condition != LogCondition::Unopened);
+            if is_open && answers_for_its_disk(core, node, group) {
                 answers.insert(node, report);
             }
         }

@@ -100,11 +100,13 @@ fn waiting_replacements(core: &Core, state: &State) -> Vec<FindingReport> {
             .raft
             .disk_of(node)
             .is_some_and(|disk| disk != member.node_uuid);
-        let is_available = |other| core.reaches_registered_disk(other);
-        if !is_replaced
-            || !core.is_alive(node)
-            || state.groups_needing_disk_of(node, &is_available) == 0
-        {
+        let needs_old_disk = |set: &ReplicaSet| {
+            let can_vote = |other| {
+                core.reaches_registered_disk(other) && !core.health.withholds(other, set.raft_group)
+            };
+            state.needs_disk_of(set, node, &can_vote)
+        };
+        if !is_replaced || !core.is_alive(node) || !state.hosted_by(node).any(needs_old_disk) {
             continue;
         }
 

@@ -1,6 +1,6 @@
 //! Decides whether the Raft groups can do without a node's registered disk, so that a new one may replace it.
 //!
-//! A voter that runs may still lag, and only the old disk and one other would then have the newest records.
+//! A voter that runs may still lag or have been repaired, and only the old disk and one other would then have the newest records.
 //!
 //! Invariant: a group does without the disk only if a majority of its voters has just reported the best log among them.
 
@@ -32,16 +32,11 @@ pub(crate) async fn groups_needing(core: &Core, state: &State, node: NodeId) -> 
         return unreachable;
     }
 
-    // A repaired replica catches up only after all nodes of its group have joined. The metadata's voters show that they
-    // are complete by committing the registration.
-    let is_held = |set: &ReplicaSet| {
-        set.kept()
-            .any(|it| it.node_id != node && core.health.withholds(it.node_id, set.raft_group))
-    };
+    // The metadata's voters show that they are complete by committing the registration.
     let sets = state
         .hosted_by(node)
         .filter(|set| set.raft_group != RaftGroupId::METADATA);
-    let sets = sets.filter(|set| state.needs_disk_of(set, node, &|_| false) && !is_held(set));
+    let sets = sets.filter(|set| state.needs_disk_of(set, node, &|_| false));
     let mut pending: Vec<_> = sets.map(|set| ProtectedGroup { set, best: None }).collect();
     if pending.is_empty() {
         return 0;
@@ -86,10 +81,10 @@ impl ProtectedGroup<'_> {
         self.best.is_some() && self.end_on(node, survey) >= self.best
     }
 
-    /// Where the log on `node` ends, if that is known.
+    /// Where the log on `node` ends, if that is known and the log has everything that it has acknowledged.
     fn end_on(&self, node: NodeId, survey: &Survey) -> Option<LogId> {
         match survey.replica(self.set.raft_group, self.set.kept_on(node)?)? {
-            SurveyedReplica::Stored(log) => Some(log.last_log_id),
+            SurveyedReplica::Stored(log) => (!log.is_rejoining).then_some(log.last_log_id),
             SurveyedReplica::Absent => Some(LogId::default()),
             SurveyedReplica::Unusable => None,
         }

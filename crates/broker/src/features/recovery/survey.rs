@@ -169,6 +169,7 @@ fn describe(core: &Core, state: &State, group: RaftGroupId, is_withheld: bool) -
         last_appended_at_ms: log.last_appended_at_ms(),
         voter_sets: voter_sets.iter().map(ids_of).collect(),
         is_leader: matches!(role, Some(RoleState::Leader { .. } | RoleState::Fenced)),
+        is_rejoining: core.raft.is_rejoining(group),
     };
     unless_voters_unknown(
         surveyed,
@@ -209,6 +210,7 @@ mod tests {
                 last_appended_at_ms: 0,
                 voter_sets,
                 is_leader: false,
+                is_rejoining: false,
             };
             unless_voters_unknown(log, recovery_term) != SurveyedReplica::Unusable
         };

@@ -124,6 +124,7 @@ mod tests {
             last_appended_at_ms: 0,
             voter_sets: voter_sets.iter().map(ids).collect(),
             is_leader: false,
+            is_rejoining: false,
         }
     }
 
