@@ -49,7 +49,7 @@
 #endif
 
 #define NO_BUG 0
-#define COUNT_UNSYNCED_COPY 1
+#define COUNT_UNSYNCED_LEADER 1
 #define COUNT_STALE_REPLY 2
 #define LEADER_VOTES_BEFORE_REPORT 3
 #define FOLLOWER_VOTES_BEFORE_REPORT 4
@@ -97,12 +97,12 @@ typedef Replica {
     byte acknowledged[REPLICAS];
     byte stale[REPLICAS];
 
-    /* Direct commits: the gate, and the run with the index before it, its followers and their durable copies. */
+    /* Direct commits: the gate, and the run with the index before it, its followers and how far they have synced. */
     bool is_last_message_write;
     bool is_running;
     byte run_prev;
     byte participants;
-    byte copies[REPLICAS]
+    byte positions[REPLICAS]
 }
 
 Replica replica[REPLICAS];
@@ -131,7 +131,7 @@ bool leader_completeness, state_machine_safety, openraft_knows_log;
 #define IS_MAJORITY(set, voters) (2 * COUNT((set) & (voters)) > COUNT(voters))
 #define IS_QUORUM(set, membership) (IS_MAJORITY(set, FIRST_VOTERS(membership)) && IS_MAJORITY(set, LAST_VOTERS(membership)))
 
-/* The rule of a run, as in `Run::begin` and `Copies`. It equals openraft's rule only in a uniform membership. */
+/* The rule of a run, as in `Run::begin` and `Positions`. It equals openraft's rule only in a uniform membership. */
 #define IS_RUN_MAJORITY(set, membership) (2 * COUNT((set) & ALL_VOTERS(membership)) > COUNT(FIRST_VOTERS(membership)))
 
 /* The newest membership in openraft's view. */
@@ -207,9 +207,9 @@ inline truncate_after(last) {
 
 /* The two commit rules. Each sets `is_committed` for the entry at `log_index`. */
 inline count_in_run() {
-    holders = (me.synced >= log_index || BUG == COUNT_UNSYNCED_COPY -> ONLY(_pid) : 0);
+    holders = (me.synced >= log_index || BUG == COUNT_UNSYNCED_LEADER -> ONLY(_pid) : 0);
     for (other : 0 .. REPLICAS - 1) {
-        holders = holders | (me.copies[other] >= log_index -> ONLY(other) : 0)
+        holders = holders | (me.positions[other] >= log_index -> ONLY(other) : 0)
     }
 
     is_committed = IS_RUN_MAJORITY(holders, MEMBERSHIP(me.log[me.run_prev]));
@@ -254,7 +254,7 @@ inline forget_run() {
     me.run_prev = 0;
     me.participants = 0;
     for (other : 0 .. REPLICAS - 1) {
-        me.copies[other] = 0
+        me.positions[other] = 0
     }
 }
 
@@ -442,7 +442,7 @@ inline receive_reply(follower) {
     printf("%d receives the reply of %d for entry %d\n", _pid, follower, me.acknowledged[follower]);
 
     if
-    :: HAS(me.participants, follower) -> me.copies[follower] = me.acknowledged[follower]
+    :: HAS(me.participants, follower) -> me.positions[follower] = me.acknowledged[follower]
     :: else
     fi
 }
@@ -454,7 +454,7 @@ inline receive_stale_reply(follower) {
     reached_if(me.is_running, "a stale reply during a run");
 
     if
-    :: BUG == COUNT_STALE_REPLY && HAS(me.participants, follower) -> me.copies[follower] = me.stale[follower]
+    :: BUG == COUNT_STALE_REPLY && HAS(me.participants, follower) -> me.positions[follower] = me.stale[follower]
     :: else -> report()
     fi;
     me.stale[follower] = 0
@@ -624,7 +624,7 @@ active [REPLICAS] proctype run_replica() {
     :: STEP(roll_back(NEXT))
     :: STEP(roll_back(PREVIOUS))
 
-    /* These steps can add a durable copy. */
+    /* These steps can add a replica to the majority. */
     :: STEP(receive_reply(NEXT); advance_commit())
     :: STEP(receive_reply(PREVIOUS); advance_commit())
     :: STEP(receive_stale_reply(NEXT); advance_commit())

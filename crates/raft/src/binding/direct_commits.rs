@@ -1,7 +1,7 @@
 //! Lets a partition's leader append, replicate and commit records without waking openraft (ADR 46).
 //!
 //! While a partition is written steadily, its leader has nothing to decide. It then makes a *run* of direct commits: it
-//! appends each entry to the journal, sends it to the followers, counts the durable copies, and applies it at a majority.
+//! appends each entry to the journal, sends it to the followers, and applies it once a majority of the replicas has synced it.
 //! Any other event ends the run. Openraft then receives a *report*, which is one write with a placeholder for each of
 //! the run's entries. It commits them again, and takes over those that were still uncommitted.
 //!
@@ -15,8 +15,8 @@
 //! - Each entry is applied once, by the run or by openraft.
 
 mod audit;
-mod copies;
 mod gate;
+mod positions;
 mod report;
 mod run;
 mod task;
@@ -29,9 +29,9 @@ use floe_model::{LogId, LogIndex, Offset, Term};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-pub(crate) use self::copies::Copies;
 use self::gate::Gate;
 pub(crate) use self::gate::Ticket;
+pub(crate) use self::positions::Positions;
 use self::run::Run;
 use super::responder::Proposer;
 use super::type_config::{Command, LogEntry};
@@ -71,7 +71,7 @@ struct Span {
     taken: LogId,
     /// The end of the log in openraft's view. It is `prev` until the report is stored, and then `last`.
     known: LogId,
-    copies: Arc<Copies>,
+    positions: Arc<Positions>,
 }
 
 impl DirectCommits {
@@ -161,10 +161,10 @@ impl DirectCommits {
         (span.prev.index < index && index <= span.taken.index).then_some(span.taken)
     }
 
-    /// The durable copies that the newest run has counted.
-    pub(crate) fn copies(&self) -> Option<Arc<Copies>> {
+    /// How far each replica has synced the newest run.
+    pub(crate) fn positions(&self) -> Option<Arc<Positions>> {
         let state = self.lock();
-        state.span.as_ref().map(|span| Arc::clone(&span.copies))
+        state.span.as_ref().map(|span| Arc::clone(&span.positions))
     }
 
     async fn until_reported(&self) {

@@ -14,7 +14,7 @@ use openraft::metrics::RaftMetrics;
 use openraft::raft::Precondition;
 
 use super::{Member, RaftGroup, other_leader};
-use crate::binding::direct_commits::Copies;
+use crate::binding::direct_commits::Positions;
 use crate::binding::type_config::{ReplicaLocation, Types, from_raft};
 use crate::replica::members;
 use crate::{ChangeError, Voter};
@@ -53,9 +53,9 @@ impl RaftGroup {
     /// progress.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
-        let copies = self.replica.commits.copies();
+        let positions = self.replica.commits.positions();
         let metrics = self.replica.raft.metrics();
-        members_in(&metrics.borrow_watched(), copies.as_deref())
+        members_in(&metrics.borrow_watched(), positions.as_deref())
     }
 
     /// Whether the group is in joint consensus, that is, a change of voters has started but not
@@ -77,9 +77,9 @@ impl RaftGroup {
             let settled = async {
                 loop {
                     let settled = {
-                        let copies = self.replica.commits.copies();
+                        let positions = self.replica.commits.positions();
                         let now = metrics.borrow_watched();
-                        is_settled(&now).then(|| members_in(&now, copies.as_deref()))
+                        is_settled(&now).then(|| members_in(&now, positions.as_deref()))
                     };
                     match settled {
                         Some(members) => return Ok(members),
@@ -205,15 +205,15 @@ impl RaftGroup {
     }
 }
 
-/// `copies` is ahead of the metrics while entries are committed directly.
-fn members_in(metrics: &RaftMetrics<Types>, copies: Option<&Copies>) -> Vec<Member> {
+/// `positions` is ahead of the metrics while entries are committed directly.
+fn members_in(metrics: &RaftMetrics<Types>, positions: Option<&Positions>) -> Vec<Member> {
     let membership = &metrics.membership_config;
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let matching = |id| {
         let replication = metrics.replication.as_ref()?;
         let known = replication.get(&id)?.as_ref().map(from_raft);
         let term = Term(metrics.current_term);
-        known.max(copies.and_then(|copies| copies.durable(ReplicaId(id), term)))
+        known.max(positions.and_then(|positions| positions.durable(ReplicaId(id), term)))
     };
     let written_at = membership.log_id().as_ref().map(from_raft);
     let written_at = written_at.unwrap_or_default().index;

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use turmoil::Sim;
 
-use super::{DRAIN_LIMIT, FirstTrouble, Run, Stage, UNTIL_HEALED, read_everything};
+use super::hosts::read_everything;
+use super::{DRAIN_LIMIT, FirstTrouble, Run, Stage, UNTIL_HEALED};
 use crate::cluster::{Server, calendar, client_env};
 use crate::oracle::GroupKind;
 use crate::plan::{Fault, NemesisPlan, ZonePlan};

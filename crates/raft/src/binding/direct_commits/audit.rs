@@ -7,20 +7,20 @@
 use floe_model::{LogId, ReplicaId, Term};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
-use super::copies::Copies;
+use super::positions::Positions;
 use crate::replica::Replica;
 
 /// Asserts that the run has counted only what each replica is known to have synced.
-pub(super) fn check_copies(leader: &Replica, copies: &Copies, term: Term) {
+pub(super) fn check_positions(leader: &Replica, positions: &Positions, term: Term) {
     if !cfg!(debug_assertions) {
         return;
     }
 
-    for position in copies.positions() {
+    for position in positions.all() {
         let synced = synced(leader, position.replica, term);
         assert!(
             position.durable <= synced,
-            "a run has counted an unconfirmed copy: {position:?} has only {synced:?}"
+            "a run has counted an unconfirmed replica: {position:?} has only {synced:?}"
         );
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - Each follower is sent every entry of the run, in order and once. Openraft repeats what fails.
-//! - A copy counts only after its sync, and only if [`Acknowledgements::note`] accepts the reply.
+//! - A replica counts only after its sync, and only if [`Acknowledgements::note`] accepts the reply.
 //!
 //! [`Acknowledgements::note`]: crate::binding::acknowledged::Acknowledgements::note
 
@@ -24,7 +24,7 @@ use openraft::{EntryPayload, Raft};
 use tokio::sync::oneshot;
 
 use super::Span;
-use super::copies::{Copies, Position};
+use super::positions::{Position, Positions};
 use super::report::{self, QueuedReport};
 use super::task::RunTask;
 use crate::binding::layout;
@@ -92,14 +92,14 @@ impl Run {
         };
 
         let participants = Participants::of(core, replica, &membership, prev)?;
-        let copies = Arc::new(Copies::new(prev, participants.positions, voters.len())?);
+        let positions = Arc::new(Positions::new(prev, participants.positions, voters.len())?);
 
         let (ended, report) = oneshot::channel();
         let task = RunTask {
             core: Arc::clone(core),
             replica: Arc::clone(replica),
             applier,
-            copies: Arc::clone(&copies),
+            positions: Arc::clone(&positions),
             applied: prev,
         };
         core.spawn(task.run(report));
@@ -121,7 +121,7 @@ impl Run {
             last: prev,
             taken: prev,
             known: prev,
-            copies,
+            positions,
         };
         Some((run, span))
     }
@@ -129,7 +129,7 @@ impl Run {
     /// Whether the run may take another entry.
     pub(super) fn may_continue(&self, core: &NodeCore, span: &Span) -> bool {
         let entries = span.last.index.0 - span.prev.index.0;
-        let slowest = span.copies.slowest().unwrap_or_default();
+        let slowest = span.positions.slowest().unwrap_or_default();
         let lag_entries = span.last.index.0.saturating_sub(slowest.index.0);
 
         entries < core.config.direct_commit_entries
@@ -162,17 +162,17 @@ impl Run {
             base_offset: self.next_offset,
             offset_count: entry.offset_count(),
         };
-        let copies = Arc::clone(&span.copies);
+        let positions = Arc::clone(&span.positions);
         let me = replica.spec.replica_id;
         let on_synced = Box::new(move |synced: Result<_, _>| {
             if synced.is_err() {
-                return copies.note_failure();
+                return positions.note_failure();
             }
             if let Some(local) = local {
                 // The send fails if the proposer has stopped waiting, which is harmless.
                 drop(local.send(durable));
             }
-            copies.note_durable(me, id);
+            positions.note_durable(me, id);
         });
 
         let entry = replica.log.append_one(entry, on_synced);
@@ -211,11 +211,11 @@ impl Run {
                 continue;
             }
 
-            let copies = Arc::clone(&span.copies);
+            let positions = Arc::clone(&span.positions);
             let message = self.message(follower, span.last, Vec::new());
             follower.link.append_then(message, move |reply| {
                 if !is_appended(reply.ok()) {
-                    copies.note_failure();
+                    positions.note_failure();
                 }
             });
         }
@@ -248,15 +248,15 @@ impl Follower {
     fn replicate(&self, replica: &Replica, span: &Span, message: AppendEntries) {
         let to = self.route.to;
         let id = span.last;
-        let copies = Arc::clone(&span.copies);
+        let positions = Arc::clone(&span.positions);
         let acknowledged = Arc::clone(&replica.acknowledged);
         let asked = acknowledged.ask(to);
 
         self.link.append_then(message, move |reply| {
             if is_appended(reply.ok()) && acknowledged.note(to, asked, id.term, Some(id)) {
-                copies.note_durable(to, id);
+                positions.note_durable(to, id);
             } else {
-                copies.note_failure();
+                positions.note_failure();
             }
         });
     }

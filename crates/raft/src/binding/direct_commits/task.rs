@@ -14,8 +14,8 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::oneshot;
 
 use super::audit;
-use super::copies::{Copies, Event};
 use super::gate::STEADY_GAP;
+use super::positions::{Event, Positions};
 use super::report::QueuedReport;
 use super::run::PendingEntry;
 use crate::binding::shared_applier::SharedApplier;
@@ -26,7 +26,7 @@ pub(super) struct RunTask {
     pub(super) core: Arc<NodeCore>,
     pub(super) replica: Arc<Replica>,
     pub(super) applier: SharedApplier,
-    pub(super) copies: Arc<Copies>,
+    pub(super) positions: Arc<Positions>,
     pub(super) applied: LogId,
 }
 
@@ -39,7 +39,7 @@ impl RunTask {
             tokio::select! {
                 biased;
                 report = &mut ended => break report.ok(),
-                event = self.copies.next_event(self.applied) => match event {
+                event = self.positions.next_event(self.applied) => match event {
                     Event::Committed(id) => self.apply_or_stop(id).await,
                     Event::Failed => self.end_run(),
                 },
@@ -54,7 +54,7 @@ impl RunTask {
             }
         };
 
-        self.copies.forget_task();
+        self.positions.forget_task();
         if let Some(report) = report {
             report.answered.await;
             self.check_stored(report.last);
@@ -82,7 +82,7 @@ impl RunTask {
         let state = &mut *self.replica.commits.lock();
         let pending = state.run.as_mut()?.take(state.span.as_mut()?, committed)?;
 
-        audit::check_copies(&self.replica, &self.copies, committed.term);
+        audit::check_positions(&self.replica, &self.positions, committed.term);
         audit::check_commit(&self.replica, pending.entry.log_id());
         Some(pending)
     }
@@ -98,7 +98,7 @@ impl RunTask {
     fn end_run(&self) {
         let mut state = self.replica.commits.lock();
         if state.run.is_some() {
-            audit::check_copies(&self.replica, &self.copies, self.applied.term);
+            audit::check_positions(&self.replica, &self.positions, self.applied.term);
         }
 
         state.gate.restart_streak();

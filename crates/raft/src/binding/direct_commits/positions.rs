@@ -1,4 +1,4 @@
-//! Counts the durable copies of a run's entries, and wakes the run's task when that commits one.
+//! Tracks how far each replica has synced the entries of a run, and wakes the run's task when that commits one.
 //!
 //! The journal's thread and the tasks of the links report here, and they do nothing else for a run.
 //!
@@ -30,7 +30,7 @@ pub(super) enum Event {
 }
 
 /// The positions of the replicas that take part in one run.
-pub(crate) struct Copies {
+pub(crate) struct Positions {
     /// The majority of all voters, including those that take no part.
     majority: usize,
     tally: Mutex<Tally>,
@@ -43,7 +43,7 @@ struct Tally {
     task: Option<Waker>,
 }
 
-impl Copies {
+impl Positions {
     /// Returns `None` if the voters among `positions` are no majority of `voter_count`.
     pub(super) fn new(
         committed: LogId,
@@ -71,7 +71,7 @@ impl Copies {
         position.durable.filter(|_| tally.committed.term == term)
     }
 
-    pub(super) fn positions(&self) -> Vec<Position> {
+    pub(super) fn all(&self) -> Vec<Position> {
         self.tally.lock().positions.clone()
     }
 
@@ -155,30 +155,30 @@ mod tests {
     }
 
     /// The replicas from `present_voters` on are learners.
-    fn copies(voter_count: usize, present_voters: u64, learners: u64) -> Option<Copies> {
+    fn positions(voter_count: usize, present_voters: u64, learners: u64) -> Option<Positions> {
         let position = |replica| Position {
             replica: ReplicaId(replica),
             votes: replica < present_voters,
             durable: Some(id(START)),
         };
         let positions = (0..present_voters + learners).map(position).collect();
-        Copies::new(id(START), positions, voter_count)
+        Positions::new(id(START), positions, voter_count)
     }
 
     #[test]
     fn a_run_needs_a_majority_of_all_voters() {
-        assert!(copies(3, 2, 0).is_some());
-        assert!(copies(3, 1, 2).is_none());
-        assert!(copies(4, 2, 0).is_none());
+        assert!(positions(3, 2, 0).is_some());
+        assert!(positions(3, 1, 2).is_none());
+        assert!(positions(4, 2, 0).is_none());
     }
 
     #[test]
     fn what_was_committed_before_a_failure_is_still_applied() {
-        let copies = copies(1, 1, 0).unwrap();
-        copies.note_durable(ReplicaId(0), id(11));
-        copies.note_failure();
+        let positions = positions(1, 1, 0).unwrap();
+        positions.note_durable(ReplicaId(0), id(11));
+        positions.note_failure();
 
-        let next = |applied| copies.next_event(id(applied)).now_or_never();
+        let next = |applied| positions.next_event(id(applied)).now_or_never();
         assert_eq!(next(START), Some(Event::Committed(id(11))));
         assert_eq!(next(11), Some(Event::Failed));
     }
@@ -187,17 +187,17 @@ mod tests {
         /// Five voters, of which one takes no part, and two learners each sync their entries in order.
         #[test]
         fn exactly_the_entries_of_a_majority_are_committed(order in prop::collection::vec(0..6_usize, 0..60)) {
-            let copies = copies(5, 4, 2).unwrap();
+            let positions = positions(5, 4, 2).unwrap();
             let mut synced = [START; 6];
 
             for replica in order {
                 synced[replica] += 1;
-                copies.note_durable(ReplicaId(replica as u64), id(synced[replica]));
+                positions.note_durable(ReplicaId(replica as u64), id(synced[replica]));
 
                 let mut voters = synced[..4].to_vec();
                 voters.sort_unstable();
                 let expected = (voters[1] > START).then(|| Event::Committed(id(voters[1])));
-                prop_assert_eq!(copies.next_event(id(START)).now_or_never(), expected);
+                prop_assert_eq!(positions.next_event(id(START)).now_or_never(), expected);
             }
         }
     }
