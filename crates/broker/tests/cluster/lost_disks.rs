@@ -555,7 +555,12 @@ async fn the_longer_of_two_surviving_logs_continues() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_that_is_ahead_of_the_survivor_is_loaded_on_another_node() {
-    let mut cluster = Cluster::start_with(5, backed_up).await;
+    let in_racks = |config: &mut NodeConfig| {
+        backed_up(config);
+        let rack = ["a", "b", "a", "b", "c"][config.node_id.0 as usize - 1];
+        config.rack = Some(rack.to_owned());
+    };
+    let mut cluster = Cluster::start_with(5, in_racks).await;
     let topic = retention::create(&cluster.broker(1), "orders", &ONLY_REMOTE).await;
     let key = key_of(&topic, 0);
     let [survivor, first_lost, second_lost] = [3, 4, 5].map(NodeId);
@@ -572,10 +577,10 @@ async fn a_backup_that_is_ahead_of_the_survivor_is_loaded_on_another_node() {
     cluster.start_node(survivor).await;
     let plan = recover(&cluster, &[first_lost, second_lost]).await;
 
-    // The survivor's log is needed again if the bucket fails.
+    // The survivor's log is needed again if the bucket fails, and node 1 would be a second replica in its rack.
     let of = Some(CopyOf::Partition(topic.name.clone(), key.partition));
     let planned = plan.groups.iter().find(|group| group.of == of).unwrap();
-    assert_ne!(planned.node, Some(survivor));
+    assert_eq!(planned.node, Some(NodeId(2)));
     assert_eq!(values(&cluster, key).await, ["both", "saved"]);
 
     let state = cluster.broker(survivor.0).metadata_state();
