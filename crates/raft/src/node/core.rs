@@ -3,8 +3,9 @@
 //! Invariant: the synchronous mutexes guard only short sections, and none is taken while another is
 //! held. The exception is `replicas`, under which no other lock is ever taken.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::Future;
+use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,10 +13,11 @@ use std::time::Duration;
 use floe_env::Env;
 use floe_journal::repair::RepairMarks;
 use floe_journal::{Journal, LogKind, StoreStatus};
-use floe_model::{LogId, NodeId, RaftGroupId};
+use floe_model::ordering::OrderBy as _;
+use floe_model::{LogId, NodeId, NodeUuid, RaftGroupId};
 use floe_rpc::Route;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -60,13 +62,17 @@ pub(crate) struct NodeCore {
     pub(crate) config: RaftConfig,
     pub(crate) env: Env,
     pub(crate) journal: Journal,
+    /// The id of the disk. The journal has it only under a lock, which all appends would share.
+    node_uuid: NodeUuid,
     pub(crate) store_status: watch::Receiver<StoreStatus>,
     pub(crate) links: Arc<Links>,
     pub(crate) connections: PeerConnections,
     pub(crate) corrupt_messages: Mutex<CorruptMessages>,
     pub(crate) cluster: Arc<dyn ClusterHandler>,
     pub(crate) liveness: Mutex<Liveness>,
-    replicas: Mutex<BTreeMap<RaftGroupId, Arc<Replica>>>,
+    /// Every append looks its replica up here, and a tree would cost it several cache misses. The hasher has no
+    /// random seed, so that a simulation is repeatable.
+    replicas: RwLock<HashMap<RaftGroupId, Arc<Replica>, BuildHasherDefault<DefaultHasher>>>,
     /// The replicas that an offline repair has changed, and that have not caught up since.
     pub(crate) repaired: Mutex<RepairMarks>,
     /// Whether this disk may have had, and lost, the replicas that are now being founded.
@@ -142,10 +148,11 @@ impl NodeCore {
             env,
             store_status: journal.status(),
             repaired: Mutex::new(journal.repair_marks()),
+            node_uuid: journal.identity().node_uuid,
             journal,
             cluster,
             corrupt_messages: Mutex::default(),
-            replicas: Mutex::default(),
+            replicas: RwLock::default(),
             may_refound: AtomicBool::new(false),
             timed: Mutex::default(),
             changed: Mutex::default(),
@@ -216,18 +223,21 @@ impl NodeCore {
     // -- replicas
 
     pub(crate) fn replica(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
-        self.replicas.lock().get(&group).cloned()
+        self.replicas.read().get(&group).cloned()
     }
 
     /// The replica that a message is addressed to, if it is open here and the disk id matches.
     pub(crate) fn addressed_replica(&self, route: &Route) -> Option<Arc<Replica>> {
         let replica = self.replica(route.group)?;
-        let ours = self.journal.identity().node_uuid == route.to_node_uuid;
+        let ours = self.node_uuid == route.to_node_uuid;
         (ours && replica.spec.replica_id == route.to).then_some(replica)
     }
 
+    /// The open replicas, in the order of their groups.
     pub(crate) fn replicas(&self) -> Vec<Arc<Replica>> {
-        self.replicas.lock().values().cloned().collect()
+        let mut replicas: Vec<_> = self.replicas.read().values().cloned().collect();
+        replicas.order_by_key(|replica| replica.spec.group);
+        replicas
     }
 
     /// The replicas of groups with timers.
@@ -240,16 +250,16 @@ impl NodeCore {
         if replica.spec.timers {
             self.timed.lock().insert(group, replica.clone());
         }
-        self.replicas.lock().insert(group, replica);
+        self.replicas.write().insert(group, replica);
     }
 
     pub(crate) fn remove(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
         self.timed.lock().remove(&group);
-        self.replicas.lock().remove(&group)
+        self.replicas.write().remove(&group)
     }
 
     pub(crate) fn replica_count(&self) -> usize {
-        self.replicas.lock().len()
+        self.replicas.read().len()
     }
 
     /// For a Raft group that this node leads, how much the leader needs the replica on `node` in order to commit.
