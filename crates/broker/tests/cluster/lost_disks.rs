@@ -24,6 +24,8 @@ use crate::{compaction, retention};
 const GAP: i64 = 1 << 30;
 /// A repaired replica needs about half of this time to accept that its peers cannot fill a gap.
 const GAP_SETTLING: Duration = Duration::from_secs(3);
+/// A node needs about half of this time to start, catch up and be promoted.
+const PROMOTION: Duration = Duration::from_secs(5);
 
 fn request(accepts_loss: bool, lost: &[NodeId]) -> RecoverCluster {
     let mut request = RecoverCluster::default();
@@ -481,6 +483,37 @@ async fn named_nodes_must_be_off_and_their_disks_never_return() {
     cluster.ready().await;
     cluster.kill_node(survivor).await;
     assert_eq!(values(&cluster, key).await, ["old", "new"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_returning_disk_keeps_its_log_and_never_votes_in_a_recovered_group() {
+    let (mut cluster, topic, nodes) = filled().await;
+    let (survivor, lost) = (nodes[0], &nodes[1..]);
+    let key = key_of(&topic, 0);
+    let group = group_of(&cluster, key);
+    replicated(&cluster).await;
+
+    for &node in lost {
+        cluster.stop_node(node).await;
+    }
+    let old_log = |cluster: &Cluster| std::fs::read(&cluster.segments(lost[0], group)[0]).unwrap();
+    let log_before = old_log(&cluster);
+    recover(&cluster, lost).await;
+    await_recoveries(&cluster).await;
+
+    // A failed node runs until it is stopped.
+    cluster.start_node(lost[0]).await;
+    let promoted = eventually("a promotion", async || {
+        let replicas = cluster.broker(survivor.0).replicas();
+        let mut of_group = replicas.iter().filter(|raft| raft.id() == group);
+        of_group.any(|raft| raft.voters().len() > 1)
+    });
+    assert!(tokio::time::timeout(PROMOTION, promoted).await.is_err());
+
+    cluster.kill_node(lost[0]).await;
+    cluster.produce(key, &batch(&["new"], None)).await;
+    assert!(old_log(&cluster).starts_with(&log_before));
     cluster.stop().await;
 }
 

@@ -166,7 +166,9 @@ pub(crate) fn follow_peers(replicas: &Replicas) {
 impl Reconciler {
     /// Opens and deletes replicas as the metadata requires. Returns whether everything succeeded.
     async fn follow_layout(&mut self, state: &Arc<State>, changes: LayoutChanges) -> bool {
-        if state.formation().is_none() {
+        // A node on a retired disk is about to exit. Its logs may hold the only copy of what a recovery has given up.
+        let disk = &self.replicas.core.process.identity.node_uuid;
+        if state.formation().is_none() || state.is_retired(disk) {
             return true;
         }
 

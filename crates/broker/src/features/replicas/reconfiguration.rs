@@ -335,12 +335,7 @@ async fn promote_early(
     wanted: &TargetMembership,
 ) -> Result<(), ChangeError> {
     let is_recovered = history_of(epoch.term()) > history_of(raft.base_term());
-    if !is_recovered
-        || wanted
-            .all
-            .iter()
-            .all(|replica| core.is_alive(replica.node_id))
-    {
+    if !is_recovered || wanted.all.iter().all(|replica| can_vote(core, replica)) {
         return Ok(());
     }
 
@@ -353,7 +348,7 @@ async fn promote_early(
         } = member.replica;
         wanted.voters.contains(&replica_id)
             && !set.is_adding(node_id)
-            && core.is_alive(node_id)
+            && can_vote(core, &member.replica)
             && is_caught_up(member, end)
     };
 
@@ -459,9 +454,15 @@ fn can_change_voters(
         .iter()
         .map(|member| member.replica)
         .filter(|replica| next_voters.contains(&replica.replica_id))
-        .filter(|replica| replica.node_id == core.config.node_id || core.is_alive(replica.node_id))
+        .filter(|replica| can_vote(core, replica))
         .count();
     2 * running > next_voters.len()
+}
+
+/// Whether a majority may depend on `replica`. Its node may be running on another disk, or on one that is retired.
+fn can_vote(core: &Core, replica: &Voter) -> bool {
+    core.reaches_registered_disk(replica.node_id)
+        && !core.metadata.state().is_retired(&replica.node_uuid)
 }
 
 async fn remove_unwanted_learners(
