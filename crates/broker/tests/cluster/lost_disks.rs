@@ -26,6 +26,8 @@ const GAP: i64 = 1 << 30;
 const GAP_SETTLING: Duration = Duration::from_secs(3);
 /// A node needs about half of this time to start, catch up and be promoted.
 const PROMOTION: Duration = Duration::from_secs(5);
+/// A node needs about half of this time to start, and to ask the seeds after it has found no controller.
+const REGISTRATION: Duration = Duration::from_secs(6);
 
 fn request(accepts_loss: bool, lost: &[NodeId]) -> RecoverCluster {
     let mut request = RecoverCluster::default();
@@ -182,7 +184,10 @@ pub(crate) async fn place(cluster: &Cluster, topic: &TopicInfo, nodes: &[NodeId]
 /// Starts a node on an empty directory, and waits until it says that it needs its old disk.
 async fn start_waiting(cluster: &mut Cluster, node: NodeId) {
     cluster.start_node(node).await;
+    until_waiting(cluster, node).await;
+}
 
+async fn until_waiting(cluster: &Cluster, node: NodeId) {
     let is_waiting = |reason: &_| matches!(reason, NotReadyReason::WaitingForOldDisk { .. });
     eventually("a waiting replacement", async || {
         cluster.broker(node.0).readiness().iter().any(is_waiting)
@@ -402,6 +407,41 @@ async fn a_repaired_replica_continues_once_the_old_disk_is_given_up() {
 
     cluster.ready().await;
     assert_eq!(values(&cluster, key).await, ["intact"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_admitted_disk_ignores_a_seed_that_has_missed_its_admission() {
+    let mut cluster = Cluster::start(5).await;
+    let topic = create_topic(&cluster.broker(1), "orders", 1).await;
+    let [outdated, replaced] = [2, 5].map(NodeId);
+    place(&cluster, &topic, &[NodeId(1), outdated, replaced]).await;
+    let old_disk = disk_of(&cluster, replaced);
+
+    cluster.stop_node(outdated).await;
+    cluster.stop_node(replaced).await;
+    cluster.wipe(replaced);
+    start_waiting(&mut cluster, replaced).await;
+    eventually("the consent", async || {
+        drop(ask(&cluster, &request(true, &[])).await);
+        disk_of(&cluster, replaced) != old_disk
+    })
+    .await;
+    eventually("the new disk to join", async || {
+        let reasons = cluster.broker(replaced.0).readiness();
+        !reasons.contains(&NotReadyReason::NotJoined)
+    })
+    .await;
+
+    // Without a quorum, a node registers through the seeds.
+    for node in cluster.ids() {
+        cluster.kill_node(node).await;
+    }
+    cluster.start_node(outdated).await;
+    cluster.start_node(replaced).await;
+
+    let waiting = until_waiting(&cluster, replaced);
+    assert!(tokio::time::timeout(REGISTRATION, waiting).await.is_err());
     cluster.stop().await;
 }
 

@@ -486,16 +486,20 @@ pub(crate) async fn ask_for_replica(
         }
     }
 
-    if let Some(groups) = waiting_groups {
+    // A member gets this refusal only from a seed that has missed its admission.
+    if let Some(groups) = waiting_groups.filter(|_| is_new_disk(core)) {
         replacement::wait_for_consent(lifecycle, groups).await;
     }
     Ok(None)
 }
 
+fn is_new_disk(core: &Core) -> bool {
+    core.journal.group(RaftGroupId::METADATA).is_none()
+}
+
 fn registration_timeout(core: &Core, seed: NodeId) -> Duration {
-    let is_new_disk = core.journal.group(RaftGroupId::METADATA).is_none();
     let process = core.raft.process_at(seed);
-    if is_new_disk && process.is_some_and(|it| it.cluster_id.is_some()) {
+    if is_new_disk(core) && process.is_some_and(|it| it.cluster_id.is_some()) {
         NEW_DISK_ANSWER
     } else {
         ANSWER
