@@ -30,6 +30,9 @@ use crate::dispatch::{self, Answer, RawRequest};
 
 /// From this SaslHandshake version on, SASL messages are wrapped in SaslAuthenticate requests.
 const FRAMED_FROM: i16 = 1;
+/// The reason for refusing an anonymous client of a node that has not joined its cluster.
+const ACCESS_UNKNOWN: &str =
+    "this node does not know yet whether the cluster requires authentication";
 /// The minimum time between two authentications on one connection, as in Kafka.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
@@ -179,10 +182,10 @@ impl Login {
             (Stage::Unauthenticated, _) if cx.is_open() || cx.principal.user.is_some() => {
                 Admission::Request(received)
             }
-            (Stage::Unauthenticated, _) => match Box::pin(cx.admits_anonymous(self.deadline)).await
-            {
-                true => Admission::Request(received),
-                false => self.reject(cx, "the cluster requires authentication"),
+            (Stage::Unauthenticated, _) => match Box::pin(cx.access_phase(self.deadline)).await {
+                Some(Phase::Open | Phase::Prepared) => Admission::Request(received),
+                Some(Phase::Closed) => self.reject(cx, "the cluster requires authentication"),
+                None => self.reject(cx, ACCESS_UNKNOWN),
             },
             (
                 &(Stage::Agreed(exchange) | Stage::Begun(exchange, _)),
@@ -497,11 +500,10 @@ fn last(answer: Answer) -> Answer {
 }
 
 impl RequestContext {
-    /// Whether anonymous clients are served. Waits until the node has current metadata, at most
-    /// until `deadline`.
-    async fn admits_anonymous(&self, deadline: Duration) -> bool {
+    /// Whether the cluster requires authentication. Returns `None` if the node has no current metadata by `deadline`.
+    async fn access_phase(&self, deadline: Duration) -> Option<Phase> {
         let left = deadline.saturating_sub(self.env().clock.now());
         let phase = tokio::time::timeout(left, self.broker().known_access_phase()).await;
-        matches!(phase, Ok(Phase::Open | Phase::Prepared))
+        phase.ok()
     }
 }

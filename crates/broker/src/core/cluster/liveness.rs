@@ -142,7 +142,15 @@ impl Core {
                 links.extend(peers.map(|&to| (from.min(to), from.max(to))));
             }
         }
-        links.retain(|&(one, other)| self.is_running(one) && self.is_running(other));
+
+        // A disk that has not joined does not answer its peers, however well the network works.
+        let state = self.metadata.state();
+        let is_member = |node| {
+            let registered = state.node(node).map(|it| it.registration.node_uuid);
+            let disks = self.raft.disk_of(node).zip(registered);
+            self.is_running(node) && disks.is_none_or(|(presented, known)| presented == known)
+        };
+        links.retain(|&(one, other)| is_member(one) && is_member(other));
         links
     }
 

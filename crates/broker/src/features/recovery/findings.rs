@@ -99,7 +99,7 @@ fn waiting_replacements(core: &Core, state: &State) -> Vec<FindingReport> {
         let is_replaced = core
             .raft
             .disk_of(node)
-            .is_some_and(|disk| disk != member.node_uuid);
+            .is_some_and(|disk| disk != member.node_uuid && !state.is_retired(&disk));
         let needs_old_disk = |set: &ReplicaSet| {
             let can_vote = |other| {
                 core.reaches_registered_disk(other) && !core.health.withholds(other, set.raft_group)
