@@ -205,6 +205,8 @@ seed_advice() { echo "Seeds start at $first_seed. To repeat them: scripts/test${
 # The exit trap of run_suites.
 end_suites() {
   local status=$?
+  ! is_forked_child || return 0
+
   for (( ; current_step <= ${#plan[@]}; current_step++)); do
     omit_step "$current_step" 'stopped early'
   done

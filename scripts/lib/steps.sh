@@ -40,9 +40,14 @@ counted() {
   echo "$status" >>"$results/statuses"
 }
 
+# Bash also runs the exit trap in a child that a signal ends just after its fork.
+is_forked_child() { [[ $BASHPID != "$$" ]]; }
+
 # Prints the totals from an exit trap, and exits with the status of the first failure. $1 is the script's own status.
 end_with_totals() {
   local status=${1:-$?} verdict=PASSED failure
+  ! is_forked_child || return 0
+
   [[ -z ${is_incomplete:-} && ! -e $job_dir/statuses ]] || verdict=INCOMPLETE
   if failure=$(grep -s -m 1 -vx "$CANNOT_RUN" "$job_dir/statuses"); then status=$failure verdict=FAILED; fi
   [ -n "${has_finished:-}" ] || verdict='STOPPED EARLY'
@@ -58,6 +63,8 @@ end_with_totals() {
 }
 
 end_jobs() {
+  ! is_forked_child || return 0
+
   local file
   for file in "$job_dir"/*.pid; do
     [ ! -e "$file" ] || kill -- "-$(cat "$file")" 2>/dev/null || true
