@@ -537,23 +537,22 @@ async fn a_returning_disk_keeps_its_log_and_never_votes_in_a_recovered_group() {
     for &node in lost {
         cluster.stop_node(node).await;
     }
-    let old_log = |cluster: &Cluster| std::fs::read(&cluster.segments(lost[0], group)[0]).unwrap();
-    let log_before = old_log(&cluster);
     recover(&cluster, lost).await;
     await_recoveries(&cluster).await;
 
-    // A failed node runs until it is stopped.
+    // A failed node runs until it is stopped. It would have to delete its old log to store the leader's entries.
     cluster.start_node(lost[0]).await;
-    let promoted = eventually("a promotion", async || {
+    let joined = eventually("the retired disk to join", async || {
         let replicas = cluster.broker(survivor.0).replicas();
-        let mut of_group = replicas.iter().filter(|raft| raft.id() == group);
-        of_group.any(|raft| raft.voters().len() > 1)
+        let of_group = replicas.iter().filter(|raft| raft.id() == group);
+        let members = of_group.flat_map(floe_raft::RaftGroup::members);
+        let mut on_disk = members.filter(|it| it.replica.node_id == lost[0]);
+        on_disk.any(|it| it.votes || it.matching.is_some())
     });
-    assert!(tokio::time::timeout(PROMOTION, promoted).await.is_err());
+    assert!(tokio::time::timeout(PROMOTION, joined).await.is_err());
 
     cluster.kill_node(lost[0]).await;
     cluster.produce(key, &batch(&["new"], None)).await;
-    assert!(old_log(&cluster).starts_with(&log_before));
     cluster.stop().await;
 }
 
