@@ -174,8 +174,8 @@ pub(super) async fn reports_of(
     call.await.ok()
 }
 
-/// Whether it counts that `node` lacks something of `group`. An empty directory may be a wrong mount, so it says nothing
-/// about the old disk until the cluster has admitted it. The metadata cannot wait for that, because it decides it.
+/// Whether the responses of `node` about `group` can be trusted. An empty directory may be a wrong mount, so its responses
+/// are ignored until the cluster has admitted it. The metadata group is exempt, because an admission needs its quorum.
 pub(super) fn answers_for_its_disk(core: &NodeCore, node: NodeId, group: RaftGroupId) -> bool {
     let process = core.links.process_at(node);
     group == RaftGroupId::METADATA || process.is_some_and(|it| !core.cluster.awaits_admission(&it))
