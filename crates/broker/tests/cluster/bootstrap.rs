@@ -116,6 +116,15 @@ pub(crate) async fn grow_to_three_voters(cluster: &mut Cluster) {
 async fn lose_the_only_seed(mut cluster: Cluster) -> Cluster {
     grow_to_three_voters(&mut cluster).await;
     create_topic(&cluster.broker(1), "t", 1).await;
+
+    // A new disk waits if a Raft group has no majority without the old one.
+    eventually("three voters in every group", async || {
+        let state = cluster.broker(1).metadata_state();
+        let mut sets = state.replica_sets();
+        sets.all(|set| set.voters().len() == 3)
+    })
+    .await;
+
     stop_all(&mut cluster).await;
     cluster.wipe(NodeId(1));
     cluster
