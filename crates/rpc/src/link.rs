@@ -15,6 +15,7 @@ pub(crate) mod health_report;
 pub(crate) mod node_facts;
 pub(crate) mod pump;
 mod router;
+mod stragglers;
 mod timing;
 
 use std::future::Future;

@@ -123,6 +123,13 @@ impl LinkConnection {
         }
     }
 
+    pub(crate) fn peer_id(&self) -> Option<NodeId> {
+        match &*self.state.borrow() {
+            LinkState::Up { identity } => Some(identity.node_id),
+            LinkState::Down { .. } => None,
+        }
+    }
+
     /// Whether it can take a call now.
     pub(crate) fn is_open(&self) -> bool {
         matches!(&*self.status.borrow(), Status::Up(stub) if !stub.is_closed())

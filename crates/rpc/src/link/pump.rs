@@ -34,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use crate::link::connection::{LinkConnection, PeerStub};
 use crate::link::data_connection::{AppendLoad, DataConnection, QueuedAppend, Waiter};
 use crate::link::router::{FIRST, Router};
+use crate::link::stragglers::{CallId, Stragglers};
 use crate::link::timing::LinkTiming;
 use crate::{AppendEntries, AppendOutcome, CallError, LinkError, LinkLimits, PeerCalls};
 
@@ -89,6 +90,7 @@ struct NextCall {
 
 /// A call in flight.
 struct SentCall {
+    id: CallId,
     connection: usize,
     sent_at: Duration,
     loads: Vec<AppendLoad>,
@@ -102,6 +104,7 @@ struct SentCall {
 /// The sending end of the data connections.
 pub(crate) struct Pump {
     router: Router,
+    stragglers: Stragglers,
     limits: LinkLimits,
     clock: Arc<dyn Clock>,
     /// The current limit on calls in flight that applies when the next call is full (has reached its size limit).
@@ -132,6 +135,7 @@ impl Pump {
     ) -> Self {
         Self {
             router: Router::new(connections, limits.connection_fill_bytes),
+            stragglers: Stragglers::default(),
             limits,
             clock,
             full_calls: limits.append_calls,
@@ -176,6 +180,11 @@ impl Pump {
                 }
             };
 
+            let replacement_in = self.stragglers.due_at();
+            let replacement_in = replacement_in.map(|at| at.saturating_sub(self.clock.now()));
+            let replacement =
+                async { tokio::time::sleep(replacement_in.unwrap_or_default()).await };
+
             tokio::select! {
                 // The calls in flight are polled before the other branches. This also ensures that the calls start
                 // in the order in which they were created.
@@ -183,6 +192,7 @@ impl Pump {
                 Some((call, has_appended)) = calls.next(), if !calls.is_empty() => {
                     self.finish_call(&call, has_appended);
                 }
+                () = replacement, if replacement_in.is_some() => self.replace_straggler(),
                 () = turn, if delay.is_some() => {
                     self.route_queued();
                     if let Some(next) = self.next_call(calls.len())
@@ -207,6 +217,18 @@ impl Pump {
                     idle_check.set(tokio::time::sleep(self.limits.extra_idle_after));
                 }
             }
+        }
+    }
+
+    /// Closes a connection that is far slower than its siblings. The next one gets another port, and probably another path.
+    fn replace_straggler(&mut self) {
+        if let Some(index) = self.stragglers.take_due(self.clock.now()) {
+            let connection = &self.router.connections[index].connection;
+            tracing::warn!(
+                peer = connection.peer_id().map(|node| node.0),
+                "a data connection is far slower than the others to the same peer; replacing it"
+            );
+            connection.close();
         }
     }
 
@@ -290,9 +312,11 @@ impl Pump {
         self.last_connection = connection;
 
         let fills_window = !self.window_has_room(self.limits.call_bytes);
+        let sent_at = self.clock.now();
         let call = SentCall {
+            id: self.stragglers.note_sent(connection, size_bytes, sent_at),
             connection,
-            sent_at: self.clock.now(),
+            sent_at,
             loads: appends.iter().map(QueuedAppend::load).collect(),
             size_bytes,
             tests_window: is_full || (shares_window && fills_window),
@@ -314,14 +338,17 @@ impl Pump {
             self.router.release(load);
         }
 
-        let latency = self.clock.now().saturating_sub(call.sent_at);
+        let now = self.clock.now();
+        let latency = now.saturating_sub(call.sent_at);
         self.router.note_latency(latency);
         if call.tests_window {
             self.adjust_window(call.sent_at, has_appended);
         }
 
         // Heartbeats and refusals do not wait for the peer's disk, so they would understate its work.
-        if call.has_entries && has_appended {
+        let has_stored = call.has_entries && has_appended;
+        self.stragglers.note_finished(call.id, has_stored, now);
+        if has_stored {
             self.timing.lock().note_call(latency);
         }
     }

@@ -6,10 +6,11 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::{Level, NodeId, RaftGroupId};
+use floe_model::{Level, LogIndex, NodeId, Offset, RaftGroupId, Term};
+use floe_record::{Entry, EntryBody};
 use floe_rpc::{
     AppendEntries, Channel, LinkLimits, Payload, PeerApiRequest, PeerApiResponse, PeerIdentity,
-    PeerLink, PeerTarget,
+    PeerLink, PeerTarget, WireEntry,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -37,6 +38,8 @@ struct PeerState {
     /// The next call on this channel gets a reply that makes the link end the connection.
     breaks: Option<Channel>,
     is_stuck: bool,
+    /// The calls on this channel get no reply.
+    silent: Option<Channel>,
     added_delay: Duration,
     unanswered_bytes: usize,
     /// Each connection carries one call at a time, like a limited flow.
@@ -66,7 +69,7 @@ async fn receive(
             });
         }
 
-        if state.is_stuck {
+        if state.is_stuck || state.silent == Some(channel) {
             let sizes_bytes = requests.iter().map(AppendEntries::size_bytes);
             state.unanswered_bytes += sizes_bytes.sum::<usize>();
             None
@@ -101,6 +104,16 @@ fn limits() -> LinkLimits {
         append_timeout: PATIENCE * 2,
         ..LinkLimits::default()
     }
+}
+
+fn blank_entry(index: u64) -> WireEntry {
+    WireEntry(Entry {
+        term: Term(1),
+        index: LogIndex(index),
+        base_offset: Offset(0),
+        appended_at_ms: 0,
+        body: EntryBody::Blank,
+    })
 }
 
 fn node_at(id: u32, level: Level) -> PeerIdentity {
@@ -141,6 +154,7 @@ impl Pair {
         loop {
             let request = AppendEntries {
                 vote: Payload::from(vec![0; size_bytes]),
+                entries: vec![blank_entry(index)],
                 ..append(group, index)
             };
             in_flight.push_back(self.link.append(request));
@@ -263,6 +277,30 @@ async fn each_broken_connection_is_opened_again() {
         }
     };
     pair.load(&GROUPS, LARGE_BYTES, break_each).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_that_its_siblings_overtake_is_replaced_before_its_calls_time_out() {
+    for channel in [Channel::Data, Channel::ExtraData(2)] {
+        let pair = Pair::start(Level::NEWEST, 3, limits()).await;
+        let stall = async {
+            pair.evenly_spread(4).await;
+            pair.state.lock().silent = Some(channel);
+            let has_calls = async || pair.state.lock().unanswered_bytes > 0;
+            eventually("a call is stuck", has_calls).await;
+
+            // Its group sends nothing more until that call has ended.
+            pair.state.lock().silent = None;
+            let before = pair.indexes();
+            let all_continue = async || {
+                let now = pair.indexes();
+                let mut groups = before.iter();
+                groups.all(|(group, sent)| now[group].len() > sent.len() + 2 * DEPTH)
+            };
+            eventually("every group continues", all_continue).await;
+        };
+        pair.load(&GROUPS, LARGE_BYTES, stall).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
