@@ -13,7 +13,7 @@ use crate::cluster::{AppliedLog, TestCluster, generous_timeouts, replica_of, unt
 use crate::replication::batch;
 
 const GROUP: RaftGroupId = RaftGroupId(1000);
-/// A run normally begins after nine records, but it needs a moment at which no follower lags.
+/// A run normally begins after three records, but it needs a moment at which no follower lags.
 const RECORDS_BEFORE_RUN_MAX: usize = 5000;
 
 type Commit = BoxFuture<'static, Result<AppliedEntry, ProposeError>>;
