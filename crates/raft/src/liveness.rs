@@ -60,6 +60,9 @@ const ASK_AGAIN: Duration = Duration::from_millis(30);
 /// Random jitter for the first election attempt, so that a failed node's groups do not all elect at
 /// once.
 const SPREAD: Duration = Duration::from_millis(20);
+/// How long a partition that nobody needs waits for a leader whose process may still run. Electing thousands of them
+/// would take longer than most pauses do.
+const ABSENT_LEADER_AWAITED_FOR: Duration = Duration::from_secs(5);
 
 /// The node's view of its peers and groups.
 pub(crate) struct Liveness {

@@ -5,8 +5,9 @@
 //! proves to a leader that its own messages arrive.
 //!
 //! Invariants:
-//! - Time in which this process got no CPU does not count toward suspecting a peer.
-//! - That time does count toward fencing, because another leader may have been elected meanwhile.
+//! - Time in which this process got no CPU does not count against a peer, which may have been paused too. If another
+//!   leader was elected meanwhile, the first beat or reply says so.
+//! - Every tick counts toward fencing, however late it is.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,6 +44,8 @@ struct Peer {
     answerless: Duration,
     /// When the peer last became suspected.
     suspected_at: Duration,
+    /// Whether its port has refused a connection since it was last heard.
+    has_ended: bool,
 }
 
 /// The peers of this node.
@@ -52,16 +55,16 @@ pub(crate) struct Detector {
     fence_after: Duration,
     beat_interval: Duration,
     last_tick: Option<Duration>,
-    /// How long this process did not run before the last tick.
-    own_pause: Duration,
     peers: BTreeMap<NodeId, Peer>,
 }
 
 /// A change in the health of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HealthChange {
-    /// The peer is now suspected.
+    /// The peer has fallen silent, and is now suspected.
     Suspected(NodeId),
+    /// The peer's process has ended, which also makes it suspected.
+    Ended(NodeId),
     /// A suspected peer was heard from again.
     Heard(NodeId),
     /// The peer has restarted.
@@ -77,7 +80,6 @@ impl Detector {
             fence_after: config.fence_after,
             beat_interval: config.beat_interval,
             last_tick: None,
-            own_pause: Duration::ZERO,
             peers: BTreeMap::new(),
         }
     }
@@ -95,6 +97,7 @@ impl Detector {
             reached: None,
             answerless: Duration::ZERO,
             suspected_at: now,
+            has_ended: false,
         });
     }
 
@@ -180,6 +183,7 @@ impl Detector {
         }
 
         peer.heard = now;
+        peer.has_ended = false;
         if let Some(before) = peer.health.incarnation.replace(incarnation)
             && before != incarnation
         {
@@ -204,6 +208,7 @@ impl Detector {
         peer.heard = peer.heard.max(sent);
         if peer.health.suspected && peer.suspected_at < sent {
             peer.health.suspected = false;
+            peer.has_ended = false;
             changes.push(HealthChange::Heard(node));
         }
         if !std::mem::replace(&mut peer.health.reached, true) {
@@ -217,8 +222,9 @@ impl Detector {
         let mut changes = Vec::new();
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.suspected_at = now;
-            if !std::mem::replace(&mut peer.health.suspected, true) {
-                changes.push(HealthChange::Suspected(node));
+            peer.health.suspected = true;
+            if !std::mem::replace(&mut peer.has_ended, true) {
+                changes.push(HealthChange::Ended(node));
             }
             peer.reached = None;
             if std::mem::take(&mut peer.health.reached) {
@@ -226,10 +232,6 @@ impl Detector {
             }
         }
         changes
-    }
-
-    pub(crate) fn own_pause(&self) -> Duration {
-        self.own_pause
     }
 
     /// Checks the timeouts of all peers. Must be called once per beat interval.
@@ -242,7 +244,9 @@ impl Detector {
         let starved = if was_paused { elapsed } else { Duration::ZERO };
         let elapsed = if was_paused { Duration::ZERO } else { elapsed };
         self.last_tick = Some(now);
-        self.own_pause = starved;
+        if starved >= self.suspect_after {
+            tracing::info!(pause = ?starved, "the process did not run for a while");
+        }
 
         let mut changes = Vec::new();
         for (&node, peer) in &mut self.peers {
@@ -261,6 +265,8 @@ impl Detector {
                 changes.push(HealthChange::Suspected(node));
             }
 
+            let excused = starved.saturating_sub(self.beat_interval);
+            peer.reached = peer.reached.map(|reached| (reached + excused).min(now));
             let since = peer.reached.map(|reached| now.saturating_sub(reached));
             let unreached = since.is_none_or(|since| since >= self.fence_after);
             if unreached && std::mem::take(&mut peer.health.reached) {
@@ -320,11 +326,15 @@ mod tests {
     }
 
     #[test]
-    fn our_own_starvation_ends_our_right_to_lead() {
+    fn a_pause_counts_as_one_tick_without_an_answer() {
         let mut detector = detector();
         detector.tick(ms(0));
         detector.reached(PEER, ms(0));
-        assert_eq!(detector.tick(ms(5000)), [HealthChange::Reach]);
+
+        for pauses in 1..=3 {
+            assert_eq!(detector.tick(ms(pauses * 5000)), []);
+        }
+        assert_eq!(detector.tick(ms(20_000)), [HealthChange::Reach]);
         assert!(!detector.suspects(PEER));
     }
 
@@ -332,7 +342,7 @@ mod tests {
     fn a_refused_port_suspects_at_once() {
         let mut detector = detector();
         detector.reached(PEER, ms(10));
-        let changes = [HealthChange::Suspected(PEER), HealthChange::Reach];
+        let changes = [HealthChange::Ended(PEER), HealthChange::Reach];
         assert_eq!(detector.refused(PEER, ms(20)), changes);
         assert_eq!(detector.refused(PEER, ms(30)), []);
         // An answer to a beat sent before the process ended does not prove that the peer is alive.

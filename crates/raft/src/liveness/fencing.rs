@@ -47,14 +47,7 @@ impl Liveness {
     }
 
     pub(super) fn update_fences(&mut self, now: Duration, changed: &mut Vec<RaftGroupId>) {
-        let mine: Vec<_> = self
-            .by_leader
-            .get(&self.me)
-            .into_iter()
-            .flatten()
-            .copied()
-            .collect();
-        for group in mine {
+        for group in self.groups_led_by(self.me) {
             self.check_fence(group, now, changed);
         }
     }

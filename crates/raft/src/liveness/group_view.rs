@@ -110,6 +110,8 @@ pub(crate) struct RaftGroupView {
     pub(crate) busy_until: Duration,
     /// Until when a client counts as waiting for the group's leader.
     pub(crate) requested_until: Duration,
+    /// Whether the queued check is late only because the leader may return, and nobody needs the group.
+    pub(crate) awaits_leader: bool,
     /// Whether the queued check has already been postponed for another candidate.
     pub(crate) is_postponed: bool,
     /// How often the other voters have rejected an election by replying that the leader is alive, counted since the

@@ -29,6 +29,7 @@ impl Liveness {
                 queued: None,
                 busy_until: Duration::ZERO,
                 requested_until: Duration::ZERO,
+                awaits_leader: false,
                 is_postponed: false,
                 refusals: 0,
                 heartbeat_at: None,

@@ -27,8 +27,7 @@ impl Liveness {
     pub(crate) fn remove_peer(&mut self, node: NodeId, now: Duration) -> Effects {
         self.detector.remove(node);
         self.peer_claims.remove(&node);
-        self.doubt_groups_of(node, now);
-        self.after(vec![HealthChange::Reach], now)
+        self.after(vec![HealthChange::Ended(node), HealthChange::Reach], now)
     }
 
     pub(crate) fn suspects(&self, node: NodeId) -> bool {
@@ -142,7 +141,7 @@ impl Liveness {
             let view = self.groups.get(&group);
             if view.is_some_and(|view| view.facts.leader == Some(from)) {
                 self.await_confirmation(group, now);
-                self.doubt(group, now);
+                self.doubt_absent_leader(group, now);
             }
         }
 
@@ -158,8 +157,11 @@ impl Liveness {
         for change in changes {
             effects.health = true;
             match change {
-                HealthChange::Suspected(node) | HealthChange::Restarted(node) => {
-                    self.doubt_groups_of(node, now);
+                HealthChange::Suspected(node) => self.doubt_silent_leader(node, now),
+                HealthChange::Ended(node) | HealthChange::Restarted(node) => {
+                    for group in self.groups_led_by(node) {
+                        self.doubt(group, now);
+                    }
                 }
                 HealthChange::Heard(_) => {}
                 HealthChange::Reach => self.update_fences(now, &mut effects.fences),
@@ -168,24 +170,27 @@ impl Liveness {
         if let groups @ 1.. = effects.fences.len() {
             tracing::warn!(
                 groups,
-                own_pause = ?self.detector.own_pause(),
                 "no majority has answered in time; suspending leaderships"
             );
         }
         effects
     }
 
-    fn doubt_groups_of(&mut self, node: NodeId, now: Duration) {
-        let groups: Vec<_> = self
-            .by_leader
-            .get(&node)
-            .into_iter()
-            .flatten()
-            .copied()
-            .collect();
-        for group in groups {
-            self.doubt(group, now);
+    /// Only a leadership that the node has claimed can continue when it returns.
+    fn doubt_silent_leader(&mut self, node: NodeId, now: Duration) {
+        for group in self.groups_led_by(node) {
+            let claims = self.peer_claims.get(&node);
+            if claims.is_some_and(|claims| claims.epoch(group).is_some()) {
+                self.doubt_absent_leader(group, now);
+            } else {
+                self.doubt(group, now);
+            }
         }
+    }
+
+    pub(super) fn groups_led_by(&self, node: NodeId) -> Vec<RaftGroupId> {
+        let groups = self.by_leader.get(&node).into_iter().flatten();
+        groups.copied().collect()
     }
 
     /// Records that a restarted peer has opened its replica of `group`, and has passed this node's check of its log. If

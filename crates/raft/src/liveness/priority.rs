@@ -54,7 +54,7 @@ impl Priority {
         Self::Idle,
     ];
 
-    fn of(group: RaftGroupId, view: &RaftGroupView, now: Duration) -> Self {
+    pub(super) fn of(group: RaftGroupId, view: &RaftGroupView, now: Duration) -> Self {
         if group < RaftGroupId::PARTITIONS_FIRST {
             return Self::Cluster;
         }
@@ -89,6 +89,7 @@ impl ElectionQueue {
     }
 
     pub(super) fn cancel(&mut self, group: RaftGroupId, view: &mut RaftGroupView) {
+        view.awaits_leader = false;
         if let Some(at) = view.queued.take() {
             for checks in &mut self.0 {
                 checks.remove(&(at, group));
@@ -252,7 +253,7 @@ impl Liveness {
         };
 
         // The other voters learn of the request at the same moment. If all are overdue, they must take turns again.
-        if queued <= now {
+        if queued <= now || view.awaits_leader {
             return Some(now + turn);
         }
 

@@ -12,8 +12,8 @@ use floe_model::{Backoff, LeaderEpoch, NodeId, RaftGroupId};
 
 use super::group_view::{RaftGroupFacts, RaftGroupView};
 use super::{
-    ASK_AGAIN, DueAction, Effects, FOUNDING_STAGGER, Liveness, Priority, SPREAD, STAGGER,
-    schedule_heartbeat,
+    ABSENT_LEADER_AWAITED_FOR, ASK_AGAIN, DueAction, Effects, FOUNDING_STAGGER, Liveness, Priority,
+    SPREAD, STAGGER, schedule_heartbeat,
 };
 
 /// How many groups one call checks. Thousands in a row may need no action, and the beats wait for the same lock.
@@ -127,6 +127,23 @@ impl Liveness {
     /// Schedules a check of the Raft group if it may have no working leader. Voters take turns to start an election, so
     /// the check of a leaderless group is delayed until this node's turn.
     pub(super) fn doubt(&mut self, group: RaftGroupId, now: Duration) {
+        self.queue_check(group, Duration::ZERO, now);
+    }
+
+    /// Like [`doubt`](Self::doubt), for a leader that has fallen silent or withdrawn its claim. If nobody needs the
+    /// group, that leader gets time to return.
+    pub(super) fn doubt_absent_leader(&mut self, group: RaftGroupId, now: Duration) {
+        let view = self.groups.get(&group);
+        let is_idle = view.is_some_and(|view| Priority::of(group, view, now) == Priority::Idle);
+        let wait = if is_idle {
+            ABSENT_LEADER_AWAITED_FOR
+        } else {
+            Duration::ZERO
+        };
+        self.queue_check(group, wait, now);
+    }
+
+    fn queue_check(&mut self, group: RaftGroupId, wait: Duration, now: Duration) {
         let Some(view) = self.groups.get(&group) else {
             return;
         };
@@ -152,8 +169,12 @@ impl Liveness {
             if view.queued.is_none() {
                 view.refusals = 0;
             }
-            let at = view.queued.map_or(at, |queued| queued.min(at));
+
+            // What is left of the wait for an earlier absence must not shorten this one.
+            let earlier = view.queued.filter(|_| !view.awaits_leader);
+            let at = earlier.map_or(at + wait, |queued| queued.min(at + wait));
             self.queue.schedule(group, view, at, now);
+            view.awaits_leader = earlier.is_none() && !wait.is_zero();
         }
         self.check_invariants(group);
     }
@@ -235,6 +256,7 @@ impl Liveness {
     fn check_group(&mut self, group: RaftGroupId, now: Duration) -> Option<DueAction> {
         let view = self.groups.get_mut(&group)?;
         view.queued = None;
+        view.awaits_leader = false;
         view.is_postponed = false;
 
         let view = self.groups.get(&group)?;

@@ -29,6 +29,8 @@ pub struct SlowDisks {
     pub latencies: BTreeMap<NodeId, Duration>,
     /// The nodes that should not lead, because their disks are much slower than those of other nodes.
     pub avoided: BTreeSet<NodeId>,
+    /// The nodes whose appends wait for a checkpoint or for segment writes, which their latencies do not show.
+    pub behind: BTreeSet<NodeId>,
 }
 
 /// How much longer an election or a commit may take if it needs a disk with this write latency.
@@ -65,19 +67,19 @@ impl Liveness {
             let turn = self.groups.get(&group).map(|view| self.turn(group, view));
             let turn = turn.unwrap_or_default() + self.config.election_retry;
             let due = now + self.rng.jitter(turn, SPREAD);
-            if let Some(view) = self.groups.get_mut(&group) {
+            if let Some(view) = self.groups.get_mut(&group)
+                && !view.awaits_leader
+            {
                 self.queue.schedule(group, view, at.min(due), now);
             }
         }
     }
 
-    /// Gives a leader that has withdrawn its claim the time to be confirmed again. On slow disks, that is much quicker
-    /// than an election.
+    /// Gives a leader that has withdrawn its claim the time to be confirmed again, which is much quicker than an
+    /// election.
     pub(super) fn await_confirmation(&mut self, group: RaftGroupId, now: Duration) {
         let patience = self.disk_patience(group);
-        if !patience.is_zero()
-            && let Some(view) = self.groups.get_mut(&group)
-        {
+        if let Some(view) = self.groups.get_mut(&group) {
             // Half the patience is three writes (ADR 65).
             view.since = view.since.max(now.saturating_sub(patience / 2));
         }
@@ -125,11 +127,20 @@ impl Liveness {
         patience_with(latency)
     }
 
-    /// Whether the reported latencies explain why `group` has committed nothing for `waited`. This has no upper limit,
+    /// Whether the nodes' reports explain why `group` has committed nothing for `waited`. This has no upper limit,
     /// because another leader would wait for the same disks.
     pub(crate) fn is_waiting_for_disks(&self, group: RaftGroupId, waited: Duration) -> bool {
-        let latency = self.facts(group).and_then(|it| self.majority_latency(it));
-        latency.is_some_and(|it| it.saturating_mul(WRITES_AWAITED) > waited)
+        let disks = &self.slow_disks;
+        let is_running = |node| !self.suspects(node);
+        let could_have_stored = |node| {
+            let latency = disks.latencies.get(&node).copied().unwrap_or_default();
+            let is_prompt = latency.saturating_mul(WRITES_AWAITED) <= waited;
+            is_running(node) && is_prompt && !disks.behind.contains(&node)
+        };
+
+        self.facts(group).is_some_and(|facts| {
+            facts.is_majority(is_running) && !facts.is_majority(could_have_stored)
+        })
     }
 
     /// The reported latency of the slowest disk in the fastest running majority, if a majority is running.

@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod disks;
+mod pauses;
 mod priorities;
 mod restarts;
 
@@ -136,6 +137,7 @@ fn a_suspected_nodes_groups_are_leaderless_and_due_at_this_nodes_turn() {
         liveness.open(group, None);
         liveness.beat(OTHER, &beat(1, id, &[(group, 1)]), ms(0));
         liveness.update(group, facts(Some(OTHER), 1), ms(0));
+        liveness.note_busy(group, ms(10_000));
     }
     live_until(&mut liveness, Some(OTHER), 0, 450);
     assert!(liveness.suspects(OTHER));
@@ -199,7 +201,7 @@ fn a_withdrawn_claim_makes_the_group_leaderless() {
         ..beat(1, 1, &[])
     };
     liveness.beat(OTHER, &withdrawal, ms(5000));
-    assert!(liveness.is_leaderless(GROUP, ms(5000)));
+    assert!(liveness.is_leaderless(GROUP, ms(5000) + liveness.config.claim_grace));
     assert!(liveness.next_due().is_some());
 }
 

@@ -42,6 +42,32 @@ fn patience(now: Duration, saturated_at: Option<Duration>) -> Duration {
     }
 }
 
+/// When the disk was last saturated. A journal that `is_behind` writes little, which does not end a saturation.
+fn saturated_at(
+    before: Option<Duration>,
+    is_saturated: bool,
+    is_behind: bool,
+    now: Duration,
+) -> Option<Duration> {
+    let was_saturated = before.is_some_and(|at| now < at + SATURATED_FOR);
+    if is_saturated || (is_behind && was_saturated) {
+        Some(now)
+    } else {
+        before
+    }
+}
+
+/// Keeps the time in which this process did not run from counting as time without progress.
+fn excuse_own_pause(marks: &mut BTreeMap<RaftGroupId, ProgressMark>, slept: Duration) {
+    if slept <= 2 * POLL_INTERVAL {
+        return;
+    }
+
+    for mark in marks.values_mut() {
+        mark.since += slept.saturating_sub(POLL_INTERVAL);
+    }
+}
+
 impl NodeCore {
     /// Registers a group as having unanswered proposals or an unready leader.
     pub(crate) fn note_waiting(&self, replica: &Replica) {
@@ -101,20 +127,24 @@ pub(crate) async fn watch_progress(core: Arc<NodeCore>) {
             }
         }
 
+        let slept_at = core.now();
         let before_bytes = core.journal.written_bytes();
         tokio::select! {
             () = core.stop.cancelled() => return,
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
 
-        let waiting: Vec<_> = core.waiting.lock().iter().copied().collect();
-        // The followers take the same load, and their reported latencies omit pauses and waits for a checkpoint.
-        let is_loaded = disk::is_loaded(core.journal.written_bytes() - before_bytes, POLL_INTERVAL);
-        if is_loaded && core.liveness.lock().write_latency().is_some() {
-            disk_saturated_at = Some(core.now());
-        }
-        let limit = patience(core.now(), core.links.saturated_at().max(disk_saturated_at));
+        let now = core.now();
+        excuse_own_pause(&mut marks, now.saturating_sub(slept_at));
 
+        // The followers take the same load, and their reported latencies omit the journal's pauses.
+        let work = core.journal.disk_work();
+        let is_loaded = disk::is_loaded(work.journal_bytes - before_bytes, POLL_INTERVAL);
+        let is_saturated = is_loaded && core.liveness.lock().write_latency().is_some();
+        disk_saturated_at = saturated_at(disk_saturated_at, is_saturated, work.is_behind, now);
+        let limit = patience(now, core.links.saturated_at().max(disk_saturated_at));
+
+        let waiting: Vec<_> = core.waiting.lock().iter().copied().collect();
         for group in waiting {
             check_progress(&core, group, limit, &mut marks);
         }
@@ -190,5 +220,19 @@ mod tests {
         assert_eq!(patience(at, None), STUCK_AFTER);
         assert_eq!(patience(at + STUCK_AFTER, Some(at)), STUCK_AFTER_SATURATED);
         assert_eq!(patience(at + SATURATED_FOR, Some(at)), STUCK_AFTER);
+    }
+
+    #[test]
+    fn a_full_journal_prolongs_a_saturation_but_begins_none() {
+        let mut saturated = saturated_at(None, true, false, Duration::ZERO);
+        let mut idle = None;
+
+        for now in (1..100).map(Duration::from_secs) {
+            saturated = saturated_at(saturated, false, true, now);
+            idle = saturated_at(idle, false, true, now);
+
+            assert_eq!(patience(now, saturated), STUCK_AFTER_SATURATED);
+            assert_eq!(patience(now, idle), STUCK_AFTER);
+        }
     }
 }

@@ -91,6 +91,9 @@ pub(crate) fn slow_disks(speeds: impl Iterator<Item = (NodeId, DiskSpeed)>) -> S
         if speed.is_slow {
             disks.avoided.insert(node);
         }
+        if speed.is_behind {
+            disks.behind.insert(node);
+        }
     }
     disks
 }

@@ -285,12 +285,14 @@ mod tests {
     fn writes_of_50_ms_extend_elections_but_cost_no_leadership() {
         let behind = DiskSpeed {
             is_slow: true,
+            is_behind: true,
             ..writes(5)
         };
         let speeds = [writes(49), writes(50), DiskSpeed::default(), behind];
         let expected = SlowDisks {
             latencies: [(NodeId(2), Duration::from_millis(50))].into(),
             avoided: [NodeId(4)].into(),
+            behind: [NodeId(4)].into(),
         };
         assert_eq!(slow_disks((1..).map(NodeId).zip(speeds)), expected);
         assert_eq!(

@@ -10,6 +10,7 @@ fn a_slow_disk_campaigns_last_and_extends_timeouts_only_while_the_majority_needs
     let disks = SlowDisks {
         latencies: [(ME, ms(1000))].into(),
         avoided: [ME].into(),
+        ..SlowDisks::default()
     };
     liveness.set_slow_disks(disks, ms(0));
     assert_eq!(liveness.disk_patience(GROUP), Duration::ZERO);
@@ -55,6 +56,7 @@ fn a_slow_local_write_extends_timeouts_before_any_report_arrives() {
     let only_mine = SlowDisks {
         latencies: [(ME, ms(500))].into(),
         avoided: [ME].into(),
+        ..SlowDisks::default()
     };
     liveness.set_slow_disks(only_mine, ms(9000));
     assert_eq!(liveness.disk_patience(GROUP), Duration::ZERO);
@@ -156,4 +158,22 @@ fn a_stall_of_any_length_explains_missing_commits_only_if_the_majority_needs_tha
     liveness.refused(THIRD, hour);
     assert!(liveness.is_waiting_for_disks(GROUP, hour));
     assert!(!liveness.can_others_take_over(GROUP));
+}
+
+#[test]
+fn a_leader_does_not_yield_to_replicas_whose_journals_are_full() {
+    let (mut liveness, hour) = (leading(), ms(3_600_000));
+    let mut is_excused = |behind: &[NodeId]| {
+        let disks = SlowDisks {
+            behind: behind.iter().copied().collect(),
+            ..SlowDisks::default()
+        };
+        liveness.set_slow_disks(disks, hour);
+        liveness.is_waiting_for_disks(GROUP, hour)
+    };
+
+    assert!(is_excused(&[OTHER, THIRD]));
+    assert!(is_excused(&[ME, OTHER]));
+    assert!(!is_excused(&[ME]));
+    assert!(!is_excused(&[OTHER]));
 }

@@ -8,7 +8,7 @@ const OVERDUE: Duration = Duration::from_secs(2);
 const WEEK: Duration = Duration::from_secs(7 * 86_400);
 
 /// Partitions in which `first` is the first candidate after `OTHER` has failed.
-fn partitions(first: NodeId, count: usize) -> Vec<RaftGroupId> {
+pub(super) fn partitions(first: NodeId, count: usize) -> Vec<RaftGroupId> {
     let facts = facts(Some(OTHER), 1);
     let is_first = |group: &RaftGroupId| {
         let mut nodes = facts.order(*group).into_iter().map(|voter| voter.node_id);
@@ -22,7 +22,7 @@ fn partitions(first: NodeId, count: usize) -> Vec<RaftGroupId> {
 }
 
 /// A node that follows `OTHER` in these groups, of which `busy` have just been written.
-fn following(groups: &[RaftGroupId], busy: &[RaftGroupId]) -> Liveness {
+pub(super) fn following(groups: &[RaftGroupId], busy: &[RaftGroupId]) -> Liveness {
     let mut liveness = liveness();
     let claims: Vec<_> = groups.iter().map(|&group| (group, 1)).collect();
     liveness.beat(OTHER, &beat(1, 0, &claims), ms(0));

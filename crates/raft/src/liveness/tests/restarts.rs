@@ -59,6 +59,7 @@ fn a_slow_replica_with_the_longest_log_finishes_its_election_although_peers_keep
     let disks = SlowDisks {
         latencies: [(ME, ms(500))].into(),
         avoided: [ME].into(),
+        ..SlowDisks::default()
     };
     liveness.set_slow_disks(disks, ms(0));
     let mut elections = Vec::new();
