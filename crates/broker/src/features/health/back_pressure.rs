@@ -1,6 +1,8 @@
-//! Distinguishes sustained produce back pressure from the short waits that every burst causes.
+//! Distinguishes sustained produce back pressure from the short waits that every burst causes, and finds its cause.
 
 use std::collections::VecDeque;
+
+use floe_journal::JournalMetrics;
 
 /// The number of samples in the sliding window.
 const WINDOW_SAMPLES: usize = 10;
@@ -39,7 +41,7 @@ impl CommitWaits {
 #[derive(Default)]
 pub(super) struct BackPressure {
     waited_total_s: f64,
-    window: VecDeque<bool>,
+    window: Window,
 }
 
 impl BackPressure {
@@ -48,17 +50,66 @@ impl BackPressure {
     pub(super) fn sample(&mut self, waited_total_s: f64) -> bool {
         let waited_s = waited_total_s - self.waited_total_s;
         self.waited_total_s = waited_total_s;
-        if self.window.len() == WINDOW_SAMPLES {
-            self.window.pop_front();
+        self.window.push(waited_s >= WAITED_MIN_S)
+    }
+}
+
+/// Tracks in which of the latest samples the disk was saturated by entries that are written twice.
+#[derive(Default)]
+pub(super) struct DoubleWrites {
+    journal_bytes: u64,
+    once_bytes: u64,
+    window: Window,
+}
+
+impl DoubleWrites {
+    /// Records one sample, and returns whether such entries keep limiting the node.
+    pub(super) fn sample(&mut self, totals: &JournalMetrics, is_saturated: bool) -> bool {
+        let journal_bytes = totals.journal_bytes_written - self.journal_bytes;
+        let once_bytes = totals.bytes_written_once - self.once_bytes;
+        self.journal_bytes = totals.journal_bytes_written;
+        self.once_bytes = totals.bytes_written_once;
+
+        self.window.push(is_saturated && journal_bytes > once_bytes)
+    }
+}
+
+/// Whether a condition held in each of the latest samples.
+#[derive(Default)]
+struct Window(VecDeque<bool>);
+
+impl Window {
+    /// Adds a sample, and returns whether the condition is sustained.
+    fn push(&mut self, holds: bool) -> bool {
+        if self.0.len() == WINDOW_SAMPLES {
+            self.0.pop_front();
         }
-        self.window.push_back(waited_s >= WAITED_MIN_S);
-        self.window.iter().filter(|&&waited| waited).count() >= WAITING_SAMPLES_MIN
+        self.0.push_back(holds);
+
+        self.0.iter().filter(|&&held| held).count() >= WAITING_SAMPLES_MIN
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_small_entries_that_keep_a_disk_saturated_count_as_double_writes() {
+        let reported_after = |journal_bytes, once_bytes, is_saturated| {
+            let mut writes = DoubleWrites::default();
+            let mut totals = JournalMetrics::default();
+            (1..100).find(|_| {
+                totals.journal_bytes_written += journal_bytes;
+                totals.bytes_written_once += once_bytes;
+                writes.sample(&totals, is_saturated)
+            })
+        };
+
+        assert_eq!(reported_after(14 << 20, 1 << 20, true), Some(8));
+        assert_eq!(reported_after(1 << 20, 28 << 20, true), None);
+        assert_eq!(reported_after(14 << 20, 0, false), None);
+    }
 
     fn sustained(waits_s: &[f64]) -> bool {
         let (mut pressure, mut total_s) = (BackPressure::default(), 0.0);

@@ -27,7 +27,7 @@ use floe_model::{NodeId, RaftGroupId};
 use floe_rpc::{HealthReport, NodeFindings, TrafficSample};
 use parking_lot::Mutex;
 
-use self::back_pressure::{BackPressure, CommitWaits};
+use self::back_pressure::{BackPressure, CommitWaits, DoubleWrites};
 use self::findings::Finding;
 pub(crate) use self::findings::findings_of_node;
 use self::light_connections::{LightConnections, lightest_in_cluster};
@@ -64,6 +64,8 @@ pub(crate) struct Health {
     pub(crate) findings_scan: SharedScan<NodeFindings>,
     /// Whether produce requests have been waiting for memory for many seconds.
     has_back_pressure: AtomicBool,
+    /// Whether entries that are written twice have saturated the disk for many seconds.
+    is_limited_by_double_writes: AtomicBool,
     /// The traffic counters of the last hour, oldest first.
     traffic: Mutex<VecDeque<TrafficSample>>,
     pub(crate) http_watches: GatewayUsage,
@@ -87,6 +89,7 @@ impl Health {
             metrics_scan: SharedScan::new(metrics::render),
             findings_scan: SharedScan::new(findings_of_node),
             has_back_pressure: AtomicBool::default(),
+            is_limited_by_double_writes: AtomicBool::default(),
             traffic: Mutex::default(),
             http_watches: GatewayUsage::default(),
         })
@@ -124,6 +127,7 @@ async fn sample(health: Arc<Health>) {
     let congestion = &health.producing.load.congestion;
     let mut back_pressure = BackPressure::default();
     let mut commit_waits = CommitWaits::default();
+    let mut double_writes = DoubleWrites::default();
     let mut disconnected_samples: BTreeMap<NodeId, u64> = BTreeMap::new();
     let samples_max = LINK_DOWN_SAMPLES + core.config.raft.suspect_after.as_secs();
     loop {
@@ -172,5 +176,9 @@ async fn sample(health: Arc<Health>) {
         let is_sustained = back_pressure.sample(waited_s);
         let flag = &health.has_back_pressure;
         flag.store(is_sustained, Ordering::Relaxed);
+
+        let is_limited = double_writes.sample(&core.journal.metrics(), core.journal.is_saturated());
+        let flag = &health.is_limited_by_double_writes;
+        flag.store(is_limited, Ordering::Relaxed);
     }
 }

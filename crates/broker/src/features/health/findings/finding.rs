@@ -115,6 +115,8 @@ pub(crate) enum Finding {
         /// The latest measurement.
         speed: DiskSpeed,
     },
+    /// The disk is saturated, mostly by small entries, which are written twice.
+    SmallWrites(NodeId),
     /// The free disk space is below `storage.disk_reserve`.
     DiskFull {
         /// The node.
@@ -217,6 +219,7 @@ impl Finding {
             | Self::JournalFull { leads: false, .. }
             | Self::DiskFilling { .. }
             | Self::DiskSlow { .. }
+            | Self::SmallWrites(_)
             | Self::ReplicasDamaged { .. }
             | Self::ClockOff { .. }
             | Self::OldBuilds { .. } => Severity::Warning,
@@ -247,6 +250,7 @@ impl Finding {
             Self::StoreFailed(_) => "store_failed",
             Self::DiskHangs { .. } => "disk_hangs",
             Self::DiskSlow { .. } => "disk_slow",
+            Self::SmallWrites(_) => "small_writes",
             Self::DiskFull { .. } | Self::OutOfInodes { .. } => "disk_full",
             Self::JournalFull { .. } => "journal_full",
             Self::ReplicasDamaged { .. } => "replicas_damaged",
@@ -269,6 +273,7 @@ impl Finding {
             | Self::PeerUnresolved { node, .. }
             | Self::ControllerUnreachable { node, .. }
             | Self::BackPressure(node)
+            | Self::SmallWrites(node)
             | Self::DataInMemory(node)
             | Self::DiskFull { node, .. }
             | Self::OutOfInodes { node, .. }

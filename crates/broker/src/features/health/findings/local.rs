@@ -40,6 +40,8 @@ pub(crate) fn check_storage(health: &Health, state: &State) -> Vec<Finding> {
         node,
         speed: core.disk_speed(node),
     }));
+    let is_limited = health.is_limited_by_double_writes.load(Ordering::Relaxed);
+    findings.extend(is_limited.then_some(Finding::SmallWrites(node)));
     findings.extend(check_damage(core, state));
     let mut groups = Names::default();
     for group in health.replicas.stops.repeated(core.env.clock.now()) {

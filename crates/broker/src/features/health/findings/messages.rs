@@ -64,6 +64,7 @@ pub(super) fn of(finding: &Finding) -> Message {
         Finding::StoreFailed(node) => store_failed(*node),
         Finding::DiskHangs { node, is_full } => disk_hangs(*node, *is_full),
         Finding::DiskSlow { node, speed } => storage::disk_slow(*node, speed),
+        Finding::SmallWrites(node) => storage::small_writes(*node),
         Finding::DiskFull { node, leads } => disk_full(*node, *leads),
         Finding::OutOfInodes { node, refuses } => out_of_inodes(*node, *refuses),
         Finding::JournalFull { node, leads } => journal_full(*node, *leads),

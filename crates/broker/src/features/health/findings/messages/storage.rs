@@ -34,6 +34,15 @@ pub(super) fn disk_hangs(node: NodeId, is_full: bool) -> Message {
     )
 }
 
+pub(super) fn small_writes(node: NodeId) -> Message {
+    Message::new(
+        format!(
+            "node {node}'s disk limits its throughput, because most batches are small and are therefore written twice"
+        ),
+        "set compression.type on the producers, send larger batches by raising batch.size and linger.ms, or use a faster volume",
+    )
+}
+
 pub(super) fn disk_slow(node: NodeId, speed: &DiskSpeed) -> Message {
     let now = match speed.write_latency {
         _ if speed.is_behind => "; it cannot keep up with the incoming records".to_owned(),
