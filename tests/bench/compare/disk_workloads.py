@@ -18,13 +18,14 @@ from .load_report import Figure
 from .load_turn import Attempt
 from .load_workloads import LARGE_BATCHES, REPLICAS, SMALL_BATCHES, LoadWorkload, Measure, restart, stolen
 from .systems import BROKERS, FLOES
-from .volumes import MB_PER_S, Storage
+from .volumes import MB_PER_S, SLOW_MB_PER_S, Storage
 
 RECOVERING_NODE, RECOVERY_LIMIT_S = 3, 600
 # The clock starts when the volume has received this share of the backlog, which excludes the start of the process.
 UNTIMED_SHARE = 0.25
 # About as many batches are in flight as in the even load on 1,000 partitions.
 SKEWED = "-conns 36 -records 15 -spread 5 -partitions 1000 -hot 20"
+SPREAD = f"{SMALL_BATCHES} -spread 16 -partitions 1000"
 WIDE = f"{SMALL_BATCHES} -spread 16 -partitions 5000"
 # Together, these connections keep more than two seconds of a volume's writes in flight.
 DEEP_FLOOD = "-conns 9 -records 500 -window 16"
@@ -32,11 +33,11 @@ SMALL_BATCHES_PER_S = 17
 SMALL_PRODUCER = f"-conns 1 -idempotent -size 14700 -rate {SMALL_BATCHES_PER_S}"
 
 
-def _figures(mb_per_s: float, written_mb_per_s: float) -> list[Figure]:
-    """Both arguments are those of one node."""
+def _figures(mb_per_s: float, written_mb_per_s: float, volume_mb_per_s: float = MB_PER_S) -> list[Figure]:
+    """The arguments are those of one node."""
     return [
         Figure("throughput", "MB/s", mb_per_s),
-        Figure("share of the volume's rate", "%", 100 * mb_per_s / MB_PER_S),
+        Figure("share of the volume's rate", "%", 100 * mb_per_s / volume_mb_per_s),
         Figure("written per byte of a replica", "bytes", written_mb_per_s / mb_per_s if mb_per_s else None),
     ]
 
@@ -49,13 +50,13 @@ def _device_writes(result: Result) -> list[Figure]:
     ]
 
 
-def flood(options: str, counts_writes: bool = False) -> Measure:
+def flood(options: str, counts_writes: bool = False, volume_mb_per_s: float = MB_PER_S) -> Measure:
     def measure(attempt: Attempt) -> list[Figure]:
         devices = ",".join(volume.device for volume in attempt.volumes.values())
         result = attempt.load(f"{options} -devices {devices}", is_timed=False)
         slowest = result["slowest_share"]
         return [
-            *_figures(result["mb_per_s"], result["written_mb_per_s"] / REPLICAS),
+            *_figures(result["mb_per_s"], result["written_mb_per_s"] / REPLICAS, volume_mb_per_s),
             *(_device_writes(result) if counts_writes else []),
             Figure("longest wait", "s", result["longest_wait_s"]),
             Figure("slowest producer", "% of the mean", None if slowest is None else 100 * slowest),
@@ -120,10 +121,17 @@ def _serial_workload(key: str, title: str, measure: Measure) -> LoadWorkload:
     return replace(workload, storage=Storage.SERIAL_VOLUMES)
 
 
+def _saturated_workload(key: str, title: str, options: str) -> LoadWorkload:
+    """Its volumes are so slow that no system lacks CPU time."""
+    workload = _workload(key, f"{title}, volumes of {SLOW_MB_PER_S} MB/s", flood(options, volume_mb_per_s=SLOW_MB_PER_S))
+    return replace(workload, storage=Storage.SLOW_VOLUMES)
+
+
 DISK_WORKLOADS = (
     _workload("500k-12", "500 KiB batches, 12 partitions", flood(LARGE_BATCHES)),
     _workload("15k-12", "15 KiB batches, 12 partitions", flood(f"{SMALL_BATCHES} -spread 4")),
-    _workload("15k-1000", "15 KiB batches, 1,000 partitions", flood(f"{SMALL_BATCHES} -spread 16 -partitions 1000")),
+    _workload("15k-1000", "15 KiB batches, 1,000 partitions", flood(SPREAD)),
+    _saturated_workload("15k-1000-saturated", "15 KiB batches, 1,000 partitions", SPREAD),
     _serial_workload("15k-5000", "15 KiB batches, 5,000 partitions", flood(WIDE, counts_writes=True)),
     _workload("skewed-1000", "15 KiB batches, four fifths in 20 of 1,000 partitions", flood(SKEWED)),
     _workload("small-producer", "a producer of 0.25 MB/s beside a flood", small_producer, FLOES),

@@ -24,6 +24,8 @@ SMALL_BATCHES = "-conns 12 -records 15"
 TYPICAL_BATCHES = "-conns 12 -records 125 -spread 4"
 LARGE_BATCHES = "-conns 6 -records 500 -window 2"
 PACED = "-conns 12 -rate 1000"
+# Each of so many partitions gets only a few batches a second, and takes several seconds to reach its steady state.
+WIDE_PARTITIONS, WIDE_WARM_FACTOR = 1000, 1.5
 COURIERS, COURIERS_WARM_S = 10_000, 3
 COURIER_LOAD = f"-size 150 -conns {COURIERS} -rate {COURIERS}"
 IDLE_PARTITIONS, IDLE_CONNECTIONS, REPLICAS = 1000, 6000, 3
@@ -84,7 +86,8 @@ def flood(key: str, title: str, partitions: int, options: str, systems: Sequence
     def measure(attempt: Attempt) -> list[Figure]:
         if partitions > 12:
             attempt.create_topic(_topic(partitions))
-        return _flood_figures(attempt, attempt.load(f"{_topic(partitions)} {options}"))
+        warm = WIDE_WARM_FACTOR * attempt.seconds if partitions >= WIDE_PARTITIONS else None
+        return _flood_figures(attempt, attempt.load(f"{_topic(partitions)} {options}", warm=warm))
 
     return LoadWorkload(key, f"{title}, {partitions:,} partitions", measure, systems, partitions)
 

@@ -25,7 +25,8 @@ HARDWARE: dict[LoadTable, str] = {
     "traffic": "All nodes and the clients share these processors and one disk.",
     "load": "All nodes and the load generator share these processors and one disk.",
     "disk": "All nodes and the load generator share these processors. "
-    f"Each node has its own volume of {volumes.MB_PER_S} MB/s, with {volumes.WRITE_DELAY_MS} ms per write.",
+    f"Each node has its own volume of {volumes.MB_PER_S} MB/s unless a row says otherwise, "
+    f"with {volumes.WRITE_DELAY_MS} ms per write.",
 }
 
 

@@ -20,7 +20,7 @@ class Table(unittest.TestCase):
     def test_it_runs_only_on_request(self) -> None:
         for words in ("", "--quick", "--table load", "--table java", "--only 15k-12"):
             self.assertEqual(chosen_load(parse(words.split()), "disk"), [], words)
-        for words, count in (("--table disk", 8), ("--table disk --skip disk-15k-12", 7), ("--only disk-recovery", 1)):
+        for words, count in (("--table disk", 9), ("--table disk --skip disk-15k-12", 8), ("--only disk-recovery", 1)):
             options = parse(words.split())
             self.assertEqual((len(chosen_load(options, "disk")), chosen_load(options), chosen(options)), (count, [], []))
 

@@ -151,7 +151,7 @@ class Testbed:
             if storage is Storage.MEMORY:
                 places = cleanup.enter_context(volumes.in_memory(self.home))
             elif storage is not Storage.DISK:
-                mounted = cleanup.enter_context(volumes.mounted(self.home, storage is Storage.SERIAL_VOLUMES))
+                mounted = cleanup.enter_context(volumes.mounted(self.home, storage))
                 places = {node: volume.data for node, volume in mounted.items()}
 
             cluster = cleanup.enter_context(self.cluster(system, has_defaults=True))

@@ -22,8 +22,10 @@ from .clusters import NODES
 from .tools import ToolFailed
 
 MB_PER_S, WRITE_DELAY_MS = 30, 1
+# Kafka saturates this rate even with many partitions on a slow processor.
+SLOW_MB_PER_S = 6
 SIZE_BYTES, SECTOR_BYTES = 12 << 30, 512
-# The page cache may absorb only some seconds of writes, so that the warm-up reaches the sustained rate.
+# The page cache may absorb only some seconds of writes, so that the warm-up reaches the sustained rate. A slower volume gets less.
 DIRTY_BYTES_MAX = 256 << 20
 PACKAGES = {"nbdkit": "nbdkit", "nbdfuse": "libnbd-bin", "mkfs.ext4": "e2fsprogs", "losetup": "mount"}
 BLOCK_DEVICES = Path("/sys/class/block")
@@ -42,6 +44,11 @@ class Storage(Enum):
     VOLUMES = auto()
     # They serve one request at a time, and reads are delayed too. That allows fewer than 1,000 requests a second.
     SERIAL_VOLUMES = auto()
+    SLOW_VOLUMES = auto()
+
+    @property
+    def mb_per_s(self) -> int:
+        return SLOW_MB_PER_S if self is Storage.SLOW_VOLUMES else MB_PER_S
 
 
 def check_requirements() -> None:
@@ -76,8 +83,8 @@ def _unmount(path: Path) -> None:
 
 
 class Volume:
-    def __init__(self, directory: Path, is_serial: bool = False) -> None:
-        self.directory, self.is_serial = directory.resolve(), is_serial
+    def __init__(self, directory: Path, storage: Storage = Storage.VOLUMES) -> None:
+        self.directory, self.storage = directory.resolve(), storage
         self.mount_point, self.export = self.directory / "mount", self.directory / "fuse" / "disk"
         # Kafka refuses a directory that contains lost+found.
         self.data = self.mount_point / "data"
@@ -99,7 +106,7 @@ class Volume:
         self._evictor.start()
         self.device = Path(_run("losetup", "--find", "--show", "--direct-io=on", self.export)).name
         (BLOCK_DEVICES / self.device / "bdi/strict_limit").write_text("1")
-        (BLOCK_DEVICES / self.device / "bdi/max_bytes").write_text(str(DIRTY_BYTES_MAX))
+        (BLOCK_DEVICES / self.device / "bdi/max_bytes").write_text(str(DIRTY_BYTES_MAX * self.storage.mb_per_s // MB_PER_S))
         _run("mount", f"/dev/{self.device}", self.mount_point)
         self.data.mkdir()
 
@@ -107,8 +114,9 @@ class Volume:
         """Both programs exit when the export is unmounted. They ignore flushes, which would measure the real disk."""
         ready, log = self.directory / "pid", self.directory / "log"
         filters = ["--filter=rate", "--filter=delay", "--filter=fua"]
-        settings = [f"file={image}", f"rate={MB_PER_S * 8_000_000}", f"wdelay={WRITE_DELAY_MS}ms", "fuamode=discard"]
-        if self.is_serial:
+        bits_per_s = self.storage.mb_per_s * 8_000_000
+        settings = [f"file={image}", f"rate={bits_per_s}", f"wdelay={WRITE_DELAY_MS}ms", "fuamode=discard"]
+        if self.storage is Storage.SERIAL_VOLUMES:
             filters.insert(0, "--filter=noparallel")
             settings += ["serialize=all-requests", f"rdelay={WRITE_DELAY_MS}ms"]
 
@@ -154,9 +162,9 @@ class Volume:
 
 
 @contextlib.contextmanager
-def mounted(directory: Path, is_serial: bool = False) -> Iterator[dict[int, Volume]]:
+def mounted(directory: Path, storage: Storage = Storage.VOLUMES) -> Iterator[dict[int, Volume]]:
     """An empty volume for each node. A volume that cannot be removed does not prevent the removal of the others."""
-    volumes = {node: Volume(directory / f"volume-{node}", is_serial) for node in NODES}
+    volumes = {node: Volume(directory / f"volume-{node}", storage) for node in NODES}
     try:
         for volume in volumes.values():
             with held_back():

@@ -19,6 +19,8 @@ from .partitions import Partition, create_topics, placements, settle, used_cores
 SMALL, MEDIUM, LARGE = 1_000, 10_000, 30_000
 PARTITIONS_PER_REQUEST = 500
 RECORDS_PER_S = 50
+# This is the default batch size of most clients.
+BATCH_KIB = 16
 # In this time, the producer connects and writes to each of its partitions several times.
 WARM_UP_S = 2
 # A node treats a partition as busy for 10 s after a write.
@@ -36,8 +38,9 @@ WAIT_GROWTH_MAX, WAIT_TOLERATED_S, RESTART_GROWTH_MAX = 3, 1.5, 3.5
 class LargeNode:
     """A growing cluster, the events that happen to it, and their figures."""
 
-    def __init__(self, cluster: Cluster, topic_partitions: int) -> None:
+    def __init__(self, cluster: Cluster, topic_partitions: int, replica_kib: int | None) -> None:
         self.cluster = cluster
+        self.batches = _batches(replica_kib)
         self.topic_partitions = topic_partitions
         self.partitions = 0
         self.run = 0
@@ -77,7 +80,8 @@ class LargeNode:
                 names = [f"idle-{number}" for number in numbers[first : first + topics_per_request]]
                 create_topics(self.cluster, names, self.topic_partitions)
                 created = [Partition(name, index) for name in names for index in range(self.topic_partitions)]
-                write(self.cluster, dict.fromkeys(created, batch(b"value")))
+                for records in self.batches:
+                    write(self.cluster, dict.fromkeys(created, records))
 
         time.sleep(COOL_DOWN_S)
         settle(self.cluster)
@@ -197,6 +201,15 @@ EVENTS: dict[str, Callable[[LargeNode], None]] = {
 }
 
 
+def _batches(replica_kib: int | None) -> list[bytes]:
+    """What each idle partition receives."""
+    if replica_kib is None:
+        return [batch(b"value")]
+
+    size_kib = min(replica_kib, BATCH_KIB)
+    return [batch(b"v" * (size_kib << 10))] * (replica_kib // size_kib)
+
+
 def _span(figures: Sequence[float]) -> str:
     if not figures:
         return ""
@@ -204,11 +217,13 @@ def _span(figures: Sequence[float]) -> str:
     return low if low == high else f"{low} to {high}"
 
 
-def measure(cluster: Cluster, sizes: Sequence[int], topic_partitions: int, events: Sequence[str], runs: int) -> None:
+def measure(
+    cluster: Cluster, sizes: Sequence[int], topic_partitions: int, replica_kib: int | None, events: Sequence[str], runs: int
+) -> None:
     """failures, restarts and monitoring on three nodes with up to 30,000 partitions"""
     cluster.start(*NODES)
     create_topics(cluster, [LIVE_TOPIC], 12)
-    drill = LargeNode(cluster, topic_partitions)
+    drill = LargeNode(cluster, topic_partitions, replica_kib)
 
     try:
         for size in sizes:

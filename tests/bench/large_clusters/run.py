@@ -34,6 +34,7 @@ def parse_options() -> argparse.Namespace:
     add = drills.add_parser("large-node", parents=[shared], help=large_node.measure.__doc__).add_argument
     add("--partitions", type=sizes, default=f"{SMALL},{MEDIUM},{LARGE}", metavar="N,...", help="default: %(default)s")
     add("--topic-partitions", type=positive, default=100, metavar="N", help="partitions of each topic (default: 100)")
+    add("--replica-kib", type=positive, metavar="N", help="size of each idle replica (default: one small record)")
     add("--events", type=events, default=",".join(EVENTS), metavar="NAME,...", help="default: %(default)s")
     add("--runs", type=positive, default=3, metavar="N", help="repetitions of each event (default: 3)")
 
@@ -53,7 +54,9 @@ def parse_options() -> argparse.Namespace:
 def run(options: argparse.Namespace, cluster: Cluster) -> None:
     cluster.settings += options.set
     if options.drill == "large-node":
-        large_node.measure(cluster, options.partitions, options.topic_partitions, options.events, options.runs)
+        large_node.measure(
+            cluster, options.partitions, options.topic_partitions, options.replica_kib, options.events, options.runs
+        )
     elif options.drill == "hot-node":
         hot_node.measure(cluster, options.seconds)
     else:
