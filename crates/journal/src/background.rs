@@ -8,6 +8,7 @@ pub(crate) mod file_watch;
 pub(crate) mod image_file;
 mod index_fill;
 pub(crate) mod queue;
+pub(crate) mod recent_states;
 pub(crate) mod reclaim;
 mod reserve;
 mod segment_sync;

@@ -10,6 +10,7 @@ pub(crate) mod missing_files;
 pub(crate) mod position;
 pub(crate) mod read;
 mod reappend;
+pub(crate) mod recent_state;
 pub(crate) mod renewal;
 pub(crate) mod start;
 pub(crate) mod state;

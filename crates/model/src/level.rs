@@ -101,6 +101,8 @@ impl Level {
     pub const GUARDED_REPLACEMENTS: Self = Self::GROUP_RECOVERY;
     /// After a repair, the leader of a partition replaces the states of all replicas with its own.
     pub const ALIGNED_STATES: Self = Self::GROUP_RECOVERY;
+    /// A checkpoint saves the recent state of a partition with very many producers in a file.
+    pub const LARGE_RECENT_STATES: Self = Self::GROUP_RECOVERY;
     /// The newest that this build reads and writes.
     pub const NEWEST: Self = Self::GROUP_RECOVERY;
 

@@ -224,8 +224,13 @@ impl Node {
             self.features.close();
             core.offsets_partitions.clear();
 
+            let close_groups = if deadline.is_zero() {
+                core.raft.shutdown_at_once()
+            } else {
+                core.raft.shutdown()
+            };
             let is_raft_closed = closing::close_groups_and_storage(
-                core.raft.shutdown(),
+                close_groups,
                 || core.raft.metrics().replicas,
                 Box::pin(close_storage(core, deadline / 3)),
                 (deadline / 6).max(CLOSE_LIMIT_MIN),

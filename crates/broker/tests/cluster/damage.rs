@@ -123,7 +123,7 @@ async fn the_only_replica_of_a_partition_stays_closed_when_it_is_damaged() {
     let former = placed(&cluster.broker(1), PARTITION, node);
     cluster.stop_node(node).await;
     let files = cluster.segments(node, PARTITION);
-    rot(files.last().unwrap(), 100);
+    rot(files.last().unwrap(), IN_HEADER);
     cluster.start_node(node).await;
     let broker = cluster.broker(1);
     eventually("the damage is known", || async {

@@ -24,6 +24,7 @@ use floe_model::{Level, RaftGroupId};
 use crate::background::checkpoint_image::CheckpointImage;
 use crate::background::direct_write::DirectWriter;
 use crate::background::image_file::{image_path, write_image};
+use crate::background::recent_states::{save_large_states, take_large_states};
 use crate::background::segment_sync::{UnsyncedFiles, start_writeback, sync_group};
 use crate::background::segment_write::{WriteOutcome, next_chunk_bytes, write_chunk};
 use crate::crash_recovery::rescue::rescue_stranded;
@@ -58,7 +59,11 @@ pub(crate) enum CheckpointNeed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
     Running,
-    Ended { has_freed: bool },
+    Ended {
+        has_freed: bool,
+        /// Whether it had to sync groups that kept the oldest journal segment from being freed.
+        has_synced_for_space: bool,
+    },
 }
 
 /// Tracks unsynced files and the progress of the current checkpoint.
@@ -70,6 +75,8 @@ pub(crate) struct Checkpointer {
     running: Option<VecDeque<RaftGroupId>>,
     /// How many groups a step of the running checkpoint syncs while the worker keeps up.
     groups_per_step: usize,
+    /// Whether the running checkpoint syncs groups in order to free the oldest journal segment.
+    syncs_for_space: bool,
     new_group_dirs: bool,
     generation: u64,
     scan_from_seq: u64,
@@ -83,6 +90,7 @@ impl Checkpointer {
             recent: Vec::new(),
             running: None,
             groups_per_step: 1,
+            syncs_for_space: false,
             new_group_dirs: true,
             generation,
             scan_from_seq,
@@ -146,6 +154,7 @@ impl Checkpointer {
                 || pins_oldest(&dirty.group)
         };
 
+        self.syncs_for_space = self.dirty.values().any(|dirty| pins_oldest(&dirty.group));
         let needed = self.dirty.values().filter(is_needed);
         self.running = Some(needed.map(|dirty| dirty.group.id).collect());
         self.groups_per_step = 1 + self.dirty.len() / DIRTY_GROUPS_PER_STEP_GROUP;
@@ -278,11 +287,13 @@ impl Checkpointer {
 
         Ok(Progress::Ended {
             has_freed: self.scan_from_seq > scanned_from_seq,
+            has_synced_for_space: self.syncs_for_space,
         })
     }
 
     fn finish(&mut self, node: &Node) -> Result<(), IoFailure> {
-        let (image, free_up_to) = self.image(node);
+        let (mut image, free_up_to) = self.image(node);
+        let large_states = take_large_states(node, &mut image);
         write_image(node, &image)?;
 
         self.generation = image.generation;
@@ -298,7 +309,8 @@ impl Checkpointer {
             }
         }
         node.health.set_journal_full(node.space.usage().is_full);
-        Ok(())
+
+        save_large_states(node, &large_states)
     }
 
     /// Builds the contents of the next checkpoint file (the image) from the current state of all Raft groups. Also

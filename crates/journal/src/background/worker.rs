@@ -319,9 +319,13 @@ impl BackgroundWorker {
         let was_late = is_late(&self.node);
         match self.checkpointer.advance(&self.node) {
             Ok(Progress::Running) => Ok(false),
-            Ok(Progress::Ended { has_freed }) => {
-                // The disk already syncs as fast as it can. A periodic checkpoint would only sync the same groups sooner.
-                if was_late && has_freed {
+            Ok(Progress::Ended {
+                has_freed,
+                has_synced_for_space,
+            }) => {
+                // The disk already syncs as fast as it can. A periodic checkpoint would only sync the same groups sooner,
+                // and free nothing until it has synced all of them.
+                if was_late && (has_freed || has_synced_for_space) {
                     self.restart_interval();
                 }
                 self.end_checkpoint(now, has_freed);

@@ -150,6 +150,7 @@ pub(crate) fn recover_group(
     state.suspects = segments.suspects;
     state.segments.list = segments.list;
     state.segments.states = segments.states;
+    state.recent.has_file = segments.has_recent_state;
     state.unsynced = segments.unsynced;
     state.written = segments.written;
     state.synced = image.synced;
@@ -390,8 +391,11 @@ fn restore_positions(state: &mut LogState, replay: &RaftGroupReplay) {
         _ => state.written,
     };
 
-    let recent = replay.image.state.clone();
-    state.recent_state = recent.filter(|(position, _)| position.id <= state.applied.id);
+    if let Some((position, bytes)) = &replay.image.state
+        && position.id <= state.applied.id
+    {
+        state.recent.keep(*position, bytes.clone(), position.id);
+    }
 
     restore_roll_counters(state, applied_end);
     let uncommitted = state.tail.from(applied_end);

@@ -36,7 +36,7 @@ use crate::log::position::LogPosition;
 use crate::log::term_index::TermIndex;
 use crate::segment::descriptors::Descriptors;
 use crate::segment::format::{
-    FileKind, SEGMENT_HEADER_BYTES, decode_header, file_name, parse_name,
+    FileKind, RECENT_STATE_NAME, SEGMENT_HEADER_BYTES, decode_header, file_name, parse_name,
 };
 use crate::segment::index_file::decode_summary;
 use crate::segment::list::SegmentMeta;
@@ -69,6 +69,7 @@ impl RecoveryMode {
 pub(crate) struct RecoveredSegments {
     pub(crate) list: Vec<SegmentMeta>,
     pub(crate) states: Vec<LogPosition>,
+    pub(crate) has_recent_state: bool,
     pub(crate) terms: TermIndex,
     /// Where written entries end.
     pub(crate) written: LogPosition,
@@ -86,6 +87,7 @@ impl RecoveredSegments {
         Self {
             list: Vec::new(),
             states: Vec::new(),
+            has_recent_state: false,
             terms: TermIndex::default(),
             written: image.start,
             is_untrimmed: false,
@@ -132,6 +134,7 @@ pub(crate) fn recover_segments(
         out: RecoveredSegments {
             compaction,
             suspects,
+            has_recent_state: entries.iter().any(|entry| entry.name == RECENT_STATE_NAME),
             ..RecoveredSegments::none(image)
         },
         skipped: None,

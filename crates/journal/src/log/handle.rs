@@ -281,6 +281,15 @@ impl RaftGroupLog {
         self.core.applied(id, state);
     }
 
+    /// Lets the next checkpoint save `state` as the snapshot after `id`, if that is a partition's last applied entry. A
+    /// restart then need not replay the entries up to it.
+    pub fn keep_state(&self, id: LogId, state: &Bytes) {
+        let mut log = self.core.lock();
+        if self.kind() == LogKind::Data && log.applied.id == Some(id) {
+            log.note_state(state);
+        }
+    }
+
     /// Closes the partition's active segment after `id`, the last applied entry, if the segment has records. Use
     /// this before deleting all of the segment's records, because only closed segments can be removed.
     ///
@@ -297,7 +306,7 @@ impl RaftGroupLog {
     }
 
     /// Returns the newest saved snapshot of the state machine at or below `applied_floor`, the last entry that is
-    /// both applied and durable. A restart replays the log from this snapshot. May read one file.
+    /// both applied and durable. A restart replays the log from this snapshot. May read two files.
     #[must_use]
     pub fn latest_state(&self) -> Option<(LogId, Bytes)> {
         self.core.latest_state()
@@ -338,6 +347,7 @@ impl RaftGroupLog {
             state.wanted_start.id.is_none()
                 && segments.states.is_empty()
                 && segments.rolls.is_empty()
+                && !state.recent.has_file
         };
         if has_no_files {
             return Ok(read(self));

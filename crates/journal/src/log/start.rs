@@ -18,9 +18,10 @@ use crate::io_failure::IoFailure;
 use crate::log::core::{RaftGroupCore, check_open, refuse};
 use crate::log::healing::suspects::GroupFile;
 use crate::log::position::{LogPosition, next_index};
+use crate::log::recent_state::RecentState;
 use crate::log::state::LogState;
 use crate::node_meta::replace_file;
-use crate::segment::format::{FileKind, file_name};
+use crate::segment::format::{FileKind, RECENT_STATE_NAME, file_name};
 use crate::segment::state_file;
 use crate::shared::{Node, groups_dir};
 use crate::wal::queue::FrameBody;
@@ -103,13 +104,13 @@ impl RaftGroupCore {
         found.id
     }
 
-    /// Returns the newest snapshot of the state machine that a restart could use. May read one small file.
+    /// Returns the newest snapshot of the state machine that a restart could use. May read two files.
     pub(crate) fn latest_state(&self) -> Option<(LogId, Bytes)> {
+        let large = self.read_recent_file();
         let (in_file, recent) = {
             let state = self.lock();
-            let floor = state.applied_floor();
-            let recent = state.recent_state.clone();
-            let recent = recent.filter(|(position, _)| position.id <= floor);
+            let recent = state.recent.at(state.applied_floor()).into_iter();
+            let recent = recent.chain(large).max_by_key(|(position, _)| position.id);
             (newest_state(&state), recent)
         };
         match (in_file, recent) {
@@ -120,6 +121,22 @@ impl RaftGroupCore {
             (Some(file), _) => self.read_state(&file),
             (None, None) => None,
         }
+    }
+
+    /// Reads the file of a large recent state. It is ignored if it is unreadable, or if the log has not applied its entry.
+    fn read_recent_file(&self) -> Option<(LogPosition, Bytes)> {
+        if !self.lock().recent.has_file {
+            return None;
+        }
+
+        let node = self.node().ok()?;
+        let path = node.group_dir(self.id).join(RECENT_STATE_NAME);
+        let (position, bytes) = state_file::read(&*node.vfs, &path, self.id).ok()??;
+
+        let state = self.lock();
+        let id = position.id?;
+        let is_applied = state.log_id_at(id.index) == Some(id) && Some(id) <= state.applied_floor();
+        is_applied.then_some((position, bytes))
     }
 
     /// Returns the serialized state machine to use as a Raft snapshot, with the id of the last entry that it
@@ -275,7 +292,7 @@ impl RaftGroupCore {
         state.wanted_start = position;
         state.applied = position;
         state.written = position;
-        state.recent_state = None;
+        state.recent = RecentState::default();
         state.check_invariants();
         let body = FrameBody::LogStart {
             position,

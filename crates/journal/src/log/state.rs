@@ -23,6 +23,7 @@ use crate::background::checkpoint_image::{GrowingImage, RaftGroupImage};
 use crate::compacted::recovery::RecoveredCompaction;
 use crate::log::healing::suspects::Suspects;
 use crate::log::position::{LogPosition, next_index};
+use crate::log::recent_state::RecentState;
 use crate::log::tail::{Tail, TailSlot};
 use crate::log::term_index::TermIndex;
 use crate::segment::cache_use::CacheUse;
@@ -32,12 +33,8 @@ use crate::wal::position::JournalPosition;
 use crate::wal::write_through::state::{Prerequisite, WriteThrough};
 use crate::{AppendError, Damage, JournalConfig, LogKind};
 
-/// The default number of bytes of entries that are applied between two snapshots of the state machine. This bounds
-/// the replay after a restart.
-const STATE_EVERY_BYTES: u64 = 1 << 20;
-/// The size of the largest state machine snapshot that a checkpoint saves. If the snapshot is larger, crash
-/// recovery uses the older snapshot that was saved at the start of the segment.
-const RECENT_STATE_BYTES_MAX: usize = 64 << 10;
+/// A checkpoint saves all index points within this distance from the end of the active segment.
+const INDEXED_END_BYTES: u64 = 1 << 20;
 
 /// What the group's mutex guards.
 pub(crate) struct LogState {
@@ -74,13 +71,7 @@ pub(crate) struct LogState {
     pub(crate) synced_growing: Option<GrowingImage>,
     /// What the next sync needs in order to notice a lost write.
     pub(crate) unsynced: UnsyncedWrites,
-    /// A snapshot of the state machine that was taken partway through the active segment, with its log position.
-    /// The next checkpoint saves this snapshot to disk, so that a restart has fewer entries to replay.
-    pub(crate) recent_state: Option<(LogPosition, Bytes)>,
-    /// Applied bytes since the last captured state.
-    pub(crate) bytes_since_state: u64,
-    /// The number of bytes of entries to apply before the next snapshot of the state machine is taken.
-    pub(crate) state_every_bytes: u64,
+    pub(crate) recent: RecentState,
     /// A counter that increases with each truncation and each snapshot installation. It lets the log recognize the
     /// completion of an append whose entries have since been discarded.
     pub(crate) generation: u64,
@@ -127,9 +118,7 @@ impl LogState {
             synced: start,
             synced_growing: None,
             unsynced: UnsyncedWrites::default(),
-            recent_state: None,
-            bytes_since_state: 0,
-            state_every_bytes: STATE_EVERY_BYTES,
+            recent: RecentState::default(),
             generation: 0,
             resets: 0,
             overtaken: 0,
@@ -355,10 +344,9 @@ impl LogState {
         }
         self.uncommitted_bytes -= committed_bytes;
         self.applied = position;
-        self.bytes_since_state += committed_bytes;
-        let is_data = kind == LogKind::Data;
-        let captured =
-            (is_data && (roll || self.bytes_since_state >= self.state_every_bytes)).then(state);
+        let floor = self.applied_floor();
+        let is_due = roll || self.recent.note_applied(committed_bytes, floor);
+        let captured = (kind == LogKind::Data && is_due).then(state);
         if let Some(captured) = &captured {
             self.note_state(captured);
         }
@@ -388,13 +376,11 @@ impl LogState {
     }
 
     /// Records a snapshot of the state machine that was taken at the last applied entry.
-    fn note_state(&mut self, captured: &Bytes) {
-        self.bytes_since_state = 0;
+    pub(crate) fn note_state(&mut self, captured: &Bytes) {
         self.segments.state_bytes = captured.len() as u64;
-        // Take large snapshots less often, so that their cost stays small relative to the bytes of entries applied.
-        self.state_every_bytes = STATE_EVERY_BYTES.max(16 * captured.len() as u64);
-        let small = captured.len() <= RECENT_STATE_BYTES_MAX;
-        self.recent_state = small.then(|| (self.applied, captured.clone()));
+
+        let floor = self.applied_floor();
+        self.recent.keep(self.applied, captured.clone(), floor);
     }
 
     /// Schedules the active segment to be closed after the last applied entry, so that later entries go to a new
@@ -420,7 +406,6 @@ impl LogState {
         is_final: bool,
     ) -> RaftGroupImage {
         let floor = self.applied_floor();
-        let recent = self.recent_state.as_ref();
         RaftGroupImage {
             id,
             kind,
@@ -430,7 +415,7 @@ impl LogState {
             synced: self.synced,
             applied: next_index(floor).0,
             growing: self.growing_image(level, is_final),
-            state: recent.filter(|(position, _)| position.id <= floor).cloned(),
+            state: self.recent.at(floor),
             damaged: self.damage.is_some(),
             replay_from: self.replay_from,
         }
@@ -463,8 +448,8 @@ impl LogState {
             let span_bytes = match is_final && index.is_small_for(growing.len_bytes) {
                 // This saves the next process from reading the whole segment before it can close it.
                 true => growing.len_bytes,
-                // A restart replays from the most recent snapshot of the state machine, which lies within this span.
-                false => STATE_EVERY_BYTES,
+                // The replay after a restart, and consumers that keep up, begin within this span.
+                false => INDEXED_END_BYTES,
             };
             let points = index.last_points(growing.len_bytes, span_bytes);
             growing.last_points = points.to_vec();

@@ -23,6 +23,8 @@ pub const SEGMENT_VERSION: u16 = 1;
 
 /// The name of a segment while it is being written anew.
 pub(crate) const HEALING_NAME: &str = "healing";
+/// The name of a state file that belongs to no segment boundary, and only shortens the replay after a restart.
+pub(crate) const RECENT_STATE_NAME: &str = "recent";
 
 const MAGIC: u32 = u32::from_le_bytes(*b"FSEG");
 const HEADER_LEN: usize = SEGMENT_HEADER_BYTES as usize;

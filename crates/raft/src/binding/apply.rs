@@ -65,6 +65,8 @@ pub(crate) struct Applier {
     applied: Option<LogId>,
     membership: StoredMembership,
     next_offset: Offset,
+    /// Whether entries were applied after the last snapshot that the log was given.
+    is_ahead_of_state: bool,
     /// The log index at which the next snapshot is due.
     snapshot_due: LogIndex,
     /// The bytes of the entries that were applied since the last snapshot of a `State` group.
@@ -115,14 +117,28 @@ impl Applier {
             applied,
             membership,
             next_offset,
+            is_ahead_of_state: false,
             snapshot_due: LogIndex(0),
             logged_bytes: 0,
             snapshot_bytes,
             state_bytes,
         };
         applier.replay().await?;
+        applier.keep_state();
 
         Ok(applier)
+    }
+
+    /// Gives a partition's log the current state, so that the next start need not replay the entries before it.
+    pub(crate) fn keep_state(&mut self) {
+        let is_needed = self.log.kind() == LogKind::Data && self.is_ahead_of_state;
+        let Some(applied) = self.applied.filter(|_| is_needed) else {
+            return;
+        };
+
+        let state = self.state();
+        self.log.keep_state(applied, &state);
+        self.is_ahead_of_state = false;
     }
 
     /// Takes the reported voters if the applied membership is older. Returns the entry from which they count.
@@ -208,6 +224,7 @@ impl Applier {
 
         self.applied = Some(id);
         self.next_offset = entry.next_offset();
+        self.is_ahead_of_state = true;
         self.offer_state(|log, state| log.applied(id, state));
         self.watch.applied(id);
 
@@ -238,16 +255,15 @@ impl Applier {
             is_taken = true;
             state_bytes(&self.membership, self.next_offset, machine)
         });
+        self.is_ahead_of_state &= !is_taken;
         if is_taken && self.log.growing_from() == self.next_offset {
             machine.note_saved(self.next_offset);
         }
     }
 
     fn state(&mut self) -> Bytes {
-        {
-            let machine = self.machine.get_mut().as_mut();
-            state_bytes(&self.membership, self.next_offset, machine)
-        }
+        let machine = self.machine.get_mut().as_mut();
+        state_bytes(&self.membership, self.next_offset, machine)
     }
 }
 

@@ -234,6 +234,14 @@ impl RaftLogReader<Types> for LogStore {
         // entries fail if an entry is missing.
         let start = self.start_of(&range).max(self.first_index());
         let end = self.end_of(&range);
+
+        // At every start, openraft reads the first entry for its id alone, which would cost each partition a disk read.
+        let is_first_alone = start == self.first_index() && end == start + 1;
+        let applied = self.log.applied_floor();
+        if is_first_alone && applied.is_some_and(|id| id.index.0 >= start) {
+            return Ok(self.unread_ends(start, end));
+        }
+
         let mut entries = Vec::new();
         let mut next = start;
         while next < end {

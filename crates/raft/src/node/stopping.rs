@@ -66,15 +66,38 @@ impl RaftNode {
         handovers
     }
 
-    /// Stops all groups, links and tasks.
+    /// Stops all groups, links and tasks. The journal gets the state of each partition, so that the next start replays nothing.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        self.close_all(true)
+    }
+
+    /// Like [`shutdown`](Self::shutdown), but leaves the logs as a crash would.
+    pub fn shutdown_at_once(&self) -> BoxFuture<'_, ()> {
+        self.close_all(false)
+    }
+
+    async fn close_keeping_state(&self, group: RaftGroupId, keeps_state: bool) {
+        // Openraft drops the state machine when it stops.
+        let replica = self.core.replica(group);
+        let replica = replica.filter(|replica| keeps_state && !replica.is_stopped());
+        let applier = replica.and_then(|replica| replica.applier.upgrade());
+
+        self.core.close_group(group).await;
+        if let Some(applier) = applier {
+            applier.lock().await.keep_state();
+        }
+    }
+
+    fn close_all(&self, keeps_states: bool) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.core.stop.cancel();
 
             let replicas = self.core.replicas().into_iter();
             let groups: Vec<_> = replicas.map(|replica| replica.spec.group).collect();
             stream::iter(groups)
-                .for_each_concurrent(CLOSINGS, |group| self.core.close_group(group))
+                .for_each_concurrent(CLOSINGS, |group| {
+                    self.close_keeping_state(group, keeps_states)
+                })
                 .await;
 
             let links = self.core.links.set(BTreeMap::new());

@@ -41,6 +41,7 @@ async fn a_single_node_comes_back_with_all_it_acknowledged() {
     let spec = cluster.nodes[&node].raft.stored_spec(GROUP).unwrap();
     assert_eq!(spec.founders, cluster.founders(GROUP));
     let machine = cluster.open_on(node, GROUP, LogKind::Data).await;
+    assert_eq!(machine.restored_count(), 20, "nothing is replayed");
     cluster.propose(GROUP, "after").await;
     assert_eq!(machine.len(), 21);
     assert_eq!(machine.applied()[19], "c19");

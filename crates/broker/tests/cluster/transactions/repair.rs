@@ -182,6 +182,26 @@ async fn a_transaction_whose_marker_no_state_remembers_stays_hidden() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_state_of_a_clean_stop_remembers_markers_that_become_unreadable() {
+    let mut cluster = started(1).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    for value in ["aborted", "committed"] {
+        transact(&cluster, &mut producer, key, value).await;
+    }
+    cluster.stop_node(ALL[0]).await;
+
+    for marker in [ABORT_MARKER, COMMIT_MARKER] {
+        damage(&cluster, ALL[0], PARTITION, marker);
+    }
+    assert_eq!(repaired(&cluster, ALL[0]).await.groups[0].hidden.len(), 0);
+
+    start_all(&mut cluster, &ALL[..1]).await;
+    assert_eq!(values(&cluster, key).await, ["committed"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_that_only_the_bucket_knows_is_not_skipped_while_the_bucket_fails() {
     let mut cluster = Cluster::start_with(1, |config| {
         tiered(config);

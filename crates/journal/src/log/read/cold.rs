@@ -66,6 +66,15 @@ impl Seek {
         };
         position.unwrap_or(SEGMENT_HEADER_BYTES)
     }
+
+    /// The size of the segment's synced part, if the wanted entry follows it. The replay after a crash then needs only the
+    /// pages that recovery has just written.
+    fn skipped_synced_bytes(self, state: &LogState, first_index: LogIndex) -> u64 {
+        let is_unsynced = matches!(self, Self::Index(at) if at >= state.synced.next_index());
+        let synced = state.synced_growing.as_ref();
+        let skipped = synced.filter(|synced| is_unsynced && synced.first_index == first_index);
+        skipped.map_or(0, |synced| synced.len_bytes)
+    }
 }
 
 impl ColdRead {
@@ -95,6 +104,7 @@ impl ColdRead {
         }
         let index = segment.index.as_ref();
         let position = index.map(|index| seek.position_in(index));
+        let position = position.map(|at| at.max(seek.skipped_synced_bytes(state, first_index)));
         let walk = index
             .zip(position)
             .and_then(|(index, position)| index.walk_from(position));

@@ -133,3 +133,48 @@ fn under_load_a_partition_is_synced_once_per_pass_through_the_journal() {
         }
     });
 }
+
+#[test]
+fn a_late_checkpoint_that_frees_nothing_is_not_followed_by_one_of_all_groups() {
+    const PINNING: u64 = 200;
+    const QUIET: u64 = 50;
+    let vfs = disk();
+
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        let logs = unsynced_logs(&journal, PINNING).await;
+        // No sync frees the file that holds an uncommitted entry.
+        assert!(replicate(&logs[0], 1, 100).await);
+
+        let busy = create(&journal, GROUP).await;
+        let mut indexes = 0..;
+        let mut fill_to = async |used_files| {
+            while journal.metrics().used_journal_segments < used_files {
+                let index = indexes.next().unwrap();
+                assert!(replicate(&busy, index, 30_000).await);
+                applied(&busy, index);
+            }
+        };
+        fill_to(2).await;
+
+        let ids = (1..=QUIET).map(|nth| RaftGroupId(GROUP.0 + PINNING + nth));
+        for log in join_all(ids.map(|id| create(&journal, id))).await {
+            assert!(replicate(&log, 0, 100).await);
+            applied(&log, 0);
+        }
+        fill_to(3).await;
+        until(|| journal.metrics().unwritten_bytes < 1000).await;
+
+        // The periodic checkpoint becomes due while the first one syncs, and the journal falls behind.
+        vfs.set_stall(Duration::from_millis(100));
+        fill_to(6).await;
+        assert!(journal.metrics().checkpoint_is_running);
+        vfs.set_stall(Duration::from_secs(20));
+        tokio::time::sleep(INTERVAL).await;
+        vfs.set_stall(Duration::from_millis(100));
+
+        until(|| journal.metrics().used_journal_segments < 6).await;
+        let syncs = journal.metrics().checkpoint_syncs;
+        assert!(syncs < PINNING + QUIET, "{syncs}");
+    });
+}

@@ -1,6 +1,7 @@
 //! What a restart restores that is not the log itself.
 
 mod obsolete_journal;
+mod recent_states;
 mod resources;
 
 use std::path::{Path, PathBuf};
@@ -73,10 +74,8 @@ fn state_at_the_end(vfs: &SimVfs) -> (u64, PathBuf) {
         let mut rolled = false;
         while !rolled {
             append(&log, index, 1000).await.unwrap();
-            log.applied(id(index), &mut || {
-                rolled = true;
-                Bytes::from_static(b"state")
-            });
+            applied(&log, index);
+            rolled = log.growing_from() == log.high_watermark();
             index += 1;
         }
         journal.shutdown().await.unwrap();

@@ -10,6 +10,8 @@ use floe_record::{Entry, EntryBody};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AppliedLog {
     applied: Arc<Mutex<Vec<String>>>,
+    /// How many of them came from a snapshot.
+    restored: Arc<Mutex<usize>>,
 }
 
 impl AppliedLog {
@@ -19,6 +21,10 @@ impl AppliedLog {
 
     pub(crate) fn len(&self) -> usize {
         self.applied.lock().unwrap().len()
+    }
+
+    pub(crate) fn restored_count(&self) -> usize {
+        *self.restored.lock().unwrap()
     }
 
     pub(crate) fn has(&self, command: &str) -> bool {
@@ -50,6 +56,7 @@ impl StateMachine for AppliedLog {
         let text = String::from_utf8_lossy(state.unwrap_or_default()).into_owned();
         let lines = text.split('\n').filter(|line| !line.is_empty());
         *self.applied.lock().unwrap() = lines.map(str::to_owned).collect();
+        *self.restored.lock().unwrap() = self.len();
         Ok(())
     }
 }
