@@ -142,9 +142,14 @@ fn a_late_checkpoint_that_frees_nothing_is_not_followed_by_one_of_all_groups() {
 
     life(&vfs, async |env| {
         let journal = open(env).await;
-        let logs = unsynced_logs(&journal, PINNING).await;
-        // No sync frees the file that holds an uncommitted entry.
-        assert!(replicate(&logs[0], 1, 100).await);
+        let ids = (1..=PINNING).map(|nth| RaftGroupId(GROUP.0 + nth));
+        let logs = join_all(ids.map(|id| create(&journal, id))).await;
+        join_all(logs.iter().map(|log| replicate(log, 0, 100))).await;
+
+        // No sync frees the file that holds the first log's uncommitted entry.
+        for log in &logs[1..] {
+            applied(log, 0);
+        }
 
         let busy = create(&journal, GROUP).await;
         let mut indexes = 0..;
@@ -175,6 +180,6 @@ fn a_late_checkpoint_that_frees_nothing_is_not_followed_by_one_of_all_groups() {
 
         until(|| journal.metrics().used_journal_segments < 6).await;
         let syncs = journal.metrics().checkpoint_syncs;
-        assert!(syncs < PINNING + QUIET, "{syncs}");
+        assert!(syncs < PINNING + QUIET / 2, "{syncs}");
     });
 }
