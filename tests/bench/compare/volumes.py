@@ -22,7 +22,7 @@ from .clusters import NODES
 from .tools import ToolFailed
 
 MB_PER_S, WRITE_DELAY_MS = 30, 1
-# Kafka saturates this rate even with many partitions on a slow processor.
+# This rate is meant to be below the limit that a slow processor sets with many partitions.
 SLOW_MB_PER_S = 6
 SIZE_BYTES, SECTOR_BYTES = 12 << 30, 512
 # The page cache may absorb only some seconds of writes, so that the warm-up reaches the sustained rate. A slower volume gets less.

@@ -14,7 +14,7 @@ use floe_model::{LogId, Term};
 /// bounds how long the followers wait to learn of its last commit.
 pub(super) const STEADY_GAP: Duration = Duration::from_secs(2);
 /// The number of steady entries of records that precede a run. Ending a run costs about as much as one entry does in
-/// openraft, so partitions that mix records and commands lose less than a tenth.
+/// openraft, so partitions that mix records and commands lose little.
 const STREAK_ENTRIES: u32 = 3;
 
 /// Identifies a message among those that a replica has sent to openraft.
