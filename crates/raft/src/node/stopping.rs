@@ -71,7 +71,7 @@ impl RaftNode {
         self.close_all(true)
     }
 
-    /// Like [`shutdown`](Self::shutdown), but leaves the logs as a crash would.
+    /// Like [`shutdown`](Self::shutdown), but saves no final states.
     pub fn shutdown_at_once(&self) -> BoxFuture<'_, ()> {
         self.close_all(false)
     }
