@@ -455,7 +455,11 @@ impl VfsFile for SimFile {
         if evicts {
             file.evict(start..start + count);
         }
-        if file.cache(start..start + count) {
+        let is_miss = match self.mode.direct || self.mode.direct_sync {
+            true => file.is_uncached(start..start + count),
+            false => file.cache(start..start + count),
+        };
+        if is_miss {
             let latency = disk.read_latency;
             disk.read_time += latency;
         }

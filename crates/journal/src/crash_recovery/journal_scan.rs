@@ -95,7 +95,7 @@ pub(crate) fn list_files(
             HeaderReading::Unreadable if start.iter().all(|&byte| byte == 0) => None,
             HeaderReading::Unreadable => {
                 let mut whole = AlignedBuffer::default();
-                read_direct(vfs, &path, 0, &mut whole).map_err(io)?;
+                read_file(vfs, &path, 0, &mut whole).map_err(io)?;
                 match header_from_bundles(whole.as_slice(), node_uuid, scan_from_seq) {
                     Some((header, bundle_end)) => {
                         start = whole.as_slice()[..bundle_end].to_vec();
@@ -124,16 +124,20 @@ fn read_start(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads a whole journal file, with direct I/O if the file system supports it. The file was written
-/// with direct I/O, and reading it through the page cache is several times slower.
+/// Reads a whole journal file. Unreadable blocks within the first `obsolete_bytes` are returned as zeros.
 ///
-/// Unreadable blocks within the first `obsolete_bytes` are returned as zeros.
-pub(crate) fn read_direct(
+/// A file without such a part stays in the page cache, because its entries are read again to restore their groups. The
+/// others are read with direct I/O if the file system supports it, which is several times faster on a fast disk.
+pub(crate) fn read_file(
     vfs: &dyn Vfs,
     path: &Path,
     obsolete_bytes: u64,
     buffer: &mut AlignedBuffer,
 ) -> io::Result<()> {
+    if obsolete_bytes == 0 {
+        return read_into_aligned(vfs, path, OpenMode::READ, obsolete_bytes, buffer);
+    }
+
     let direct = OpenMode {
         direct_sync: true,
         ..OpenMode::READ

@@ -26,7 +26,7 @@ use crate::background::file_removal::leftover;
 use crate::background::image_file::image_path;
 use crate::crash_recovery::group::{GroupOptions, SlotFiles, recover_group, unsynced_files};
 use crate::crash_recovery::journal_scan::{
-    JournalFile, ListError, ScanItem, in_order, list_files, read_direct, scan_segment,
+    JournalFile, ListError, ScanItem, in_order, list_files, read_file, scan_segment,
 };
 use crate::crash_recovery::replay::{Locator, Replay};
 use crate::crash_recovery::segments::RecoveryMode;
@@ -358,7 +358,7 @@ fn read_segment(
     obsolete_bytes: u64,
     bytes: &mut AlignedBuffer,
 ) -> io::Result<()> {
-    read_direct(vfs, &file.path, obsolete_bytes, bytes)?;
+    read_file(vfs, &file.path, obsolete_bytes, bytes)?;
     if mode == RecoveryMode::ReadOnly {
         return Ok(());
     }

@@ -1,6 +1,7 @@
-//! A restart needs no free disk space, and only bounded memory.
+//! A restart needs no free disk space, and only bounded memory, and it reads the journal from the disk once.
 
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{CrashPlan, Env, Vfs as _};
@@ -110,6 +111,36 @@ fn the_entries_that_a_power_failure_took_from_the_segments_do_not_fill_the_memor
             });
         }
     }
+}
+
+#[test]
+fn the_entries_are_restored_from_what_the_scan_of_the_journal_has_read() {
+    const ENTRIES: u32 = 1000;
+    const READ_LATENCY: Duration = Duration::from_secs(1);
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        let log = create(&journal, GROUP).await;
+        for index in 0..u64::from(ENTRIES) {
+            append(&log, index, 10_000).await.unwrap();
+            applied(&log, index);
+        }
+    });
+
+    vfs.crash(CrashPlan::LoseUnsynced);
+    vfs.set_read_latency(READ_LATENCY);
+    life(&vfs, async |env| {
+        let began_at = env.clock.now();
+        let journal = open(env).await;
+        let took = env.clock.now() - began_at;
+
+        let last = journal.group(GROUP).unwrap().last_log_id();
+        assert_eq!(last, Some(id(u64::from(ENTRIES) - 1)));
+        assert!(
+            (READ_LATENCY..READ_LATENCY * ENTRIES / 4).contains(&took),
+            "{took:?}"
+        );
+    });
 }
 
 #[test]
