@@ -115,6 +115,10 @@ impl Counters {
         counter.fetch_add(count, Ordering::Relaxed);
     }
 
+    pub(crate) fn journal_bytes(&self) -> u64 {
+        self.journal_bytes_written.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn segment_bytes(&self) -> u64 {
         self.segment_bytes_written.load(Ordering::Relaxed)
     }

@@ -6,6 +6,7 @@
 //!
 //! A sync costs several disk operations however little it writes, so a checkpoint syncs only the groups that its
 //! [needs](CheckpointNeed) name. Under load, each group is therefore synced once per pass through the journal.
+//! A long checkpoint also writes images in between, so that a crash does not undo its progress.
 //!
 //! Invariants:
 //! - A journal segment is freed only when each of its entries is in a synced partition segment, has
@@ -41,6 +42,8 @@ const GROUPS_PER_STEP_MAX: usize = 64;
 /// Otherwise a step takes one more group for each this many. The groups of a step share the file system's transaction,
 /// which costs as many disk operations as their data.
 const DIRTY_GROUPS_PER_STEP_GROUP: usize = 500;
+/// An image within a checkpoint waits for this many journal bytes for each byte of the last one, which bounds their cost.
+const JOURNAL_BYTES_PER_IMAGE_BYTE: u64 = 32;
 
 /// What a checkpoint is needed for, which determines the groups that it syncs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +80,11 @@ pub(crate) struct Checkpointer {
     groups_per_step: usize,
     /// Whether the running checkpoint syncs groups in order to free the oldest journal segment.
     syncs_for_space: bool,
+    /// Whether the running checkpoint has freed a journal segment.
+    has_freed: bool,
+    /// What the journal had written when the running checkpoint began or wrote its last image.
+    journal_bytes_at_image: u64,
+    last_image_bytes: u64,
     new_group_dirs: bool,
     generation: u64,
     scan_from_seq: u64,
@@ -91,6 +99,9 @@ impl Checkpointer {
             running: None,
             groups_per_step: 1,
             syncs_for_space: false,
+            has_freed: false,
+            journal_bytes_at_image: 0,
+            last_image_bytes: 0,
             new_group_dirs: true,
             generation,
             scan_from_seq,
@@ -158,6 +169,8 @@ impl Checkpointer {
         let needed = self.dirty.values().filter(is_needed);
         self.running = Some(needed.map(|dirty| dirty.group.id).collect());
         self.groups_per_step = 1 + self.dirty.len() / DIRTY_GROUPS_PER_STEP_GROUP;
+        self.has_freed = false;
+        self.journal_bytes_at_image = node.counters.journal_bytes();
     }
 
     /// Syncs the recently written groups that have at least one chunk of unsynced bytes.
@@ -263,11 +276,15 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Performs one step of the running checkpoint. A step either syncs some Raft groups' files or, at the end,
-    /// writes the checkpoint file.
+    /// Performs one step of the running checkpoint. A step either syncs some Raft groups' files or writes an image.
     pub(crate) fn advance(&mut self, node: &Node) -> Result<Progress, IoFailure> {
         debug_assert!(self.running.is_some());
         if self.sync_new_dirs(node)? {
+            return Ok(Progress::Running);
+        }
+
+        if self.is_interim_image_due(node) {
+            self.save_image(node)?;
             return Ok(Progress::Running);
         }
 
@@ -280,22 +297,36 @@ impl Checkpointer {
         }
 
         rescue_stranded(node);
-        let scanned_from_seq = self.scan_from_seq;
-        self.finish(node)?;
+        self.save_image(node)?;
         self.running = None;
         Counters::add(&node.counters.checkpoints, 1);
 
         Ok(Progress::Ended {
-            has_freed: self.scan_from_seq > scanned_from_seq,
+            has_freed: self.has_freed,
             has_synced_for_space: self.syncs_for_space,
         })
     }
 
-    fn finish(&mut self, node: &Node) -> Result<(), IoFailure> {
+    /// Whether to save the progress of the running checkpoint. After a crash, the groups that it has synced would otherwise
+    /// be written again, and all groups would replay what they have applied since the previous checkpoint.
+    fn is_interim_image_due(&self, node: &Node) -> bool {
+        let has_more = self.running.as_ref().is_some_and(|ids| !ids.is_empty());
+        let written_bytes = node.counters.journal_bytes() - self.journal_bytes_at_image;
+        let interval_bytes = JOURNAL_BYTES_PER_IMAGE_BYTE * self.last_image_bytes;
+
+        has_more
+            && written_bytes >= interval_bytes.max(node.config.journal_segment_bytes)
+            && !node.health.is_disk_full()
+    }
+
+    /// Writes an image, and frees the journal segments that it makes obsolete.
+    fn save_image(&mut self, node: &Node) -> Result<(), IoFailure> {
+        self.journal_bytes_at_image = node.counters.journal_bytes();
         let (mut image, free_up_to) = self.image(node);
         let large_states = take_large_states(node, &mut image);
-        write_image(node, &image)?;
+        self.last_image_bytes = write_image(node, &image)?;
 
+        self.has_freed |= image.scan_from_seq > self.scan_from_seq;
         self.generation = image.generation;
         self.scan_from_seq = image.scan_from_seq;
         note_recorded(node, &image);

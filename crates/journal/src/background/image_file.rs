@@ -23,8 +23,8 @@ pub(crate) fn image_path(dir: &Path, generation: u64) -> PathBuf {
     dir.join(format!("ckpt.{}", generation & 1))
 }
 
-/// Durably writes `image`.
-pub(super) fn write_image(node: &Node, image: &CheckpointImage) -> Result<(), IoFailure> {
+/// Durably writes `image`, and returns its size in bytes.
+pub(super) fn write_image(node: &Node, image: &CheckpointImage) -> Result<u64, IoFailure> {
     let dir = &node.config.dir;
     let level = node.meta.now().level;
     let bytes = image.encode(level);
@@ -45,7 +45,7 @@ pub(super) fn write_image(node: &Node, image: &CheckpointImage) -> Result<(), Io
     if level >= Level::CHECKPOINT_RESERVE && !node.health.is_refusing() {
         reserve_room(node, size_bytes)?;
     }
-    Ok(())
+    Ok(size_bytes)
 }
 
 /// Gives both files room for an image of twice `size_bytes`, as far as the disk allows.

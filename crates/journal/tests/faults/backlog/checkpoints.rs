@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use floe_env::{CrashPlan, Env};
 use floe_journal::{Journal, JournalConfig, RaftGroupLog};
 use floe_model::{Level, LogIndex, NodeId, RaftGroupId};
 use futures::future::join_all;
 
-use crate::{GROUP, applied, config, create, disk, life, replicate, replicated_entry, until};
+use crate::{GROUP, applied, config, create, disk, id, life, replicate, replicated_entry, until};
 
 const INTERVAL: Duration = Duration::from_secs(30);
 const JOURNAL_BYTES: u64 = 16 << 20;
@@ -181,5 +182,50 @@ fn a_late_checkpoint_that_frees_nothing_is_not_followed_by_one_of_all_groups() {
         until(|| journal.metrics().used_journal_segments < 6).await;
         let syncs = journal.metrics().checkpoint_syncs;
         assert!(syncs < PINNING + QUIET / 2, "{syncs}");
+    });
+}
+
+#[test]
+fn a_crash_during_a_long_checkpoint_leaves_its_progress_and_recent_states() {
+    const LOGS: u64 = 200;
+    let state = || Bytes::from_static(b"state");
+    let vfs = disk();
+
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        let logs = unsynced_logs(&journal, LOGS).await;
+        let busy = create(&journal, GROUP).await;
+        let checkpoints = journal.metrics().checkpoints;
+
+        vfs.set_stall(Duration::from_millis(100));
+        until(|| journal.metrics().checkpoint_is_running).await;
+        for log in &logs {
+            log.keep_state(id(0), &state());
+        }
+
+        let enough_bytes = journal.metrics().journal_bytes_written + JOURNAL_BYTES / 12;
+        let mut indexes = 0..;
+        while journal.metrics().journal_bytes_written < enough_bytes {
+            let index = indexes.next().unwrap();
+            assert!(replicate(&busy, index, 30_000).await);
+            applied(&busy, index);
+        }
+
+        let syncs = journal.metrics().checkpoint_syncs;
+        until(|| journal.metrics().checkpoint_syncs > syncs + 2).await;
+        assert_eq!(journal.metrics().checkpoints, checkpoints);
+    });
+
+    vfs.crash(CrashPlan::LoseUnsynced);
+    vfs.set_stall(Duration::ZERO);
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        for nth in 1..=LOGS {
+            let log = journal.group(RaftGroupId(GROUP.0 + nth)).unwrap();
+            assert_eq!(log.latest_state(), Some((id(0), state())));
+
+            let read = log.read_entries(LogIndex(0)..LogIndex(1), 1);
+            assert_eq!(read.await.unwrap(), [replicated_entry(0, 100)]);
+        }
     });
 }
