@@ -223,6 +223,29 @@ mod tests {
     }
 
     #[test]
+    fn a_pause_of_the_process_counts_as_one_poll_without_progress() {
+        let since = Duration::from_secs(100);
+        let mark = ProgressMark {
+            progress: Progress {
+                epoch: LeaderEpoch::default(),
+                applied: 0,
+                caught_up: None,
+            },
+            since,
+            excused_at: since,
+            stuck: false,
+        };
+        let waited_after = |slept| {
+            let mut marks = BTreeMap::from([(RaftGroupId::METADATA, mark)]);
+            excuse_own_pause(&mut marks, slept);
+            (since + slept).saturating_sub(marks[&RaftGroupId::METADATA].since)
+        };
+
+        assert_eq!(waited_after(2 * POLL_INTERVAL), 2 * POLL_INTERVAL);
+        assert_eq!(waited_after(10 * STUCK_AFTER), POLL_INTERVAL);
+    }
+
+    #[test]
     fn a_full_journal_prolongs_a_saturation_but_begins_none() {
         let mut saturated = saturated_at(None, true, false, Duration::ZERO);
         let mut idle = None;

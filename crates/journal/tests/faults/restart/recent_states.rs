@@ -1,9 +1,11 @@
 //! A restart replays a partition from a recent state, whatever the size of that state.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
 use floe_env::{CrashPlan, Env, SimVfs, Vfs as _};
+use floe_journal::repair::{GapPolicy, LogPlan, inspect, repair_with};
 use floe_journal::{Journal, JournalConfig, RaftGroupLog};
 use floe_model::{Level, LogId, NodeId, Offset};
 
@@ -150,6 +152,35 @@ fn the_file_of_a_log_that_a_snapshot_has_replaced_is_ignored() {
 
     let state = state_after_restart(&vfs, Level::NEWEST);
     assert_eq!(state, Some((id(50), snapshot)));
+}
+
+#[test]
+fn a_repair_keeps_a_state_only_if_it_keeps_the_end_of_the_log() {
+    let segment = Path::new(FOLDER).join("00000000000000000000.log");
+    let dir = Path::new("/data");
+
+    for state_bytes in [SMALL_BYTES, LARGE_BYTES] {
+        for gaps in [GapPolicy::Anywhere, GapPolicy::default()] {
+            let vfs = disk();
+            stop_with_state(&vfs, Level::NEWEST, state_bytes);
+            assert!(vfs.flip_bit(&segment, 20 * VALUE_BYTES as u64, 1));
+
+            let mut keeps_end = false;
+            life(&vfs, async |env| {
+                let plan = LogPlan {
+                    gaps,
+                    ..LogPlan::default()
+                };
+                let damages = inspect(dir, env).await.unwrap().damages;
+                let given_up = repair_with(dir, env, damages, BTreeMap::from([(GROUP, plan)]));
+                keeps_end = given_up.await.unwrap()[0].lost_from.is_none();
+            });
+
+            assert_eq!(keeps_end, matches!(gaps, GapPolicy::Anywhere));
+            let expected = keeps_end.then(|| (id(39), state_after(39, state_bytes)));
+            assert_eq!(state_after_restart(&vfs, Level::NEWEST), expected);
+        }
+    }
 }
 
 #[test]
