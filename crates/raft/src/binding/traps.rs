@@ -103,6 +103,25 @@ async fn what_is_no_longer_in_memory_is_not_read_before_it_is_sent() {
     assert!(entries.into_iter().all(|entry| entry.into_entry().is_err()));
 }
 
+/// Openraft asks every log for its first entry at a start, and uses only the id.
+#[tokio::test]
+async fn a_start_reads_the_first_entry_only_if_it_is_not_applied() {
+    let (_journal, log) = reopened(&SimVfs::new(Rng::from_seed(1), 1 << 30)).await;
+    let mut store = LogStore::new(log);
+
+    let first = store.try_get_log_entries(0..=0).await.unwrap();
+    assert_eq!(first.iter().map(LogEntry::id).collect::<Vec<_>>(), [id(0)]);
+    assert!(first.iter().all(LogEntry::is_unread));
+
+    let journal = open(&sim_env(&SimVfs::new(Rng::from_seed(2), 1 << 30))).await;
+    let unapplied = create(&journal).await;
+    append(&unapplied, 0..1).await;
+    let mut store = LogStore::new(unapplied);
+
+    let mut first = store.try_get_log_entries(0..=0).await.unwrap();
+    assert_eq!(first.remove(0).into_entry().unwrap(), entry(0));
+}
+
 /// The replica stops, so that a healthy replica becomes leader and this one is replaced.
 #[tokio::test]
 async fn a_leader_that_cannot_read_what_a_follower_needs_ends() {

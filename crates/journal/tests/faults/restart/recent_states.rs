@@ -6,10 +6,13 @@ use std::path::Path;
 use bytes::Bytes;
 use floe_env::{CrashPlan, Env, SimVfs, Vfs as _};
 use floe_journal::repair::{GapPolicy, LogPlan, inspect, repair_with};
-use floe_journal::{Journal, JournalConfig, RaftGroupLog};
-use floe_model::{Level, LogId, NodeId, Offset};
+use floe_journal::{Journal, JournalConfig, LogKind, RaftGroupLog};
+use floe_model::{Level, LogId, LogIndex, NodeId, Offset};
 
-use crate::{GROUP, append, checkpoint, config_for_large_entries, create, disk, id, life, until};
+use crate::{
+    GROUP, append, checkpoint, config_for_large_entries, create, disk, id, life, replicated_entry,
+    until,
+};
 
 const SMALL_BYTES: usize = 100;
 const LARGE_BYTES: usize = 100_000;
@@ -152,6 +155,60 @@ fn the_file_of_a_log_that_a_snapshot_has_replaced_is_ignored() {
 
     let state = state_after_restart(&vfs, Level::NEWEST);
     assert_eq!(state, Some((id(50), snapshot)));
+}
+
+/// A restored log can repeat the terms and indexes of its predecessor with other records.
+#[test]
+fn a_log_does_not_inherit_the_file_of_its_deleted_predecessor() {
+    let vfs = disk();
+    stop_with_state(&vfs, Level::NEWEST, LARGE_BYTES);
+
+    life(&vfs, async |env| {
+        let journal = open(env, Level::NEWEST).await;
+        journal.delete_group(GROUP).await.unwrap();
+
+        let renewal = journal.renew_group(GROUP, LogKind::Data, Bytes::new());
+        let log = renewal.await.unwrap();
+        for index in 0..41 {
+            append(&log, index, 1).await.unwrap();
+            log.applied(id(index), &mut || state_after(index, SMALL_BYTES));
+        }
+    });
+    vfs.crash(CrashPlan::LoseUnsynced);
+
+    let state = state_after_restart(&vfs, Level::NEWEST);
+    assert!(state.is_none_or(|(_, bytes)| bytes.len() == SMALL_BYTES));
+}
+
+#[test]
+fn the_replay_of_unsynced_entries_reads_none_of_their_synced_predecessors() {
+    const SYNCED: u64 = 3;
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let journal = open(env, Level::NEWEST).await;
+        let log = create(&journal, GROUP).await;
+        for index in 0..SYNCED + 2 {
+            append(&log, index, 200).await.unwrap();
+            log.applied(id(index), &mut || state_after(index, SMALL_BYTES));
+            if index + 1 == SYNCED {
+                checkpoint(&journal, &log).await;
+            }
+        }
+    });
+    vfs.crash(CrashPlan::LoseUnsynced);
+
+    life(&vfs, async |env| {
+        let journal = open(env, Level::NEWEST).await;
+        let log = journal.group(GROUP).unwrap();
+
+        // A read that passed the first entry would fail now.
+        let segment = Path::new(FOLDER).join("00000000000000000000.log");
+        (100..300).for_each(|at| assert!(vfs.flip_bit(&segment, at, 1)));
+
+        let first = LogIndex(SYNCED);
+        let read = log.read_entries(first..first.next(), 1).await.unwrap();
+        assert_eq!(read, [replicated_entry(SYNCED, 200)]);
+    });
 }
 
 #[test]
