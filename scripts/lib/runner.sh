@@ -47,7 +47,7 @@ list_suites() {
   echo 'All suites need Rust and a C compiler. A need in parentheses is only for some tests, or to install missing tools.'
 }
 
-has_python() { python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
+has_python() { python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 14))' 2>/dev/null; }
 
 # Prints the needs of suite $1 that this machine does not meet.
 unmet_needs() {
@@ -99,8 +99,8 @@ open_full_run() {
 changes_plan() {
   local obstacle status=0
 
-  if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
-    obstacle='selecting tests needs Python 3.11 or later'
+  if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 14))' 2>/dev/null; then
+    obstacle='selecting tests needs Python 3.14 or later'
   elif [ ! -e .git ] || ! command -v git >/dev/null 2>&1; then
     obstacle='selecting tests needs a git checkout'
   else

@@ -286,7 +286,7 @@ planted_bugs() {
 
 # --- other tools ----------------------------------------------------------------------------
 
-PYTHON_ADVICE='install Python 3.11 or later with venv (Debian: apt install python3 python3-venv)'
+PYTHON_ADVICE='install Python 3.14 or later with venv'
 
 test_tools() {
   has_python || { echo "SKIPPED the tests of scripts/test and scripts/bench compare: $PYTHON_ADVICE"; return; }

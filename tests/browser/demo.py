@@ -45,7 +45,7 @@ class Demo:
         self.process.wait(LIMIT_S)
         return report
 
-    def __enter__(self) -> "Demo":
+    def __enter__(self) -> Demo:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:

@@ -77,7 +77,7 @@ class Dev(DevCluster):
             assert time.monotonic() < deadline
             time.sleep(0.1)
 
-    def __enter__(self) -> "Dev":
+    def __enter__(self) -> Dev:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:

@@ -77,10 +77,10 @@ class Type:
     def simple_name(self) -> str:
         return self.name.rpartition(".")[2]
 
-    def branch(self, name: str) -> "Type":
+    def branch(self, name: str) -> Type:
         return next(it for it in self.inner if it.name == name)
 
-    def rivals(self, branch: "Type") -> list["Type"]:
+    def rivals(self, branch: Type) -> list[Type]:
         return [it for it in self.inner if it is not branch and any({it.kind, branch.kind} <= kinds for kinds in LOOKALIKES)]
 
     def reachable(self, found: list["Type"]) -> list["Type"]:

@@ -2,12 +2,9 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 STOLEN_SHARE_MAX = 0.1
 ATTEMPTS = 3
-
-T = TypeVar("T")
 
 
 @dataclass
@@ -17,7 +14,7 @@ class Discards:
     discarded: int = 0
     abandoned: int = 0
 
-    def undisturbed(self, measure: Callable[[], tuple[T, float]], say: Callable[[str], None]) -> T | None:
+    def undisturbed[T](self, measure: Callable[[], tuple[T, float]], say: Callable[[str], None]) -> T | None:
         """Repeats `measure`, which returns its result and the stolen share of the CPU time."""
         for _ in range(ATTEMPTS):
             result, stolen = measure()

@@ -22,7 +22,7 @@ class Counters(NamedTuple):
 
 
 def build(directory: Path) -> Path:
-    check(shutil.which("go") is not None, "this drill needs Go (apt-get install golang)")
+    check(shutil.which("go") is not None, "this drill needs Go 1.27 or later")
     program = directory / "couriers"
     subprocess.run(["go", "build", "-o", program, Path(__file__).with_suffix(".go")], check=True, timeout=600)
     return program

@@ -7,13 +7,10 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from launcher.cluster import check
 
 MB = 1e6
-
-T = TypeVar("T")
 
 
 def say(text: str) -> None:
@@ -71,7 +68,7 @@ def percentile(values: Sequence[float], percent: float) -> float:
 
 
 @contextmanager
-def sampling(sample: Callable[[], T], pause_s: float) -> Iterator[list[T]]:
+def sampling[T](sample: Callable[[], T], pause_s: float) -> Iterator[list[T]]:
     """Fills the yielded list with samples from before, during and after the `with` block."""
     samples, ended = [sample()], threading.Event()
 

@@ -138,7 +138,7 @@ class KeyedTopic:
         return records
 
     @contextmanager
-    def watched(self, node: int, watchers: int, stalled: bool = False) -> Iterator["Watchers"]:
+    def watched(self, node: int, watchers: int, stalled: bool = False) -> Iterator[Watchers]:
         """Spreads the watchers evenly over the keys."""
         with self._running(self.cluster.address(node, "http"), f"-watchers={watchers}", f"-stalled={stalled}") as load:
             yield Watchers(load)
@@ -147,7 +147,7 @@ class KeyedTopic:
         return ",".join(self.cluster.address(node, "kafka") for node in self.cluster.nodes)
 
     @contextmanager
-    def _running(self, boot: str, *arguments: str) -> Iterator["subprocess.Popen[str]"]:
+    def _running(self, boot: str, *arguments: str) -> Iterator[subprocess.Popen[str]]:
         topic = [f"-boot={boot}", f"-topic={self.name}", f"-partitions={self.partitions}"]
         workload = [f"-keys={self.keys}", f"-size={self.value_bytes}", f"-random={self.is_random}"]
         command = [str(generator()), *topic, *workload, *arguments]
@@ -158,7 +158,7 @@ class KeyedTopic:
                 load.kill()
 
 
-def _result_of(load: "subprocess.Popen[str]") -> Any:
+def _result_of(load: subprocess.Popen[str]) -> Any:
     output, _ = load.communicate(timeout=LIMIT_S)
     check(load.returncode == 0, "the load generator failed")
     return json.loads(output)
@@ -167,7 +167,7 @@ def _result_of(load: "subprocess.Popen[str]") -> Any:
 class Watchers:
     """Watchers that have received their first event."""
 
-    def __init__(self, load: "subprocess.Popen[str]") -> None:
+    def __init__(self, load: subprocess.Popen[str]) -> None:
         self.load = load
         self._read()
 

@@ -8,7 +8,9 @@ import os
 import shutil
 from dataclasses import dataclass, field, replace
 
-CODECS = ("cramjam==2.14.0", "lz4==4.4.5", "python-snappy==0.7.3", "zstandard==0.25.0")
+# Several of these clients have no builds for newer versions of Python, and kafka-python 2.0.2 cannot be imported there.
+PYTHON = "python3.11"
+CODECS = ("cramjam==2.16.0", "lz4==4.4.5", "python-snappy==0.7.3", "zstandard==0.26.0")
 # Administration in these is another interface, which the drivers do not speak.
 ADMINISTRATION = frozenset({
     "list topics", "create topic", "create topic with configs", "describe topic", "describe configs", "alter configs",
@@ -69,7 +71,6 @@ def _client(layout, one, base):
         places = os.path.join(one.home(layout), "node_modules"), layout.cached("javascript", "node_modules")
         environment["NODE_PATH"] = ":".join(places)
     else:
-        # The jars come first, because the classes include a substitute for one of theirs.
         classpath = ":".join([os.path.join(one.home(layout), "*"), layout.cached("java", "classes")])
         command = tuple(classpath if word == layout.classpath() else word for word in command)
     return replace(
@@ -91,7 +92,9 @@ def install(run, layout, one):
 
 
 def _python(run, _layout, one, home):
-    run("python3", "-m", "venv", home)
+    if not shutil.which(PYTHON):
+        raise SystemExit(f"scripts/test-clients: {one.name} needs {PYTHON} with venv")
+    run(PYTHON, "-m", "venv", home)
     run(os.path.join(home, "bin", "pip"), "install", "-q", "--only-binary", ":all:", f"{one.base}=={one.version}", *CODECS)
 
 

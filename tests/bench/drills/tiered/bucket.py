@@ -25,7 +25,7 @@ LATEST, EARLIEST_LOCAL = -1, -4
 
 
 class Store:
-    def __init__(self, process: "subprocess.Popen[str]") -> None:
+    def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process = process
 
     def switch(self, state: str) -> None:
@@ -38,7 +38,7 @@ class Store:
 @contextmanager
 def s3_store(cluster: Cluster, niceness: int = 0) -> Iterator[Store]:
     """Runs store.go during the `with` block, and adds its settings to those of the cluster."""
-    check(shutil.which("go") is not None, "this drill needs Go (apt-get install golang)")
+    check(shutil.which("go") is not None, "this drill needs Go 1.27 or later")
     program, keys = cluster.directory / "store", cluster.directory / "keys"
     subprocess.run(["go", "build", "-o", program, Path(__file__).with_name("store.go")], check=True, timeout=600)
     keys.write_text("aws_access_key_id = drill\naws_secret_access_key = only-for-this-drill\n")
