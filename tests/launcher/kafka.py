@@ -9,7 +9,7 @@ from . import Unavailable
 
 POM = Path(__file__).with_name("pom.xml")
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
-JAVA_MIN = 17
+JAVA_MIN = 25
 LIMIT_S = 1200
 
 
@@ -25,7 +25,7 @@ def kafka_classpath(jars: Path, pom: Path = POM) -> str:
     stamp = jars / pom.name
     if not stamp.exists() or stamp.read_text() != pom.read_text():
         if not shutil.which("mvn"):
-            raise Unavailable("mvn is missing; install it: apt-get install maven")
+            raise Unavailable("mvn is missing; install Maven 3.10 or later")
         shutil.rmtree(jars, ignore_errors=True)
         command = ["mvn", "-q", "-B", "-f", str(pom), "dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
         done = subprocess.run(
@@ -38,7 +38,7 @@ def kafka_classpath(jars: Path, pom: Path = POM) -> str:
 
 
 def _need_java() -> None:
-    remedy = f"install Java {JAVA_MIN} or later: apt-get install default-jdk-headless"
+    remedy = f"install Java {JAVA_MIN} or later"
     if not shutil.which("java"):
         raise Unavailable(f"java is missing; {remedy}")
     said = subprocess.run(["java", "-version"], check=False, capture_output=True, text=True, timeout=60).stderr

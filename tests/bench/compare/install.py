@@ -11,8 +11,8 @@ from launcher import ROOT, Unavailable
 
 SOURCES = Path(__file__).parent
 REQUIREMENTS = ROOT / "tests" / "clients" / "python" / "requirements.txt"
-NATS_MODULE, NATS_VERSION = "github.com/nats-io/nats-server/v2", "2.15.3"
-REMEDIES = {"go": "install Go 1.26 or later", "cc": "install a C compiler: apt-get install build-essential"}
+NATS_MODULE, NATS_VERSION = "github.com/nats-io/nats-server/v2", "2.15.4"
+REMEDIES = {"go": "install Go 1.27 or later", "cc": "install GCC 16 or later"}
 LIMIT_S = 1200
 
 
@@ -47,12 +47,12 @@ def group_members(directory: Path) -> Path:
 
 def floor(directory: Path) -> Path:
     output = directory / "floor"
-    return _build("the floor", ["cc", "-O2", "-o", str(output), "floor.c"], SOURCES / "floor", output)
+    return _build("the floor", ["cc", "-std=c23", "-O2", "-o", str(output), "floor.c"], SOURCES / "floor", output)
 
 
 def relay(directory: Path) -> Path:
     output = directory / "relay"
-    return _build("the relay", ["cc", "-O2", "-pthread", "-o", str(output), "relay.c"], SOURCES / "relay", output)
+    return _build("the relay", ["cc", "-std=c23", "-O2", "-pthread", "-o", str(output), "relay.c"], SOURCES / "relay", output)
 
 
 def librdkafka(directory: Path) -> Path:

@@ -118,7 +118,7 @@ static void lead(int listener, const int *followers, int journal) {
     for (int i = 0; i < count && size < BUFFER_BYTES; i++) {
       int socket = ready[i].data.fd;
       if (socket == listener) {
-        watch(events, without_delay(accept(listener, NULL, NULL)));
+        watch(events, without_delay(accept(listener, nullptr, nullptr)));
         continue;
       }
       ssize_t received = read(socket, buffer + size, BUFFER_BYTES - size);
@@ -163,7 +163,7 @@ int main(int count, char **arguments) {
       return 0;
     }
     close(journal);
-    followers[node] = without_delay(accept(listener, NULL, NULL));
+    followers[node] = without_delay(accept(listener, nullptr, nullptr));
   }
   int journal = create_journal(directory, FOLLOWERS);
   printf("ready: %d %d %d\n", getpid(), ids[0], ids[1]);

@@ -14,7 +14,6 @@
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <pthread.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -66,7 +65,7 @@ static void *allocate(size_t bytes) {
 
 static void spawn(void *(*run)(void *), void *argument) {
   pthread_t thread;
-  if (pthread_create(&thread, NULL, run, argument)) errx(1, "cannot start a thread");
+  if (pthread_create(&thread, nullptr, run, argument)) errx(1, "cannot start a thread");
   pthread_detach(thread);
 }
 
@@ -119,14 +118,14 @@ static void *forward(void *argument) {
     bool may_read = is_open && direction->queued_bytes < queued_bytes_max;
     struct pollfd input = {.fd = may_read ? direction->from : -1, .events = POLLIN};
     struct timespec timeout = {wait_ns / NS_PER_S, wait_ns % NS_PER_S};
-    if (ppoll(&input, 1, &timeout, NULL) > 0) is_open = receive(direction);
+    if (ppoll(&input, 1, &timeout, nullptr) > 0) is_open = receive(direction);
   }
 
   shutdown(direction->to, SHUT_WR);
   close(direction->from);
   close(direction->to);
   free(direction);
-  return NULL;
+  return nullptr;
 }
 
 static void start_direction(int from, int to) {
@@ -147,7 +146,7 @@ static void *serve(void *argument) {
   struct sockaddr_in target = loopback(route->target_port);
 
   int near;
-  while ((near = accept(route->listener, NULL, NULL)) >= 0) {
+  while ((near = accept(route->listener, nullptr, nullptr)) >= 0) {
     int far = socket(AF_INET, SOCK_STREAM, 0);
     if (connect(far, (struct sockaddr *)&target, sizeof target) == 0) {
       start_direction(near, far);
@@ -170,10 +169,10 @@ static int listen_on(int port) {
 
 static void parse_options(int count, char **arguments) {
   const char *usage = "usage: relay [-flow-mb-per-s RATE] ROUND_TRIP_MS PORT:TARGET_PORT...";
-  const struct option options[] = {{"flow-mb-per-s", required_argument, NULL, 'f'}, {0}};
+  const struct option options[] = {{"flow-mb-per-s", required_argument, nullptr, 'f'}, {0}};
 
   int option;
-  while ((option = getopt_long_only(count, arguments, "", options, NULL)) != -1) {
+  while ((option = getopt_long_only(count, arguments, "", options, nullptr)) != -1) {
     if (option != 'f') errx(2, "%s", usage);
 
     char *end;
