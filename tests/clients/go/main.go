@@ -8,7 +8,7 @@ import (
 	"crypto/x509"
 	"os"
 	"runtime/debug"
-	"sort"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -307,7 +307,7 @@ func (d *driver) administer(r *request) (fields, error) {
 	case "create_topic":
 		configs := map[string]*string{}
 		for name, value := range r.Configs {
-			configs[name] = kadm.StringPtr(value)
+			configs[name] = new(value)
 		}
 		_, err := d.admin.CreateTopic(ctx, r.Partitions, r.Replication, configs, r.Topic)
 		return nil, err
@@ -329,7 +329,7 @@ func (d *driver) administer(r *request) (fields, error) {
 	case "alter_configs":
 		var changes []kadm.AlterConfig
 		for name, value := range r.Configs {
-			changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: name, Value: kadm.StringPtr(value)})
+			changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: name, Value: new(value)})
 		}
 		answer, err := d.admin.AlterTopicConfigs(ctx, changes, r.Topic)
 		if err != nil {
@@ -378,7 +378,7 @@ func (d *driver) describeTopic(ctx context.Context, r *request) (fields, error) 
 	topic := found[r.Topic]
 	parts := []fields{}
 	for _, part := range topic.Partitions.Sorted() {
-		sort.Slice(part.Replicas, func(a, b int) bool { return part.Replicas[a] < part.Replicas[b] })
+		slices.Sort(part.Replicas)
 		parts = append(parts, fields{"index": part.Partition, "leader": part.Leader, "replicas": part.Replicas})
 	}
 	return fields{"partitions": parts}, topic.Err

@@ -92,8 +92,7 @@ func event(f fields) { write(fields{"event": f}) }
 
 // code is Kafka's code of an error, or nil.
 func code(err error) any {
-	var known *kerr.Error
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[*kerr.Error](err); ok {
 		return known.Code
 	}
 	return nil

@@ -94,7 +94,7 @@ func runCouriers() {
 }
 
 func newFleet(couriers, groups int, goal time.Duration) *fleet {
-	f := &fleet{schedule: schedule{couriers: couriers, goal: goal}}
+	f := &fleet{couriers: couriers, goal: goal}
 	for range groups {
 		f.readers = append(f.readers, &positionReader{schedule: &f.schedule, nextSecond: make([]int32, couriers)})
 	}

@@ -59,10 +59,10 @@ func createTopic(counts *ledger) *kafkaTopic {
 func (t *kafkaTopic) create() error {
 	spec := kmsg.CreateTopicsRequestTopic{Topic: *topic, NumPartitions: int32(*partitions), ReplicationFactor: replicationFactor}
 	if *synced {
-		spec.Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "flush.messages", Value: kmsg.StringPtr("1")}}
+		spec.Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "flush.messages", Value: new("1")}}
 	}
 	if *indexed {
-		spec.Configs = append(spec.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: "key.index.enable", Value: kmsg.StringPtr("true")})
+		spec.Configs = append(spec.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: "key.index.enable", Value: new("true")})
 	}
 	request := kmsg.CreateTopicsRequest{TimeoutMillis: 60000, Topics: []kmsg.CreateTopicsRequestTopic{spec}}
 	response, err := request.RequestWith(context.Background(), t.admin)

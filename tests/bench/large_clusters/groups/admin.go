@@ -78,7 +78,7 @@ func (a admin) createTopic() (id [16]byte, err error) {
 		return id, kerr.ErrorForCode(code)
 	}
 
-	describe := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr(topic)}}}
+	describe := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new(topic)}}}
 	metadata, err := describe.RequestWith(context.Background(), a)
 	if err != nil {
 		return id, err

@@ -38,7 +38,7 @@ type member struct {
 }
 
 func startMember(g *group) *member {
-	m := &member{link: link{group: g}, offsets: map[int32]int64{}, stopping: make(chan struct{}), stopped: make(chan struct{})}
+	m := &member{group: g, offsets: map[int32]int64{}, stopping: make(chan struct{}), stopped: make(chan struct{})}
 	if *protocol == "classic" {
 		m.membership = newClassic(m)
 	} else {
