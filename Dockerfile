@@ -3,7 +3,7 @@
 # The steps are Python programs and not shell scripts, because those would fail in a checkout with Windows line endings.
 
 # A Debian or Ubuntu image with Rust, a C compiler, Python 3 and ca-certificates. It also supplies the image's C library.
-ARG RUST_IMAGE=docker.io/library/rust:1.95-bookworm
+ARG RUST_IMAGE=docker.io/library/rust:1.100-bookworm
 
 FROM ${RUST_IMAGE} AS skeleton
 WORKDIR /floe

@@ -16,7 +16,7 @@ concurrency:
 
 env:
   # The version is fixed, because each new Clippy has new warnings.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.0
 
 jobs:
   linux:
@@ -26,13 +26,16 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - uses: actions/cache@v5
         with:
           path: |
             ~/.cargo/registry
             ~/.cache/floe-ci
-          key: ci-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          key: ci-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.python-version') }}
       # Power cuts and the tests that mount disks need root, and AppArmor denies other users the namespaces for network faults.
       - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" FLOE_TEST_REQUIRE_FAULTS=1 .ci/run
       # The cache is saved without root.

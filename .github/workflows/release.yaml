@@ -9,7 +9,7 @@ permissions:
   contents: read
 
 env:
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.0
 
 jobs:
   test:
@@ -25,6 +25,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: scripts/release check "$GITHUB_REF_NAME"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
       - run: scripts/release build
@@ -50,6 +53,9 @@ jobs:
         with:
           path: target/dist
           merge-multiple: true
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: scripts/release checksums
       # A push can be repeated after a failure, unlike the creation of a release, so it comes first.
       - if: vars.IMAGE_REPOSITORY != ''

@@ -5,7 +5,7 @@ need() {
   command -v "$1" >/dev/null 2>&1 || { echo "$0: '$1' is missing; install $2" >&2; exit 1; }
 }
 need_compilers() {
-  need cargo "Rust (rustup.rs), 1.90 or later"
+  need cargo "Rust (rustup.rs), 1.100 or later"
   need cc "a C compiler (Debian: apt install build-essential; macOS: xcode-select --install)"
 }
 
