@@ -41,7 +41,7 @@ def main(arguments: list[str]) -> None:
         kafka_classpath(MIRROR_MAKER_JARS, MIRROR_MAKER_POM)
     if needs_flink:
         source = Path(__file__).with_name("FlinkSums.java")
-        subprocess.run(["javac", "-nowarn", "-proc:none", "-cp", FLINK_CLASSPATH, "-d", CACHE / "flink", source], check=True, timeout=LIMIT_S)
+        subprocess.run(["javac", "--release", "25", "-nowarn", "-proc:none", "-cp", FLINK_CLASSPATH, "-d", CACHE / "flink", source], check=True, timeout=LIMIT_S)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,8 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
-    <flink.version>1.20.1</flink.version>
+    <!-- The Kafka connector has no release for Flink 2.3 yet. -->
+    <flink.version>2.2.1</flink.version>
   </properties>
   <dependencies>
     <dependency>
@@ -27,7 +28,7 @@
     <dependency>
       <groupId>org.apache.flink</groupId>
       <artifactId>flink-connector-kafka</artifactId>
-      <version>3.4.0-1.20</version>
+      <version>5.0.0-2.2</version>
     </dependency>
   </dependencies>
 </project>

@@ -35,6 +35,7 @@ SYSTEM = {
 TRIES, RETRY_S = 3, 20
 # Of one command, where two others use the machine.
 LIMIT_S = 2700
+# This matches the version of slf4j-api that Kafka uses.
 JAVA_LOGGER = "org.slf4j:slf4j-simple:1.7.36"
 AFTER = {
     "java-logging": ("java",), "flink": ("java", "java-logging"),
@@ -226,7 +227,7 @@ class Installation:
             "dependency:copy-dependencies", f"-DoutputDirectory={jars}",
         )
         sources = glob.glob(self.layout.source(name, "*.java"))
-        self.command("javac", "-nowarn", "-cp", os.path.join(jars, "*"), "-d", classes, *sources, *more_sources)
+        self.command("javac", "--release", "25", "-nowarn", "-cp", os.path.join(jars, "*"), "-d", classes, *sources, *more_sources)
 
     def _go(self):
         self.command(go_command(), "build", "-o", self.layout.cached("go", "franz-go"), ".", cwd=self.layout.source("go"))

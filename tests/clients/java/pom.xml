@@ -37,8 +37,7 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-file</artifactId>
-      <!-- Version 4.4.0 could not be resolved. AppInfoParser.java adapts this one to the newer runtime. -->
-      <version>4.3.1</version>
+      <version>${kafka.version}</version>
     </dependency>
   </dependencies>
 </project>

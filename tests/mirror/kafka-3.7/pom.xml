@@ -17,6 +17,7 @@
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
+      <!-- This matches the version of slf4j-api that Kafka uses. -->
       <version>1.7.36</version>
     </dependency>
     <dependency>
