@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 import time
 import unittest
+import urllib.error
 import urllib.request
 import uuid
 from collections.abc import Sequence
@@ -16,7 +17,6 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 import jwt
-from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from deploy.tools import run
 from launcher import floe_binary, free_base_port
 from launcher.cluster import Cluster, check, until
@@ -44,6 +44,9 @@ def bearer(token: str) -> dict[str, str]:
 def is_served(url: str) -> bool:
     try:
         urllib.request.urlopen(url, timeout=LIMIT_S).close()
+    except urllib.error.HTTPError as refusal:
+        refusal.close()
+        return False
     except OSError:
         return False
     return True
@@ -72,7 +75,7 @@ class Backend:
 
     def __init__(self, directory: Path, *options: str) -> None:
         run(floe_binary(), "apps", "init", "--config", directory / "apps.toml", *options)
-        self.key = load_pem_private_key((directory / "signing.pem").read_bytes(), None)
+        self.key = jwt.Key.load((directory / "signing.pem").read_bytes(), "ES256")
 
     def token(self, *grants: Grant, lifetime_s: int = 900, **claims: object) -> str:
         """Each token has a new user, unless `sub` is given."""

@@ -59,7 +59,7 @@ class Guide(unittest.TestCase):
 
         environment = dict.fromkeys(["HOME", "TMPDIR", "SPARK_CONF_DIR"], str(self.directory))
         environment |= {"PATH": f"{self.directory}:{os.environ['PATH']}", "FLOE_SERVER": address(BASE_PORT, 1, "client")}
-        environment |= {"PIP_NO_INDEX": "1", "SPARK_LOCAL_IP": "127.0.0.1"}
+        environment |= {"PIP_NO_INDEX": "1", "SPARK_LOCAL_IP": "127.0.0.1", "JAVA_HOME": os.environ["FLOE_APPS_SPARK_JAVA"]}
         self.shell = ["env", "-C", str(self.directory), *(f"{name}={value}" for name, value in environment.items()), "bash", "-euo", "pipefail", "-c"]
 
     def next_command(self, part: str) -> list[str]:

@@ -6,6 +6,7 @@ import socket
 import struct
 import subprocess
 import time
+import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -89,6 +90,9 @@ class Cluster:
         check(self.nodes[node].poll() is None, f"node {node} has exited")
         try:
             self.http(node, "readyz")
+        except urllib.error.HTTPError as refusal:
+            refusal.close()
+            return False
         except OSError:
             return False
         return True
