@@ -41,7 +41,7 @@ JAVA_OPTIONS = "-Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
 # Maven has Kafka's jars, but not the scripts that start these classes.
 SCRIPTS = {
     "connect-mirror-maker": "org.apache.kafka.connect.mirror.MirrorMaker",
-    "kafka-configs": "kafka.admin.ConfigCommand",
+    "kafka-configs": "org.apache.kafka.tools.ConfigCommand",
 }
 # The partition count and the settings of the topics that are copied in both directions.
 TOPICS = {
