@@ -37,7 +37,6 @@ use crate::commands::{
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs the command that the process's arguments name.
-#[must_use]
 pub fn main() -> ExitCode {
     let words = arguments::without_repeated_name(std::env::args_os());
     let tree = help::command_tree();

@@ -102,7 +102,8 @@ impl Nodes {
             source,
         })?;
         let addr = |port: &ReservedPort| port.addr().to_string();
-        let nodes = ports.chunks_exact(4).zip(1..).map(|(own, id)| Node {
+        let (node_ports, _) = ports.as_chunks::<4>();
+        let nodes = node_ports.iter().zip(1..).map(|(own, id)| Node {
             id,
             client_addr: addr(&own[0]),
             peer_addr: addr(&own[1]),

@@ -33,7 +33,7 @@ impl SummaryMemory {
         let less = |free_bytes: usize| free_bytes.checked_sub(bytes);
         let taken = self
             .free_bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, less);
         taken.is_ok()
     }
 

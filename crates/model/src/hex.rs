@@ -21,7 +21,7 @@ pub fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     }
 
     let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+    for (byte, pair) in bytes.iter_mut().zip(digits.as_chunks::<2>().0) {
         *byte = byte_of(pair)?;
     }
     Some(bytes)

@@ -71,12 +71,15 @@ pub fn read_gap(batch: &StampedBatch) -> Option<LostMarkers> {
     Some(match &payload[..] {
         [NO_MARKER] => LostMarkers::None,
         [KNOWN, listed @ ..] => {
-            let decode = |mut fields: &[u8]| UncommittedTransaction {
-                producer_id: ProducerId(fields.get_i64()),
-                first_offset: Offset(fields.get_i64()),
-                marker_offset: Offset(fields.get_i64()),
+            let decode = |fields: &[u8; 24]| {
+                let mut fields = &fields[..];
+                UncommittedTransaction {
+                    producer_id: ProducerId(fields.get_i64()),
+                    first_offset: Offset(fields.get_i64()),
+                    marker_offset: Offset(fields.get_i64()),
+                }
             };
-            LostMarkers::Known(listed.chunks_exact(24).map(decode).collect())
+            LostMarkers::Known(listed.as_chunks().0.iter().map(decode).collect())
         }
         _ => LostMarkers::Unknown,
     })

@@ -93,7 +93,7 @@ impl PlannedTopics {
         for setting in settings {
             let own = match edits.and_then(|edits| edits.get(&setting.name)) {
                 Some(edit) => edit.clone(),
-                None => Some(setting.value).filter(|_| !setting.is_default),
+                None => (!setting.is_default).then_some(setting.value),
             };
             let follows = !is_protected || setting.name == "max.message.bytes";
             let default = self.new_default(&setting.name).filter(|_| follows);

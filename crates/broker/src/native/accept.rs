@@ -34,7 +34,6 @@ pub async fn bind_client_port(
 
 /// Returns the connections of all `ports`, each with its listener. A busy port does not starve the others. An error
 /// affects only one connection, and the ports are closed when the stream is dropped.
-#[must_use]
 pub fn accept_all(
     ports: Vec<BoundPort>,
 ) -> BoxStream<'static, (ListenerId, io::Result<Connection>)> {

@@ -292,7 +292,7 @@ fn read_password(path: &Path) -> Result<Password, CommandError> {
     })?;
     warn_if_open(path);
     let clean = credential_in(&bytes);
-    for end in [b'\n', b'\r'] {
+    for end in *b"\n\r" {
         if bytes.last() == Some(&end) {
             bytes.pop();
         }

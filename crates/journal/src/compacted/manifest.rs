@@ -179,29 +179,30 @@ impl Manifest {
         if Some(segments.len()) != segment_count.checked_mul(SEGMENT_BYTES) {
             return None;
         }
-        let passes = passes
-            .chunks_exact(PASS_BYTES)
-            .map(|mut pass| FinishedPass {
-                clean_before: Offset(pass.get_i64_le()),
-                finished_at_ms: pass.get_i64_le(),
-            });
+
         Some(Self {
             coverage: Coverage {
                 first_offset,
                 end,
                 clean_before,
                 unfiltered_from,
-                passes: passes.collect(),
+                passes: passes.as_chunks().0.iter().map(read_pass).collect(),
             },
-            segments: segments
-                .chunks_exact(SEGMENT_BYTES)
-                .map(read_segment)
-                .collect(),
+            segments: segments.as_chunks().0.iter().map(read_segment).collect(),
         })
     }
 }
 
-fn read_segment(mut fields: &[u8]) -> SegmentSummary {
+fn read_pass(fields: &[u8; PASS_BYTES]) -> FinishedPass {
+    let mut fields = &fields[..];
+    FinishedPass {
+        clean_before: Offset(fields.get_i64_le()),
+        finished_at_ms: fields.get_i64_le(),
+    }
+}
+
+fn read_segment(fields: &[u8; SEGMENT_BYTES]) -> SegmentSummary {
+    let mut fields = &fields[..];
     SegmentSummary {
         id: fields.get_u64_le(),
         base_offset: Offset(fields.get_i64_le()),

@@ -123,7 +123,8 @@ impl SegmentFile {
             return Err(damage());
         }
         let (mut blocks, mut end) = (Vec::new(), 0);
-        for mut entry in index.chunks_exact(INDEX_ENTRY_BYTES as usize) {
+        for entry in index.as_chunks::<{ INDEX_ENTRY_BYTES as usize }>().0 {
+            let mut entry = &entry[..];
             let block = Block {
                 next_offset: Offset(entry.get_i64_le()),
                 max_timestamp_ms: entry.get_i64_le(),

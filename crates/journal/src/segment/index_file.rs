@@ -108,7 +108,8 @@ pub(crate) fn decode_summary(
     if crc32c::crc32c(&bytes[..crc_at]).to_le_bytes() != stated {
         return None;
     }
-    let pairs = bytes[FIXED_BYTES..crc_at].chunks_exact(TERM_BYTES);
+    let (pairs, _) = bytes[FIXED_BYTES..crc_at].as_chunks::<TERM_BYTES>();
+    let pairs = pairs.iter().map(|pair| &pair[..]);
     let terms = pairs.map(|mut pair| (LogIndex(pair.get_u64_le()), Term(pair.get_u64_le())));
 
     let points_at = crc_at + 4;
@@ -143,9 +144,8 @@ pub(crate) fn decode_points(group: RaftGroupId, bytes: &[u8]) -> Option<SparseIn
     if crc32c::crc32c(points).to_le_bytes() != stated {
         return None;
     }
-    let points = points
-        .chunks_exact(POINT_BYTES)
-        .map(|mut point| IndexPoint::read(&mut point));
+    let (points, _) = points.as_chunks::<POINT_BYTES>();
+    let points = points.iter().map(|point| IndexPoint::read(&mut &point[..]));
     SparseIndex::from_points(points.collect::<Option<_>>()?)
 }
 

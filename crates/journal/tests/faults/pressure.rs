@@ -234,7 +234,7 @@ fn a_journal_without_room_tries_again_only_now_and_then() {
         vfs.set_capacity(CAPACITY_BYTES - available + (20 << 10));
         // Never applied: no checkpoint lets them go.
         let filling = async {
-            for index in 0.. {
+            for index in 0..u64::MAX {
                 append(&log, index, 1000).await.unwrap();
             }
         };

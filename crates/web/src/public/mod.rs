@@ -166,7 +166,7 @@ async fn accept<H: PublicHandler>(
 ) {
     let mut connections = JoinSet::new();
     let accepting = async {
-        for number in 1_u64.. {
+        for number in 1..u64::MAX {
             let accepted = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {

@@ -122,7 +122,7 @@ async fn extend_backlog(workload: &Workload, client: &Client) {
 
 async fn change_metadata(workload: &Workload, client: &Client) {
     // Every request has a new value, so that none can succeed without a commit.
-    for retention_bytes in 1_u64 << 40.. {
+    for retention_bytes in 1 << 40..u64::MAX {
         let request = client.admin().alter_topic(BACKLOG_TOPIC);
         let request = request.config("retention.bytes", retention_bytes.to_string());
         match request.send().await {

@@ -52,7 +52,7 @@ impl Run {
     /// One record after the other, each consumed by all but `stuck`.
     async fn work(&self, stuck: &[Follower]) {
         let process = self.book.new_process();
-        for place in 0.. {
+        for place in 0..i64::MAX {
             let (value, offset) = (u64::try_from(place).unwrap(), Offset(place));
             let sent = |offset| {
                 Action::Send(vec![SentValue {

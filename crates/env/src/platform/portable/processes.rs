@@ -53,7 +53,7 @@ impl Processes for Portable {
     fn usage(&self, process_id: u32) -> Option<ProcessUsage> {
         let id = Pid::from_u32(process_id);
         let details = ProcessRefreshKind::nothing().with_cpu().with_memory();
-        let system = snapshot(ProcessesToUpdate::Some(&[id]), details);
+        let system = snapshot(ProcessesToUpdate::Some(&[id]), details)?;
         let process = system.process(id)?;
 
         Some(ProcessUsage {
@@ -64,7 +64,10 @@ impl Processes for Portable {
     }
 
     fn list(&self) -> Vec<Parentage> {
-        let system = snapshot(ProcessesToUpdate::All, ProcessRefreshKind::nothing());
+        let Some(system) = snapshot(ProcessesToUpdate::All, ProcessRefreshKind::nothing()) else {
+            return Vec::new();
+        };
+
         let parentage = |process: &sysinfo::Process| {
             Some(Parentage {
                 id: process.pid().as_u32(),
@@ -76,8 +79,9 @@ impl Processes for Portable {
     }
 }
 
-fn snapshot(processes: ProcessesToUpdate<'_>, details: ProcessRefreshKind) -> System {
-    let mut system = System::new();
+/// `None` on a system whose processes cannot be inspected.
+fn snapshot(processes: ProcessesToUpdate<'_>, details: ProcessRefreshKind) -> Option<System> {
+    let mut system = System::new().ok()?;
     system.refresh_processes_specifics(processes, false, details.without_tasks());
-    system
+    Some(system)
 }

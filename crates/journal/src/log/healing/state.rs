@@ -5,7 +5,7 @@
 //!
 //! Invariant: the log start moves to a peer's snapshot only after the compacted segments reach that snapshot.
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use floe_model::{LogId, LogIndex, NodeId};
 use floe_record::Entry;
 
@@ -206,9 +206,9 @@ impl Healer<'_> {
     /// The indexes of the usable state files of `peer`, ascending.
     async fn states_of(&mut self, peer: NodeId) -> Vec<LogIndex> {
         let listed = self.fetch(peer, Want::States).await.unwrap_or_default();
-        let fields = listed.chunks_exact(8);
+        let fields = listed.as_chunks().0.iter();
         fields
-            .map(|mut index| LogIndex(index.get_u64_le()))
+            .map(|index| LogIndex(u64::from_le_bytes(*index)))
             .collect()
     }
 

@@ -107,7 +107,8 @@ fn encode(marks: &RepairMarks) -> Vec<u8> {
 fn decode(bytes: &[u8]) -> Option<RepairMarks> {
     let (checked, crc) = bytes.split_last_chunk()?;
     let listed = checked.strip_prefix(HEADER)?;
-    let mark = |mut fields: &[u8]| {
+    let mark = |fields: &[u8; MARK_BYTES]| {
+        let mut fields = &fields[..];
         let (group, term) = (RaftGroupId(fields.get_u64_le()), Term(fields.get_u64_le()));
         let flags = fields.get_u8();
         let end = LogId {
@@ -123,7 +124,7 @@ fn decode(bytes: &[u8]) -> Option<RepairMarks> {
         (group, mark)
     };
     let is_intact = crc32c::crc32c(checked) == u32::from_le_bytes(*crc);
-    is_intact.then(|| listed.chunks_exact(MARK_BYTES).map(mark).collect())
+    is_intact.then(|| listed.as_chunks().0.iter().map(mark).collect())
 }
 
 #[cfg(test)]

@@ -67,7 +67,9 @@ async fn throttled_fetches_are_repeated_after_their_pause_and_old_records_get_ti
     let fetches = fetches.lock().clone();
     assert!(
         fetches
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .all(|it| it[1].0 >= it[0].0 + THROTTLE),
         "{fetches:?}"
     );
