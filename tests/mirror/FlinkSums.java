@@ -47,7 +47,7 @@ public final class FlinkSums {
         .map(number -> number + " " + number)
         .keyBy(pair -> 0)
         .reduce((before, pair) -> pair.split(" ")[0] + " " + (sumOf(before) + sumOf(pair))).uid("sum")
-        .sinkTo(sink).uid("sums");
+        .sinkTo(sink).uid(fields.get("sink_uid").asText());
     JobClient job = flink.executeAsync();
     var result = job.getJobExecutionResult();
     while (!protocol.leaveWanted()) {

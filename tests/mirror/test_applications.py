@@ -41,8 +41,15 @@ class Flink(ProcessorTest):
         settings = {**flink.SETTINGS, "execution.checkpointing.dir": (self.directory / "checkpoints").as_uri(), "rest.bind-port": f"{FIRST_PORT + 10}-{FIRST_PORT + 19}"}
         if restored:
             settings["execution.state-recovery.path"] = restored
+
+        sink_uid = "sums"
+        if restored and self.guarantee == "EXACTLY_ONCE":
+            sink_uid = "sums-on-floe"
+            settings["execution.state-recovery.ignore-unclaimed-state"] = "true"
+
         job = self.start_driver("flink-floe" if restored else "flink-kafka", (*flink.JAVA, "-cp", f"{FLINK_CLASSPATH}:{LOGGER}", "FlinkSums"), site)
-        job.start("sum", input=self.input, output=self.output, guarantee=self.guarantee, settings=settings, savepoints=(self.directory / "savepoints").as_uri())
+        savepoints = (self.directory / "savepoints").as_uri()
+        job.start("sum", input=self.input, output=self.output, guarantee=self.guarantee, sink_uid=sink_uid, settings=settings, savepoints=savepoints)
         return job
 
     def sums(self, site: MirrorSite) -> list[bytes | None]:
@@ -81,14 +88,14 @@ class Flink(ProcessorTest):
         self.assertEqual(sums.count(expected[499]), 1)
 
     def test_an_exactly_once_job_resumes_from_a_savepoint(self) -> None:
-        """The restored sink commits the savepoint's transactions again. Floe does not know them, so Flink restarts the job once for each."""
+        """The sink gets a new uid, or it would commit the savepoint's transactions again, which only Kafka knows."""
         self.prepare("savepoint-", "EXACTLY_ONCE")
         job = self.start_job(self.kafka)
         self.await_sums(job, self.kafka, 500)
         savepoint = job.leave()["savepoint"]
         job.kill()
         expected = self.resume_on_floe(savepoint)
-        print(f"\n  restarts on Floe: {(self.logs / 'flink-floe.log').read_text().count('from state RUNNING to RESTARTING')}", end=" ", flush=True)
+        self.assertNotIn("from state RUNNING to RESTARTING", (self.logs / "flink-floe.log").read_text())
         self.assert_same(self.sums(self.floe.site), expected, self.output)
 
 
