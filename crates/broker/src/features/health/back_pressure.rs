@@ -54,23 +54,32 @@ impl BackPressure {
     }
 }
 
-/// Tracks in which of the latest samples the disk was saturated by entries that are written twice.
+/// Tracks in which of the latest samples the disk was saturated by small entries, which are written twice.
 #[derive(Default)]
 pub(super) struct DoubleWrites {
     journal_bytes: u64,
+    journal_frames: u64,
     once_bytes: u64,
     window: Window,
 }
 
 impl DoubleWrites {
+    /// A partition's first large entries are written twice too, but that ends by itself, and larger ones would not help.
+    const SMALL_BYTES_MAX: u64 = 64 << 10;
+
     /// Records one sample, and returns whether such entries keep limiting the node.
     pub(super) fn sample(&mut self, totals: &JournalMetrics, is_saturated: bool) -> bool {
         let journal_bytes = totals.journal_bytes_written - self.journal_bytes;
+        let journal_frames = totals.frames_written - self.journal_frames;
         let once_bytes = totals.bytes_written_once - self.once_bytes;
         self.journal_bytes = totals.journal_bytes_written;
+        self.journal_frames = totals.frames_written;
         self.once_bytes = totals.bytes_written_once;
 
-        self.window.push(is_saturated && journal_bytes > once_bytes)
+        let are_small = journal_bytes < journal_frames * Self::SMALL_BYTES_MAX;
+        let are_written_twice = journal_bytes > once_bytes;
+        let is_limited = is_saturated && are_small && are_written_twice;
+        self.window.push(is_limited)
     }
 }
 
@@ -96,19 +105,21 @@ mod tests {
 
     #[test]
     fn only_small_entries_that_keep_a_disk_saturated_count_as_double_writes() {
-        let reported_after = |journal_bytes, once_bytes, is_saturated| {
+        let reported_after = |entries: u64, entry_bytes: u64, once_bytes, is_saturated| {
             let mut writes = DoubleWrites::default();
             let mut totals = JournalMetrics::default();
             (1..100).find(|_| {
-                totals.journal_bytes_written += journal_bytes;
+                totals.journal_bytes_written += entries * entry_bytes;
+                totals.frames_written += entries;
                 totals.bytes_written_once += once_bytes;
                 writes.sample(&totals, is_saturated)
             })
         };
 
-        assert_eq!(reported_after(14 << 20, 1 << 20, true), Some(8));
-        assert_eq!(reported_after(1 << 20, 28 << 20, true), None);
-        assert_eq!(reported_after(14 << 20, 0, false), None);
+        assert_eq!(reported_after(900, 15 << 10, 1 << 20, true), Some(8));
+        assert_eq!(reported_after(60, 15 << 10, 28 << 20, true), None);
+        assert_eq!(reported_after(900, 15 << 10, 0, false), None);
+        assert_eq!(reported_after(28, 500 << 10, 0, true), None);
     }
 
     fn sustained(waits_s: &[f64]) -> bool {
