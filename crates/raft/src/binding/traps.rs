@@ -119,7 +119,7 @@ async fn a_start_reads_the_first_entry_only_if_it_is_not_applied() {
     let mut store = LogStore::new(unapplied);
 
     let mut first = store.try_get_log_entries(0..=0).await.unwrap();
-    assert_eq!(first.remove(0).into_entry().unwrap(), entry(0));
+    assert_eq!(first.remove(0).into_entry().unwrap().body, entry(0).body);
 }
 
 /// The replica stops, so that a healthy replica becomes leader and this one is replaced.

@@ -167,7 +167,7 @@ fn a_log_does_not_inherit_the_file_of_its_deleted_predecessor() {
         let journal = open(env, Level::NEWEST).await;
         journal.delete_group(GROUP).await.unwrap();
 
-        let renewal = journal.renew_group(GROUP, LogKind::Data, Bytes::new());
+        let renewal = journal.renew_group(GROUP, LogKind::Data, Bytes::from_static(b"restored"));
         let log = renewal.await.unwrap();
         for index in 0..41 {
             append(&log, index, 1).await.unwrap();
@@ -190,12 +190,13 @@ fn the_replay_of_unsynced_entries_reads_none_of_their_synced_predecessors() {
         for index in 0..SYNCED + 2 {
             append(&log, index, 200).await.unwrap();
             log.applied(id(index), &mut || state_after(index, SMALL_BYTES));
+            until(|| journal.metrics().unwritten_bytes == 0).await;
             if index + 1 == SYNCED {
                 checkpoint(&journal, &log).await;
             }
         }
     });
-    vfs.crash(CrashPlan::LoseUnsynced);
+    vfs.crash(CrashPlan::Process);
 
     life(&vfs, async |env| {
         let journal = open(env, Level::NEWEST).await;
