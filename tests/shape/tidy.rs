@@ -12,6 +12,7 @@ const ROOT_ENTRIES: &[&str] = &[
     ".gitattributes",
     ".github",
     ".gitignore",
+    ".python-version",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",

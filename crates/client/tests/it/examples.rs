@@ -30,9 +30,11 @@ async fn check(source: &Path, server: &str) {
     let (_, rest) = text.split_once("//! ```text\n").unwrap();
     let (shown, _) = rest.split_once("//! ```").unwrap();
 
+    // The depth of a test's binary below the profile's folder depends on the version of Cargo.
     let this_test = std::env::current_exe().unwrap();
-    let build = this_test.ancestors().nth(2).unwrap();
-    let program = build.join("examples").join(source.file_stem().unwrap());
+    let path = Path::new("examples").join(source.file_stem().unwrap());
+    let mut candidates = this_test.ancestors().map(|folder| folder.join(&path));
+    let program = candidates.find(|program| program.is_file()).unwrap();
 
     let shown = shown.replace("//! ", "");
     let running = run(&program, server, &shown);

@@ -59,12 +59,12 @@ fn agrees<Ours, Theirs>(
 const FORMER_FIELDS: [&str; 2] = [".is_default", ".commit_timestamp"];
 
 /// Fields of versions that kafka-protocol does not have yet, with their values in earlier versions.
-const LATER_FIELDS: [&str; 4] = [
-    ".lag = -1",
-    ".is_renew_ack = false",
-    ".share_acquire_mode = 0",
-    ".acquisition_lock_timeout_ms = 0",
-];
+const LATER_FIELDS: [&str; 0] = [];
+
+/// Kafka has renamed this field for a version that Floe does not support.
+fn with_their_name(line: &str) -> String {
+    line.replacen(".generation_id =", ".generation_id_or_member_epoch =", 1)
+}
 
 /// Fields that the debug output omits. Their bytes are still compared.
 const SECRET_FIELDS: [&str; 3] = [".auth_bytes", ".salt", ".salted_password"];
@@ -75,6 +75,7 @@ fn assert_same_fields(ours: &impl Debug, theirs: &impl Debug, context: &str) {
     let (ours, theirs) = (flat(ours), flat(theirs));
     let missing: Vec<_> = ours
         .difference(&theirs)
+        .filter(|line| !theirs.contains(&with_their_name(line)))
         .filter(|line| !line.contains(".records.slices"))
         .filter(|line| !SECRET_FIELDS.iter().any(|field| line.contains(field)))
         .filter(|line| !FORMER_FIELDS.iter().any(|field| line.contains(field)))
@@ -150,7 +151,6 @@ macro_rules! cross_checks {
                 others.extend(unknown.map(|version| (stringify!($name), version)));
             )*
             let in_golden = [
-                ("ListOffsets", 11),
                 ("OffsetCommit", 1),
                 ("CreateTopics", 0),
                 ("CreateTopics", 1),
@@ -160,9 +160,6 @@ macro_rules! cross_checks {
                 ("DeleteAcls", 0),
                 ("DescribeConfigs", 0),
                 ("DescribeLogDirs", 0),
-                ("ShareFetch", 2),
-                ("ShareAcknowledge", 2),
-                ("DescribeShareGroupOffsets", 1),
             ];
             assert_eq!(others, in_golden);
         }
