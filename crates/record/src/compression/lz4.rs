@@ -39,6 +39,9 @@ pub(super) fn compress(plain: &[u8]) -> Vec<u8> {
     encoder
         .write_all(plain)
         .expect("writing to memory cannot fail");
+
+    // Otherwise the library adds the content's size to a frame with one block, which Kafka's own frames do not have.
+    encoder.flush().expect("writing to memory cannot fail");
     encoder.finish().expect("writing to memory cannot fail")
 }
 
