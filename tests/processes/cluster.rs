@@ -16,6 +16,8 @@ use crate::signal;
 
 /// From SIGKILL to the end of a process that may be in the middle of a write.
 const END_LIMIT: Duration = Duration::from_secs(60);
+/// From the readiness of a new cluster until all its coordinators have leaders.
+const ELECTION_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Cluster {
     dir: TempDir,
@@ -77,6 +79,7 @@ impl Cluster {
             "--base-port",
             &port,
         ]);
+        cluster.await_coordinators();
         cluster
     }
 
@@ -93,7 +96,23 @@ impl Cluster {
     fn up_with(nodes: u16, allows_chaos: bool, build: &Path, timeouts: Timeouts) -> Self {
         let cluster = Self::new(nodes, allows_chaos, build, timeouts);
         cluster.up_again();
+        cluster.await_coordinators();
         cluster
+    }
+
+    /// Readiness does not wait for the first elections of the group coordinators, but many commands report them.
+    fn await_coordinators(&self) {
+        let began = Instant::now();
+        loop {
+            let findings = self.floe(&["doctor", "-o", "json"]).stdout;
+            let findings = String::from_utf8_lossy(&findings);
+            if !findings.contains("without_leader") {
+                return;
+            }
+
+            assert!(began.elapsed() < ELECTION_LIMIT, "{findings}");
+            std::thread::sleep(Duration::from_millis(50));
+        }
     }
 
     fn new(nodes: u16, allows_chaos: bool, build: &Path, timeouts: Timeouts) -> Self {
