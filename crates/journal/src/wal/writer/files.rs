@@ -79,7 +79,6 @@ impl JournalWriter {
             opened_at: self.node.clock.now(),
             entries: BTreeMap::new(),
         };
-        let is_first = self.current.is_none();
         if let Some(full) = self.current.replace(next) {
             self.node.space.seal(SealedSegment {
                 seg_seq: full.seg_seq,
@@ -90,9 +89,7 @@ impl JournalWriter {
 
         let usage = self.node.space.usage();
         self.node.health.set_journal_full(usage.is_full);
-
-        // After a crash, the syncs of all groups would delay their elections, which need little space.
-        if usage.is_full || (!is_first && usage.used * 4 >= usage.max) {
+        if usage.used * 4 >= usage.max {
             self.node.work.want_journal_space();
         }
     }

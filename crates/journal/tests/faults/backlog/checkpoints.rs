@@ -16,12 +16,8 @@ const SMALL_BYTES: usize = 4000;
 const LARGE_BYTES: usize = 200 << 10;
 
 async fn open(env: &Env) -> Journal {
-    open_with(env, JOURNAL_BYTES).await
-}
-
-async fn open_with(env: &Env, journal_bytes: u64) -> Journal {
     let config = JournalConfig {
-        journal_bytes,
+        journal_bytes: JOURNAL_BYTES,
         journal_segment_bytes: JOURNAL_BYTES / 16,
         partition_segment_bytes: 64 << 20,
         tail_bytes: 4 << 20,
@@ -231,42 +227,5 @@ fn a_crash_during_a_long_checkpoint_leaves_its_progress_and_recent_states() {
             let read = log.read_entries(LogIndex(0)..LogIndex(1), 1);
             assert_eq!(read.await.unwrap(), [replicated_entry(0, 100)]);
         }
-    });
-}
-
-#[test]
-fn the_first_writes_after_a_crash_do_not_wait_behind_the_syncs_of_all_logs() {
-    const LOGS: u64 = 50;
-    const USED_FILES: u64 = 8;
-    let vfs = disk();
-
-    // These files are too few for a checkpoint of the larger journal, but half of the smaller one.
-    life(&vfs, async |env| {
-        let journal = open_with(env, 4 * JOURNAL_BYTES).await;
-        unsynced_logs(&journal, LOGS).await;
-
-        let busy = create(&journal, GROUP).await;
-        let mut indexes = 0..;
-        while journal.metrics().used_journal_segments < USED_FILES {
-            let index = indexes.next().unwrap();
-            assert!(replicate(&busy, index, 30_000).await);
-            applied(&busy, index);
-        }
-
-        // Without a free file, the next start would continue the last one.
-        until(|| journal.metrics().free_journal_segments > 1).await;
-        assert_eq!(journal.metrics().checkpoints, 0);
-    });
-
-    vfs.crash(CrashPlan::LoseUnsynced);
-    life(&vfs, async |env| {
-        let journal = open(env).await;
-        let log = journal.group(RaftGroupId(GROUP.0 + 1)).unwrap();
-
-        assert!(replicate(&log, 1, 100).await);
-        tokio::time::sleep(INTERVAL / 2).await;
-        assert_eq!(journal.metrics().checkpoints, 0);
-
-        until(|| journal.metrics().used_journal_segments < USED_FILES / 2).await;
     });
 }
