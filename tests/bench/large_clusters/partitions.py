@@ -3,6 +3,7 @@
 The load generator and `floe bench` write to all partitions of one topic, and the former does not follow a new leader.
 """
 
+import itertools
 import struct
 import time
 from collections import defaultdict
@@ -19,6 +20,8 @@ from ..drills.scale import cpu_s
 METADATA = 3
 REPLICATION_FACTOR = 3
 REQUEST_TIMEOUT_MS = 60_000
+# Each request has its own connection, whose first request may have at most 2 MiB.
+BATCHES_PER_REQUEST = 100
 # Nodes that elect leaders use a core or more. Nodes that only serve the drills' producers stay below this.
 QUIET_CORES = 0.5
 QUIET_WAIT_MAX_S = 15
@@ -95,9 +98,9 @@ def write(cluster: Cluster, batches: dict[Partition, bytes]) -> None:
     def attempt() -> bool:
         current = placements(cluster, {partition.topic for partition in pending})
         for node in cluster.nodes:
-            led = {partition: batch for partition, batch in pending.items() if current[partition].leader == node}
-            if led:
-                for partition in _produce(cluster, node, led):
+            led = [(partition, batch) for partition, batch in pending.items() if current[partition].leader == node]
+            for request in itertools.batched(led, BATCHES_PER_REQUEST, strict=False):
+                for partition in _produce(cluster, node, dict(request)):
                     del pending[partition]
         return not pending
 
