@@ -53,8 +53,8 @@ pub use runtime_thread::RuntimeThread;
 pub use sim::{CrashPlan, DiskSpeed, Gate, LostPages, SimVfs};
 pub use spawn::{IoThread, Spawn, yield_to_ready_tasks};
 pub use tls::{
-    AcceptedConnection, CertificateFault, CertificateState, Port, RevocationHealth, SecuredStream,
-    Tls, TlsError, node_uri,
+    AcceptedConnection, CertificateExpiry, CertificateFault, CertificateRole, CertificateState,
+    Port, RevocationHealth, SecuredStream, Tls, TlsError, node_uri,
 };
 pub use unauthenticated::{UnauthenticatedConnections, UnauthenticatedSlot};
 pub use vfs::{DirEntry, DirLock, OpenMode, RealVfs, Vfs, VfsFile};

@@ -99,13 +99,39 @@ impl From<Stream> for SecuredStream {
     }
 }
 
+/// What a node uses a certificate for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CertificateRole {
+    /// The node presents it on its ports.
+    Server,
+    /// The node presents it to a server outside the cluster.
+    Client,
+    /// The node trusts it, or presents it as an issuer of its own certificate.
+    Authority,
+}
+
+/// When a certificate that a node uses expires. The earliest sorts first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CertificateExpiry {
+    /// The expiry time in milliseconds since the Unix epoch.
+    pub ends_at_ms: i64,
+    /// The file from which it was loaded.
+    pub file: String,
+    /// What the node uses it for.
+    pub role: CertificateRole,
+    /// Its distinguished name.
+    pub subject: String,
+    /// Its serial number, which tells apart an old and a new CA with the same name.
+    pub serial: String,
+}
+
 /// The status of a certificate that the node presents: its expiry and any problem with its renewal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateState {
     /// Its file.
     pub file: String,
-    /// The expiry time in milliseconds since the Unix epoch.
-    pub ends_at_ms: i64,
+    /// When the certificate, its issuers and the CAs that its ports trust expire.
+    pub expiries: Vec<CertificateExpiry>,
     /// The error that prevented loading the certificate files that are currently on disk, or `None` if they were
     /// loaded.
     pub fault: Option<String>,

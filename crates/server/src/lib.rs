@@ -13,6 +13,7 @@ pub mod config;
 pub mod local_key;
 pub mod logging;
 pub mod node;
+mod outbound_certificates;
 mod resident;
 pub mod schemas;
 pub mod serve;

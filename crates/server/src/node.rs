@@ -26,6 +26,7 @@ use super::config::first_user::first_user;
 use super::config::tls::{ConfiguredTls, node_tls};
 use super::config::{Settings, keys, listeners, oauth};
 use super::local_key::LocalKey;
+use super::outbound_certificates::OutboundCertificates;
 use super::resident::lock_when_saturated;
 use super::start_error::{self, StartContext};
 use crate::schemas::supervision::ParserProcess;
@@ -50,6 +51,7 @@ pub struct FrontendConfig {
     pub local_password: Secret,
     /// The certificates of the ports that use TLS.
     tls: Option<ConfiguredTls>,
+    outbound_certificates: OutboundCertificates,
     tokens: Option<Arc<Verifier>>,
     bucket: Option<Arc<dyn floe_env::Bucket>>,
     sources: Option<Arc<dyn floe_broker::api::Sources>>,
@@ -75,6 +77,7 @@ impl FrontendConfig {
                 external_registry: crate::schemas::external::of_console(settings, env)?,
             },
             tls: node_tls(settings, env)?,
+            outbound_certificates: OutboundCertificates::of(settings, &*env.vfs),
             tokens: oauth::verifier(settings, env)?,
             bucket: super::config::remote::bucket(settings, env)?,
             sources: super::config::mirror::sources(settings, env),
@@ -224,6 +227,10 @@ fn provide_services(
     config.remote.bucket = frontends.bucket.take();
     config.mirror.sources = frontends.sources.take();
     config.mirror.registries = frontends.registries.take();
+
+    let outbound = frontends.outbound_certificates.clone();
+    let published = config.outbound_certificates.clone();
+    tasks.spawn(env, outbound.follow(published, env.clone()));
 
     if let Some(verifier) = frontends.tokens.take() {
         config.tokens = Some(verifier.clone());

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use floe_env::{CertificateState, Clock, Vfs};
+use floe_env::{CertificateExpiry, CertificateState, Clock, Vfs};
 use parking_lot::Mutex;
 use rustls::pki_types::UnixTime;
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -75,6 +75,7 @@ pub(crate) struct Certificates {
 struct InUse {
     credentials: Credentials,
     server: Arc<ServerConfig>,
+    expiries: Vec<CertificateExpiry>,
 }
 
 /// The last warning logged, so that it is not repeated on every reload.
@@ -348,10 +349,9 @@ impl Certificates {
     }
 
     pub(crate) fn state(&self) -> CertificateState {
-        let ends_at_s = self.in_use.load().credentials.facts.ends_at_s;
         CertificateState {
             file: self.files.cert.display().to_string(),
-            ends_at_ms: ends_at_s.saturating_mul(1000),
+            expiries: self.in_use.load().expiries.clone(),
             fault: self.last_warning.lock().fault.clone(),
         }
     }
@@ -394,6 +394,7 @@ impl InUse {
         })?;
         Ok(Self {
             server: Arc::new(server),
+            expiries: credentials.expiries(files),
             credentials,
         })
     }

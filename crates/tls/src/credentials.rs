@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use floe_env::Vfs;
+use floe_env::{CertificateExpiry, CertificateRole, Vfs};
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -14,6 +14,7 @@ use rustls::sign::CertifiedKey;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
+use crate::expiry;
 use crate::explain::defect;
 use crate::files::{FileFault, Identity, Pem, TlsFiles};
 
@@ -104,6 +105,21 @@ impl Credentials {
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.certified.cert == other.certified.cert
             && self.authority_certificates == other.authority_certificates
+    }
+
+    /// When the certificates of a port expire. `files` are those from which they were read.
+    pub(crate) fn expiries(&self, files: &TlsFiles) -> Vec<CertificateExpiry> {
+        let chain = &self.certified.cert;
+        let mut expiries = expiry::of_chain(&files.cert, chain, CertificateRole::Server);
+
+        if let Some(path) = &files.ca {
+            expiries.extend(expiry::of_authorities(
+                path,
+                &self.authority_certificates,
+                chain,
+            ));
+        }
+        expiries
     }
 
     /// Whether the certificate passes host name verification for `host`.

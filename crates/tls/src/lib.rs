@@ -13,6 +13,7 @@ mod certificates;
 mod client;
 mod credentials;
 mod endable;
+mod expiry;
 mod explain;
 mod files;
 mod first_byte;
@@ -30,6 +31,7 @@ pub use client::{
     certified_env, client_env, external_certified_env, external_env, pem_env, pinned_env,
     public_env, system_cas,
 };
+pub use expiry::{ca_expiries, client_expiries};
 pub use files::{FileFault, Identity, Pem, TlsFiles};
 pub use node::{ClientPorts, Mode, NodeTls, NodeTlsSettings, PeerPort};
 pub use principal::{Case, InvalidPrincipalRules, PrincipalRule, PrincipalRules};

@@ -257,7 +257,7 @@ impl<F: Fn(Port) -> Option<Arc<dyn Tls>> + Send + Sync> Net for TlsNet<F> {
             let is_same = one.file == kept.file;
             if is_same {
                 kept.fault = kept.fault.take().or(one.fault.take());
-                kept.ends_at_ms = kept.ends_at_ms.min(one.ends_at_ms);
+                kept.expiries.append(&mut one.expiries);
             }
             is_same
         });

@@ -5,11 +5,13 @@
 //! - The broker's unit tests cannot use it, because they would see two copies of the broker's types.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod certificates;
 mod cluster;
 mod disk;
 mod files;
 mod requests;
 
+pub use certificates::trust_expired_ca;
 pub use cluster::{Cluster, PATIENCE, production_timeouts};
 pub use files::copy_dir;
 pub use floe_testkit::eventually;

@@ -16,11 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{AccessEdit, TokenVerifier};
-use floe_env::{ClientDescriptors, DroppedLogLines, Faults, SocketBudget};
+use floe_env::{CertificateExpiry, ClientDescriptors, DroppedLogLines, Faults, SocketBudget};
 use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
 use floe_raft::{RaftConfig, disk};
 use floe_rpc::{NodeSetting, PeerGuard};
+use tokio::sync::watch;
 
 use self::limits::StateLimits;
 use self::listeners::{AuthenticationMethods, NamedListener};
@@ -152,6 +153,9 @@ pub struct NodeConfig {
     pub first_user: Vec<AccessEdit>,
     /// Verifies the tokens of an identity provider. `None` if single sign-on is not configured.
     pub tokens: Option<Arc<dyn TokenVerifier>>,
+    /// When the certificates expire with which the process connects to servers outside the cluster. The node only
+    /// reports them.
+    pub outbound_certificates: watch::Sender<Vec<CertificateExpiry>>,
     /// Parses schemas and decodes records. Without it, the node only serves the schemas that are stored.
     pub schema_parsers: Option<Arc<dyn schemas::SchemaParsers>>,
     /// How long a client stays authenticated. `None` means for the life of its connection.
@@ -325,6 +329,7 @@ impl NodeConfig {
             is_console_exposed: false,
             first_user: Vec::new(),
             tokens: None,
+            outbound_certificates: watch::Sender::default(),
             schema_parsers: None,
             session_lifetime: None,
             faults: None,

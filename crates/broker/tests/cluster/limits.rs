@@ -222,6 +222,7 @@ async fn metrics_have_these_names() {
         })
         .await;
     assert_eq!(described.unwrap().unwrap().answered_by, NodeId(1));
+    crate::harness::trust_expired_ca(&leader);
     let texts: Vec<String> = cluster
         .brokers()
         .iter()

@@ -82,6 +82,7 @@ async fn use_every_metric(cluster: &Cluster) {
     };
     crate::groups::commit(cluster, commit).await.unwrap();
     broker.gateway_metrics().request("Metadata", 1);
+    crate::harness::trust_expired_ca(&broker);
 
     let anonymous = Principal::anonymous([127, 0, 0, 1].into());
     let owner = Principal {

@@ -219,6 +219,7 @@ async fn the_names_of_the_metrics_are_pinned() {
     let served = serve().await;
     served.become_ready().await;
     served.use_every_metric().await;
+    floe_test_cluster::trust_expired_ca(&served.node.broker());
     let (_, text) = served.request("GET", "/metrics").await;
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let mut names: BTreeSet<_> = types.collect();

@@ -2,9 +2,10 @@
 //!
 //! Invariant: no error repeats the content of a file, which could be a password.
 
-use std::collections::BTreeMap;
+mod certificates;
 mod registry;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use floe_tls::TlsFiles;
 use futures::future::BoxFuture;
 use serde::Deserialize;
 
+pub(crate) use self::certificates::certificate_expiries;
 pub(crate) use self::registry::registries;
 use super::{Settings, keys};
 

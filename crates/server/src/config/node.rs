@@ -87,6 +87,7 @@ pub fn node_config(settings: &Settings) -> Result<NodeConfig, CommandError> {
         first_user: Vec::new(),
         // Filled in at startup, because the verifier loads its keys through the environment.
         tokens: None,
+        outbound_certificates: tokio::sync::watch::Sender::default(),
         schema_parsers: None,
         session_lifetime: Some(time(settings, &keys::SESSION_LIFETIME))
             .filter(|lifetime| !lifetime.is_zero()),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use floe_env::{Env, Port, TlsError};
+use floe_env::{CertificateRole, Env, Port, TlsError};
 use floe_tls::{
     ClientPorts, FileFault, Mode, NodeTls, NodeTlsSettings, PeerPort, PrincipalRules, TlsFiles,
     client_env,
@@ -302,4 +302,74 @@ fn version_1_client(trusted: &Ca) -> TlsConnector {
         .with_root_certificates(roots)
         .with_client_cert_resolver(Arc::new(own));
     TlsConnector::from(Arc::new(config))
+}
+
+/// The role and the subject of each certificate whose expiry the node reports.
+fn expiring(tls: &NodeTls) -> Vec<String> {
+    let states = tls.around(&Env::real().unwrap()).net.certificates();
+    let expiries = states.into_iter().flat_map(|state| state.expiries);
+    expiries
+        .map(|it| format!("{:?} {}", it.role, it.subject))
+        .collect()
+}
+
+fn name_leaf(params: &mut CertificateParams) {
+    params.distinguished_name.push(DnType::CommonName, "leaf");
+}
+
+#[tokio::test]
+async fn the_expiries_of_the_chain_and_of_the_trusted_cas_follow_a_reload() {
+    let root = Ca::new("root", None);
+    let issuing = Ca::new("issuing", Some(&root));
+    let own = issuing.with_own(&issuing.issue_with(name_leaf));
+    let machine = Machine::new();
+    let tls = load(machine.write("node", &own, Some(&root.pem)), None).unwrap();
+
+    let before = [
+        "Server CN=leaf",
+        "Authority CN=issuing",
+        "Authority CN=root",
+    ];
+    assert_eq!(expiring(&tls), before);
+
+    let both = format!("{}{}", root.pem, Ca::new("next", None).pem);
+    machine.write("node", &own, Some(&both));
+    assert_eq!(expiring(&tls), before, "the file is not in use yet");
+
+    assert_eq!(reload(&tls).await, None);
+    assert_eq!(expiring(&tls)[3..], ["Authority CN=next"]);
+}
+
+#[tokio::test]
+async fn of_a_bundle_of_public_cas_only_the_own_issuer_has_an_expiry() {
+    let root = Ca::new("root", None);
+    let mut bundle = root.pem.clone();
+    for index in 0..16 {
+        bundle += &Ca::new(&format!("public {index}"), None).pem;
+    }
+
+    let machine = Machine::new();
+    let files = machine.write("node", &root.issue_with(name_leaf), Some(&bundle));
+    let vfs = Env::real().unwrap().vfs;
+    assert_eq!(floe_tls::ca_expiries(&*vfs, files.ca.as_ref().unwrap()), []);
+
+    let tls = load(files, None).unwrap();
+    assert_eq!(expiring(&tls), ["Server CN=leaf", "Authority CN=root"]);
+}
+
+#[tokio::test]
+async fn a_client_certificate_expires_at_its_last_second_and_a_missing_file_never() {
+    let root = Ca::new("root", None);
+    let own = root.issue_with(|params| params.not_after = rcgen::date_time_ymd(2040, 1, 1));
+    let machine = Machine::new();
+    let files = machine.write("client", &own, None);
+    let vfs = Env::real().unwrap().vfs;
+
+    let expiries = floe_tls::client_expiries(&*vfs, &files.cert);
+    assert_eq!(expiries.len(), 1);
+    assert_eq!(expiries[0].role, CertificateRole::Client);
+    assert_eq!(expiries[0].ends_at_ms, 2_208_988_800_000);
+
+    let missing = files.cert.with_extension("missing");
+    assert_eq!(floe_tls::client_expiries(&*vfs, &missing), []);
 }

@@ -70,7 +70,7 @@ pub(crate) fn render(core: &Core) -> String {
     add_logging(core, own);
     own.register(
         "metrics_omitted",
-        "Partitions or consumer group series that are omitted because a limit was exceeded",
+        "Partitions, consumer group series or certificates that are omitted because a limit was exceeded",
         family(omitted.map(|(of, count)| (OmittedLabel { of }, value(count)))),
     );
     own.register_with_unit(

@@ -6,6 +6,7 @@ mod audit_log;
 pub(crate) mod authentication;
 pub(crate) mod authorization;
 mod budgets;
+mod certificates;
 pub(crate) mod changes;
 mod enforcement;
 mod findings;
@@ -83,6 +84,7 @@ impl Feature for Security {
 
     fn metrics(&self, scrape: &mut Scrape<'_>) {
         metrics::add(self, scrape.registry);
+        certificates::add_metrics(&self.core, scrape);
     }
 
     fn budgets(&self, state: &State) -> Vec<BudgetUsage> {

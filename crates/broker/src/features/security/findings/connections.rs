@@ -1,18 +1,14 @@
 //! Findings about how this node protects its connections: certificates, revocation lists and the console.
 
 use floe_access::Phase;
-use floe_env::{CertificateState, Port};
+use floe_env::Port;
 use floe_metadata::State;
 use floe_model::NodeId;
-use floe_rpc::{FindingReport, Severity};
+use floe_rpc::FindingReport;
 
 use crate::core::Core;
+use crate::features::security::certificates;
 use crate::report::message::Message;
-
-const DAY_MS: i64 = 86_400_000;
-
-/// A certificate is reported when it has fewer days left than this.
-const CERTIFICATE_DAYS_MIN: i64 = 30;
 
 pub(super) fn check(core: &Core, state: &State) -> Vec<FindingReport> {
     let (node, mut findings) = (core.config.node_id, Vec::new());
@@ -23,12 +19,10 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<FindingReport> {
     let peer_tls = core.env.net.tls(Port::Peer);
     let is_unencrypted = peer_tls.is_some_and(|tls| !tls.is_offered());
     findings.extend(is_unencrypted.then(|| peer_unencrypted(node)));
-    let now_ms = core.env.clock.wall_ms();
-    let certificates = core.env.net.certificates().into_iter();
-    let (ending, kept): (Vec<_>, Vec<_>) = certificates
-        .flat_map(|shown| check_certificate(node, shown, now_ms))
-        .partition(|finding| finding.name == "certificate_ends");
-    findings.extend(ending.into_iter().chain(kept));
+    findings.extend(certificates::findings(core));
+    let shown = core.env.net.certificates().into_iter();
+    let faults = shown.filter_map(|certificate| certificate.fault);
+    findings.extend(faults.map(|fault| certificate_kept(node, &fault)));
     let lists = core.env.net.revocation_health();
     findings.extend(lists.has_reload_failed.then(|| crl_reload_failed(node)));
     findings.extend(lists.is_outdated.then(|| crl_outdated(node)));
@@ -36,14 +30,6 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<FindingReport> {
     let lacks_keys = verifier.is_some_and(|verifier| verifier.has_reload_failed());
     findings.extend(lacks_keys.then(|| jwks_reload_failed(node)));
     findings
-}
-
-fn check_certificate(node: NodeId, shown: CertificateState, now_ms: i64) -> Vec<FindingReport> {
-    let days_left = shown.ends_at_ms.saturating_sub(now_ms).div_euclid(DAY_MS);
-    let file = shown.file;
-    let ends = (days_left < CERTIFICATE_DAYS_MIN).then(|| certificate_ends(node, &file, days_left));
-    let kept = shown.fault.map(|fault| certificate_kept(node, &fault));
-    ends.into_iter().chain(kept).collect()
 }
 
 fn console_exposed(node: NodeId) -> FindingReport {
@@ -94,41 +80,4 @@ fn jwks_reload_failed(node: NodeId) -> FindingReport {
         ),
         "check oauth.jwks_url or oauth.jwks_file; the node's log gives the cause",
     ).warning("jwks_reload_failed", Some(node))
-}
-
-fn certificate_ends(node: NodeId, file: &str, days_left: i64) -> FindingReport {
-    let severity = match days_left {
-        ..0 => Severity::Error,
-        _ => Severity::Warning,
-    };
-    let ends = match days_left {
-        ..0 => "has expired, so clients and other nodes reject it".to_owned(),
-        0 => "expires today".to_owned(),
-        1 => "expires in a day".to_owned(),
-        days => format!("expires in {days} days"),
-    };
-    Message::new(
-        format!("node {node}'s certificate {file} {ends}"),
-        "issue a new certificate with your CA and copy it to the node, which loads it without a restart",
-    )
-    .command("floe cert node --config FILE").finding("certificate_ends", Some(node), severity)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_certificate_is_named_a_month_before_its_end_and_an_error_behind_it() {
-        let shown = |days: i64| CertificateState {
-            file: "node.pem".to_owned(),
-            ends_at_ms: days * DAY_MS,
-            fault: None,
-        };
-        let found = |days| check_certificate(NodeId(3), shown(days), 0);
-        assert!(found(30).is_empty());
-        let soon = found(29);
-        assert_eq!(soon[0].severity, Severity::Warning);
-        assert_eq!(found(-1)[0].severity, Severity::Error);
-    }
 }
