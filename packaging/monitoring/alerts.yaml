@@ -3,18 +3,24 @@
 groups:
   - name: floe-health
     rules:
+      # Each finding of each node is an alert of its own. The second part of both rules covers nodes of releases that only count
+      # their findings.
       - alert: FloeError
-        expr: max by (job) (floe_finding{severity="error"}) > 0
+        expr: |
+          max by (job, finding, node_id) (floe_finding_active{severity="error"}) > 0
+          or max by (job) (floe_finding{severity="error"} unless on (job, instance) floe_finding_active) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: Something is unavailable, or data is being lost. Run floe doctor.
+          summary: Something is unavailable, or data is being lost{{ with $labels.finding }} ({{ . }}){{ end }}. Run floe doctor.
       - alert: FloeWarning
-        expr: max by (job) (floe_finding{severity="warning"}) > 0
+        expr: |
+          max by (job, finding, node_id) (floe_finding_active{severity="warning"}) > 0
+          or max by (job) (floe_finding{severity="warning"} unless on (job, instance) floe_finding_active) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: One more failure could cause an outage. Run floe doctor.
+          summary: One more failure could cause an outage{{ with $labels.finding }} ({{ . }}){{ end }}. Run floe doctor.
       - alert: FloeMetricsAbsent
         # The second part covers a cluster that has no scrape targets. `on ()` prevents two alerts for one outage.
         expr: max by (job) (up{job=~".*floe.*"}) == 0 or on () absent(floe_finding)
@@ -133,6 +139,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot load the identity provider's keys, and would reject tokens with a new key."
+      - alert: FloeCertificateExpiring
+        # FloeWarning has fired since 30 days before the expiry, but only once for all files of a node.
+        expr: floe_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate {{ $labels.subject }} in {{ $labels.file }} on {{ $labels.instance }} has less than a week left.
       - alert: FloeRevocationListStale
         expr: floe_tls_crl_reload_failed == 1 or floe_tls_crl_outdated == 1
         for: 15m

@@ -27,6 +27,62 @@ tests:
           - {labels: '{alertname="FloeRecordsUnreadable", job="floe"}', value: 1}
           - {labels: '{alertname="FloeUnderReplicatedPartitions", job="floe"}', value: 1}
 
+  - name: a lasting warning masks no other finding
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="warning"}', values: 2x69 3x70}
+      - {series: 'floe_finding{job="floe", instance="b", severity="warning"}', values: 1x69 2x70}
+      - {series: 'floe_finding{job="floe", instance="b", severity="error"}', values: 0x69 1x70}
+      - {series: 'floe_finding_active{job="floe", instance="a", finding="few_replicas", severity="warning"}', values: 1x140}
+      - {series: 'floe_finding_active{job="floe", instance="b", finding="few_replicas", severity="warning"}', values: 1x140}
+      - {series: 'floe_finding_active{job="floe", instance="a", finding="disk_filling", severity="warning", node_id="1"}', values: 1x140}
+      # These begin after 70 minutes.
+      - {series: 'floe_finding_active{job="floe", instance="a", finding="certificate_ends", severity="warning", node_id="1"}', values: _x70 1x70}
+      - {series: 'floe_finding_active{job="floe", instance="b", finding="disk_filling", severity="warning", node_id="2"}', values: _x70 1x70}
+      - {series: 'floe_finding_active{job="floe", instance="b", finding="disk_hangs", severity="error", node_id="2"}', values: _x70 1x70}
+    promql_expr_test:
+      - expr: count by (alertname, finding, node_id) (ALERTS{alertstate="firing"})
+        eval_time: 66m
+        exp_samples:
+          - {labels: '{alertname="FloeWarning", finding="few_replicas"}', value: 1}
+          - {labels: '{alertname="FloeWarning", finding="disk_filling", node_id="1"}', value: 1}
+      - expr: count by (alertname, finding, node_id) (ALERTS{alertstate="firing"})
+        eval_time: 136m
+        exp_samples:
+          - {labels: '{alertname="FloeWarning", finding="few_replicas"}', value: 1}
+          - {labels: '{alertname="FloeWarning", finding="disk_filling", node_id="1"}', value: 1}
+          - {labels: '{alertname="FloeWarning", finding="disk_filling", node_id="2"}', value: 1}
+          - {labels: '{alertname="FloeWarning", finding="certificate_ends", node_id="1"}', value: 1}
+          - {labels: '{alertname="FloeError", finding="disk_hangs", node_id="2"}', value: 1}
+
+  - name: an older node beside a newer one
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="new", severity="error"}', values: 1x10}
+      - {series: 'floe_finding_active{job="floe", instance="new", finding="disk_hangs", severity="error", node_id="1"}', values: 1x10}
+      - {series: 'floe_finding{job="floe", instance="old", severity="error"}', values: 1x10}
+    promql_expr_test:
+      - expr: count by (alertname, finding) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="FloeError", finding="disk_hangs"}', value: 1}
+          - {labels: '{alertname="FloeError"}', value: 1}
+
+  - name: certificates
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 0x10}
+      # The test begins at the Unix epoch. These expire after one, six and eight days.
+      - {series: 'floe_tls_certificate_expiry_timestamp_seconds{job="floe", instance="a", file="node.pem"}', values: 86400x10}
+      - {series: 'floe_tls_certificate_expiry_timestamp_seconds{job="floe", instance="a", file="ca.pem"}', values: 518400x10}
+      - {series: 'floe_tls_certificate_expiry_timestamp_seconds{job="floe-ok", instance="b", file="node.pem"}', values: 691200x10}
+    promql_expr_test:
+      - expr: count by (alertname, job, file) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="FloeCertificateExpiring", job="floe", file="node.pem"}', value: 1}
+          - {labels: '{alertname="FloeCertificateExpiring", job="floe", file="ca.pem"}', value: 1}
+
   - name: failed scrapes
     interval: 1m
     input_series:

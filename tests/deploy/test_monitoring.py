@@ -182,13 +182,18 @@ class Healthy(Monitored):
         # A rule with a misspelled metric or label is valid, but never fires.
         for rule in rules:
             for selector in re.findall(r"[\w:]*floe_[\w:]+(?:\{[^}]*\})?|\bup\{[^}]*\}", rule["query"]):
-                self.assertTrue(self.values(selector), f"{rule['name']} reads {selector}, which has no series")
+                # A healthy cluster has no findings, so the tests with faults check that metric.
+                if not selector.startswith("floe_finding_active"):
+                    self.assertTrue(self.values(selector), f"{rule['name']} reads {selector}, which has no series")
+        for role in ("server", "ca"):
+            self.await_value(f'count(count by (instance) (floe_tls_certificate_expiry_timestamp_seconds{{role="{role}"}} > time()))', len(NODES))
 
         self.cluster.kill(5)
         self.await_panel("Nodes up", 4)
         self.await_panel("Consumer lag", PARTITIONS * (UNREAD + 1))
         expected = {"FloeNodeDown", "FloeUnderReplicatedPartitions", "FloeWarning"}
         until(lambda: expected <= {alert["labels"]["alertname"] for alert in self.get("alerts")["alerts"]}, f"{expected} are pending")
+        self.await_value('count(ALERTS{alertname="FloeWarning", finding="nodes_silent", node_id=""})', 1)
 
 
 class AppServers(Monitored):
@@ -341,6 +346,9 @@ class Degraded(Monitored):
         self.await_alerts("FloeTokenKeysStale", "FloeRevocationListStale")
         findings = {row["finding"] for row in json.loads(self.cluster.run("doctor", "-o", "json"))["findings"]}
         self.assertLessEqual({"crl_reload_failed", "jwks_reload_failed"}, findings)
+        # Each of the two findings is an alert of its own on each of the three nodes.
+        self.await_value('count(ALERTS{alertname="FloeWarning", finding=~"crl_reload_failed|jwks_reload_failed"})', 6)
+        self.assertEqual(self.values('ALERTS{alertname="FloeWarning", finding=""}'), [])
         for file, content in intact.items():
             file.write_bytes(content)
         self.await_value('absent(ALERTS{alertname=~".*Stale|FloeProducersThrottled|FloeCommitLatencyHigh"})', 1)
@@ -357,3 +365,4 @@ class Degraded(Monitored):
         self.cluster.launch(1)
         self.await_value("sum(up)", 1)
         self.await_alerts("FloeError", "FloePartitionsOffline")
+        self.await_value('count(ALERTS{alertname="FloeError", alertstate="firing", finding="without_leader"})', 1)

@@ -242,6 +242,8 @@ async fn metrics_have_these_names() {
         r#"floe_backpressure_total{reason="produce_in_progress"} 1"#,
         r#"floe_request_errors_total{api="fetch",code="3"} 1"#,
         r#"floe_metrics_omitted{of="groups"} 0"#,
+        r#"floe_finding_active{finding="ca_ends",severity="warning",node_id="#,
+        r#"_seconds{file="ca.pem",role="ca",subject="CN=old",serial="01"} 1000"#,
     ] {
         assert!(all.contains(line), "{line}");
     }

@@ -1,10 +1,13 @@
-//! Metrics for alerting: the number of problems that `floe doctor` would report, and related gauges for the metadata
-//! quorum, the disk, the clock and the feature level.
+//! Metrics for alerting: the problems that `floe doctor` would report, and related gauges for the metadata quorum, the
+//! disk, the clock and the feature level.
+//!
+//! Invariant: no label has a finding's text, so clients cannot add series by creating topics or groups.
 
 use floe_metadata::State;
-use floe_rpc::Severity;
+use floe_rpc::{FindingReport, Severity};
 use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::core::Core;
@@ -17,12 +20,26 @@ struct SeverityLabel {
     severity: &'static str,
 }
 
-pub(super) fn add(core: &Core, state: &State, survey: &Survey, to: &mut Registry) {
-    let findings = findings::all(core, state, survey);
-    let counts = [(Severity::Error, "error"), (Severity::Warning, "warning")];
-    let counts = counts.map(|(severity, name)| {
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct FindingLabels {
+    finding: String,
+    severity: &'static str,
+    /// Empty for a finding about the cluster. Scrape jobs in Kubernetes often add a label `node` of their own.
+    node_id: String,
+}
+
+fn word_for(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Error => "error",
+        Severity::Warning => "warning",
+    }
+}
+
+fn add_findings(findings: &[FindingReport], to: &mut Registry) {
+    let counts = [Severity::Error, Severity::Warning].map(|severity| {
         let same = findings.iter().filter(|one| one.severity == severity);
-        (SeverityLabel { severity: name }, value(same.count()))
+        let severity = word_for(severity);
+        (SeverityLabel { severity }, value(same.count()))
     });
     to.register(
         "finding",
@@ -30,6 +47,29 @@ pub(super) fn add(core: &Core, state: &State, survey: &Survey, to: &mut Registry
          sum",
         family(counts),
     );
+
+    let active = Family::<FindingLabels, Gauge>::default();
+    for finding in findings {
+        let labels = FindingLabels {
+            finding: finding.name.clone(),
+            severity: word_for(finding.severity),
+            node_id: finding
+                .node
+                .map(|node| node.to_string())
+                .unwrap_or_default(),
+        };
+        active.get_or_create(&labels).inc();
+    }
+    to.register(
+        "finding_active",
+        "The same problems by name and by affected node. A series exists only while its problem does",
+        active,
+    );
+}
+
+pub(super) fn add(core: &Core, state: &State, survey: &Survey, to: &mut Registry) {
+    add_findings(&findings::all(core, state, survey), to);
+
     let votes = MetadataVotes::of(core);
     to.register(
         "metadata_failures_tolerated",
@@ -67,4 +107,40 @@ pub(super) fn add(core: &Core, state: &State, survey: &Survey, to: &mut Registry
         "Highest feature level that this node's build supports",
         ConstGauge::new(i64::from(core.config.level_newest.0)),
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::NodeId;
+    use prometheus_client::encoding::text::encode;
+
+    use super::*;
+    use crate::report::message::Message;
+
+    #[test]
+    fn findings_that_differ_only_in_their_text_share_one_series() {
+        let mut findings = Vec::new();
+        for topic in 0..1000 {
+            let message = Message::new(format!("topic {topic}"), "");
+            findings.push(message.warning("few_replicas", None));
+        }
+        findings.push(Message::new(String::new(), "").error("disk_full", Some(NodeId(2))));
+
+        let mut registry = Registry::default();
+        add_findings(&findings, &mut registry);
+        let mut text = String::new();
+        encode(&mut text, &registry).unwrap();
+
+        let mut series: Vec<&str> = text.lines().filter(|it| !it.starts_with('#')).collect();
+        series.sort_unstable();
+        assert_eq!(
+            series,
+            [
+                r#"finding_active{finding="disk_full",severity="error",node_id="2"} 1"#,
+                r#"finding_active{finding="few_replicas",severity="warning",node_id=""} 1000"#,
+                r#"finding{severity="error"} 1"#,
+                r#"finding{severity="warning"} 1000"#,
+            ]
+        );
+    }
 }
