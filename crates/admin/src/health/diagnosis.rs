@@ -19,7 +19,11 @@ use super::RackRow;
 /// The timeout for asking one node which problems it has detected. The node may be unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The findings that describe how the cluster is configured, and not a failure.
-const CONFIGURATION: [&str; 6] = [
+const CONFIGURATION: [&str; 10] = [
+    "rack_missing",
+    "seeds_removed",
+    "hot_node",
+    "ca_ends",
     "queue_misconfigured",
     "few_replicas",
     "quorum_in_one_rack",

@@ -12,6 +12,8 @@ pub struct RackRow {
     pub alive: bool,
     /// Whether the partitions, coordinators and metadata that it hosts have a majority without it.
     pub may_fail: bool,
+    /// Whether the verdict is known. While a node has no rack, it is not, and `may_fail` is false.
+    pub known: bool,
     /// The verdict and its reasons, without a final period.
     pub what: String,
 }
@@ -30,7 +32,34 @@ impl RackRow {
         let informed = told.iter().find(|findings| findings.hears_controller)?;
         let node = nodes.iter().find(|node| node.node == informed.node)?;
         let racks = admin.rack_tolerance(&node.client_addr).await.ok()?;
-        Some(racks.into_iter().map(Self::new).collect())
+
+        // An older node does not notice the mixture, and some callers pass only the running nodes.
+        let is_mixed = nodes.iter().any(|node| node.rack.is_none())
+            || informed.findings.iter().any(|it| it.name == "rack_missing");
+        let judge = if is_mixed { Self::unknown } else { Self::new };
+        Some(racks.into_iter().map(judge).collect())
+    }
+
+    /// The verdict while some node has no rack, and so could be in this one.
+    fn unknown(tolerance: RackTolerance) -> Self {
+        let mut reasons = tolerance.obstacles.join("; ");
+        if reasons.is_empty() {
+            reasons.push_str("some nodes have no rack");
+        }
+
+        let rack = tolerance.rack;
+        let what = if tolerance.is_running {
+            format!("the effect of losing rack '{rack}' is unknown: {reasons}")
+        } else {
+            format!("rack '{rack}' is down, and the effect is unknown: {reasons}")
+        };
+        Self {
+            rack,
+            alive: tolerance.is_running,
+            may_fail: false,
+            known: false,
+            what,
+        }
     }
 
     fn new(tolerance: RackTolerance) -> Self {
@@ -52,7 +81,28 @@ impl RackRow {
             rack,
             alive: is_running,
             may_fail,
+            known: true,
             what,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_nodes_permission_to_fail_is_not_passed_on_while_a_node_has_no_rack() {
+        let row = RackRow::unknown(RackTolerance {
+            rack: "a".to_owned(),
+            is_running: true,
+            obstacles: Vec::new(),
+        });
+
+        assert!(!row.may_fail && !row.known);
+        assert_eq!(
+            row.what,
+            "the effect of losing rack 'a' is unknown: some nodes have no rack"
+        );
     }
 }

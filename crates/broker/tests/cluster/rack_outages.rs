@@ -6,7 +6,7 @@ use floe_broker::{Broker, NodeConfig};
 use floe_model::{NodeId, RequestId};
 use floe_rpc::{AlterTopic, Severity};
 
-use crate::findings::found;
+use crate::findings::{finding, found};
 use crate::harness::{Cluster, batch, create_topic, eventually, key_of, read_all, topic_name};
 
 /// Nodes 1 to 3 are in rack a, node 4 is in b, and node 5 is in c.
@@ -76,6 +76,34 @@ async fn any_rack_may_fail_after_growth_and_after_an_outage_with_new_partitions(
         assert_eq!(read_all(&cluster, key).await[0].1, "during");
     }
     assert_eq!(create_topic(&broker, "later", 1).await.partitions.len(), 1);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_rack_may_fail_while_a_node_has_none() {
+    let mut cluster = Cluster::start_with(3, |config| {
+        config.rack = Some(format!("zone-{}", config.node_id));
+    })
+    .await;
+    let broker = cluster.broker(1);
+    await_dispensable(&broker, &["zone-1", "zone-2", "zone-3"]).await;
+    assert_eq!(finding(&broker, "rack_missing"), None);
+
+    cluster.tune(|_| {});
+    cluster.join_node().await;
+    found(
+        &broker,
+        "rack_missing",
+        Severity::Warning,
+        &["node 4 has no rack"],
+    )
+    .await;
+
+    let racks = broker.rack_tolerance().await.unwrap();
+    assert_eq!(racks.len(), 3);
+    for rack in racks {
+        assert_eq!(rack.obstacles.last().unwrap(), "node 4 has no rack");
+    }
     cluster.stop().await;
 }
 

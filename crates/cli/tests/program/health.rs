@@ -270,3 +270,30 @@ fn a_node_that_cannot_be_checked_makes_neither_the_doctor_nor_the_status_report_
     assert_eq!(status["healthy"], false, "{status}");
     assert_eq!(status["unknown"][0]["reason"], "no_answer", "{status}");
 }
+
+#[test]
+fn the_doctor_gives_no_verdict_on_a_rack_while_a_node_has_none() {
+    let ports = [(); 2].map(|()| ReservedPort::any().unwrap());
+    let peers = ports.each_ref().map(|port| port.addr().to_string());
+    let seeds = format!("cluster.seeds=1@{},2@{}", peers[0], peers[1]);
+    let listeners = peers.map(|peer| format!("listeners.peer={peer}"));
+    let in_rack = Node::start(1024, &["node.id=1", &listeners[0], &seeds, "node.rack=a"]);
+    let without = Node::start(1024, &["node.id=2", &listeners[1], &seeds]);
+    in_rack.ready();
+    without.ready();
+
+    eventually_blocking(
+        "the warning, with the exit code of a healthy cluster",
+        || {
+            let doctor = in_rack.floe(&["doctor"]);
+            let said = String::from_utf8_lossy(&doctor.stdout);
+            doctor.status.success()
+                && said.contains("warning  node 2 has no rack")
+                && said.contains("the effect of losing rack 'a' is unknown")
+        },
+    );
+    eventually_blocking("the same verdict in JSON", || {
+        let report = in_rack.json(&["doctor"]);
+        report["racks"][0]["known"] == false && report["racks"][0]["may_fail"] == false
+    });
+}

@@ -23,7 +23,8 @@ pub struct RackTolerance {
     pub rack: String,
     /// Whether any of its nodes is running.
     pub is_running: bool,
-    /// Why something is unavailable without the rack, as sentences without the final period. If there are none, it may fail.
+    /// Why something is or may be unavailable without the rack, as sentences without the final period. If there are none,
+    /// it may fail.
     pub obstacles: Vec<String>,
 }
 

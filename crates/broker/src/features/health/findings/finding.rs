@@ -55,6 +55,8 @@ pub(crate) enum Finding {
         /// How many racks have a node that is not draining.
         rack_count: usize,
     },
+    /// These nodes have no rack, although others have one.
+    RackMissing(Vec<NodeId>),
     /// All nodes of this rack are unreachable, and the others could take over their replicas.
     RackUnreachable {
         /// The rack.
@@ -206,6 +208,7 @@ impl Finding {
             | Self::ProducersLimited(_)
             | Self::BudgetFilling { .. }
             | Self::QuorumInOneRack { .. }
+            | Self::RackMissing(_)
             | Self::RackUnreachable { .. }
             | Self::DuplicateAddress { .. }
             | Self::ListenerMissing(_)
@@ -238,6 +241,7 @@ impl Finding {
             Self::BackPressure(_) => "back_pressure",
             Self::BudgetFilling { .. } => "budget_filling",
             Self::QuorumInOneRack { .. } => "quorum_in_one_rack",
+            Self::RackMissing(_) => "rack_missing",
             Self::RackUnreachable { .. } => "rack_unreachable",
             Self::DuplicateAddress { .. } => "duplicate_address",
             Self::ListenerMissing(_) => "listener_missing",
@@ -289,6 +293,7 @@ impl Finding {
             | Self::CannotCommit(_)
             | Self::LinkDown(..)
             | Self::QuorumInOneRack { .. }
+            | Self::RackMissing(_)
             | Self::RackUnreachable { .. }
             | Self::DuplicateAddress { .. }
             | Self::ListenerMissing(_)

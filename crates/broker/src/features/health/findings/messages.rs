@@ -34,6 +34,7 @@ pub(super) fn of(finding: &Finding) -> Message {
             groups,
             rack_count,
         } => quorum_in_one_rack(rack, groups, *rack_count),
+        Finding::RackMissing(nodes) => rack_missing(nodes),
         Finding::RackUnreachable { rack, given_up } => rack_unreachable(rack, given_up),
         Finding::DuplicateAddress {
             listener,
@@ -146,6 +147,23 @@ fn quorum_in_one_rack(rack: &str, groups: &Names, rack_count: usize) -> Message 
             "the metadata and the group coordinators spread automatically over running nodes; to spread the partitions",
         ),
     }
+    .command("floe cluster balance")
+}
+
+/// Says that these nodes have no rack.
+pub(super) fn lack_rack(lacking: &[NodeId]) -> String {
+    let has = choose(lacking.len(), "has", "have");
+    format!("{} {has} no rack", nodes(lacking))
+}
+
+fn rack_missing(lacking: &[NodeId]) -> Message {
+    Message::new(
+        format!(
+            "{}, so the failure of any rack may take more replicas than planned",
+            lack_rack(lacking)
+        ),
+        "set node.rack on every node and restart those that lacked it; then spread the partitions",
+    )
     .command("floe cluster balance")
 }
 

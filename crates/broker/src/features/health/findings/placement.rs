@@ -1,7 +1,9 @@
 //! Determines what the failure of each rack would make unavailable, and finds the racks that have failed.
 //!
-//! Invariant: `Exposure::add` alone decides whether a Raft group depends on a rack. The finding `quorum_in_one_rack` applies
-//! it to the assigned replicas, and the verdict on each rack to the replicas that are in sync now.
+//! Invariants:
+//! - `Exposure::add` alone decides whether a Raft group depends on a rack. The finding `quorum_in_one_rack` applies it to
+//!   the assigned replicas, and the verdict on each rack to the replicas that are in sync now.
+//! - No rack may fail while a node has none, because that node could be in any of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +12,7 @@ use floe_model::NodeId;
 use floe_rpc::RackTolerance;
 
 use super::finding::{Finding, MetadataVotes};
+use super::messages::lack_rack;
 use crate::core::Core;
 use crate::error::Error;
 use crate::features::health::Health;
@@ -26,6 +29,11 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
     }
 
     let mut findings = Vec::new();
+    let lacking = nodes_without_rack(state);
+    if !lacking.is_empty() {
+        findings.push(Finding::RackMissing(lacking));
+    }
+
     for (&rack, nodes) in &racks {
         if can_be_given_up(core, state, nodes) {
             findings.push(Finding::RackUnreachable {
@@ -78,15 +86,28 @@ fn judge_racks(core: &Core) -> Vec<RackTolerance> {
         }));
     });
 
+    let lacking = nodes_without_rack(&state);
     let mut verdicts = Vec::new();
     for (rack, nodes) in nodes_by_rack(&state) {
+        let mut obstacles = exposure.obstacles(rack);
+        if !lacking.is_empty() {
+            obstacles.push(lack_rack(&lacking));
+        }
+
         verdicts.push(RackTolerance {
             rack: rack.to_owned(),
             is_running: nodes.iter().any(|&node| core.is_running(node)),
-            obstacles: exposure.obstacles(rack),
+            obstacles,
         });
     }
     verdicts
+}
+
+fn nodes_without_rack(state: &State) -> Vec<NodeId> {
+    let lacking = state
+        .nodes()
+        .filter(|node| node.registration.rack.is_none());
+    lacking.map(|node| node.registration.node_id).collect()
 }
 
 fn nodes_by_rack(state: &State) -> BTreeMap<&str, Vec<NodeId>> {
