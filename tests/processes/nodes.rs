@@ -39,6 +39,10 @@ async fn a_node_is_drained_and_removed_under_load() {
             .all(|one| has(&one["from"], 4) && !has(&one["to"], 4))
     );
 
+    let of_seed = cluster.floe(&["node", "remove", "1", "--dry-run"]);
+    let said = String::from_utf8_lossy(&of_seed.stderr);
+    assert!(said.contains("node 1 is in cluster.seeds"), "{said}");
+
     succeeds(&cluster, &["node", "drain", "4", "-o", "json"]);
     let nodes = listed(&cluster);
     let fourth = nodes.iter().find(|node| node["id"] == 4).unwrap();

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use floe_broker::{Broker, NodeConfig, NotReadyReason};
 use floe_model::{Level, NodeId, Offset};
 use floe_record::{BatchBuilder, Compression, Record};
-use floe_rpc::{CreateTopic, FindingReport, Severity};
+use floe_rpc::{CreateTopic, FindingReport, NodeOrder, Severity};
 
 use crate::harness::{Cluster, batch, create_topic, eventually, key_of, produce, topic_name};
+use crate::nodes::{ordered, soon};
 
 /// The finding of this name, as the node has it now.
 pub(crate) fn finding(broker: &Broker, name: &str) -> Option<FindingReport> {
@@ -272,5 +273,20 @@ async fn a_partition_whose_only_disk_was_replaced_is_reported_as_offline() {
         let words = ["single-0", "incomplete"];
         found(&broker, "without_leader", Severity::Error, &words).await;
     }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_seed_that_was_removed_is_named() {
+    let mut cluster = Cluster::start_with(4, soon).await;
+    let broker = cluster.broker(1);
+    assert_eq!(finding(&broker, "seeds_removed"), None);
+
+    cluster.stop_node(NodeId(4)).await;
+    assert_eq!(finding(&broker, "seeds_removed"), None, "it is only down");
+
+    ordered(&broker, NodeId(4), NodeOrder::Remove).await;
+    let removed = ["cluster.seeds names node 4, which is not"];
+    found(&broker, "seeds_removed", Severity::Warning, &removed).await;
     cluster.stop().await;
 }

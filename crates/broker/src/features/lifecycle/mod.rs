@@ -68,5 +68,6 @@ impl Feature for Lifecycle {
         found.add(Subject::Joining, other_cluster::findings(&self.core, state));
         found.add(Subject::Joining, foreign_callers::findings(self));
         found.add(Subject::Restore, restore::findings::check(self, state));
+        found.add(Subject::Other, findings::removed_seeds(&self.core, state));
     }
 }

@@ -2,6 +2,7 @@
 
 mod hooks;
 mod rack;
+mod seeds;
 mod stopped;
 
 use std::time::Duration;
@@ -216,6 +217,7 @@ async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
     let nodes = nodes_including(&connection, node).await?;
 
     rack::warn_if_last(&nodes, node);
+    Box::pin(seeds::warn_if_seed(&connection, node)).await;
     let order = Reassignment {
         what: MoveOrder::Node {
             node: NodeId(node),
