@@ -6,8 +6,9 @@ use std::time::Duration;
 use floe_broker::NodeConfig;
 use floe_broker::api::{Intent, TopicPlan};
 use floe_model::{NodeId, RequestId};
-use floe_rpc::{DrainRack, MoveOrder, NodeOrder, OrderMoves};
+use floe_rpc::{DrainRack, MoveOrder, NodeOrder, OrderMoves, Severity};
 
+use crate::findings::{finding, found};
 use crate::harness::{
     Cluster, PATIENCE, batch, create_topic, eventually, key_of, read_all, topic_name,
 };
@@ -155,5 +156,48 @@ async fn the_busy_partitions_of_one_node_are_spread_over_all_nodes() {
 
     let preferred: BTreeSet<NodeId> = placed(&broker)[..4].iter().map(|nodes| nodes[0]).collect();
     assert_eq!(preferred.len(), 4);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_leads_all_traffic_is_reported_until_it_is_relieved() {
+    let cluster = Cluster::start_with(3, |config| {
+        config.controller.leaders_return_after = Duration::from_millis(500);
+    })
+    .await;
+    let broker = cluster.broker(1);
+
+    let plan = TopicPlan {
+        name: topic_name("orders"),
+        partitions: None,
+        replication: None,
+        nodes: Some(vec![[1, 2, 3].map(NodeId).to_vec(); 3]),
+        configs: BTreeMap::new(),
+    };
+    let intent = Intent::CarryOut { limit: PATIENCE };
+    broker.make_topic(plan, intent).await.unwrap();
+
+    // Over the minute that the rates cover, this is half again as much as a hot node needs.
+    let topic = broker.topic_named(&topic_name("orders")).unwrap();
+    let records = batch(&[&"x".repeat(400_000)], None);
+    for index in 0..30 {
+        cluster.produce(key_of(&topic, index % 3), &records).await;
+    }
+
+    found(&broker, "hot_node", Severity::Warning, &["node 1 leads"]).await;
+    assert_eq!(finding(&cluster.broker(2), "hot_node"), None);
+
+    eventually("the balance to begin", async || {
+        broker.order_moves(balance_request(false)).await.is_ok()
+    })
+    .await;
+    eventually("the relief", async || {
+        let mut leaders = BTreeSet::new();
+        for index in 0..3 {
+            leaders.insert(cluster.leader(key_of(&topic, index)).await.0);
+        }
+        leaders.len() == 3 && finding(&broker, "hot_node").is_none()
+    })
+    .await;
     cluster.stop().await;
 }

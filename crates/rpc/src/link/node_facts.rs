@@ -54,6 +54,8 @@ pub struct NodeFacts {
     pub partition_state: PartitionStateUsage,
     /// How long ago the node last reached the cluster's bucket, if it has.
     pub bucket_worked_ago: Option<Duration>,
+    /// The traffic of the last minute in the partitions that the node leads, or `None` if its release does not report it.
+    pub led_bytes_per_s: Option<u64>,
 }
 
 /// What the partition replicas of a node hold, and may hold. A release without these budgets reports zeros.
@@ -158,6 +160,7 @@ const PRODUCERS_MAX: u16 = 62;
 const ABORTS: u16 = 63;
 const ABORTS_MAX: u16 = 64;
 const BUCKET_WORKED_US_AGO: u16 = 70;
+const LED_BYTES_PER_S: u16 = 80;
 
 /// Longest text in a field, bytes.
 const TEXT_BYTES_MAX: usize = 256;
@@ -199,7 +202,8 @@ impl NodeFacts {
         let times = times
             .into_iter()
             .filter_map(|(number, time)| Some((number, u64::try_from(time?.as_micros()).ok()?)));
-        for (number, value) in numbers.into_iter().chain(times) {
+        let traffic = self.led_bytes_per_s.map(|rate| (LED_BYTES_PER_S, rate));
+        for (number, value) in numbers.into_iter().chain(times).chain(traffic) {
             out.put_u16(number);
             out.put_u16(8);
             out.put_u64(value);
@@ -264,6 +268,7 @@ impl NodeFacts {
                 IS_DISK_BEHIND => found.disk_speed.is_behind = value != 0,
                 IS_DISK_SLOW => found.disk_speed.is_slow = value != 0,
                 BUCKET_WORKED_US_AGO => found.bucket_worked_ago = time,
+                LED_BYTES_PER_S => found.led_bytes_per_s = Some(value),
                 REPLICAS => found.partition_state.replicas = value,
                 PRODUCERS => found.partition_state.producers = value,
                 PRODUCERS_MAX => found.partition_state.producers_max = value,
@@ -321,6 +326,7 @@ mod tests {
                 is_slow: true,
             },
             bucket_worked_ago: Some(Duration::from_secs(3)),
+            led_bytes_per_s: Some(0),
             is_fit: true,
             is_fallback_controller: true,
             running_ms: 60_000,

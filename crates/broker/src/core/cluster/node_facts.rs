@@ -120,6 +120,7 @@ pub(crate) fn own(core: &Core) -> NodeFacts {
         tokens: None,
         enforced_access_version: 0,
         bucket_worked_ago: None,
+        led_bytes_per_s: None,
     };
     for feature in core.hooks.features() {
         feature.facts(&mut facts);

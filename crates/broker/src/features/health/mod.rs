@@ -8,6 +8,7 @@ mod back_pressure;
 pub(crate) mod budgets;
 mod catch_up;
 mod findings;
+mod hot_node;
 mod light_connections;
 pub(crate) mod metrics;
 mod peer_names;
@@ -24,12 +25,13 @@ use std::time::Duration;
 
 use floe_metadata::State;
 use floe_model::{NodeId, RaftGroupId};
-use floe_rpc::{HealthReport, NodeFindings, TrafficSample};
+use floe_rpc::{HealthReport, NodeFacts, NodeFindings, TrafficSample};
 use parking_lot::Mutex;
 
 use self::back_pressure::{BackPressure, CommitWaits, DoubleWrites};
 use self::findings::Finding;
 pub(crate) use self::findings::findings_of_node;
+use self::hot_node::LedTraffic;
 use self::light_connections::{LightConnections, lightest_in_cluster};
 use self::producer_limit::{ProducerLimit, Sample, lowest_limit};
 use self::replica_lag::LagTracker;
@@ -68,6 +70,7 @@ pub(crate) struct Health {
     is_limited_by_double_writes: AtomicBool,
     /// The traffic counters of the last hour, oldest first.
     traffic: Mutex<VecDeque<TrafficSample>>,
+    led_traffic: Mutex<LedTraffic>,
     pub(crate) http_watches: GatewayUsage,
 }
 
@@ -91,6 +94,7 @@ impl Health {
             has_back_pressure: AtomicBool::default(),
             is_limited_by_double_writes: AtomicBool::default(),
             traffic: Mutex::default(),
+            led_traffic: Mutex::default(),
             http_watches: GatewayUsage::default(),
         })
     }
@@ -105,6 +109,10 @@ impl Feature for Health {
         core.spawn_until_stop(catch_up::run(Arc::clone(&self)));
     }
 
+    fn facts(&self, facts: &mut NodeFacts) {
+        facts.led_bytes_per_s = self.led_traffic.lock().latest_bytes_per_s();
+    }
+
     fn budgets(&self, _state: &State) -> Vec<BudgetUsage> {
         budgets::local::all(self)
     }
@@ -114,6 +122,7 @@ impl Feature for Health {
         found.add(Subject::Disk, disk.iter().map(Finding::report));
         let machine = findings::local::check_machine(self);
         found.add(Subject::Machine, machine.iter().map(Finding::report));
+        found.add(Subject::Other, hot_node::check(self, state));
     }
 }
 
@@ -134,6 +143,7 @@ async fn sample(health: Arc<Health>) {
         traffic::sample(&health);
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         health.find_available_partition().await;
+        hot_node::sample(&health).await;
         let lagging = lag.sample(core).await;
         let resigned = core.resigned_leaderships().await;
 
