@@ -6,7 +6,7 @@
 
 mod combinations;
 mod connections;
-pub(crate) mod effective;
+pub mod effective;
 mod file;
 pub(crate) mod first_user;
 mod host_name;

@@ -3,6 +3,8 @@
 use clap::{Args, Subcommand};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
+use floe_server::config::effective::derived_size;
+use floe_server::config::node::node_config;
 use floe_server::config::{SettingArgs, load};
 use serde::Serialize;
 
@@ -13,6 +15,9 @@ use crate::ui::output::Stdout;
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
     /// Show the effective value of every setting, and its source
+    ///
+    /// Sizes that follow the memory, the disk or the limit on open files are those that a node would use if it were
+    /// started here and now.
     Show(ShowArgs),
 }
 
@@ -42,14 +47,32 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), CommandError> {
 fn show(args: &ShowArgs) -> Result<(), CommandError> {
     let settings = load(&args.settings)?;
     settings.warnings().for_each(say);
-    let rows: Vec<_> = settings
-        .iter()
-        .map(|(key, setting)| Row {
+
+    // The errors of `floe serve` suggest this command, so it must also show a configuration that is refused.
+    let config = node_config(&settings).ok();
+    if config.is_none() {
+        say(
+            "warning: a node would refuse this configuration, so no sizes are derived; to see why:  floe serve --check",
+        );
+    }
+
+    let mut rows = Vec::new();
+    for (key, setting) in settings.iter() {
+        let mut row = Row {
             key: key.path,
             value: setting.text.clone(),
             source: setting.source.to_string(),
-        })
-        .collect();
+        };
+
+        if let Some(config) = &config
+            && let Some(derived) = derived_size(key, &settings, config)
+        {
+            row.value = derived.value;
+            row.source = derived.source.to_owned();
+        }
+        rows.push(row);
+    }
+
     let mut out = Stdout::new();
     out.rows(
         args.output.output,

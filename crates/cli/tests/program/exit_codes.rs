@@ -194,6 +194,27 @@ fn a_configuration_file_is_refused_with_file_line_and_nearest_key() {
 }
 
 #[test]
+fn config_show_prints_the_sizes_of_the_check_and_also_a_configuration_that_is_refused() {
+    let row_of = |text: &str, key: &str| {
+        let line = text.lines().find(|line| line.trim_start().starts_with(key));
+        Vec::from_iter(line.unwrap().split_whitespace()).join(" ")
+    };
+
+    let (_, _, checked) = run(&["serve", "--check", "--set", "limits.memory=512MiB"]);
+    let (_, shown, _) = run(&["config", "show", "--set", "limits.memory=512MiB"]);
+    for key in ["limits.replicas_per_node", "limits.produce_memory"] {
+        let row = row_of(&shown, key);
+        assert_eq!(row, row_of(&checked, key));
+        assert!(row.ends_with("derived from limits.memory"), "{row}");
+    }
+
+    let (code, shown, said) = run(&["config", "show", "--set", "limits.memory=1MiB"]);
+    assert_eq!(code, 0);
+    assert!(said.contains("no sizes are derived"), "{said}");
+    assert!(row_of(&shown, "limits.produce_memory").ends_with("default"));
+}
+
+#[test]
 fn a_configuration_that_lost_its_end_is_refused_before_a_cluster_is_founded() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("node.toml");

@@ -1,4 +1,5 @@
-//! Lists the effective settings that a running node reports to clients, and the sizes that `floe serve --check` prints.
+//! Lists the effective settings that a running node reports to clients, and the sizes that `floe serve --check` and
+//! `floe config show` print.
 //!
 //! Invariant: the list contains no secret. Passwords and keys are configured as the names of files, and the query of a
 //! URL, which can contain an access token, is removed.
@@ -10,40 +11,53 @@ use floe_model::units::show_bytes;
 use super::Settings;
 use super::keys::{self, Key};
 use super::layers::Source;
+use super::value::Kind;
+
+/// A size that a node derives from its machine, in the place of the configured value.
+pub struct DerivedSize {
+    /// The size, in the form in which it could be configured.
+    pub value: String,
+    /// What it is derived from.
+    pub source: &'static str,
+}
+
+/// The size that a node with `config` uses for `key`, if that is not the value in `settings`.
+pub fn derived_size(key: &Key, settings: &Settings, config: &NodeConfig) -> Option<DerivedSize> {
+    let number = applied_limit(key, config).filter(|&number| number != settings.number(key))?;
+
+    let value = match key.kind {
+        Kind::Bytes(..) => show_bytes(number),
+        _ => number.to_string(),
+    };
+    let source = if *key == keys::MEMORY {
+        "cgroup"
+    } else if *key == keys::CONNECTIONS {
+        "derived from open files and limits.memory"
+    } else if *key == keys::JOURNAL_SIZE {
+        "derived from limits.memory and free disk space"
+    } else {
+        "derived from limits.memory"
+    };
+    Some(DerivedSize { value, source })
+}
 
 /// `config` supplies the memory limits that the node has derived from the bound on its total memory.
 pub(super) fn settings(settings: &Settings, config: &NodeConfig) -> Vec<NodeSetting> {
     let rows = settings.iter().map(|(key, setting)| {
-        let derived = applied_limit(key, config).filter(|&bytes| bytes != settings.number(key));
-        let (value, source) = match derived {
-            Some(bytes) if *key == keys::MEMORY => (show_bytes(bytes), "cgroup".to_owned()),
-            Some(count) if *key == keys::CONNECTIONS => (
-                count.to_string(),
-                "derived from open files and limits.memory".to_owned(),
-            ),
-            Some(bytes) if *key == keys::JOURNAL_SIZE => (
-                show_bytes(bytes),
-                "derived from limits.memory and free disk space".to_owned(),
-            ),
-            Some(number) => {
-                let text = match key.kind {
-                    super::value::Kind::Bytes(..) => show_bytes(number),
-                    _ => number.to_string(),
-                };
-                (text, "derived from limits.memory".to_owned())
-            }
-            None => (
-                without_secret(key, &setting.text),
-                setting.source.to_string(),
-            ),
-        };
-        NodeSetting {
+        let mut row = NodeSetting {
             name: key.path.to_owned(),
-            value,
-            is_default: derived.is_none() && setting.source == Source::Default,
-            source,
+            value: without_secret(key, &setting.text),
+            is_default: setting.source == Source::Default,
+            source: setting.source.to_string(),
             description: key.doc.to_owned(),
+        };
+
+        if let Some(derived) = derived_size(key, settings, config) {
+            row.value = derived.value;
+            row.source = derived.source.to_owned();
+            row.is_default = false;
         }
+        row
     });
     rows.collect()
 }
