@@ -29,6 +29,12 @@ async fn a_node_is_drained_and_removed_under_load() {
     let workload = Workload::start(&cluster.servers(), TOPIC, 4).await;
     workload.progress(500).await;
 
+    floe_testkit::eventually("the traffic in the list", async || {
+        let is_busy = |node: &Value| node["produced_bytes_per_s"].as_u64() > Some(0);
+        listed(&cluster).iter().any(is_busy)
+    })
+    .await;
+
     let dry = succeeds(&cluster, &["node", "drain", "4", "--dry-run", "-o", "json"]);
     let moves = dry["moves"].as_array().unwrap();
     assert!(!moves.is_empty() && dry["moves_total"] == moves.len());

@@ -4,6 +4,7 @@ mod hooks;
 mod rack;
 mod seeds;
 mod stopped;
+mod traffic;
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use futures::future::join_all;
 use indicatif::{HumanBytes, HumanDuration};
 use serde::Serialize;
 
+use self::traffic::Traffic;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::commands::operations::moves::{self, Reassignment};
 use crate::connect::connection::Connection;
@@ -25,10 +27,10 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Subcommands of `floe node`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
-    /// List the nodes with their state, build, disk usage, clock offset and replica count
+    /// List the nodes with their state, build, disk usage, clock offset, replica count and traffic
     ///
     /// REPLICAS counts the replicas of topics. INTERNAL counts those of the internal partitions that store the
-    /// offsets of consumer groups.
+    /// offsets of consumer groups. PRODUCED and FETCHED are the rates of about the last minute.
     List(ListArgs),
     /// Move all leaders and replicas off a node, but keep it in the cluster
     ///
@@ -130,6 +132,8 @@ struct NodeRow {
     votes: bool,
     rack: Option<String>,
     kafka_addr: Option<String>,
+    #[serde(flatten)]
+    traffic: Traffic,
 }
 
 /// Runs `floe node`.
@@ -156,12 +160,16 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
         NodeRow::new(node, info)
     };
     let mut rows: Vec<_> = nodes.into_iter().map(row).collect();
+    let traffic = Box::pin(traffic::ask(&connection, &cluster.nodes)).await;
+    for row in &mut rows {
+        row.traffic = traffic.get(&row.id).copied().unwrap_or_default();
+    }
     if args.output.output == OutputForm::Table {
         show_disk_problems(&connection, &cluster.nodes, &mut rows).await;
     }
     let header = [
         "NODE", "STATE", "BUILD", "DISK", "CLOCK", "LEADERS", "REPLICAS", "VOTER", "RACK", "KAFKA",
-        "INTERNAL",
+        "INTERNAL", "PRODUCED", "FETCHED",
     ];
     Stdout::new().rows(args.output.output, &rows, &header, NodeRow::cells)
 }
@@ -269,6 +277,7 @@ impl NodeRow {
             votes: node.votes,
             rack: node.rack,
             kafka_addr: info.and_then(|info| info.kafka_addr.clone()),
+            traffic: Traffic::default(),
         }
     }
 
@@ -308,6 +317,8 @@ impl NodeRow {
             text(&self.rack),
             text(&self.kafka_addr),
             self.copies.saturating_sub(self.replicas).to_string(),
+            self.traffic.produced_cell(),
+            self.traffic.fetched_cell(),
         ]
     }
 }
