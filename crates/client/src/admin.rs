@@ -65,6 +65,7 @@ pub use floe_rpc::{GroupOffset, OffsetsSummary, SavedOffsets, SavedTopic};
 pub use floe_rpc::{
     GroupRecovery, RecoverCluster, RecoveredLog, RecoveryBlockers, RecoveryOrigin, RecoveryPlan,
 };
+pub use floe_rpc::{RollbackEnd, RollbackWindow};
 
 use std::time::Duration;
 

@@ -101,7 +101,9 @@ pub use transaction::{
     StageOffsets, TransactionInfo, TransactionPhase, TransactionalProduce, TransactionsPage,
 };
 
-pub use cluster::{ClusterLevel, InitOutcome, NodeLevel, UpgradeCluster};
+pub use cluster::{
+    ClusterLevel, InitOutcome, NodeLevel, RollbackEnd, RollbackWindow, UpgradeCluster,
+};
 
 use std::fmt;
 
@@ -450,4 +452,6 @@ pub trait ClientApi {
     async fn remove_queue_topics(request: RemoveQueueTopics) -> Result<Vec<TopicName>, Failure>;
     /// Lists the partitions and coordinators that have lost their majority, and begins to recover them if the loss is accepted.
     async fn recover_cluster(request: Tagged<RecoverCluster>) -> TaggedReply<RecoveryPlan>;
+    /// Says until when the nodes can be rolled back to their previous release.
+    async fn describe_rollback(request: Tagged<()>) -> TaggedReply<RollbackWindow>;
 }

@@ -533,6 +533,9 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 is_dry_run: true,
             },
         },
+        R::DescribeRollback {
+            request: tagged::Tagged::new(&()),
+        },
         R::RecoverCluster {
             request: tagged::Tagged::new(&RecoverCluster {
                 lost_nodes: vec![NodeId(2)],

@@ -3,9 +3,11 @@
 mod mirror;
 mod recovery;
 mod remote;
+mod rollback;
 mod status;
 
 pub use mirror::{MirrorDocument, MirrorPartitionRow, MirrorTopicRow};
 pub use recovery::{RecoveryDocument, RecoveryRow};
 pub use remote::{RemoteDocument, TopicBackupRow};
+pub use rollback::RollbackDocument;
 pub use status::{NodeRow, StatusDocument, access_word};

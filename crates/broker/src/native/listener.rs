@@ -195,6 +195,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         AlterTopic, AlterTopicDefaults, AwaitTopicRestore, ChangeMirror, Chaos, CheckSource,
         ClientReport, CommitOffsets, CompactionBounds, CreateTopic, CurrentTopic, DeleteGroup,
         DeleteTopic, DescribeAccess, DescribeBackup, DescribeCluster, DescribeGroup, DescribeQueue,
+        DescribeRollback,
         DescribeTransaction, DescribeUser, DrainRack, ElectLeaders, EndTransaction, Fetch,
         FetchInSession, FetchOffsets, FindCoordinator, FindTransactionCoordinator, Findings,
         GroupHeartbeat, GroupPositions, InitCluster, InitProducer, InitTransactions, JoinGroup,

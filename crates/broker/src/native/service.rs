@@ -39,12 +39,12 @@ use floe_rpc::{
     QueueDescription, QueueFetch, QueueHeartbeat, QueuePurge, QueueRecords, QueueRedrive,
     QueueRedriven, QueueReopen, RackTolerance, RecordLookup, RecordTime, RecordTimes,
     RecoverCluster, RecoveryPlan, RedriveMark, RemoteStatus, RemoveQueueTopics, ReplaceOffsets,
-    ReplicaSize, ResetQueue, RestoreTopic, RestoreTopicWith, SavedOffsets, SchemaReply,
-    SchemaRequest, SessionFetch, SessionRecords, SetReplication, SourceReport, StageOffsets,
-    StopVerdict, StricterCleanups, TopicDefault, TopicDefaultEdits, TopicInfo, TopicRemovals,
-    TopicRestore, TopicRestoreDetails, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest,
-    TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UnreadQuery,
-    UnreadRecord, UpgradeCluster,
+    ReplicaSize, ResetQueue, RestoreTopic, RestoreTopicWith, RollbackWindow, SavedOffsets,
+    SchemaReply, SchemaRequest, SessionFetch, SessionRecords, SetReplication, SourceReport,
+    StageOffsets, StopVerdict, StricterCleanups, TopicDefault, TopicDefaultEdits, TopicInfo,
+    TopicRemovals, TopicRestore, TopicRestoreDetails, TopicSetting, TopicSettingsRequest, Topics,
+    TopicsRequest, TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim,
+    UnreadQuery, UnreadRecord, UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -557,5 +557,13 @@ impl ClientApi for ClientService {
         request: Tagged<RecoverCluster>,
     ) -> TaggedReply<RecoveryPlan> {
         tagged::respond(request, |request| self.plan_recovery(request)).await
+    }
+
+    async fn describe_rollback(
+        self,
+        _: Context,
+        request: Tagged<()>,
+    ) -> TaggedReply<RollbackWindow> {
+        tagged::respond(request, |()| self.window_for_rollback()).await
     }
 }

@@ -84,6 +84,7 @@ fn expected(request: &Request) -> Answer {
         | Request::UpgradeCluster { .. }
         | Request::Findings { .. }
         | Request::RackTolerance { .. }
+        | Request::DescribeRollback { .. }
         | Request::NodeStates { .. }
         | Request::DrainRack { .. }
         | Request::RecoverCluster { .. }
@@ -330,6 +331,9 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         },
         Request::Findings {},
         Request::RackTolerance {},
+        Request::DescribeRollback {
+            request: floe_rpc::tagged::Tagged::new(&()),
+        },
         Request::RecoverCluster {
             request: floe_rpc::tagged::Tagged::new(&floe_rpc::RecoverCluster::default()),
         },

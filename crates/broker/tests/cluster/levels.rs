@@ -6,7 +6,7 @@ use floe_access::{AccessEdit, Phase, Principal, UserName};
 use floe_broker::api::{ConfigEdit, Error, Intent};
 use floe_broker::{NodeConfig, NodeFailure, NotReadyReason};
 use floe_model::{ErrorCode, Level, NodeId, Offset};
-use floe_rpc::{ClusterLevel, UpgradeCluster};
+use floe_rpc::{ClusterLevel, RollbackEnd, UpgradeCluster};
 
 use crate::harness::{Cluster, PATIENCE, batch, create_topic, eventually, key_of, read_all};
 
@@ -23,6 +23,14 @@ async fn upgrade(cluster: &Cluster, node: u32, without: &[u32]) -> Result<Cluste
         is_question: false,
     };
     cluster.broker(node).upgrade_cluster(request).await
+}
+
+async fn await_rollback_end(cluster: &Cluster, end: RollbackEnd) {
+    eventually("the predicted end of a rollback", async || {
+        let window = cluster.broker(1).rollback_window();
+        window.is_ok_and(|window| window.end == end)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -53,11 +61,14 @@ async fn nodes_are_updated_one_by_one_and_can_go_back_until_the_level_rises() {
             .to_string()
             .contains("node 3 runs a build that supports only up to feature level 1")
     );
+    await_rollback_end(&cluster, RollbackEnd::Unscheduled).await;
 
     cluster.stop_node(NodeId(3)).await;
     cluster.start_node(NodeId(3)).await;
     cluster.ready().await;
+    await_rollback_end(&cluster, RollbackEnd::Scheduled).await;
     let risen = upgrade(&cluster, 1, &[]).await.unwrap();
+    await_rollback_end(&cluster, RollbackEnd::Passed).await;
     assert_eq!(risen.level, Level::NEWEST);
     eventually("the same level everywhere", || async {
         let states = cluster

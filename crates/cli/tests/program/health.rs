@@ -297,3 +297,25 @@ fn the_doctor_gives_no_verdict_on_a_rack_while_a_node_has_none() {
         report["racks"][0]["known"] == false && report["racks"][0]["may_fail"] == false
     });
 }
+
+#[test]
+fn the_doctor_and_the_dry_run_say_until_when_a_rollback_is_possible() {
+    let node = Node::start(1024, &["cluster.upgrade=manual"]);
+    node.ready();
+    let says_so = |args: &[&str]| {
+        let output = node.floe(args);
+        let said = String::from_utf8_lossy(&output.stdout);
+        output.status.success() && said.contains("a rollback is possible until you run")
+    };
+    eventually_blocking("the doctor's note", || says_so(&["doctor"]));
+    eventually_blocking("the dry run's note", || {
+        says_so(&["cluster", "upgrade", "--dry-run"])
+    });
+
+    let upgraded = node.floe(&["cluster", "upgrade"]);
+    assert!(upgraded.status.success(), "{upgraded:?}");
+    eventually_blocking("the end", || {
+        node.json(&["doctor"])["rollback"]["end"] == "passed"
+    });
+    assert!(!says_so(&["doctor"]));
+}

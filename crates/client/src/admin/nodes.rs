@@ -4,7 +4,7 @@ use floe_model::RequestId;
 use floe_rpc::tagged::{self, Tagged};
 use floe_rpc::{
     DrainRack, MoveOrder, MovePlan, NodeState, OrderMoves, RecoverCluster, RecoveryOrigin,
-    RecoveryPlan,
+    RecoveryPlan, RollbackWindow,
 };
 
 use super::Admin;
@@ -19,6 +19,23 @@ impl Admin {
     /// `Incompatible` if no node's release supports this request.
     pub async fn node_states(&self) -> Result<Vec<NodeState>, Error> {
         let ask = |call: Call| async move { call.api.node_states(call.context).await };
+        self.client
+            .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
+            .await
+    }
+
+    /// Returns until when the nodes can be rolled back to their previous release.
+    ///
+    /// # Errors
+    /// `Incompatible` if no node's release supports this request; `Unavailable`, `TimedOut`.
+    pub async fn rollback_window(&self) -> Result<RollbackWindow, Error> {
+        let ask = |call: Call| async move {
+            let reply = call
+                .api
+                .describe_rollback(call.context, Tagged::new(&()))
+                .await;
+            reply.map(tagged::read_reply)
+        };
         self.client
             .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
             .await

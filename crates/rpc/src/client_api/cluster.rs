@@ -4,6 +4,8 @@
 use floe_model::{ClusterId, Level, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::tagged::declaration::{tagged_enum, tagged_message};
+
 /// The result of asking nodes with `cluster.bootstrap = "manual"` to create their cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -59,4 +61,51 @@ pub struct NodeLevel {
     pub newest: Option<Level>,
     /// The release version and Git commit of the node's binary, if the node has reported them.
     pub build: String,
+}
+
+tagged_message! {
+    /// How long the nodes can still return to a release that supports only the cluster's current feature level.
+    #[non_exhaustive]
+    pub struct RollbackWindow {
+        /// What ends it.
+        1 optional end: RollbackEnd,
+        /// The earliest time of a scheduled end, in milliseconds since the Unix epoch. A restart can postpone it.
+        2 optional ends_at_ms: Option<i64>,
+    }
+}
+
+tagged_enum! {
+    /// What raises the feature level, and so ends the possibility of a rollback.
+    #[non_exhaustive]
+    pub enum RollbackEnd {
+        /// Nothing is left to end: no node supports a higher level, or data directories are already marked for one.
+        1 Passed,
+        /// The controller will raise the level.
+        2 Scheduled,
+        /// Only an operator's request raises the level.
+        3 OnRequest,
+        /// Some nodes still run a release that lacks the next level.
+        4 Unscheduled,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::to_hex;
+
+    use super::*;
+    use crate::tagged::Tagged;
+    use crate::wire;
+
+    #[test]
+    fn golden_bytes() {
+        let window = RollbackWindow {
+            end: RollbackEnd::Scheduled,
+            ends_at_ms: Some(7),
+        };
+
+        let encoded = wire::encode(&Tagged::new(&window)).unwrap();
+        assert_eq!(to_hex(&encoded), "01070201020402010e");
+        assert_eq!(Tagged::new(&window).read().unwrap(), window);
+    }
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use floe_model::{NodeId, PartitionIndex, TopicName};
 use floe_rpc::{
-    ClusterLevel, DrainRack, MovePlan, NodeState, OrderMoves, StopVerdict, UpgradeCluster,
+    ClusterLevel, DrainRack, MovePlan, NodeState, OrderMoves, RollbackWindow, StopVerdict,
+    UpgradeCluster,
 };
 
 use crate::broker::Broker;
@@ -57,6 +58,14 @@ impl Broker {
     /// Asks the controller whether this node can stop now without making a partition unavailable.
     pub fn may_stop(&self, takes_turn: bool) -> impl Future<Output = Result<StopVerdict, Error>> {
         self.features.operations.may_stop(takes_turn)
+    }
+
+    /// Until when the nodes can be rolled back to their previous release.
+    ///
+    /// # Errors
+    /// The node belongs to no cluster yet, or is stopping.
+    pub fn rollback_window(&self) -> Result<RollbackWindow, Error> {
+        self.features.operations.rollback_window()
     }
 
     /// Raises the cluster's feature level to the highest level that this node supports, and returns the resulting

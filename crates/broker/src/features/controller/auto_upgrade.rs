@@ -2,6 +2,7 @@
 //!
 //! Every node must have run for a day with a build that supports a higher level. A node that has been unreachable for
 //! that long is ignored: it may never return, and its peers refuse it if it returns with an older build.
+//! `operations/rollback.rs` predicts the time from the same rules.
 
 use std::collections::BTreeSet;
 

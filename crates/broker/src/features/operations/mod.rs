@@ -2,6 +2,7 @@
 
 mod drain;
 pub(crate) mod reassignment;
+mod rollback;
 mod safe_stop;
 mod stop_turn;
 pub(crate) mod upgrade;

@@ -117,7 +117,7 @@ fn obstacle(core: &Core, node: NodeId, level: Level) -> Option<Obstacle> {
 }
 
 /// The highest feature level that a node supports, or `None` if the node is unreachable.
-fn supported_by(core: &Core, node: NodeId) -> Option<Level> {
+pub(super) fn supported_by(core: &Core, node: NodeId) -> Option<Level> {
     if node == core.config.node_id {
         return Some(core.config.level_newest);
     }

@@ -3,7 +3,8 @@
 use floe_access::{Operation, Resource};
 use floe_rpc::{
     ChaosRequest, ChaosState, ClusterInfo, ClusterLevel, DrainRack, ElectLeaders, Failure,
-    MovePlan, NodeState, OrderMoves, RecoverCluster, RecoveryPlan, SetReplication, UpgradeCluster,
+    MovePlan, NodeState, OrderMoves, RecoverCluster, RecoveryPlan, RollbackWindow, SetReplication,
+    UpgradeCluster,
 };
 
 use crate::native::authorization::{ClientService, to_change_unless};
@@ -20,6 +21,11 @@ impl ClientService {
         let operation = to_change_unless(request.is_question);
         let broker = self.with(operation, Resource::Cluster).await?;
         Ok(self.admin(broker).upgrade_cluster(request).await?)
+    }
+
+    pub(super) async fn window_for_rollback(&self) -> Result<RollbackWindow, Failure> {
+        let broker = self.with(Operation::Describe, Resource::Cluster).await?;
+        Ok(broker.rollback_window()?)
     }
 
     pub(super) async fn states_of_nodes(&self) -> Result<Vec<NodeState>, Failure> {

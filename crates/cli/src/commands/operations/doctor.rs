@@ -5,6 +5,7 @@ mod advertised;
 use std::time::Duration;
 
 use clap::Args;
+use floe_admin::cluster::RollbackDocument;
 use floe_admin::health::{ClientAdvice, Diagnosis};
 use floe_model::units::parse_duration;
 use floe_process::failure::{CommandError, ExitStatus};
@@ -42,6 +43,7 @@ struct Report {
     diagnosis: Diagnosis,
     #[serde(flatten)]
     clients: ClientAdvice,
+    rollback: Option<RollbackDocument>,
     #[serde(skip)]
     address_notes: Vec<String>,
 }
@@ -54,12 +56,14 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
         Some(diagnosis) = Box::pin(diagnose_without_metadata(unconnected)) => Report {
             diagnosis,
             clients: ClientAdvice::default(),
+            rollback: None,
             address_notes: Vec::new(),
         },
     };
     let Report {
         diagnosis,
         clients,
+        rollback,
         address_notes,
     } = &report;
 
@@ -72,6 +76,9 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
             }
             for line in clients.lines() {
                 out.line(&line)?;
+            }
+            if let Some(rollback) = rollback.as_ref().filter(|it| it.is_pending()) {
+                out.line(&format!("note     {}", rollback.what))?;
             }
         }
     }
@@ -110,11 +117,13 @@ async fn diagnose(args: &DoctorArgs, unconnected: Unconnected) -> Result<Report,
 
     let mut clients = ClientAdvice::ask(&admin, &cluster.nodes, args.stuck_after).await;
     clients.add_topics_without_backup(&admin).await;
+    let rollback = RollbackDocument::ask(&admin).await;
 
     let address_notes = advertised::notes(&cluster.nodes, &diagnosis, &real_env()?).await;
     Ok(Report {
         diagnosis,
         clients,
+        rollback,
         address_notes,
     })
 }

@@ -1,6 +1,7 @@
 //! `floe cluster upgrade`: raises the cluster's feature level after a rolling upgrade.
 
 use clap::Args;
+use floe_admin::cluster::RollbackDocument;
 use floe_client::{ClusterLevel, NodeId, UpgradeCluster};
 use floe_process::failure::CommandError;
 use serde::Serialize;
@@ -15,7 +16,7 @@ pub(crate) struct UpgradeArgs {
     /// Do not wait for this unreachable node. It can then no longer rejoin with an older build
     #[arg(long, value_name = "NODE")]
     without: Vec<u32>,
-    /// Show the current feature level and what each node supports, without changing anything
+    /// Show the current feature level, what each node supports and when a rollback ends, without changing anything
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -29,6 +30,8 @@ struct LevelDocument {
     level: u32,
     newest: u32,
     nodes: Vec<NodeDocument>,
+    /// Only a dry run asks for it.
+    rollback: Option<RollbackDocument>,
 }
 
 #[derive(Serialize)]
@@ -54,7 +57,10 @@ pub(super) async fn upgrade(args: UpgradeArgs) -> Result<(), CommandError> {
         );
         shown.unknown_if(error.is_outcome_unknown()).or_next(&next)
     })?;
-    let document = LevelDocument::from(found);
+    let mut document = LevelDocument::from(found);
+    if args.dry_run {
+        document.rollback = RollbackDocument::ask(&connection.admin()).await;
+    }
     Stdout::new().document(args.output.output, &document, LevelDocument::cells)
 }
 
@@ -69,6 +75,7 @@ impl From<ClusterLevel> for LevelDocument {
             level: found.level.0,
             newest: found.newest.0,
             nodes: nodes.collect(),
+            rollback: None,
         }
     }
 }
@@ -96,6 +103,11 @@ impl LevelDocument {
             None => format!("node {} is unreachable", node.id),
         });
         let nodes: Vec<String> = nodes.collect();
-        vec![("level", level), ("nodes", nodes.join("; "))]
+
+        let mut cells = vec![("level", level), ("nodes", nodes.join("; "))];
+        if let Some(rollback) = &self.rollback {
+            cells.push(("note", rollback.what.clone()));
+        }
+        cells
     }
 }
