@@ -68,6 +68,12 @@ async fn a_node_is_drained_and_removed_under_load() {
     );
     let unknown = cluster.floe(&["node", "remove", "4"]);
     assert_eq!(unknown.status.code(), Some(3));
+    let plan = succeeds(&cluster, &["cluster", "balance", "--dry-run", "-o", "json"]);
+    assert_eq!(plan["traffic"].as_array().unwrap().len(), 3, "{plan}");
+    for planned in plan["moves"].as_array().unwrap() {
+        assert!(planned["reason"].is_string(), "{plan}");
+    }
+
     succeeds(&cluster, &["cluster", "balance", "-o", "json"]);
     workload.progress(300).await;
     workload.verify().await;

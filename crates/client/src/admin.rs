@@ -61,6 +61,7 @@ pub use floe_rpc::{
     TopicSetting, TrafficSample, TransactionInfo, TransactionPhase, UnreadQuery, UnreadRecord,
     UpgradeCluster, UserInfo,
 };
+pub use floe_rpc::{BalanceMove, BalancePlan, LedTraffic, MoveReason};
 pub use floe_rpc::{GroupOffset, OffsetsSummary, SavedOffsets, SavedTopic};
 pub use floe_rpc::{
     GroupRecovery, RecoverCluster, RecoveredLog, RecoveryBlockers, RecoveryOrigin, RecoveryPlan,

@@ -62,8 +62,8 @@ pub use mirrors::{
 };
 pub use node_details::{NodeSetting, TrafficSample};
 pub use nodes::{
-    CopyOf, DrainRack, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove,
-    StuckCopy,
+    BalanceMove, BalancePlan, CopyOf, DrainRack, LedTraffic, MoveOrder, MovePlan, MoveReason,
+    NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
 };
 pub use positions::{GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
 pub use queues::{
@@ -454,4 +454,6 @@ pub trait ClientApi {
     async fn recover_cluster(request: Tagged<RecoverCluster>) -> TaggedReply<RecoveryPlan>;
     /// Says until when the nodes can be rolled back to their previous release.
     async fn describe_rollback(request: Tagged<()>) -> TaggedReply<RollbackWindow>;
+    /// Like a dry run of a balance with `order_moves`, but it also gives the reasons.
+    async fn explain_balance(request: Tagged<()>) -> TaggedReply<BalancePlan>;
 }

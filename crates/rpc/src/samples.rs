@@ -536,6 +536,9 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::DescribeRollback {
             request: tagged::Tagged::new(&()),
         },
+        R::ExplainBalance {
+            request: tagged::Tagged::new(&()),
+        },
         R::RecoverCluster {
             request: tagged::Tagged::new(&RecoverCluster {
                 lost_nodes: vec![NodeId(2)],

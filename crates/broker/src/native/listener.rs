@@ -197,6 +197,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         DeleteTopic, DescribeAccess, DescribeBackup, DescribeCluster, DescribeGroup, DescribeQueue,
         DescribeRollback,
         DescribeTransaction, DescribeUser, DrainRack, ElectLeaders, EndTransaction, Fetch,
+        ExplainBalance,
         FetchInSession, FetchOffsets, FindCoordinator, FindTransactionCoordinator, Findings,
         GroupHeartbeat, GroupPositions, InitCluster, InitProducer, InitTransactions, JoinGroup,
         Latest, LatestInHistory, LeaveGroup, ListAcls, ListGroups, ListOffsets, ListQueues,

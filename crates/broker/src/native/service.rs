@@ -27,17 +27,17 @@ use floe_model::{GroupName, MirrorName, NodeAddress, Offset, RequestId, TopicId,
 use floe_rpc::tagged::{self, Tagged, TaggedReply};
 use floe_rpc::{
     AbortInPartition, AccessComparison, AccessEdits, AccessQuestion, AccessReport, AclListing,
-    AlterQueue, AlterTopic, BackupSummary, ChaosRequest, ChaosState, ClientApi, ClientReport,
-    ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset, CompactionBounds, CreateTopic,
-    DrainRack, ElectLeaders, EndTransaction, Failure, Fetch, FetchOffsets, FetchPartReply,
-    FindSavedOffsets, GroupDescription, GroupHeartbeat, GroupHeartbeatReply, GroupListing,
-    InitOutcome, InitTransactions, JoinGroup, JoinGroupReply, Latest, LatestPage, LeaveGroup,
-    ListOffsets, ListTransactions, ListedOffset, LocateKeys, LookUpRecords, MarkRedrive,
-    MirrorAction, MirrorOutcome, MirrorStatus, MovePlan, NodeFindings, NodeSetting, NodeState,
-    NodeStats, OpenTransaction, OrderMoves, PartitionKey, PositionsPage, PositionsRequest, Produce,
-    ProducePartReply, ProducerIdentity, QueueAcknowledge, QueueClaim, QueueClaimed,
-    QueueDescription, QueueFetch, QueueHeartbeat, QueuePurge, QueueRecords, QueueRedrive,
-    QueueRedriven, QueueReopen, RackTolerance, RecordLookup, RecordTime, RecordTimes,
+    AlterQueue, AlterTopic, BackupSummary, BalancePlan, ChaosRequest, ChaosState, ClientApi,
+    ClientReport, ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset, CompactionBounds,
+    CreateTopic, DrainRack, ElectLeaders, EndTransaction, Failure, Fetch, FetchOffsets,
+    FetchPartReply, FindSavedOffsets, GroupDescription, GroupHeartbeat, GroupHeartbeatReply,
+    GroupListing, InitOutcome, InitTransactions, JoinGroup, JoinGroupReply, Latest, LatestPage,
+    LeaveGroup, ListOffsets, ListTransactions, ListedOffset, LocateKeys, LookUpRecords,
+    MarkRedrive, MirrorAction, MirrorOutcome, MirrorStatus, MovePlan, NodeFindings, NodeSetting,
+    NodeState, NodeStats, OpenTransaction, OrderMoves, PartitionKey, PositionsPage,
+    PositionsRequest, Produce, ProducePartReply, ProducerIdentity, QueueAcknowledge, QueueClaim,
+    QueueClaimed, QueueDescription, QueueFetch, QueueHeartbeat, QueuePurge, QueueRecords,
+    QueueRedrive, QueueRedriven, QueueReopen, RackTolerance, RecordLookup, RecordTime, RecordTimes,
     RecoverCluster, RecoveryPlan, RedriveMark, RemoteStatus, RemoveQueueTopics, ReplaceOffsets,
     ReplicaSize, ResetQueue, RestoreTopic, RestoreTopicWith, RollbackWindow, SavedOffsets,
     SchemaReply, SchemaRequest, SessionFetch, SessionRecords, SetReplication, SourceReport,
@@ -565,5 +565,9 @@ impl ClientApi for ClientService {
         request: Tagged<()>,
     ) -> TaggedReply<RollbackWindow> {
         tagged::respond(request, |()| self.window_for_rollback()).await
+    }
+
+    async fn explain_balance(self, _: Context, request: Tagged<()>) -> TaggedReply<BalancePlan> {
+        tagged::respond(request, |()| self.reasons_for_balance()).await
     }
 }

@@ -84,6 +84,7 @@ fn expected(request: &Request) -> Answer {
         | Request::UpgradeCluster { .. }
         | Request::Findings { .. }
         | Request::RackTolerance { .. }
+        | Request::ExplainBalance { .. }
         | Request::DescribeRollback { .. }
         | Request::NodeStates { .. }
         | Request::DrainRack { .. }
@@ -331,6 +332,9 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         },
         Request::Findings {},
         Request::RackTolerance {},
+        Request::ExplainBalance {
+            request: floe_rpc::tagged::Tagged::new(&()),
+        },
         Request::DescribeRollback {
             request: floe_rpc::tagged::Tagged::new(&()),
         },

@@ -6,7 +6,7 @@ use std::time::Duration;
 use floe_broker::NodeConfig;
 use floe_broker::api::{Intent, TopicPlan};
 use floe_model::{NodeId, RequestId};
-use floe_rpc::{DrainRack, MoveOrder, NodeOrder, OrderMoves, Severity};
+use floe_rpc::{DrainRack, MoveOrder, MoveReason, NodeOrder, OrderMoves, Severity};
 
 use crate::findings::{finding, found};
 use crate::harness::{
@@ -186,6 +186,19 @@ async fn a_node_that_leads_all_traffic_is_reported_until_it_is_relieved() {
 
     found(&broker, "hot_node", Severity::Warning, &["node 1 leads"]).await;
     assert_eq!(finding(&cluster.broker(2), "hot_node"), None);
+
+    eventually("a plan that relieves node 1 for its traffic", async || {
+        let Ok(plan) = broker.explain_balance().await else {
+            return false;
+        };
+        let for_traffic = plan
+            .moves
+            .iter()
+            .filter(|it| it.reason == MoveReason::Traffic);
+        let hot = &plan.traffic[0];
+        for_traffic.count() == 2 && hot.planned_bytes_per_s < hot.bytes_per_s / 2
+    })
+    .await;
 
     eventually("the balance to begin", async || {
         broker.order_moves(balance_request(false)).await.is_ok()

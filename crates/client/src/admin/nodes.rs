@@ -3,8 +3,8 @@
 use floe_model::RequestId;
 use floe_rpc::tagged::{self, Tagged};
 use floe_rpc::{
-    DrainRack, MoveOrder, MovePlan, NodeState, OrderMoves, RecoverCluster, RecoveryOrigin,
-    RecoveryPlan, RollbackWindow,
+    BalancePlan, DrainRack, MoveOrder, MovePlan, NodeState, OrderMoves, RecoverCluster,
+    RecoveryOrigin, RecoveryPlan, RollbackWindow,
 };
 
 use super::Admin;
@@ -57,6 +57,24 @@ impl Admin {
     /// `InvalidInput` for an unknown node, `Unavailable`.
     pub async fn planned_moves(&self, what: MoveOrder) -> Result<MovePlan, Error> {
         self.moves(what, true).await
+    }
+
+    /// Like [`planned_moves`](Self::planned_moves) for a balance, but also returns the reason for each move and the
+    /// traffic of each node.
+    ///
+    /// # Errors
+    /// `Incompatible` if no node's release supports this request; `Unavailable`, `TimedOut`.
+    pub async fn explain_balance(&self) -> Result<BalancePlan, Error> {
+        let ask = |call: Call| async move {
+            let reply = call
+                .api
+                .explain_balance(call.context, Tagged::new(&()))
+                .await;
+            reply.map(tagged::read_reply)
+        };
+        self.client
+            .ask_any_within(self.timeout, LONG_ATTEMPT_TIMEOUT, ask)
+            .await
     }
 
     /// Gives up a rack by draining all its nodes, even if partitions then depend on another rack. It returns the plan

@@ -4,6 +4,7 @@ use floe_model::{NodeId, PartitionIndex, RequestId, TopicName};
 use serde::{Deserialize, Serialize};
 
 use super::Excerpt;
+use crate::tagged::declaration::{tagged_enum, tagged_message};
 
 /// The operational state of a node, as shown by `floe node list`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,4 +141,106 @@ pub struct StuckCopy {
     pub node: NodeId,
     /// The reason why it cannot be moved.
     pub why: Excerpt,
+}
+
+tagged_message! {
+    /// What a balance would do, and why.
+    #[non_exhaustive]
+    pub struct BalancePlan {
+        /// The moves, in the order in which they would start. A long list is truncated.
+        1 optional moves: Vec<BalanceMove>,
+        /// The total number of moves.
+        2 optional moves_total: u32,
+        /// The total number of bytes that the moves must copy.
+        3 optional bytes: u64,
+        /// The number of bytes that the busiest node must send and receive for these moves.
+        4 optional bytes_of_busiest: u64,
+        /// The traffic of each running node that is not being drained. Below feature level 18, the list is empty.
+        5 optional traffic: Vec<LedTraffic>,
+    }
+}
+
+tagged_message! {
+    /// One move of a balance.
+    #[non_exhaustive]
+    pub struct BalanceMove {
+        /// The move.
+        1 optional planned: Option<PlannedMove>,
+        /// The most urgent of its reasons.
+        2 optional reason: MoveReason,
+    }
+}
+
+tagged_enum! {
+    /// Why a balance moves a partition or changes its preferred leader.
+    #[non_exhaustive]
+    pub enum MoveReason {
+        /// Its replicas could span more racks.
+        1 Racks,
+        /// A node leads too much of the traffic.
+        2 Traffic,
+        /// Other disks are emptier.
+        3 Disks,
+        /// Other nodes have fewer replicas.
+        4 Replicas,
+        /// A node shares most of its partitions with one other node.
+        5 SharedPartitions,
+        /// Other nodes are the preferred leaders of fewer partitions.
+        6 Leaders,
+        /// The move has already begun.
+        7 InProgress,
+    }
+}
+
+tagged_message! {
+    /// The bytes that were produced in the last minute to the partitions whose preferred leader is one node.
+    #[non_exhaustive]
+    pub struct LedTraffic {
+        /// The node.
+        1 optional node: NodeId,
+        /// The rate with the present assignments.
+        2 optional bytes_per_s: u64,
+        /// The rate after all moves of the plan.
+        3 optional planned_bytes_per_s: u64,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::to_hex;
+
+    use super::*;
+    use crate::tagged::Tagged;
+    use crate::wire;
+
+    #[test]
+    fn golden_bytes() {
+        let planned = PlannedMove {
+            copy: CopyOf::Coordinator(3),
+            from: vec![NodeId(1)],
+            to: vec![NodeId(2)],
+            bytes: 5,
+        };
+        let plan = BalancePlan {
+            moves: vec![BalanceMove {
+                planned: Some(planned),
+                reason: MoveReason::Traffic,
+            }],
+            moves_total: 1,
+            bytes: 5,
+            bytes_of_busiest: 6,
+            traffic: vec![LedTraffic {
+                node: NodeId(1),
+                bytes_per_s: 9,
+                planned_bytes_per_s: 8,
+            }],
+        };
+
+        let encoded = wire::encode(&Tagged::new(&plan)).unwrap();
+        assert_eq!(
+            to_hex(&encoded),
+            "0125020e0d020801010301010102050401020401010601050801060a0a09020101040109060108"
+        );
+        assert_eq!(Tagged::new(&plan).read().unwrap(), plan);
+    }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use floe_model::{NodeId, PartitionIndex, TopicName};
 use floe_rpc::{
-    ClusterLevel, DrainRack, MovePlan, NodeState, OrderMoves, RollbackWindow, StopVerdict,
-    UpgradeCluster,
+    BalancePlan, ClusterLevel, DrainRack, MovePlan, NodeState, OrderMoves, RollbackWindow,
+    StopVerdict, UpgradeCluster,
 };
 
 use crate::broker::Broker;
@@ -24,6 +24,11 @@ impl Broker {
         request: OrderMoves,
     ) -> impl Future<Output = Result<MovePlan, Error>> {
         self.features.operations.order_moves(request)
+    }
+
+    /// What a balance would do, and why. It changes nothing.
+    pub fn explain_balance(&self) -> impl Future<Output = Result<BalancePlan, Error>> {
+        self.features.operations.explain_balance()
     }
 
     /// Gives up a rack by draining all its nodes, and returns the planned reassignments.

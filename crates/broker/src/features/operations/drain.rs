@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::plan::{self, Cause, Forecast, Move, StuckReplica};
+use floe_metadata::plan::{self, Cause, Facts, Forecast, Move, Sizes, StuckReplica};
 use floe_metadata::{Command, DesiredNodeState, MetadataRefusal, State, apply};
-use floe_model::{Level, NodeId, RequestId};
+use floe_model::{Level, NodeId, RaftGroupId, RequestId};
 use floe_rpc::{
     DrainRack, Excerpt, MoveOrder, MovePlan, NodeInfo, NodeOrder, NodeState, OrderMoves,
     PlannedMove, StuckCopy,
@@ -24,9 +24,25 @@ use crate::metadata::METADATA_TIMEOUT;
 use crate::report::wording::partition_of;
 
 /// The maximum number of planned reassignments in one response.
-const MOVES_NAMED: usize = 10_000;
+pub(super) const MOVES_NAMED: usize = 10_000;
 /// The maximum number of unmovable replicas in one response.
 const STUCK_NAMED: usize = 100;
+
+/// The reassignments that a request would cause.
+pub(super) struct Preview {
+    pub(super) forecast: Forecast,
+    /// The bytes per second of the busy partitions, if the plan has considered them.
+    pub(super) traffic: BTreeMap<RaftGroupId, u64>,
+}
+
+impl Preview {
+    fn of(state: &State, facts: &Facts, sizes: &Sizes) -> Self {
+        Self {
+            forecast: plan::forecast(state, facts, sizes),
+            traffic: facts.traffic.clone(),
+        }
+    }
+}
 
 impl Operations {
     /// The state of every node, as `floe node list` shows it.
@@ -110,22 +126,9 @@ impl Operations {
         let mut desired = State::clone(&state);
         apply(&mut desired, command.clone())?;
         let desired = Arc::new(desired);
-        let inventory = inventory::recent(&self.cluster, &desired).await;
-        let mut forecast = inventory::plan(core, &desired, inventory, plan::forecast).await?;
+        let preview = self.preview(&desired, request.what).await?;
 
-        // A controller that runs an older version of Floe does not balance replica and leader counts. The controller
-        // executes the plan, so in that case omit the balancing moves from the returned plan.
-        let controller = core
-            .live_controller()
-            .and_then(|node| core.raft.process_at(node));
-        if controller.is_some_and(|process| process.levels.newest < Level::PASSWORD_CHANGES) {
-            forecast
-                .moves
-                .retain(|planned| !matches!(planned.cause, Cause::Replicas | Cause::Leaders));
-        }
-        retain_caused_by(request.what, &mut forecast);
-
-        let mut plan = describe_forecast(&desired, forecast);
+        let mut plan = describe_forecast(&desired, preview.forecast);
         if !request.is_question && plan.stuck.is_empty() {
             core.controller
                 .propose_request(request.request_id, &command, METADATA_TIMEOUT)
@@ -137,6 +140,30 @@ impl Operations {
                 state.operations().is_balancing && state.level() >= Level::LARGE_CLUSTERS;
         }
         Ok(plan)
+    }
+
+    /// Predicts the reassignments that `request` causes. `desired` is the metadata with the request applied.
+    pub(super) async fn preview(
+        &self,
+        desired: &Arc<State>,
+        request: MoveOrder,
+    ) -> Result<Preview, Error> {
+        let core = &self.core;
+        let inventory = inventory::recent(&self.cluster, desired).await;
+        let mut preview = inventory::plan(core, desired, inventory, Preview::of).await?;
+
+        // A controller that runs an older version of Floe does not balance replica and leader counts. The controller
+        // executes the plan, so in that case omit the balancing moves from the returned plan.
+        let controller = core
+            .live_controller()
+            .and_then(|node| core.raft.process_at(node));
+        if controller.is_some_and(|process| process.levels.newest < Level::PASSWORD_CHANGES) {
+            let moves = &mut preview.forecast.moves;
+            moves.retain(|planned| !matches!(planned.cause, Cause::Replicas | Cause::Leaders));
+        }
+
+        retain_caused_by(request, &mut preview.forecast);
+        Ok(preview)
     }
 
     /// Drains all nodes of a rack, and returns the planned reassignments. The drains are checked together, because
@@ -336,7 +363,7 @@ fn describe_stuck(state: &State, replica: &StuckReplica) -> Option<StuckCopy> {
     })
 }
 
-fn describe_move(state: &State, planned: Move) -> Option<PlannedMove> {
+pub(super) fn describe_move(state: &State, planned: Move) -> Option<PlannedMove> {
     Some(PlannedMove {
         copy: partition_of(state, planned.raft_group)?,
         from: planned.from,
@@ -347,7 +374,7 @@ fn describe_move(state: &State, planned: Move) -> Option<PlannedMove> {
 
 /// The largest number of bytes that a single node sends and receives. The first replica of each partition is
 /// assumed to be the sender.
-fn bytes_of_busiest(moves: &[Move]) -> u64 {
+pub(super) fn bytes_of_busiest(moves: &[Move]) -> u64 {
     let mut by_node: BTreeMap<NodeId, u64> = BTreeMap::new();
     for planned in moves {
         let sender = planned.from.first();

@@ -1,5 +1,6 @@
 //! Operations that an administrator requests: decommission, reassignment, upgrade and safe stop.
 
+mod balance;
 mod drain;
 pub(crate) mod reassignment;
 mod rollback;

@@ -2,9 +2,9 @@
 
 use floe_access::{Operation, Resource};
 use floe_rpc::{
-    ChaosRequest, ChaosState, ClusterInfo, ClusterLevel, DrainRack, ElectLeaders, Failure,
-    MovePlan, NodeState, OrderMoves, RecoverCluster, RecoveryPlan, RollbackWindow, SetReplication,
-    UpgradeCluster,
+    BalancePlan, ChaosRequest, ChaosState, ClusterInfo, ClusterLevel, DrainRack, ElectLeaders,
+    Failure, MovePlan, NodeState, OrderMoves, RecoverCluster, RecoveryPlan, RollbackWindow,
+    SetReplication, UpgradeCluster,
 };
 
 use crate::native::authorization::{ClientService, to_change_unless};
@@ -37,6 +37,11 @@ impl ClientService {
         let operation = to_change_unless(request.is_question);
         let broker = self.with(operation, Resource::Cluster).await?;
         Ok(self.admin(broker).order_moves(request).await?)
+    }
+
+    pub(super) async fn reasons_for_balance(&self) -> Result<BalancePlan, Failure> {
+        let broker = self.with(Operation::Describe, Resource::Cluster).await?;
+        Ok(Box::pin(broker.explain_balance()).await?)
     }
 
     pub(super) async fn plan_rack_drain(&self, request: DrainRack) -> Result<MovePlan, Failure> {

@@ -4,6 +4,7 @@
 //! safely.
 
 pub(crate) mod balance;
+pub(crate) mod reasons;
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use indicatif::{HumanBytes, HumanDuration};
 use serde::Serialize;
 
 use self::balance::BalanceWatch;
+use self::reasons::{Reasons, TrafficRow};
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
 use crate::ui::output::Stdout;
@@ -53,6 +55,8 @@ struct PlanDocument {
     bytes: u64,
     /// An estimate.
     seconds: u64,
+    /// Only a balance has it.
+    traffic: Option<Vec<TrafficRow>>,
 }
 
 #[derive(Serialize)]
@@ -63,6 +67,7 @@ struct MoveRow {
     from: Vec<u32>,
     to: Vec<u32>,
     bytes: u64,
+    reason: Option<&'static str>,
 }
 
 /// Prints the replica moves that a reassignment would cause.
@@ -82,19 +87,35 @@ pub(crate) async fn print_plan(
     plan: &MovePlan,
     output: &OutputArgs,
 ) -> Result<(), CommandError> {
+    print_plan_with(connection, plan, None, output).await
+}
+
+async fn print_plan_with(
+    connection: &Connection,
+    plan: &MovePlan,
+    reasons: Option<Reasons>,
+    output: &OutputArgs,
+) -> Result<(), CommandError> {
     let throttle = throttle(connection).await;
     say(summary(plan, throttle));
-    let document = PlanDocument {
+    let mut document = PlanDocument {
         moves: plan.moves.iter().map(MoveRow::new).collect(),
         moves_total: plan.moves_total,
         bytes: plan.bytes,
         seconds: seconds(plan, throttle),
+        traffic: None,
     };
+
+    let mut header = vec!["REPLICA", "FROM", "TO", "SIZE"];
+    if let Some(reasons) = reasons {
+        header.push("REASON");
+        reasons.add_to(&mut document);
+    }
+
     let mut out = Stdout::new();
     match output.output {
         OutputForm::Json => out.json(&document)?,
         OutputForm::Table => {
-            let header = ["REPLICA", "FROM", "TO", "SIZE"];
             out.table(&header, document.moves.iter().map(MoveRow::cells))?;
         }
     }
@@ -373,6 +394,7 @@ impl MoveRow {
             from: ids(&planned.from),
             to: ids(&planned.to),
             bytes: planned.bytes,
+            reason: None,
         }
     }
 
@@ -385,12 +407,14 @@ impl MoveRow {
             (Some(topic), Some(partition), _) => format!("{topic}/{partition}"),
             (_, _, index) => format!("group coordinator {}", index.unwrap_or(0)),
         };
-        vec![
+        let mut cells = vec![
             copy,
             nodes(&self.from),
             nodes(&self.to),
             HumanBytes(self.bytes).to_string(),
-        ]
+        ];
+        cells.extend(self.reason.map(str::to_owned));
+        cells
     }
 }
 

@@ -14,7 +14,7 @@ pub(crate) struct BalanceArgs {
     /// Cancel balancing; replica moves that have already started are completed
     #[arg(long, conflicts_with = "dry_run")]
     cancel: bool,
-    /// Show the planned replica moves without starting them
+    /// Show the planned replica moves and their reasons, without starting them
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -42,5 +42,5 @@ pub(super) async fn balance(args: BalanceArgs) -> Result<(), CommandError> {
     }
 
     moves::balance::warn_of_gaps(&connection).await?;
-    moves::show(&connection, &order, &args.output).await
+    Box::pin(moves::reasons::show(&connection, &order, &args.output)).await
 }
