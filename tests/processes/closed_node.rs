@@ -145,6 +145,24 @@ fn deleting_records_requires_the_permission_to_check_for_compaction() {
 }
 
 #[test]
+fn only_a_user_to_whom_acls_apply_is_told_that_they_may_hide_topics() {
+    let closed = ClosedNode::start(&[]);
+    let file = closed.secrets.path().join("password");
+    let file = file.to_str().unwrap();
+    closed.as_root(&format!("user create ann --new-password-file {file}"), b"");
+    let note = "that you may describe";
+
+    let of_root = closed.as_root("topic list", b"");
+    let said = String::from_utf8_lossy(&of_root.stderr);
+    assert!(!said.contains(note), "{said}");
+
+    let ca = ca(closed.secrets.path());
+    let mut arguments = vec!["topic", "list", "--ca", &ca];
+    arguments.extend(["--user", "ann", "--password-file", file]);
+    refused(&closed.node.floe(&arguments, b""), 0, &[note]);
+}
+
+#[test]
 fn a_denied_schema_is_not_blamed_on_the_producers_topic() {
     let closed = ClosedNode::start(&[]);
     let file = closed.secrets.path().join("password");

@@ -4,6 +4,7 @@
 //! console costs nothing. Large clusters are polled less often. A value that cannot be fetched is reported as
 //! unknown, with the reason.
 
+mod hidden_replicas;
 mod offset_requests;
 mod traffic;
 mod unread_times;
@@ -243,7 +244,7 @@ impl Poller {
 
     async fn take_snapshot(&self, begun: Duration) -> Result<ClusterSnapshot, Error> {
         let admin = self.client().await?.admin().timeout(REQUEST_TIMEOUT);
-        let cluster = admin.cluster().await?;
+        let mut cluster = admin.cluster().await?;
         let alive: Vec<_> = cluster
             .nodes
             .iter()
@@ -266,6 +267,7 @@ impl Poller {
             false => None,
         };
         let (positions, topics, ends) = reading?;
+        hidden_replicas::correct_counts(&admin, &mut cluster.nodes, &topics).await;
         self.ask_times(&admin, &alive, &topics, &ends, &positions)
             .await;
         let at_ms = self.env.clock.wall_ms();

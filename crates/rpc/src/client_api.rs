@@ -32,7 +32,8 @@ mod topic_restore;
 mod transaction;
 
 pub use access::{
-    AccessEdits, AccessQuestion, AccessReport, AclListing, LetThroughInfo, QuotaInfo, UserInfo,
+    AccessEdits, AccessQuestion, AccessReport, AclListing, CallerAccess, LetThroughInfo, QuotaInfo,
+    UserInfo,
 };
 pub use admin::{
     AlterTopic, ClusterInfo, CreateTopic, ElectLeaders, NodeInfo, NodeStats, PartitionInfo,
@@ -456,4 +457,6 @@ pub trait ClientApi {
     async fn describe_rollback(request: Tagged<()>) -> TaggedReply<RollbackWindow>;
     /// Like a dry run of a balance with `order_moves`, but it also gives the reasons.
     async fn explain_balance(request: Tagged<()>) -> TaggedReply<BalancePlan>;
+    /// Says whether ACLs apply to the client. It needs no permission, so it causes no denial in the audit log.
+    async fn describe_caller(request: Tagged<()>) -> TaggedReply<CallerAccess>;
 }

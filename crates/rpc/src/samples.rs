@@ -539,6 +539,9 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::ExplainBalance {
             request: tagged::Tagged::new(&()),
         },
+        R::DescribeCaller {
+            request: tagged::Tagged::new(&()),
+        },
         R::RecoverCluster {
             request: tagged::Tagged::new(&RecoverCluster {
                 lost_nodes: vec![NodeId(2)],

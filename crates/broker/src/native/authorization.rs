@@ -288,6 +288,15 @@ impl ClientService {
         self.broker.for_client(serving)
     }
 
+    /// Whether ACLs are known not to restrict the client. This only informs the client, and authorizes nothing.
+    pub(super) fn bypasses_acls(&self) -> bool {
+        match self.broker.access_phase() {
+            Some(Phase::Open | Phase::Prepared) => true,
+            Some(Phase::Closed) => self.broker.access().is_superuser(&self.principal),
+            None => false,
+        }
+    }
+
     /// Whether the cluster has no access control at all, so that every request is allowed.
     pub(super) fn is_free(&self) -> bool {
         self.broker.access_phase() == Some(Phase::Open)

@@ -195,7 +195,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         AlterTopic, AlterTopicDefaults, AwaitTopicRestore, ChangeMirror, Chaos, CheckSource,
         ClientReport, CommitOffsets, CompactionBounds, CreateTopic, CurrentTopic, DeleteGroup,
         DeleteTopic, DescribeAccess, DescribeBackup, DescribeCluster, DescribeGroup, DescribeQueue,
-        DescribeRollback,
+        DescribeCaller, DescribeRollback,
         DescribeTransaction, DescribeUser, DrainRack, ElectLeaders, EndTransaction, Fetch,
         ExplainBalance,
         FetchInSession, FetchOffsets, FindCoordinator, FindTransactionCoordinator, Findings,

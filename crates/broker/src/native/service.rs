@@ -27,14 +27,14 @@ use floe_model::{GroupName, MirrorName, NodeAddress, Offset, RequestId, TopicId,
 use floe_rpc::tagged::{self, Tagged, TaggedReply};
 use floe_rpc::{
     AbortInPartition, AccessComparison, AccessEdits, AccessQuestion, AccessReport, AclListing,
-    AlterQueue, AlterTopic, BackupSummary, BalancePlan, ChaosRequest, ChaosState, ClientApi,
-    ClientReport, ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset, CompactionBounds,
-    CreateTopic, DrainRack, ElectLeaders, EndTransaction, Failure, Fetch, FetchOffsets,
-    FetchPartReply, FindSavedOffsets, GroupDescription, GroupHeartbeat, GroupHeartbeatReply,
-    GroupListing, InitOutcome, InitTransactions, JoinGroup, JoinGroupReply, Latest, LatestPage,
-    LeaveGroup, ListOffsets, ListTransactions, ListedOffset, LocateKeys, LookUpRecords,
-    MarkRedrive, MirrorAction, MirrorOutcome, MirrorStatus, MovePlan, NodeFindings, NodeSetting,
-    NodeState, NodeStats, OpenTransaction, OrderMoves, PartitionKey, PositionsPage,
+    AlterQueue, AlterTopic, BackupSummary, BalancePlan, CallerAccess, ChaosRequest, ChaosState,
+    ClientApi, ClientReport, ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset,
+    CompactionBounds, CreateTopic, DrainRack, ElectLeaders, EndTransaction, Failure, Fetch,
+    FetchOffsets, FetchPartReply, FindSavedOffsets, GroupDescription, GroupHeartbeat,
+    GroupHeartbeatReply, GroupListing, InitOutcome, InitTransactions, JoinGroup, JoinGroupReply,
+    Latest, LatestPage, LeaveGroup, ListOffsets, ListTransactions, ListedOffset, LocateKeys,
+    LookUpRecords, MarkRedrive, MirrorAction, MirrorOutcome, MirrorStatus, MovePlan, NodeFindings,
+    NodeSetting, NodeState, NodeStats, OpenTransaction, OrderMoves, PartitionKey, PositionsPage,
     PositionsRequest, Produce, ProducePartReply, ProducerIdentity, QueueAcknowledge, QueueClaim,
     QueueClaimed, QueueDescription, QueueFetch, QueueHeartbeat, QueuePurge, QueueRecords,
     QueueRedrive, QueueRedriven, QueueReopen, RackTolerance, RecordLookup, RecordTime, RecordTimes,
@@ -569,5 +569,9 @@ impl ClientApi for ClientService {
 
     async fn explain_balance(self, _: Context, request: Tagged<()>) -> TaggedReply<BalancePlan> {
         tagged::respond(request, |()| self.reasons_for_balance()).await
+    }
+
+    async fn describe_caller(self, _: Context, request: Tagged<()>) -> TaggedReply<CallerAccess> {
+        tagged::respond(request, |()| self.own_access()).await
     }
 }

@@ -46,6 +46,7 @@ fn expected(request: &Request) -> Answer {
     match request {
         Request::DescribeCluster { .. }
         | Request::InitCluster { .. }
+        | Request::DescribeCaller { .. }
         | Request::AcceptLargeFrames { .. } => Answer::Anything,
         Request::ListGroups { .. }
         | Request::ListQueues { .. }
@@ -332,6 +333,9 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         },
         Request::Findings {},
         Request::RackTolerance {},
+        Request::DescribeCaller {
+            request: floe_rpc::tagged::Tagged::new(&()),
+        },
         Request::ExplainBalance {
             request: floe_rpc::tagged::Tagged::new(&()),
         },

@@ -292,8 +292,8 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
     if args.sort == TopicOrder::Size {
         rows.order_by_key(|row| Reverse(row.size_bytes));
     }
-    connection.note_hidden_topics(args.output.output);
-    if rows.is_empty() && !connection.identity.may_miss_topics(None) {
+    connection.note_hidden_topics(args.output.output).await;
+    if rows.is_empty() && !connection.is_restricted().await {
         say(format_args!(
             "no topics yet; create one:  floe topic create NAME{}",
             connection.here()

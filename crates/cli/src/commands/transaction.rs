@@ -155,9 +155,11 @@ fn upgrade_advice(connection: &Connection) -> String {
 async fn list(connection: &Connection, args: &ListArgs) -> Result<(), CommandError> {
     let (list, topics) = list_with_topics(connection, args.all).await?;
     let rows = TransactionRows::new(&topics, &list.open).of_list(&list);
-    print_rows(connection, args.output.output, &rows)?;
+    print_rows(connection, args.output.output, &rows).await?;
     if rows.is_empty() {
-        connection.note_hidden(args.output.output, "transactional ids");
+        connection
+            .note_hidden(args.output.output, "transactional ids")
+            .await;
     }
     if rows.is_empty()
         && let Some(level) = low_level(connection).await
@@ -210,7 +212,8 @@ async fn describe(connection: &Connection, args: &DescribeArgs) -> Result<(), Co
         form,
         std::slice::from_ref(&row),
         &row.partitions,
-    );
+    )
+    .await;
     Ok(())
 }
 
@@ -270,7 +273,7 @@ fn check_complete(
     Err(CommandError::new(status, what).next(connection.see_status()))
 }
 
-fn print_rows(
+async fn print_rows(
     connection: &Connection,
     form: OutputForm,
     rows: &[TransactionRow],
@@ -311,7 +314,7 @@ fn print_rows(
         )?;
     }
     out.flush()?;
-    note_missing_topics(connection, form, rows, &orphaned);
+    note_missing_topics(connection, form, rows, &orphaned).await;
     Ok(())
 }
 
@@ -325,17 +328,21 @@ fn partition_cells(one: &TransactionPartition) -> Vec<String> {
 }
 
 /// Explains why the tables may omit partitions of `rows`, or the topic of a partition in `shown`.
-fn note_missing_topics(
+async fn note_missing_topics(
     connection: &Connection,
     form: OutputForm,
     rows: &[TransactionRow],
     shown: &[TransactionPartition],
 ) {
     if form == OutputForm::Table && shown.iter().any(|one| one.topic.is_none()) {
-        say("a topic is shown as '-' if it was deleted, or if you may not describe it");
+        if connection.is_restricted().await {
+            say("a topic is shown as '-' if it was deleted, or if you may not describe it");
+        } else {
+            say("a topic is shown as '-' if it was deleted");
+        }
     }
     if rows.iter().any(|row| row.open_for_ms.is_some()) {
-        connection.note_hidden_topics(form);
+        connection.note_hidden_topics(form).await;
     }
 }
 

@@ -236,14 +236,24 @@ impl Connection {
         here(&self.server)
     }
 
+    /// Whether ACLs may hide something from this command's principal. If no node can tell, they may.
+    pub(crate) async fn is_restricted(&self) -> bool {
+        if !self.identity.may_miss_topics(None) {
+            return false;
+        }
+
+        let admin = self.client.admin().timeout(HINT_TIMEOUT);
+        !Box::pin(admin.bypasses_acls()).await.unwrap_or(false)
+    }
+
     /// Tells the reader of a table that ACLs may have hidden topics from it.
-    pub(crate) fn note_hidden_topics(&self, form: OutputForm) {
-        self.note_hidden(form, "topics");
+    pub(crate) async fn note_hidden_topics(&self, form: OutputForm) {
+        self.note_hidden(form, "topics").await;
     }
 
     /// Tells the reader of a table that ACLs may have hidden some of the `resources` from it.
-    pub(crate) fn note_hidden(&self, form: OutputForm, resources: &str) {
-        if form == OutputForm::Table && self.identity.may_miss_topics(None) {
+    pub(crate) async fn note_hidden(&self, form: OutputForm, resources: &str) {
+        if form == OutputForm::Table && self.is_restricted().await {
             say(format_args!(
                 "if ACLs are enforced, this list covers only the {resources} that you may describe"
             ));

@@ -1,13 +1,14 @@
 //! Administration of users, ACLs and quotas.
 
 use floe_access::{AccessChange, AccessEdit, Acl, AclEdit, Secret, UserName, password_edits};
+use floe_rpc::tagged::{self, Tagged};
 use floe_rpc::{AccessEdits, AccessQuestion, AccessReport, AclListing, Failure, QuotaInfo};
 use tarpc::client::RpcError;
 
 use super::Admin;
 use crate::Error;
 use crate::error::Cause;
-use crate::routing::Call;
+use crate::routing::{ATTEMPT_TIMEOUT, Call};
 
 impl Admin {
     /// Describes users, ACLs and quotas, as reported by the first node that responds.
@@ -76,6 +77,26 @@ impl Admin {
         let ask =
             |call: Call| async move { call.api.describe_access(call.context, question).await };
         self.client.ask_once(addr, self.timeout, ask).await
+    }
+
+    /// Returns whether ACLs hide nothing from this client, because it is a superuser or they are not enforced. This
+    /// needs no permission.
+    ///
+    /// # Errors
+    /// `Incompatible` if no node's release supports this request; `Unavailable`, `TimedOut`.
+    pub async fn bypasses_acls(&self) -> Result<bool, Error> {
+        let ask = |call: Call| async move {
+            let reply = call
+                .api
+                .describe_caller(call.context, Tagged::new(&()))
+                .await;
+            reply.map(tagged::read_reply)
+        };
+        let caller = self
+            .client
+            .ask_any_within(self.timeout, ATTEMPT_TIMEOUT, ask)
+            .await?;
+        Ok(caller.bypasses_acls)
     }
 
     /// Changes users, ACLs and quotas atomically. An edit that is already in effect is ignored.

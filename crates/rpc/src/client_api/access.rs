@@ -6,6 +6,8 @@ use floe_access::{
 use floe_model::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::tagged::declaration::tagged_message;
+
 /// Selects what an [`AccessReport`] contains.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessQuestion {
@@ -88,4 +90,33 @@ pub struct AclListing {
     pub acls: Vec<Acl>,
     /// The quotas.
     pub quotas: Vec<QuotaInfo>,
+}
+
+tagged_message! {
+    /// What a node knows of the principal that asks.
+    #[non_exhaustive]
+    pub struct CallerAccess {
+        /// Whether ACLs hide nothing from it, because it is a superuser or they are not enforced.
+        1 optional bypasses_acls: bool,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::to_hex;
+
+    use super::*;
+    use crate::tagged::Tagged;
+    use crate::wire;
+
+    #[test]
+    fn golden_bytes() {
+        let caller = CallerAccess {
+            bypasses_acls: true,
+        };
+
+        let encoded = wire::encode(&Tagged::new(&caller)).unwrap();
+        assert_eq!(to_hex(&encoded), "0103020101");
+        assert_eq!(Tagged::new(&caller).read().unwrap(), caller);
+    }
 }

@@ -1,7 +1,7 @@
 //! Authorizes the native requests about users and ACLs. The broker itself authorizes each change in a request.
 
 use floe_access::{AclEdit, Operation, Resource, UserName};
-use floe_rpc::{AccessEdits, AccessQuestion, AccessReport, AclListing, Failure};
+use floe_rpc::{AccessEdits, AccessQuestion, AccessReport, AclListing, CallerAccess, Failure};
 
 use crate::native::authorization::ClientService;
 
@@ -17,6 +17,12 @@ impl ClientService {
     pub(super) async fn user_report(&self, name: UserName) -> Result<AccessReport, Failure> {
         let broker = self.with(Operation::Describe, Resource::Cluster).await?;
         Ok(broker.describe_user(&name).await?)
+    }
+
+    pub(super) async fn own_access(&self) -> Result<CallerAccess, Failure> {
+        let mut caller = CallerAccess::default();
+        caller.bypasses_acls = self.bypasses_acls();
+        Ok(caller)
     }
 
     pub(super) async fn acl_listing(&self) -> Result<AclListing, Failure> {

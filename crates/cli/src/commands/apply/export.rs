@@ -116,7 +116,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<(), CommandError> {
             error.also("to export other kinds of resources, name them with --only")
         })?);
     }
-    connection.note_hidden(OutputForm::Table, "resources");
+    connection.note_hidden(OutputForm::Table, "resources").await;
 
     let mut out = Stdout::new();
     match args.output.output {

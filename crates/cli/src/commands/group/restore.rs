@@ -91,7 +91,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
     out.flush()?;
 
     summarize(&args, &saved, &rows, before.as_ref());
-    connection.note_hidden_topics(args.output.output);
+    connection.note_hidden_topics(args.output.output).await;
     Ok(())
 }
 

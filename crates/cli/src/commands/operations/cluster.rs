@@ -113,9 +113,11 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
     // the node's version may be too old, or the user may lack the permission.
     let access = access.ok();
     document.access = access.as_ref().map(|report| access_word(report.phase));
+    let is_restricted =
+        connection.identity.may_miss_topics(access.as_ref()) && connection.is_restricted().await;
     Stdout::new().document(args.output.output, &document, |document| {
         let mut cells = status_cells(document, &here);
-        if connection.identity.may_miss_topics(access.as_ref()) {
+        if is_restricted {
             let note = "topic and partition counts cover only the topics that you may describe";
             cells.push(("note", note.to_owned()));
         }
@@ -253,7 +255,7 @@ async fn partitions(args: PartitionsArgs) -> Result<(), CommandError> {
     }
     add_offsets(&connection, &mut rows).await;
     if args.topic.is_none() {
-        connection.note_hidden_topics(args.output.output);
+        connection.note_hidden_topics(args.output.output).await;
     }
     Stdout::new().rows(
         args.output.output,

@@ -123,7 +123,7 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
         }
     }
     out.flush()?;
-    connection.note_hidden_topics(args.output.output);
+    connection.note_hidden_topics(args.output.output).await;
     if !document.ancestors.is_empty() && !document.has_taken_over {
         say(format_args!(
             "this cluster was restored from {}, whose folder it reads and does not clean up; see floe remote take-over --help",
@@ -161,7 +161,7 @@ async fn back_up(args: StatusArgs) -> Result<(), CommandError> {
         }
         OutputForm::Table => show_backups(vec![backup], OutputForm::Table)?,
     }
-    connection.note_hidden_topics(args.output.output);
+    connection.note_hidden_topics(args.output.output).await;
 
     let Some(caveat) = caveat else {
         return Ok(());
@@ -177,7 +177,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
 
     let may_have_more = backups.len() == args.limit;
     show_backups(backups, args.output.output)?;
-    connection.note_hidden_topics(args.output.output);
+    connection.note_hidden_topics(args.output.output).await;
 
     if may_have_more {
         say("a higher --limit also lists older backups");

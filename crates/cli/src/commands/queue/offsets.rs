@@ -97,7 +97,9 @@ impl Selection {
         let mut queue = described.map_err(|error| explain(connection, &error, name))?;
 
         let Some(topic) = &self.topic else {
-            connection.note_hidden_topics(self.common.output.output);
+            connection
+                .note_hidden_topics(self.common.output.output)
+                .await;
             return Ok(queue);
         };
 

@@ -68,7 +68,7 @@ pub(super) async fn export(args: &ExportArgs) -> Result<(), CommandError> {
 
     let mut out = Stdout::new();
     out.json(&Vec::from_iter(versions.iter().map(VersionDocument::from)))?;
-    connection.note_hidden(OutputForm::Table, "subjects");
+    connection.note_hidden(OutputForm::Table, "subjects").await;
     out.flush()
 }
 
@@ -125,7 +125,7 @@ pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {
             if row.deleted { "deleted" } else { "live" }.to_owned(),
         ]
     })?;
-    connection.note_hidden(args.output.output, "subjects");
+    connection.note_hidden(args.output.output, "subjects").await;
     Ok(())
 }
 

@@ -46,7 +46,7 @@ pub(super) async fn abort_orphaned(
 
     if form == OutputForm::Json || !aborted.is_empty() {
         let rows = TransactionRows::new(&topics, &aborted).of_orphaned(&aborted);
-        print_rows(connection, form, &rows)?;
+        print_rows(connection, form, &rows).await?;
     }
 
     outcome.map_err(|error| error.unknown_if(!aborted.is_empty()))
