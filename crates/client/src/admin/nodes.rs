@@ -60,10 +60,10 @@ impl Admin {
     }
 
     /// Like [`planned_moves`](Self::planned_moves) for a balance, but also returns the reason for each move and the
-    /// traffic of each node.
+    /// traffic of each node. It asks each node at most once.
     ///
     /// # Errors
-    /// `Incompatible` if no node's release supports this request; `Unavailable`, `TimedOut`.
+    /// `Incompatible` if the first node that responds runs a release without this request; `Unavailable`, `TimedOut`.
     pub async fn explain_balance(&self) -> Result<BalancePlan, Error> {
         let ask = |call: Call| async move {
             let reply = call
@@ -72,9 +72,7 @@ impl Admin {
                 .await;
             reply.map(tagged::read_reply)
         };
-        self.client
-            .ask_any_within(self.timeout, LONG_ATTEMPT_TIMEOUT, ask)
-            .await
+        self.ask_first_node(ask).await
     }
 
     /// Gives up a rack by draining all its nodes, even if partitions then depend on another rack. It returns the plan

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a cluster whose nodes cannot give reasons still gets its plan.
 
-use floe_client::{BalancePlan, ErrorKind, MovePlan, MoveReason};
+use floe_client::{BalancePlan, MovePlan, MoveReason};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
 use indicatif::HumanBytes;
@@ -33,13 +33,11 @@ pub(crate) async fn show(
     order: &Reassignment,
     output: &OutputArgs,
 ) -> Result<(), CommandError> {
-    let explained = match connection.working_admin().explain_balance().await {
-        Ok(explained) => explained,
-        Err(error) if error.kind() == ErrorKind::Incompatible => {
-            say("the nodes run a release that gives no reasons for its plan");
-            return super::show(connection, order, output).await;
-        }
-        Err(error) => return Err(connection.explain(&error)),
+    let Ok(explained) = connection.working_admin().explain_balance().await else {
+        // This request also waits for a failover, and reports any other failure.
+        super::show(connection, order, output).await?;
+        say("the reasons are unknown, because a node runs an older release or was unavailable");
+        return Ok(());
     };
 
     let plan = MovePlan {
