@@ -262,7 +262,8 @@ pub(crate) async fn serve(
             Ok(Ok((caller, vec![(SCRAM, text(verified.server_final))])))
         }
         Err(error) => {
-            tracing::debug!(?claim, %error, "authentication failed");
+            // The claimed name can be a mistyped password, so only the audit log gets it.
+            tracing::debug!(%error, "authentication failed");
             match gate.is_refusal_final(&claim, server.found()).await {
                 true => Ok(Err(Refusal::LoginFailed)),
                 // The client retries on `NotReady`, and this node may have newer credentials by
