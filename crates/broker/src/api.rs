@@ -24,6 +24,7 @@ pub use floe_rpc::{
     StopVerdict, SubjectSettings, SubjectSummary, TopicInfo, Topics, TopicsRequest,
     TransactionInfo, TransactionPhase, TransactionsPage, Trim, WaitTarget,
 };
+pub use floe_rpc::{LogLevel, LogOverride, RecentLog};
 
 pub use crate::broker::admin::offset_deletion::{OffsetDeletion, OffsetRefusal};
 pub use crate::broker::hosted::HostedReplica;
@@ -31,6 +32,7 @@ pub use crate::broker::lookup::{KnownNode, LogEnds};
 pub use crate::config::listeners::{
     AuthenticationMethod, AuthenticationMethods, ListenerId, NamedListener,
 };
+pub use crate::config::logging::Logger;
 pub use crate::config::registries::{
     RegistryRead, SourceRegistries, SourceRegistry, SourceRegistryError, SourceVersion,
 };

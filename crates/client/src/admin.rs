@@ -9,6 +9,7 @@ mod chaos;
 mod clients;
 mod compaction;
 mod dead_letters;
+mod debugging;
 mod findings;
 mod groups;
 mod init;
@@ -67,6 +68,9 @@ pub use floe_rpc::{
     GroupRecovery, RecoverCluster, RecoveredLog, RecoveryBlockers, RecoveryOrigin, RecoveryPlan,
 };
 pub use floe_rpc::{RollbackEnd, RollbackWindow};
+pub use floe_rpc::{
+    InvalidLogOverride, LogLevel, LogOverride, NodeDiagnostics, NodeLogLevel, RecentLog,
+};
 
 use std::time::Duration;
 

@@ -61,7 +61,10 @@ pub use mirrors::{
     MirrorProgress, MirrorReply, MirrorStatus, MirrorTopic, MirrorVerification, MissingQuota,
     SourceProblem, SourceReport, StandbyCall,
 };
-pub use node_details::{NodeSetting, TrafficSample};
+pub use node_details::{
+    InvalidLogOverride, LogLevel, LogOverride, NodeDiagnostics, NodeLogLevel, NodeSetting,
+    RecentLog, SetLogLevel, TrafficSample,
+};
 pub use nodes::{
     BalanceMove, BalancePlan, CopyOf, DrainRack, LedTraffic, MoveOrder, MovePlan, MoveReason,
     NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
@@ -459,4 +462,12 @@ pub trait ClientApi {
     async fn explain_balance(request: Tagged<()>) -> TaggedReply<BalancePlan>;
     /// Says whether ACLs apply to the client. It needs no permission, so it causes no denial in the audit log.
     async fn describe_caller(request: Tagged<()>) -> TaggedReply<CallerAccess>;
+    /// The log level of this node.
+    async fn log_level(request: Tagged<()>) -> TaggedReply<NodeLogLevel>;
+    /// Changes the log level of this node for some time, or ends such a change.
+    async fn set_log_level(request: Tagged<SetLogLevel>) -> TaggedReply<NodeLogLevel>;
+    /// The newest log lines of this node.
+    async fn recent_log(request: Tagged<()>) -> TaggedReply<RecentLog>;
+    /// The build and the metrics of this node.
+    async fn node_diagnostics(request: Tagged<()>) -> TaggedReply<NodeDiagnostics>;
 }

@@ -548,6 +548,21 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 ..RecoverCluster::default()
             }),
         },
+        R::LogLevel {
+            request: tagged::Tagged::new(&()),
+        },
+        R::SetLogLevel {
+            request: tagged::Tagged::new(&SetLogLevel {
+                node: NodeId(2),
+                log_override: Some(LogOverride::default()),
+            }),
+        },
+        R::RecentLog {
+            request: tagged::Tagged::new(&()),
+        },
+        R::NodeDiagnostics {
+            request: tagged::Tagged::new(&()),
+        },
     ]
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod admin;
 mod chaos;
 pub(crate) mod hosted;
 pub(crate) mod inspection;
+mod logging;
 pub(crate) mod lookup;
 mod readiness;
 mod requests;

@@ -4,6 +4,7 @@
 
 pub(crate) mod limits;
 pub(crate) mod listeners;
+pub(crate) mod logging;
 pub(crate) mod memory;
 pub(crate) mod mirror;
 pub(crate) mod registries;
@@ -63,6 +64,8 @@ pub struct NodeConfig {
     pub bootstrap: Bootstrap,
     /// The counters of the process's logger, which the node serves as metrics.
     pub dropped_log_lines: Arc<DroppedLogLines>,
+    /// The process's logger. Without it, the node refuses requests for its log level and its recent log lines.
+    pub logger: Option<Arc<dyn logging::Logger>>,
     /// The Git commit that the binary was built from, which the metrics report.
     pub commit: &'static str,
     /// The node's rack. Replicas of a partition are placed in different racks where possible.
@@ -286,6 +289,7 @@ impl NodeConfig {
             possible_members: Vec::new(),
             bootstrap: Bootstrap::AtOnce,
             dropped_log_lines: Arc::default(),
+            logger: None,
             commit: "unknown",
             rack: None,
             auto_create_topics: None,

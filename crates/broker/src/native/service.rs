@@ -6,6 +6,7 @@
 mod access;
 mod backups;
 mod cluster;
+mod debugging;
 mod fetch;
 mod groups;
 mod health;
@@ -46,6 +47,7 @@ use floe_rpc::{
     TopicsRequest, TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim,
     UnreadQuery, UnreadRecord, UpgradeCluster,
 };
+use floe_rpc::{NodeDiagnostics, NodeLogLevel, RecentLog, SetLogLevel};
 use tarpc::context::Context;
 
 pub(super) use self::queues::QueueSession;
@@ -473,6 +475,32 @@ impl ClientApi for ClientService {
 
     async fn stop_turn(self, _: Context, takes_turn: bool) -> Reply<StopVerdict> {
         Ok(Box::pin(self.ask_to_stop(takes_turn)).await?)
+    }
+
+    // Debugging
+
+    async fn log_level(self, _: Context, request: Tagged<()>) -> TaggedReply<NodeLogLevel> {
+        tagged::respond(request, |()| self.current_log_level()).await
+    }
+
+    async fn set_log_level(
+        self,
+        _: Context,
+        request: Tagged<SetLogLevel>,
+    ) -> TaggedReply<NodeLogLevel> {
+        tagged::respond(request, |request| self.change_log_level(request)).await
+    }
+
+    async fn recent_log(self, _: Context, request: Tagged<()>) -> TaggedReply<RecentLog> {
+        tagged::respond(request, |()| self.newest_log_lines()).await
+    }
+
+    async fn node_diagnostics(
+        self,
+        _: Context,
+        request: Tagged<()>,
+    ) -> TaggedReply<NodeDiagnostics> {
+        tagged::respond(request, |()| self.diagnostics_of_node()).await
     }
 
     // Backups and restores

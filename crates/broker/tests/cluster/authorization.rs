@@ -1,5 +1,6 @@
 //! What a closed cluster answers to a user without rights, request by request.
 
+mod debugging;
 mod groups;
 mod queues;
 mod stale_users;
@@ -143,6 +144,10 @@ fn expected(request: &Request) -> Answer {
         | Request::RemoveQueueTopics { .. }
         | Request::DescribeQueue { .. }
         | Request::NodeTraffic { .. }
+        | Request::LogLevel { .. }
+        | Request::SetLogLevel { .. }
+        | Request::RecentLog { .. }
+        | Request::NodeDiagnostics { .. }
         | Request::TopicDefaults { .. }
         | Request::PreviewTopicDefaults { .. }
         | Request::AlterTopicDefaults { .. }
@@ -472,6 +477,7 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
     ];
     requests.extend(transactions::requests(key));
     requests.extend(queues::requests(key));
+    requests.extend(debugging::requests());
     requests
 }
 

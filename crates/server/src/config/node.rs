@@ -38,6 +38,7 @@ pub fn node_config(settings: &Settings) -> Result<NodeConfig, CommandError> {
         possible_members: settings.siblings.clone(),
         bootstrap: bootstrap(settings),
         dropped_log_lines: std::sync::Arc::default(),
+        logger: None,
         commit: version::COMMIT,
         rack: settings.optional(&keys::NODE_RACK),
         auto_create_topics: settings.optional_flag(&keys::AUTO_CREATE),

@@ -11,6 +11,7 @@
 mod cluster;
 mod groups;
 mod lifecycle;
+mod logging;
 mod mirrors;
 pub(crate) mod offset_deletion;
 mod queues;
