@@ -1,36 +1,57 @@
 //! Sets up logging to stderr, as text on a terminal and as JSON otherwise.
+//!
+//! Invariant: a process has one logger. The nodes of `floe dev` therefore share their log level and their recent lines.
+
+mod filter;
+mod logger;
+mod recent;
 
 use std::error::Error;
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use floe_process::failure::CommandError;
 use floe_process::stderr::{self, LineKind, Stderr};
 use tracing::Metadata;
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::writer::MakeWriterExt as _;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
-/// Log filter directives that silence libraries whose messages only duplicate the node's own messages.
-const QUIET: &str = "tarpc=off,openraft=off,hyper=warn,";
+pub(crate) use self::logger::ProcessLogger;
+use self::recent::{RecentLines, Section};
 
 static HIDES_LOST_PEERS: AtomicBool = AtomicBool::new(false);
+static LOGGER: OnceLock<Arc<ProcessLogger>> = OnceLock::new();
 
 /// Starts logging with `filter`, which is a level or a list of directives. From then on, no task waits for stderr.
 pub fn start(filter: &str) -> Result<(), CommandError> {
     let cannot = |error: &dyn Error| CommandError::failed(format!("cannot start logging: {error}"));
     stderr::write_in_background().map_err(|error| cannot(&error))?;
 
-    let filter = EnvFilter::new(directives(filter));
-    let lines = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(LinesByKind.with_filter(is_shown));
+    let recent = Arc::new(RecentLines::default());
+    let (logger, filter_layer) = ProcessLogger::new(filter, Arc::clone(&recent));
+    let filtered = tracing_subscriber::registry().with(filter_layer);
+
+    let lines = tracing_subscriber::fmt::layer()
+        .log_internal_errors(true)
+        .with_writer(LineWriters { recent }.with_filter(is_shown));
     let started = if io::stderr().is_terminal() {
-        lines.with_target(false).try_init()
+        filtered.with(lines.with_target(false)).try_init()
     } else {
-        lines.json().flatten_event(true).with_ansi(false).try_init()
+        let json = lines.json().flatten_event(true).with_ansi(false);
+        filtered.with(json).try_init()
     };
-    started.map_err(|error| cannot(&*error))
+    started.map_err(|error| cannot(&error))?;
+
+    LOGGER.get_or_init(|| Arc::new(logger));
+    Ok(())
+}
+
+/// The logger, if logging has been started.
+pub(crate) fn of_process() -> Option<Arc<ProcessLogger>> {
+    LOGGER.get().cloned()
 }
 
 /// Silences the failure detector. When a process stops a whole cluster, the last node is expected to lose its majority.
@@ -42,42 +63,53 @@ fn is_shown(line: &Metadata<'_>) -> bool {
     !(HIDES_LOST_PEERS.load(Ordering::Relaxed) && line.target().starts_with("floe_raft::liveness"))
 }
 
-/// Tells audit records from other lines.
-struct LinesByKind;
+/// Decides where each line goes.
+struct LineWriters {
+    recent: Arc<RecentLines>,
+}
 
-impl MakeWriter<'_> for LinesByKind {
-    type Writer = Stderr;
+impl<'a> MakeWriter<'a> for LineWriters {
+    type Writer = LineWriter<'a>;
 
-    fn make_writer(&self) -> Stderr {
-        Stderr(LineKind::Log)
+    fn make_writer(&'a self) -> LineWriter<'a> {
+        LineWriter {
+            kind: LineKind::Log,
+            recent: &self.recent,
+            section: None,
+        }
     }
 
-    fn make_writer_for(&self, line: &Metadata<'_>) -> Stderr {
-        match line.target() {
-            "audit" => Stderr(LineKind::Audit),
-            _ => self.make_writer(),
+    fn make_writer_for(&'a self, line: &Metadata<'_>) -> LineWriter<'a> {
+        let kind = match line.target() {
+            "audit" => LineKind::Audit,
+            _ => LineKind::Log,
+        };
+
+        LineWriter {
+            kind,
+            recent: &self.recent,
+            section: Section::of(line.target(), *line.level()),
         }
     }
 }
 
-/// Lets a directive such as `floe_broker::groups=debug` name a feature without its folder.
-fn directives(filter: &str) -> String {
-    let features = filter.replace("floe_broker::", "floe_broker::features::");
-    format!("{QUIET}{features},{filter}")
+/// Writes one line, which the logging library passes in one call.
+struct LineWriter<'a> {
+    kind: LineKind,
+    recent: &'a RecentLines,
+    /// `None` if the line goes only to stderr.
+    section: Option<Section>,
 }
 
-#[cfg(test)]
-mod tests {
-    use tracing::{Level, enabled};
+impl Write for LineWriter<'_> {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        if let Some(section) = self.section {
+            self.recent.push(section, line);
+        }
+        Stderr(self.kind).write(line)
+    }
 
-    #[test]
-    fn a_filter_can_name_a_feature_without_its_folder() {
-        let filter = super::directives("warn,floe_broker::groups=debug,floe_broker::core=info");
-        let subscriber = tracing_subscriber::fmt().with_env_filter(filter).finish();
-        tracing::subscriber::with_default(subscriber, || {
-            assert!(enabled!(target: "floe_broker::features::groups", Level::DEBUG));
-            assert!(enabled!(target: "floe_broker::core", Level::INFO));
-            assert!(!enabled!(target: "floe_broker::features::fetch", Level::INFO));
-        });
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

@@ -30,7 +30,7 @@ use super::outbound_certificates::OutboundCertificates;
 use super::resident::lock_when_saturated;
 use super::start_error::{self, StartContext};
 use crate::schemas::supervision::ParserProcess;
-use crate::version;
+use crate::{logging, version};
 
 const LOG_TARGET: &str = "floe::server::node";
 
@@ -235,6 +235,10 @@ fn provide_services(
     if let Some(verifier) = frontends.tokens.take() {
         config.tokens = Some(verifier.clone());
         tasks.spawn(env, verifier.follow());
+    }
+    if let Some(logger) = logging::of_process() {
+        config.logger = Some(logger.clone());
+        tasks.spawn(env, logger.expire_overrides());
     }
     config.schema_parsers = Some(ParserProcess::start(env, config.memory));
 }
