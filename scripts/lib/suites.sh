@@ -18,6 +18,7 @@ QUICK_PROCESS_TESTS='
 '
 # The full names of the process tests that do not fit into the time of .ci/run, and are left to --full.
 SLOW_PROCESS_TESTS='
+  reports::every_report_follows_the_rule_in_every_outage
 '
 
 # --- suites ---------------------------------------------------------------------------------

@@ -145,6 +145,7 @@ class TeamQueuesTest(unittest.TestCase):
         self.page.locator(".attention").get_by_text("team.stuck has an unavailable partition").wait_for()
         self.assertRegex(self.visitor.text(".attention"), r"team\.one-\d has no leader")
         self.assertRegex(self.visitor.text(".first-queues tbody"), r"^team\.stuck\s+0\s+unavailable")
+        self.assertRegex(self.visitor.text("#incomplete"), r"partition team\.one-\d: no leader")
         self.assertNotIn("secret", self.visitor.text("body"))
 
         self.page.goto(f"{self.url}/topics/team.one?tab=settings")

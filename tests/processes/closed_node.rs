@@ -3,6 +3,7 @@
 
 mod audit;
 mod credential_files;
+mod debugging;
 mod group_names;
 mod mistakes;
 mod sessions;

@@ -68,7 +68,13 @@ impl Cluster {
 
     /// Like `up`, with the nodes assigned in turn to `rack-1`, `rack-2` and so on.
     pub(crate) fn up_in_racks(nodes: u16, racks: u16) -> Self {
-        let cluster = Self::new(nodes, false, &binary(), Timeouts::Generous);
+        Self::up_in_racks_set(nodes, racks, &[])
+    }
+
+    /// The same with further settings, each as `section.key=value`.
+    pub(crate) fn up_in_racks_set(nodes: u16, racks: u16, settings: &[String]) -> Self {
+        let mut cluster = Self::new(nodes, false, &binary(), Timeouts::Generous);
+        cluster.set(settings);
         let [nodes, racks, port] = [nodes, racks, cluster.ports.base()].map(|it| it.to_string());
         cluster.script(&[
             "up",

@@ -10,13 +10,15 @@ use std::time::Duration;
 use floe_client::{Consumer, ErrorKind};
 use floe_testkit::{eventually_within, until};
 use serde_json::Value;
+use tempfile::TempDir;
 
 use crate::cluster::{Cluster, binary};
+use crate::debugging::{gap, json_of};
 use crate::founders::{Founders, IDS};
 use crate::groups::{self, fill, until_assigned};
 use crate::launcher;
 use crate::ledger::{Workload, connect};
-use crate::process::{floe, refused, stdout};
+use crate::process::{Node, floe, refused, stdout};
 use crate::transactions::{TOPICS, await_committed, producer, with_topics, written};
 
 const TOPIC: &str = "ledger";
@@ -127,6 +129,24 @@ async fn upgrade_and_roll_back(released: &Path) {
 
     workload.progress(500).await;
     workload.verify().await;
+}
+
+#[test]
+fn a_bundle_has_what_a_node_of_the_previous_release_can_provide() {
+    let Some(released) = previous_release() else {
+        return;
+    };
+    let home = TempDir::new().unwrap();
+    let node = Node::start_of(&released, home.path(), &[]);
+    node.until_ready();
+
+    let bundle = json_of(&node.floe(&["doctor", "--bundle", "-"], b""), 5);
+    assert!(bundle["nodes"][0]["settings"].is_array());
+    assert!(bundle["nodes"][0]["log"].is_null());
+    assert!(gap(&bundle, "node", Some("1")).contains("older build"));
+
+    let change = node.floe(&["node", "log-level", "1", "debug"], b"");
+    refused(&change, 1, &["older build"]);
 }
 
 #[test]

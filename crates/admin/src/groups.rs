@@ -9,6 +9,8 @@ use floe_client::{
 };
 use serde::Serialize;
 
+use crate::gaps::Gaps;
+
 /// The timeout for fetching timestamps from one leader, which may be unreachable.
 const TIMES_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -152,6 +154,20 @@ impl GroupDocument {
                 (self.lag, self.lag_ms) = (None, None);
             }
         }
+    }
+
+    /// The partitions whose lag is unknown, because they have not reported their end offset.
+    #[must_use]
+    pub fn gaps(&self, topics: &[TopicInfo]) -> Gaps {
+        let mut gaps = Gaps::default();
+        for row in self.partitions.iter().filter(|it| it.end_offset.is_none()) {
+            if let Some(topic) = topics.iter().find(|it| it.name.as_str() == row.topic)
+                && let Some(info) = topic.partitions.get(row.partition as usize)
+            {
+                gaps.add_partition(topic, info);
+            }
+        }
+        gaps
     }
 
     fn sum_up(&mut self) {

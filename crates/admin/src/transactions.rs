@@ -6,11 +6,14 @@
 use std::collections::BTreeMap;
 
 use floe_client::{
-    OpenTransaction, PartitionKey, ProducerId, TopicId, TopicInfo, TopicName, TransactionInfo,
-    TransactionList, TransactionPhase,
+    NodeId, OpenTransaction, PartitionInfo, PartitionKey, ProducerId, TopicId, TopicInfo,
+    TransactionInfo, TransactionList, TransactionPhase,
 };
 use floe_model::ordering::{CollectMap as _, OrderBy as _};
 use serde::Serialize;
+
+use crate::gaps::{Gaps, NO_LEADER_ANSWERED, Subject};
+use crate::topics::live_leader;
 
 /// A transactional id, or an orphaned transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -31,10 +34,13 @@ pub struct TransactionRow {
     pub open_for_ms: Option<u64>,
     /// Whether the unfinished transaction includes the offsets of a consumer group.
     pub has_offsets: bool,
-    /// The sum of the partitions' `held_back`, if any of them is known.
+    /// The sum of the partitions' `held_back`, if any of them is known and all partitions could be asked.
     pub held_back: Option<i64>,
     /// The partitions of the unfinished transaction.
     pub partitions: Vec<TransactionPartition>,
+    /// Those of them that could not be asked.
+    #[serde(skip)]
+    pub gaps: Gaps,
 }
 
 /// A partition of a transaction.
@@ -52,20 +58,61 @@ pub struct TransactionPartition {
 
 /// Builds the rows of transactions.
 pub struct TransactionRows<'a> {
-    names: BTreeMap<TopicId, &'a TopicName>,
+    topics: BTreeMap<TopicId, &'a TopicInfo>,
     open: BTreeMap<(ProducerId, PartitionKey), &'a OpenTransaction>,
+    silent_nodes: &'a [NodeId],
 }
 
 impl<'a> TransactionRows<'a> {
-    /// `open` is what the leaders of partitions report.
+    /// `open` is what the leaders of partitions report, except for the `silent_nodes`.
     #[must_use]
-    pub fn new(topics: &'a [TopicInfo], open: &'a [OpenTransaction]) -> Self {
-        let names = topics.iter().map(|topic| (topic.topic_id, &topic.name));
+    pub fn new(
+        topics: &'a [TopicInfo],
+        open: &'a [OpenTransaction],
+        silent_nodes: &'a [NodeId],
+    ) -> Self {
+        let topics = topics.iter().map(|topic| (topic.topic_id, topic));
         let open = open.iter().map(|one| ((one.producer_id, one.key), one));
         Self {
-            names: names.collect_map(),
+            topics: topics.collect_map(),
             open: open.collect_map(),
+            silent_nodes,
         }
+    }
+
+    /// What a list could not ask: coordinators, and partitions, any of which may have an orphaned transaction.
+    #[must_use]
+    pub fn gaps_of_list(&self, list: &TransactionList) -> Gaps {
+        let mut gaps = Gaps::default();
+        for &index in &list.silent_coordinators {
+            gaps.add(Subject::Coordinator(index), NO_LEADER_ANSWERED);
+        }
+
+        for topic in self.topics.values() {
+            for info in topic.partitions.iter().filter(|info| self.is_silent(info)) {
+                gaps.add_partition(topic, info);
+            }
+        }
+        gaps
+    }
+
+    fn is_silent(&self, info: &PartitionInfo) -> bool {
+        live_leader(info).is_none_or(|leader| self.silent_nodes.contains(&leader))
+    }
+
+    /// The partitions among `keys` in which it is unknown what a producer holds back.
+    fn gaps_of(&self, producer_id: ProducerId, keys: &[PartitionKey]) -> Gaps {
+        let mut gaps = Gaps::default();
+        for key in keys {
+            if !self.open.contains_key(&(producer_id, *key))
+                && let Some(topic) = self.topics.get(&key.topic_id)
+                && let Some(info) = topic.partitions.get(key.partition.0 as usize)
+                && self.is_silent(info)
+            {
+                gaps.add_partition(topic, info);
+            }
+        }
+        gaps
     }
 
     /// The rows of a list: orphaned transactions, then unfinished ones from the oldest to the newest, then idle ids.
@@ -117,9 +164,9 @@ impl<'a> TransactionRows<'a> {
             let open = self.open.get(&(producer_id, *key));
             TransactionPartition {
                 topic: self
-                    .names
+                    .topics
                     .get(&key.topic_id)
-                    .map(|name| name.as_str().to_owned()),
+                    .map(|topic| topic.name.to_string()),
                 partition: key.partition.0,
                 first_offset: open.map(|open| open.first_offset.0),
                 held_back: open.map(|open| open.high_watermark.0 - open.first_offset.0),
@@ -127,7 +174,11 @@ impl<'a> TransactionRows<'a> {
         };
         let mut partitions: Vec<_> = keys.iter().map(partition).collect();
         partitions.order_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        let held_back = partitions.iter().filter_map(|one| one.held_back);
+
+        let gaps = self.gaps_of(producer_id, keys);
+        let known = partitions.iter().filter_map(|one| one.held_back);
+        let held_back = known.reduce(i64::saturating_add);
+
         TransactionRow {
             transactional_id: None,
             state: "orphaned",
@@ -137,8 +188,9 @@ impl<'a> TransactionRows<'a> {
             timeout_ms: None,
             open_for_ms: None,
             has_offsets: false,
-            held_back: held_back.reduce(i64::saturating_add),
+            held_back: held_back.filter(|_| gaps.is_empty()),
             partitions,
+            gaps,
         }
     }
 }
@@ -157,7 +209,7 @@ fn state_name(phase: TransactionPhase) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use floe_client::{NodeId, Offset, ProducerEpoch};
+    use floe_client::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, TopicName};
     use floe_testkit::partition_key as key;
 
     use super::*;
@@ -194,7 +246,7 @@ mod tests {
         list.open
             .extend([open(2, 0, 90), open(2, 1, 70), open(3, 0, 40)]);
         list.orphaned.push(open(3, 0, 40));
-        let rows = TransactionRows::new(&[], &list.open).of_list(&list);
+        let rows = TransactionRows::new(&[], &list.open, &[]).of_list(&list);
         let shown: Vec<_> = rows
             .iter()
             .map(|row| (row.transactional_id.as_deref(), row.state, row.held_back))
@@ -205,5 +257,36 @@ mod tests {
             (Some("new"), "ongoing", None),
         ];
         assert_eq!(shown, expected);
+    }
+
+    #[test]
+    fn a_sum_is_unknown_if_the_leader_of_one_partition_has_not_answered() {
+        let partition = |index: u32| PartitionInfo {
+            partition: PartitionIndex(index),
+            leader: Some(NodeId(index + 1)),
+            leader_epoch: LeaderEpoch(1),
+            replicas: vec![NodeId(index + 1)],
+            alive_replicas: vec![NodeId(index + 1)],
+            log_start_offset: None,
+            high_watermark: None,
+        };
+        let topics = [TopicInfo {
+            name: TopicName::new("t").unwrap(),
+            topic_id: key(0).topic_id,
+            metadata_version: 1,
+            configs: BTreeMap::new(),
+            partitions: vec![partition(0), partition(1)],
+        }];
+        let reported = [open(1, 0, 90)];
+        let row = |silent_nodes: &[NodeId]| {
+            TransactionRows::new(&topics, &reported, silent_nodes).of(&transaction("tx", 1, 5))
+        };
+
+        assert_eq!(row(&[]).held_back, Some(10));
+        assert!(row(&[]).gaps.is_empty());
+
+        let partial = row(&[NodeId(2)]);
+        assert_eq!(partial.held_back, None);
+        assert_eq!(partial.gaps.lines(), ["partition t-1: no response"]);
     }
 }

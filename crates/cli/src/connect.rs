@@ -5,6 +5,7 @@ mod confirmation;
 pub(crate) mod connection;
 pub(crate) mod errors;
 pub(crate) mod identity;
+pub(crate) mod node_directory;
 pub(crate) mod offline;
 pub(crate) mod profiles;
 pub(crate) mod target;

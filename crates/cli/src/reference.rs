@@ -26,7 +26,8 @@ This page describes every `floe` command. For examples, run the command with `--
 
 Commands write only data to stdout. With `-o json`, that is exactly one JSON document, or one object
 per line for `produce`, `consume`, `get`, `watch` and `queue dead`. All messages go to stderr. If a command fails
-before it has a result, stdout stays empty, even with `-o json`.
+before it has a result, stdout stays empty, even with `-o json`. During an outage, a report may be
+[incomplete](troubleshooting.md#incomplete-reports).
 
 If the reader of stdout exits early, as in `floe consume t | head -1`, a command that only prints exits
 with code 0. Any other command continues, and its exit code reports the result. For example,

@@ -67,10 +67,10 @@ pub use floe_rpc::{GroupOffset, OffsetsSummary, SavedOffsets, SavedTopic};
 pub use floe_rpc::{
     GroupRecovery, RecoverCluster, RecoveredLog, RecoveryBlockers, RecoveryOrigin, RecoveryPlan,
 };
-pub use floe_rpc::{RollbackEnd, RollbackWindow};
 pub use floe_rpc::{
     InvalidLogOverride, LogLevel, LogOverride, NodeDiagnostics, NodeLogLevel, RecentLog,
 };
+pub use floe_rpc::{RollbackEnd, RollbackWindow};
 
 use std::time::Duration;
 

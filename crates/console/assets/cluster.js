@@ -136,7 +136,6 @@ export const cluster = {
         <div class="stack">
           <section class="card">
             <div class="title"><h2>Consumer groups by lag</h2><${All} path="/groups" total=${cluster.groups_total} shown=${cluster.groups.length} /></div>
-            ${cluster.groups_missing && html`<p class="warning">This list of groups may be incomplete: ${cluster.groups_missing}</p>`}
             <${Table} id="first-groups" columns=${GROUP_COLUMNS} rows=${cluster.groups} rowKey=${(row) => row.group}
               empty=${cluster.groups_missing ? "No consumer groups could be listed." : isRestricted ? "There are no consumer groups that you may describe." : "There are no consumer groups yet."} />
           </section>

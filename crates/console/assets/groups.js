@@ -20,7 +20,6 @@ export const groups = {
     const columns = [...GROUP_COLUMNS, { title: "Members", number: true, wide: 1, cell: (row) => count(row.members) }];
     return html`
       <h1>Consumer groups</h1>
-      ${document.groups_missing && html`<p class="warning">This list of groups may be incomplete: ${document.groups_missing}</p>`}
       <${List} kind="groups" columns=${columns} rowKey=${(row) => row.group} empty="No matching groups."
         sorts=${[["lag", "by lag"], ["name", "by name"]]} />`;
   },

@@ -176,6 +176,24 @@ function Lost() {
     </div>`;
 }
 
+/** How many subjects a line of the warning names. */
+const GAPS_NAMED = 5;
+
+/** Names what the page's document could not ask. */
+function Incomplete({ gaps }) {
+  if (!gaps?.length) return null;
+
+  const line = (similar) => {
+    const [{ kind, reason }] = similar;
+    const total = similar.reduce((sum, gap) => sum + (gap.unnamed ?? 1), 0);
+    const names = similar.slice(0, GAPS_NAMED).flatMap((gap) => gap.name ?? []).join(", ");
+    const more = total > GAPS_NAMED ? ` and ${total - GAPS_NAMED} more` : "";
+    return html`<li>${marks(`${kind}${total > 1 ? "s" : ""} ${names}`.trim())}${more}: ${reason}</li>`;
+  };
+  const groups = Map.groupBy(gaps, (gap) => `${gap.kind}: ${gap.reason}`);
+  return html`<div id="incomplete" class="warning">This page is incomplete.<ul>${[...groups.values()].map(line)}</ul></div>`;
+}
+
 function App() {
   // The overview needs its own document only for its charts.
   const isWaiting = state.page.source && state.page !== cluster && !state.document && !state.error;
@@ -184,6 +202,7 @@ function App() {
     <div class="status"><${Sentence} /></div>
     <main class=${state.lostSince ? "old" : ""}>
       <${Lost} />
+      <${Incomplete} gaps=${(state.page === cluster ? state.cluster : state.document)?.incomplete} />
       ${state.error && html`<${Refusal} error=${state.error} />`}
       ${isWaiting ? html`<p class="quiet">…</p>` : state.page.view(state)}
     </main>

@@ -35,7 +35,6 @@ export const transactions = {
     const { transactions: rows, total, complete } = document;
     return html`
       <h1>Open transactions</h1>
-      ${!complete && html`<p class="warning">This list may be incomplete, because a coordinator did not respond.</p>`}
       ${rows.some(isOrphaned) && html`<p class="warning">An orphaned transaction never ends by itself. To abort it: <${Command} text="floe transaction abort --orphaned" /></p>`}
       <section class="card">
         <${Table} id="transactions" columns=${COLUMNS} rows=${rows} rowKey=${(row) => `${row.state === "orphaned"}/${row.producer_id}`}

@@ -25,6 +25,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use floe_access::Principal;
+use floe_admin::gaps::{Gaps, Subject};
 use floe_broker::{Broker, OpenSession};
 use floe_client::{
     Admin, ClientBuilder, NodeId, NodeInfo, PieceReader, PooledWriter, ProducerPool,
@@ -308,11 +309,22 @@ impl Api {
         points.collect()
     }
 
+    /// Like [`Self::report`], for a response that needs only the metadata.
+    fn document(&self, snapshot: &ClusterSnapshot, value: Value) -> Document {
+        self.report(snapshot, Gaps::default(), value)
+    }
+
     /// Adds to `value` the fields that all API responses share: this node's current time, the time of the cluster
-    /// snapshot, and which actions the console allows.
-    fn document(&self, snapshot: &ClusterSnapshot, mut value: Value) -> Document {
+    /// snapshot, which actions the console allows, and what could not be asked.
+    fn report(&self, snapshot: &ClusterSnapshot, own_gaps: Gaps, mut value: Value) -> Document {
+        let now_ms = self.poller.env.clock.wall_ms();
+        let mut gaps = Gaps::of_cluster(&snapshot.cluster);
+        if let Some(reason) = snapshot.outdated(now_ms) {
+            gaps.add(Subject::Node(self.node), reason);
+        }
+        gaps.add_all(&own_gaps);
+
         if let Value::Object(fields) = &mut value {
-            let now_ms = self.poller.env.clock.wall_ms();
             fields.insert("time_ms".to_owned(), now_ms.into());
             fields.insert("looked_at_ms".to_owned(), snapshot.at_ms.into());
             fields.insert("answered_by".to_owned(), self.node.0.into());
@@ -322,7 +334,7 @@ impl Api {
             let allows = json!({ "records": records, "changes": changes });
             fields.insert("allows".to_owned(), allows);
         }
-        Document::json(StatusCode::OK, &value)
+        Document::json(StatusCode::OK, &gaps.mark(value))
     }
 }
 

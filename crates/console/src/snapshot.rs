@@ -4,6 +4,7 @@
 //! console costs nothing. Large clusters are polled less often. A value that cannot be fetched is reported as
 //! unknown, with the reason.
 
+mod gaps;
 mod hidden_replicas;
 mod offset_requests;
 mod traffic;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use floe_access::Phase;
 use floe_admin::cluster::NodeRow;
+use floe_admin::gaps::Gaps;
 use floe_admin::health::{Diagnosis, Summary};
 use floe_admin::offsets::poll_offsets;
 use floe_broker::Broker;
@@ -46,6 +48,8 @@ const STALE_AFTER: Duration = Duration::from_secs(15);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for each request to a node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout of the requests without which a poll fails. It lets them pass over several nodes that hang.
+const ESSENTIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the console keeps showing a consumer group that is missing from the poll results, before it treats the
 /// group as deleted. A group can be missing briefly while its coordinator moves to another node.
 const MISSED_FOR: Duration = Duration::from_secs(6);
@@ -58,7 +62,7 @@ pub(crate) struct ClusterSnapshot {
     pub(crate) at_ms: i64,
     pub(crate) cluster: ClusterInfo,
     pub(crate) nodes: Vec<NodeRow>,
-    /// Empty if the controller did not answer.
+    /// Empty if they could not be read.
     pub(crate) states: Vec<NodeState>,
     pub(crate) diagnosis: Diagnosis,
     pub(crate) summary: Summary,
@@ -76,6 +80,8 @@ pub(crate) struct ClusterSnapshot {
     pub(crate) groups: Vec<GroupSnapshot>,
     /// The reason why the list of groups may be incomplete.
     pub(crate) groups_missing: Option<String>,
+    /// The coordinators that have not reported their groups.
+    coordinator_gaps: Gaps,
 }
 
 /// The state of a consumer group at one poll.
@@ -244,7 +250,8 @@ impl Poller {
 
     async fn take_snapshot(&self, begun: Duration) -> Result<ClusterSnapshot, Error> {
         let admin = self.client().await?.admin().timeout(REQUEST_TIMEOUT);
-        let mut cluster = admin.cluster().await?;
+        let patient = admin.clone().timeout(ESSENTIAL_TIMEOUT);
+        let mut cluster = patient.cluster().await?;
         let alive: Vec<_> = cluster
             .nodes
             .iter()
@@ -254,7 +261,7 @@ impl Poller {
         // Read committed offsets before end offsets. End offsets only grow, so the lag cannot be negative.
         let reading = async {
             let positions = ask_positions(&admin, &cluster, &alive).await;
-            let mut topics = admin.topics().await?;
+            let mut topics = patient.topics().await?;
             let ends = poll_offsets(&admin, &alive, &mut topics).await;
             Ok::<_, Error>((positions, topics, ends))
         };
@@ -284,6 +291,7 @@ impl Poller {
         let rates = rates.filter_map(|id| Some((*id, memory.rate(id)?)));
         let rates = rates.collect();
         let groups_missing = positions.missing();
+        let coordinator_gaps = positions.gaps(&cluster);
         let groups = inputs.groups(&mut memory, positions);
         drop(memory);
         diagnosis.add_own_outage(&topics);
@@ -302,6 +310,7 @@ impl Poller {
             rates,
             groups,
             groups_missing,
+            coordinator_gaps,
         })
     }
 
@@ -318,9 +327,15 @@ impl Poller {
             return (nodes, Vec::new(), Diagnosis::denied(alive));
         }
         let here = self.here(cluster);
+        let states = async {
+            match cluster.controller {
+                Some(_) => admin.node_states().await,
+                None => admin.last_known_nodes(&self.client_addr).await,
+            }
+        };
         futures::join!(
             NodeRow::ask(admin, &cluster.nodes),
-            async { admin.node_states().await.unwrap_or_default() },
+            async { states.await.unwrap_or_default() },
             Diagnosis::ask(admin, alive, &here),
         )
     }

@@ -66,8 +66,8 @@ pub use node_details::{
     RecentLog, SetLogLevel, TrafficSample,
 };
 pub use nodes::{
-    BalanceMove, BalancePlan, CopyOf, DrainRack, LedTraffic, MoveOrder, MovePlan, MoveReason,
-    NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
+    BalanceMove, BalancePlan, CopyOf, DrainRack, LastKnownNodes, LedTraffic, MoveOrder, MovePlan,
+    MoveReason, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
 };
 pub use positions::{GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
 pub use queues::{
@@ -470,4 +470,6 @@ pub trait ClientApi {
     async fn recent_log(request: Tagged<()>) -> TaggedReply<RecentLog>;
     /// The build and the metrics of this node.
     async fn node_diagnostics(request: Tagged<()>) -> TaggedReply<NodeDiagnostics>;
+    /// Like `node_states`, but from this node's own metadata, which may be outdated. It needs no controller.
+    async fn last_known_nodes(request: Tagged<()>) -> TaggedReply<LastKnownNodes>;
 }

@@ -560,6 +560,9 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::RecentLog {
             request: tagged::Tagged::new(&()),
         },
+        R::LastKnownNodes {
+            request: tagged::Tagged::new(&()),
+        },
         R::NodeDiagnostics {
             request: tagged::Tagged::new(&()),
         },

@@ -11,7 +11,7 @@ const EVE_BASIC: &str = "ZXZlOmh1bnRlcjI=";
 
 impl ClosedNode {
     /// Waits for an audit line that has these values, given as `field=value` with commas.
-    async fn audited(&self, fields: &str) -> Value {
+    pub(super) async fn audited(&self, fields: &str) -> Value {
         let matches = |line: &Value| {
             let mut fields = fields.split(',').map(|one| one.split_once('=').unwrap());
             line["target"] == "audit" && fields.all(|(name, value)| line[name] == value)

@@ -5,6 +5,8 @@ use std::ops::Range;
 use floe_client::{Admin, MirrorPhase, MirrorProgress, MirrorStatus, MirrorTopic, Offset};
 use serde::Serialize;
 
+use crate::gaps::{Gaps, NO_LEADER_ANSWERED, Subject};
+
 /// How many partitions the detail of a topic names, so that it fits into a table. It counts the others.
 const PARTITIONS_SHOWN: usize = 3;
 
@@ -127,6 +129,22 @@ impl MirrorDocument {
             problems: status.problems,
             not_copied,
         }
+    }
+
+    /// The partitions whose leaders have not reported how much they have copied.
+    #[must_use]
+    pub fn gaps(&self) -> Gaps {
+        let mut gaps = Gaps::default();
+        for topic in &self.topics {
+            for (partition, _) in (0..)
+                .zip(&topic.partitions)
+                .filter(|(_, it)| it.end.is_none())
+            {
+                let topic = topic.topic.clone();
+                gaps.add(Subject::Partition { topic, partition }, NO_LEADER_ANSWERED);
+            }
+        }
+        gaps
     }
 }
 

@@ -3,6 +3,8 @@
 use floe_client::{BackupMethod, RemoteStatus, TopicBackup};
 use serde::Serialize;
 
+use crate::gaps::{Gaps, Subject};
+
 /// The newest backup, compared with the running cluster.
 #[derive(Serialize)]
 pub struct RemoteDocument {
@@ -33,6 +35,19 @@ pub struct TopicBackupRow {
     pub restorable_offsets: u64,
     /// How many a restore would lose.
     pub lost_offsets: Option<u64>,
+}
+
+impl RemoteDocument {
+    /// The topics whose loss is unknown.
+    #[must_use]
+    pub fn gaps(&self) -> Gaps {
+        let mut gaps = Gaps::default();
+        for row in self.topics.iter().filter(|row| row.lost_offsets.is_none()) {
+            let reason = "a partition's leader has not reported its offsets";
+            gaps.add(Subject::Topic(row.topic.clone()), reason);
+        }
+        gaps
+    }
 }
 
 impl From<RemoteStatus> for RemoteDocument {

@@ -12,7 +12,7 @@ pub struct RackRow {
     pub alive: bool,
     /// Whether the partitions, coordinators and metadata that it hosts have a majority without it.
     pub may_fail: bool,
-    /// Whether the verdict is known. While a node has no rack, it is not, and `may_fail` is false.
+    /// Whether the verdict is known. It is not if only a node without a rack keeps `may_fail` false.
     pub known: bool,
     /// The verdict and its reasons, without a final period.
     pub what: String,
@@ -34,9 +34,17 @@ impl RackRow {
         let racks = admin.rack_tolerance(&node.client_addr).await.ok()?;
 
         // An older node does not notice the mixture, and some callers pass only the running nodes.
-        let is_mixed = nodes.iter().any(|node| node.rack.is_none())
-            || informed.findings.iter().any(|it| it.name == "rack_missing");
-        let judge = if is_mixed { Self::unknown } else { Self::new };
+        let is_noticed = informed.findings.iter().any(|it| it.name == "rack_missing");
+        let is_mixed = is_noticed || nodes.iter().any(|node| node.rack.is_none());
+
+        // A node that notices it adds one obstacle. Any other one holds wherever the nodes without a rack are.
+        let judge = |rack: RackTolerance| {
+            if is_mixed && rack.obstacles.len() <= usize::from(is_noticed) {
+                Self::unknown(rack)
+            } else {
+                Self::new(rack)
+            }
+        };
         Some(racks.into_iter().map(judge).collect())
     }
 

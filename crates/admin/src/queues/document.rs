@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use floe_client::{Client, Error, QueueDescription, QueueProgress, Start, TopicPartition};
+use floe_client::{
+    Client, Error, ErrorKind, QueueDescription, QueueProgress, Start, TopicPartition,
+};
 use floe_metadata::DEAD_LETTER_TOPIC;
 use floe_model::PartitionIndex;
 use futures::StreamExt as _;
 use serde::Serialize;
 
 use super::queue_settings;
+use crate::gaps::{Gaps, NO_LEADER_ANSWERED, Subject};
 
 /// The figures that need further requests are unknown if those take longer.
 const DETAIL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,6 +44,9 @@ pub struct QueueDocument {
     pub settings: Vec<QueueSettingRow>,
     /// Its partitions.
     pub partitions: Vec<QueuePartitionRow>,
+    /// What could not be asked.
+    #[serde(skip)]
+    pub gaps: Gaps,
 }
 
 /// Numbers of unfinished records.
@@ -110,6 +116,16 @@ impl From<&QueueDescription> for QueueDocument {
                 }
             }));
         }
+
+        let mut gaps = Gaps::default();
+        for row in partitions.iter().filter(|it| it.start_offset.is_none()) {
+            let subject = Subject::Partition {
+                topic: row.topic.clone(),
+                partition: row.partition,
+            };
+            gaps.add(subject, NO_LEADER_ANSWERED);
+        }
+
         let target = queue
             .settings
             .iter()
@@ -131,6 +147,7 @@ impl From<&QueueDescription> for QueueDocument {
             pending_dead_letters: None,
             settings: queue.settings.iter().map(setting).collect(),
             partitions,
+            gaps,
         }
     }
 }
@@ -142,28 +159,45 @@ impl QueueDocument {
     /// Those of `Admin::describe_queue`.
     pub async fn load(admin: &floe_client::Admin, queue: &str) -> Result<Self, Error> {
         let mut document = Self::from(&admin.describe_queue(queue).await?);
-        if let Some(topic) = &document.dead_letter_topic {
-            let admin = admin.clone().timeout(DETAIL_TIMEOUT);
-            let sum = async |at| {
-                admin
-                    .offsets(topic.as_str(), at)
-                    .await
-                    .ok()?
-                    .values()
-                    .map(|it| it.map(|it| it.0))
-                    .sum::<Option<i64>>()
-            };
-            let (start, end) = (sum(Start::Start).await, sum(Start::End).await);
-            document.dead_letters = start
-                .zip(end)
-                .and_then(|(start, end)| u64::try_from(end - start).ok());
+        let Some(topic) = document.dead_letter_topic.clone() else {
+            return Ok(document);
+        };
 
-            document.pending_dead_letters = match document.dead_letters {
-                Some(1..) => admin.pending_dead_letters(queue, topic).await.ok(),
-                none => none,
-            };
+        let admin = admin.clone().timeout(DETAIL_TIMEOUT);
+        let counted = document.count_dead_letters(&admin, &topic).await;
+        if counted
+            .is_err_and(|it| matches!(it.kind(), ErrorKind::Unavailable | ErrorKind::TimedOut))
+        {
+            let reason = "its dead letters could not be counted";
+            document.gaps.add(Subject::Queue(queue.to_owned()), reason);
         }
         Ok(document)
+    }
+
+    async fn count_dead_letters(
+        &mut self,
+        admin: &floe_client::Admin,
+        topic: &str,
+    ) -> Result<(), Error> {
+        let mut sums = Vec::new();
+        for at in [Start::Start, Start::End] {
+            let offsets = admin.offsets(topic, at).await?;
+            let offsets = offsets.values().map(|it| it.map(|offset| offset.0));
+            sums.push(offsets.sum::<Option<i64>>());
+        }
+        if let [Some(start), Some(end)] = sums[..] {
+            self.dead_letters = u64::try_from(end - start).ok();
+        }
+
+        self.pending_dead_letters = match self.dead_letters {
+            Some(1..) => Some(
+                admin
+                    .pending_dead_letters(self.queue.as_str(), topic)
+                    .await?,
+            ),
+            none => none,
+        };
+        Ok(())
     }
 
     /// Looks up the timestamps of the oldest unfinished records, which requires Read on their topics.

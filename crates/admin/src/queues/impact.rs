@@ -15,6 +15,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use serde::Serialize;
 
 use super::check::{PlannedTopics, QueueChecker, QueueProblemRow, SettingEdits, queue_settings};
+use crate::gaps::{Gaps, NO_LEADER_ANSWERED, Subject};
 use crate::offsets::{LogPosition, find_group_offsets};
 
 /// The number of queues that are described at the same time.
@@ -269,10 +270,26 @@ impl QueueImpact {
 
     /// Adds its fields to those of another document.
     pub fn beside<T: Serialize>(&self, document: T) -> impl Serialize {
-        WithImpact {
+        self.beside_partial(document, Gaps::default())
+    }
+
+    /// Like [`Self::beside`], for a document that has gaps of its own.
+    pub fn beside_partial<T: Serialize>(&self, document: T, mut gaps: Gaps) -> impl Serialize {
+        if let Some(why) = &self.queues_unchecked {
+            gaps.add(Subject::Queues, why);
+        }
+        for dropped in &self.dropped_jobs {
+            let counts = (0..).zip(&dropped.by_partition);
+            for (partition, _) in counts.filter(|(_, jobs)| jobs.is_none()) {
+                let topic = dropped.topic.clone();
+                gaps.add(Subject::Partition { topic, partition }, NO_LEADER_ANSWERED);
+            }
+        }
+
+        gaps.mark(WithImpact {
             document,
             impact: self,
-        }
+        })
     }
 
     async fn examine(

@@ -3,13 +3,9 @@
 use std::collections::BTreeMap;
 
 use floe_client::{
-    NodeId, Offset, PartitionIndex, PartitionInfo, PartitionKey, TopicInfo, TopicSetting,
-    TopicSizes,
+    NodeId, PartitionIndex, PartitionInfo, PartitionKey, TopicInfo, TopicSetting, TopicSizes,
 };
 use serde::Serialize;
-
-/// What [`floe_client::Admin::offsets`] answers.
-pub type Offsets = BTreeMap<PartitionIndex, Option<Offset>>;
 
 /// A topic in a list.
 #[derive(Clone, Debug, Serialize)]
@@ -112,16 +108,6 @@ impl PartitionRow {
             high_watermark: info.high_watermark.map(|offset| offset.0),
             size_bytes: None,
         }
-    }
-
-    /// Updates the row's offsets with those that the topic's leaders reported.
-    pub fn set_offsets(&mut self, starts: &Offsets, ends: &Offsets) {
-        let of = |offsets: &Offsets| {
-            let offset = offsets.get(&PartitionIndex(self.partition)).copied();
-            offset.flatten().map(|offset| offset.0)
-        };
-        self.log_start_offset = of(starts).or(self.log_start_offset);
-        self.high_watermark = of(ends).or(self.high_watermark);
     }
 
     /// Whether the partition has a leader and all its replicas are in sync.

@@ -6,6 +6,6 @@ mod record;
 mod subject;
 
 pub use defaults::{AffectedTopicRow, DefaultsChange, TopicChangeEffect};
-pub use document::{Offsets, PartitionRow, SettingRow, TopicDocument, TopicRow, live_leader};
+pub use document::{PartitionRow, SettingRow, TopicDocument, TopicRow, live_leader};
 pub use record::{HeaderRow, RecordRow};
 pub use subject::SubjectRow;

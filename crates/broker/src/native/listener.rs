@@ -199,7 +199,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         EndTransaction, ExplainBalance, Fetch,
         FetchInSession, FetchOffsets, FindCoordinator, FindTransactionCoordinator, Findings,
         GroupHeartbeat, GroupPositions, InitCluster, InitProducer, InitTransactions, JoinGroup,
-        Latest, LatestInHistory, LeaveGroup, ListAcls, ListGroups, ListOffsets, ListQueues,
+        LastKnownNodes, Latest, LatestInHistory, LeaveGroup, ListAcls, ListGroups, ListOffsets, ListQueues,
         ListTransactions, LocateKeys, LogLevel, LookUpRecords, MarkRedrive, MemberHosts, MirrorAccess,
         MirrorOmissions, Mirrors, NodeDiagnostics, NodeSettings, NodeStates, NodeStats, NodeTraffic,
         OpenTransactions, OrderMoves, PreviewAlterTopic, PreviewTopicDefaults, Produce,

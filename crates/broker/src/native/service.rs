@@ -47,7 +47,7 @@ use floe_rpc::{
     TopicsRequest, TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim,
     UnreadQuery, UnreadRecord, UpgradeCluster,
 };
-use floe_rpc::{NodeDiagnostics, NodeLogLevel, RecentLog, SetLogLevel};
+use floe_rpc::{LastKnownNodes, NodeDiagnostics, NodeLogLevel, RecentLog, SetLogLevel};
 use tarpc::context::Context;
 
 pub(super) use self::queues::QueueSession;
@@ -593,6 +593,14 @@ impl ClientApi for ClientService {
         request: Tagged<()>,
     ) -> TaggedReply<RollbackWindow> {
         tagged::respond(request, |()| self.window_for_rollback()).await
+    }
+
+    async fn last_known_nodes(
+        self,
+        _: Context,
+        request: Tagged<()>,
+    ) -> TaggedReply<LastKnownNodes> {
+        tagged::respond(request, |()| self.unconfirmed_states_of_nodes()).await
     }
 
     async fn explain_balance(self, _: Context, request: Tagged<()>) -> TaggedReply<BalancePlan> {

@@ -89,6 +89,7 @@ fn expected(request: &Request) -> Answer {
         | Request::ExplainBalance { .. }
         | Request::DescribeRollback { .. }
         | Request::NodeStates { .. }
+        | Request::LastKnownNodes { .. }
         | Request::DrainRack { .. }
         | Request::RecoverCluster { .. }
         | Request::OrderMoves { .. }
@@ -339,6 +340,9 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         Request::Findings {},
         Request::RackTolerance {},
         Request::DescribeCaller {
+            request: floe_rpc::tagged::Tagged::new(&()),
+        },
+        Request::LastKnownNodes {
             request: floe_rpc::tagged::Tagged::new(&()),
         },
         Request::ExplainBalance {

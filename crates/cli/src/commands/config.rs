@@ -6,6 +6,7 @@ use floe_process::stderr::say;
 use floe_server::config::effective::derived_size;
 use floe_server::config::node::node_config;
 use floe_server::config::{SettingArgs, load};
+use floe_server::serve::worker_threads;
 use serde::Serialize;
 
 use crate::arguments::OutputArgs;
@@ -69,6 +70,11 @@ fn show(args: &ShowArgs) -> Result<(), CommandError> {
         {
             row.value = derived.value;
             row.source = derived.source.to_owned();
+        }
+        // `floe dev` chooses differently, so this is not among the sizes that a running node reports.
+        if key.path == "node.threads" && settings.number(key) == 0 {
+            row.value = worker_threads(&settings).to_string();
+            "derived from the cores".clone_into(&mut row.source);
         }
         rows.push(row);
     }

@@ -9,6 +9,7 @@ mod restore;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
+use floe_admin::gaps::Gaps;
 use floe_admin::groups::{GroupRow, phase_name};
 use floe_admin::offsets::LogPosition;
 use floe_client::{ErrorKind, GroupList, GroupListing, Offset, PartitionIndex};
@@ -19,7 +20,7 @@ use serde_json::json;
 
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
-use crate::ui::output::Stdout;
+use crate::ui::gaps::Report;
 
 /// Subcommands of `floe group`.
 #[derive(Debug, Subcommand)]
@@ -75,6 +76,8 @@ struct ListRow {
     summary: GroupRow,
     /// `None` if it is not known for every partition.
     lag: Option<i64>,
+    #[serde(skip)]
+    gaps: Gaps,
 }
 
 /// Runs `floe group`.
@@ -98,16 +101,24 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
         missing => missing,
     };
 
-    let lags = Box::pin(lag::totals(&connection, &list.groups)).await;
-    let row = |listing: &GroupListing| ListRow {
+    let cluster = connection.cluster().await?;
+    let mut report = Report::new(&cluster);
+    if missing.is_some() {
+        let silent_nodes = Vec::from_iter(list.silent.iter().flatten().copied());
+        report.gaps.add_coordinators(&cluster, &silent_nodes);
+    }
+
+    let totals = Box::pin(lag::totals(&connection, &cluster.nodes, &list.groups)).await;
+    let row = |(listing, total): (&GroupListing, lag::TotalLag)| ListRow {
         summary: GroupRow {
             group: listing.group.to_string(),
             phase: phase_name(listing.phase),
             members: listing.members,
         },
-        lag: lags.get(listing.group.as_str()).copied(),
+        lag: total.records,
+        gaps: total.gaps,
     };
-    let rows: Vec<_> = list.groups.iter().map(row).collect();
+    let rows: Vec<_> = list.groups.iter().zip(totals).map(row).collect();
 
     let cells = |row: &ListRow| {
         vec![
@@ -119,7 +130,12 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
         ]
     };
     let header = ["GROUP", "STATE", "MEMBERS", "LAG"];
-    Stdout::new().rows(args.output.output, &rows, &header, cells)?;
+    report.print_rows(
+        args.output.output,
+        &rows,
+        |row| row.gaps.clone(),
+        |out| out.table(&header, rows.iter().map(cells)),
+    )?;
     missing.map_or(Ok(()), Err)
 }
 

@@ -3,6 +3,7 @@
 mod alter;
 mod defaults;
 mod delete_records;
+mod offsets;
 mod preview;
 pub(super) mod protection;
 mod restore;
@@ -13,31 +14,31 @@ pub(super) mod settings;
 pub(super) mod subjects;
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::slice;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use floe_admin::gaps::Gaps;
 use floe_admin::queues::QueueImpact;
-use floe_admin::topics::{PartitionRow, TopicDocument, TopicRow};
-use floe_client::{ErrorKind, Start, TopicId, TopicInfo, TopicSizes};
+use floe_admin::topics::{TopicDocument, TopicRow};
+use floe_client::{ErrorKind, TopicId, TopicInfo, TopicSizes};
 use floe_model::ordering::OrderBy as _;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
-use futures::StreamExt as _;
 use serde_json::json;
 
 use self::row::ShownSettings;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, topic_name};
+use crate::ui::gaps;
 use crate::ui::output::Stdout;
 
+pub(crate) use offsets::LeaderOffsets;
 pub(crate) use row::{PARTITION_HEADER, partition_cells};
 
-/// The timeout for fetching offsets from the leaders, some of which may be unreachable.
-const OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for fetching sizes and settings from one node. A command prints its result without them.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many topics have their offsets fetched concurrently.
-const TOPICS_AT_ONCE: usize = 16;
 
 /// Subcommands of `floe topic`.
 #[derive(Debug, Subcommand)]
@@ -282,6 +283,7 @@ pub(super) fn counted(count: usize, what: &str) -> String {
 
 async fn list(args: ListArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
+    let report = connection.report().await?;
     let topics = connection.admin().topics().await;
     let topics = topics.map_err(|error| connection.explain(&error))?;
     let sizes = sizes(&connection, None).await;
@@ -299,8 +301,16 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
             connection.here()
         ));
     }
-    let header = row::TOPIC_HEADER;
-    Stdout::new().rows(args.output.output, &rows, &header, row::topic_cells)
+
+    let by_name = BTreeMap::from_iter(topics.iter().map(|info| (info.name.as_str(), info)));
+    let gaps_of = |row: &TopicRow| {
+        let mut gaps = Gaps::default();
+        gaps.add_missing_sizes(by_name[row.name.as_str()], &sizes);
+        gaps
+    };
+    report.print_rows(args.output.output, &rows, gaps_of, |out| {
+        out.table(&row::TOPIC_HEADER, rows.iter().map(row::topic_cells))
+    })
 }
 
 async fn describe(args: DescribeArgs) -> Result<(), CommandError> {
@@ -327,10 +337,12 @@ async fn show(
     impact: Option<&QueueImpact>,
     form: OutputForm,
 ) -> Result<(), CommandError> {
-    let mut document = TopicDocument::new(info);
     let admin = connection.client.admin().timeout(DETAILS_TIMEOUT);
-    let ((), sizes, effective) = futures::join!(
-        Box::pin(add_offsets(connection, &mut document.partitions)),
+    // This also prints the result of a change, which must not look as if it had failed.
+    let cluster = Box::pin(admin.cluster()).await.ok();
+    let nodes = cluster.as_ref().map_or(&[][..], |it| &it.nodes);
+    let (offsets, sizes, effective) = futures::join!(
+        Box::pin(LeaderOffsets::ask(connection, nodes, slice::from_ref(info))),
         sizes(connection, Some(info.topic_id)),
         Box::pin(admin.topic_settings(info)),
     );
@@ -341,47 +353,37 @@ async fn show(
         }
         Err(error) => say(format_args!("the default settings are not shown: {error}")),
     }
+
+    let mut gaps = cluster.as_ref().map(Gaps::of_cluster).unwrap_or_default();
+    gaps.add_missing_sizes(info, &sizes);
+
+    let mut document = TopicDocument::new(info);
+    for (row, partition) in document.partitions.iter_mut().zip(&info.partitions) {
+        gaps.add_all(&offsets.complete(row, info, partition));
+    }
     let effective = effective.ok().flatten();
     let document = document
         .with_sizes(info, &sizes)
         .with_settings(effective.as_deref());
+
     let mut out = Stdout::new();
     match (form, impact) {
-        (OutputForm::Json, Some(impact)) => out.json(&impact.beside(&document))?,
-        (OutputForm::Json, None) => out.json(&document)?,
+        (OutputForm::Json, Some(impact)) => {
+            out.json(&impact.beside_partial(&document, gaps.clone()))?;
+        }
+        (OutputForm::Json, None) => out.json(&gaps.clone().mark(&document))?,
         (OutputForm::Table, _) => row::print(&document, shown, &mut out)?,
     }
-    out.flush()
+    out.flush()?;
+
+    gaps::warn(&gaps);
+    Ok(())
 }
 
 /// The sizes of one topic or of all topics. They are unknown if the nodes do not report them in time.
 async fn sizes(connection: &Connection, topic: Option<TopicId>) -> TopicSizes {
     let admin = connection.client.admin().timeout(DETAILS_TIMEOUT);
     Box::pin(admin.topic_sizes(topic)).await.unwrap_or_default()
-}
-
-/// Replaces the offsets in `rows` with those that the partition leaders report, because the node that described the
-/// topics may have stale or incomplete offsets. A row is left unchanged if its partition's leader does not answer in
-/// time. Rows of the same topic must be adjacent in `rows`.
-pub(crate) async fn add_offsets(connection: &Connection, rows: &mut [PartitionRow]) {
-    let admin = connection.client.admin().timeout(OFFSETS_TIMEOUT);
-    let topics = rows.chunk_by_mut(|row, next| row.topic == next.topic);
-    let asking = futures::stream::iter(topics).for_each_concurrent(TOPICS_AT_ONCE, |rows| {
-        let (admin, topic) = (&admin, rows[0].topic.clone());
-        async move {
-            let (starts, ends) = futures::join!(
-                admin.offsets(topic.as_str(), Start::Start),
-                admin.offsets(topic.as_str(), Start::End)
-            );
-            if let (Ok(starts), Ok(ends)) = (starts, ends) {
-                for row in rows {
-                    row.set_offsets(&starts, &ends);
-                }
-            }
-        }
-    });
-    // Apply one timeout to all topics together. Otherwise each topic without a leader would add a full timeout.
-    drop(tokio::time::timeout(OFFSETS_TIMEOUT, asking).await);
 }
 
 async fn warn_of_missing_subjects(connection: &Connection, info: &TopicInfo) {

@@ -17,6 +17,7 @@ use self::orphans::abort_orphaned;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::Connection;
+use crate::ui::gaps::Report;
 use crate::ui::output::Stdout;
 
 /// The timeout of the request for the feature level.
@@ -153,9 +154,13 @@ fn upgrade_advice(connection: &Connection) -> String {
 }
 
 async fn list(connection: &Connection, args: &ListArgs) -> Result<(), CommandError> {
+    let mut report = connection.report().await?;
     let (list, topics) = list_with_topics(connection, args.all).await?;
-    let rows = TransactionRows::new(&topics, &list.open).of_list(&list);
-    print_rows(connection, args.output.output, &rows).await?;
+    let builder = TransactionRows::new(&topics, &list.open, &list.silent_nodes);
+    let rows = builder.of_list(&list);
+    report.gaps = builder.gaps_of_list(&list);
+    print_rows(connection, report, args.output.output, &rows).await?;
+
     if rows.is_empty() {
         connection
             .note_hidden(args.output.output, "transactional ids")
@@ -176,19 +181,27 @@ async fn list(connection: &Connection, args: &ListArgs) -> Result<(), CommandErr
             connection.here()
         ));
     }
-    check_complete(connection, &list, ExitStatus::Partial)
+
+    check_complete(connection, &list, ExitStatus::Partial)?;
+    if rows.iter().any(|row| !row.gaps.is_empty()) {
+        let what = "it is unknown how much some transactions hold back, because partitions are unavailable";
+        return Err(CommandError::new(ExitStatus::Partial, what).next(connection.see_status()));
+    }
+    Ok(())
 }
 
 async fn describe(connection: &Connection, args: &DescribeArgs) -> Result<(), CommandError> {
-    let transaction = find(connection, &args.id).await?;
-    let admin = connection.admin();
-    let asked = futures::try_join!(admin.topics(), admin.open_transactions());
-    let (topics, open) = asked.map_err(|error| connection.explain(&error))?;
-    let row = TransactionRows::new(&topics, &open).of(&transaction);
-    let (form, mut out) = (args.output.output, Stdout::new());
-    out.document(form, &row, |row| {
+    let mut report = connection.report().await?;
+    let transaction = find(connection, &args.id).await;
+    let transaction = transaction.map_err(|error| report.blame_outage(error))?;
+    let (list, topics) = list_with_topics(connection, false).await?;
+    let row = TransactionRows::new(&topics, &list.open, &list.silent_nodes).of(&transaction);
+    report.gaps = row.gaps.clone();
+
+    let form = args.output.output;
+    report.print(form, &row, |out| {
         let has_offsets = if row.has_offsets { "yes" } else { "no" };
-        vec![
+        out.fields(vec![
             ("transactional id", or_dash(row.transactional_id.as_ref())),
             ("state", row.state.to_owned()),
             ("producer id", row.producer_id.to_string()),
@@ -197,16 +210,17 @@ async fn describe(connection: &Connection, args: &DescribeArgs) -> Result<(), Co
             ("timeout", seconds(row.timeout_ms.map(u64::from))),
             ("open for", seconds(row.open_for_ms)),
             ("group offsets", has_offsets.to_owned()),
-        ]
-    })?;
-    if form == OutputForm::Table && !row.partitions.is_empty() {
+        ])?;
+        if row.partitions.is_empty() {
+            return Ok(());
+        }
+
         out.line("")?;
         out.table(
             &PARTITION_HEADER,
             row.partitions.iter().map(partition_cells),
-        )?;
-    }
-    out.flush()?;
+        )
+    })?;
     note_missing_topics(
         connection,
         form,
@@ -275,6 +289,7 @@ fn check_complete(
 
 async fn print_rows(
     connection: &Connection,
+    report: Report,
     form: OutputForm,
     rows: &[TransactionRow],
 ) -> Result<(), CommandError> {
@@ -286,36 +301,47 @@ async fn print_rows(
         "PARTITIONS",
         "HELD-BACK",
     ];
-    let mut out = Stdout::new();
-    out.rows(form, rows, &header, |row| {
-        vec![
-            or_dash(row.transactional_id.as_ref()),
-            row.state.to_owned(),
-            row.producer_id.to_string(),
-            seconds(row.open_for_ms),
-            row.partitions.len().to_string(),
-            or_dash(row.held_back),
-        ]
-    })?;
+
     // An orphaned transaction has no id that could be described, so its partitions are listed here.
-    let (mut orphaned, mut lines) = (Vec::new(), Vec::new());
+    let mut orphaned = Vec::new();
+    let mut lines = Vec::new();
     for row in rows.iter().filter(|row| row.transactional_id.is_none()) {
         for one in &row.partitions {
             lines.push([vec![row.producer_id.to_string()], partition_cells(one)].concat());
             orphaned.push(one.clone());
         }
     }
-    if form == OutputForm::Table && !lines.is_empty() {
-        let [topic, partition, first_offset, held_back] = PARTITION_HEADER;
+
+    let print_tables = |out: &mut Stdout| {
+        out.table(&header, rows.iter().map(transaction_cells))?;
+        if lines.is_empty() {
+            return Ok(());
+        }
+
         out.line("")?;
-        out.table(
-            &["PRODUCER", topic, partition, first_offset, held_back],
-            lines,
-        )?;
-    }
-    out.flush()?;
+        out.table(&[&["PRODUCER"][..], &PARTITION_HEADER].concat(), lines)
+    };
+    report.print_rows(form, rows, |row| row.gaps.clone(), print_tables)?;
+
     note_missing_topics(connection, form, rows, &orphaned).await;
     Ok(())
+}
+
+fn transaction_cells(row: &TransactionRow) -> Vec<String> {
+    let held_back = if row.gaps.is_empty() {
+        or_dash(row.held_back)
+    } else {
+        "?".to_owned()
+    };
+
+    vec![
+        or_dash(row.transactional_id.as_ref()),
+        row.state.to_owned(),
+        row.producer_id.to_string(),
+        seconds(row.open_for_ms),
+        row.partitions.len().to_string(),
+        held_back,
+    ]
 }
 
 fn partition_cells(one: &TransactionPartition) -> Vec<String> {

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use floe_admin::health::{Diagnosis, FindingRow};
-use floe_client::{Admin, Client, ClientBuilder, Error, ErrorKind, TopicName};
+use floe_client::{Admin, Client, ClientBuilder, ClusterInfo, Error, ErrorKind, TopicName};
 use floe_env::Env;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::nearest::nearest;
@@ -18,6 +18,7 @@ use crate::connect::errors::{
 };
 use crate::connect::identity::Identity;
 use crate::connect::target::{self, Login, Target, Trust, UsedProfile};
+use crate::ui::gaps::Report;
 
 /// The default timeout for connecting and for read-only requests.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -224,6 +225,19 @@ impl Connection {
     /// An admin client with this timeout, unless `--timeout` names another.
     pub(crate) fn admin_with_default_timeout(&self, timeout: Duration) -> Admin {
         self.client.admin().timeout(self.timeout.unwrap_or(timeout))
+    }
+
+    /// The nodes, the controller and the coordinators, as one node sees them.
+    pub(crate) async fn cluster(&self) -> Result<ClusterInfo, CommandError> {
+        let admin = self.admin();
+        let cluster = Box::pin(admin.cluster()).await;
+        cluster.map_err(|error| self.explain(&error))
+    }
+
+    /// Begins a report, which knows whether the cluster has a controller. Do this first, because a client whose request
+    /// has failed turns to other nodes, which may hang.
+    pub(crate) async fn report(&self) -> Result<Report, CommandError> {
+        Ok(Report::new(&self.cluster().await?))
     }
 
     /// This machine's time, in milliseconds since the epoch.

@@ -1,9 +1,8 @@
 //! Finds the partitions that cannot have a leader until a node returns, so that a command can name them.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use floe_client::{NodeId, NodeInfo, TopicInfo};
+use floe_admin::offsets::is_offline;
 use floe_process::failure::CommandError;
 
 use crate::connect::connection::Connection;
@@ -13,21 +12,8 @@ const HINT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many partitions a message names.
 const NAMED_MAX: usize = 5;
 
-/// The partitions of `topic` that have neither a reachable leader nor enough reachable replicas to elect one.
-pub(crate) fn offline_partitions(topic: &TopicInfo, nodes: &[NodeInfo]) -> BTreeSet<u32> {
-    let is_alive = |id: NodeId| nodes.iter().any(|node| node.node == id && node.alive);
-    let mut offline = BTreeSet::new();
-    for info in &topic.partitions {
-        let alive = info.replicas.iter().filter(|&&id| is_alive(id)).count();
-        if !info.leader.is_some_and(is_alive) && alive * 2 <= info.replicas.len() {
-            offline.insert(info.partition.0);
-        }
-    }
-    offline
-}
-
 /// States that the named partitions are offline.
-pub(crate) fn describe_offline(names: &[String]) -> String {
+fn describe_offline(names: &[String]) -> String {
     let mut text = names[..names.len().min(NAMED_MAX)].join(", ");
     if names.len() > NAMED_MAX {
         text = format!("{text} and {} more", names.len() - NAMED_MAX);
@@ -48,7 +34,9 @@ pub(crate) async fn name_offline(
     let Ok(cluster) = admin.cluster().await else {
         return shown;
     };
-    let offline = offline_partitions(&info, &cluster.nodes);
+    let offline = info.partitions.iter();
+    let offline = offline.filter(|partition| is_offline(partition, &cluster.nodes));
+    let offline = Vec::from_iter(offline.map(|partition| partition.partition));
     if offline.is_empty() {
         return shown;
     }

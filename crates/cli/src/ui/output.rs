@@ -118,15 +118,18 @@ impl Stdout {
     ) -> Result<(), CommandError> {
         match form {
             OutputForm::Json => self.json(document)?,
-            OutputForm::Table => {
-                let lines = lines(document);
-                let width = lines.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-                for (name, value) in lines {
-                    self.line(format!("{name:width$}  {value}").trim_end())?;
-                }
-            }
+            OutputForm::Table => self.fields(lines(document))?,
         }
         self.flush()
+    }
+
+    /// Writes one line for each name and value, with the values aligned.
+    pub(crate) fn fields(&mut self, fields: Vec<(&str, String)>) -> Result<(), CommandError> {
+        let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+        for (name, value) in fields {
+            self.line(format!("{name:width$}  {value}").trim_end())?;
+        }
+        Ok(())
     }
 
     /// Writes a table without borders, so that tools such as `awk` can split it.

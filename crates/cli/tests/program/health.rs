@@ -272,15 +272,17 @@ fn a_node_that_cannot_be_checked_makes_neither_the_doctor_nor_the_status_report_
 }
 
 #[test]
-fn the_doctor_gives_no_verdict_on_a_rack_while_a_node_has_none() {
-    let ports = [(); 2].map(|()| ReservedPort::any().unwrap());
-    let peers = ports.each_ref().map(|port| port.addr().to_string());
-    let seeds = format!("cluster.seeds=1@{},2@{}", peers[0], peers[1]);
-    let listeners = peers.map(|peer| format!("listeners.peer={peer}"));
+fn the_doctor_gives_no_verdict_that_depends_on_a_node_without_a_rack() {
+    let ports = [(); 3].map(|()| ReservedPort::any().unwrap());
+    let [first, second, third] = ports.each_ref().map(|port| port.addr().to_string());
+    let seeds = format!("cluster.seeds=1@{first},2@{second},3@{third}");
+    let listeners = [first, second, third].map(|peer| format!("listeners.peer={peer}"));
     let in_rack = Node::start(1024, &["node.id=1", &listeners[0], &seeds, "node.rack=a"]);
     let without = Node::start(1024, &["node.id=2", &listeners[1], &seeds]);
-    in_rack.ready();
-    without.ready();
+    let elsewhere = Node::start(1024, &["node.id=3", &listeners[2], &seeds, "node.rack=b"]);
+    for node in [&in_rack, &without, &elsewhere] {
+        node.ready();
+    }
 
     eventually_blocking(
         "the warning, with the exit code of a healthy cluster",
@@ -295,6 +297,12 @@ fn the_doctor_gives_no_verdict_on_a_rack_while_a_node_has_none() {
     eventually_blocking("the same verdict in JSON", || {
         let report = in_rack.json(&["doctor"]);
         report["racks"][0]["known"] == false && report["racks"][0]["may_fail"] == false
+    });
+
+    drop(without);
+    eventually_blocking("a verdict that holds wherever that node is", || {
+        let rack = &in_rack.json(&["doctor"])["racks"][0];
+        rack["known"] == true && rack["may_fail"] == false
     });
 }
 

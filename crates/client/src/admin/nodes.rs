@@ -24,6 +24,21 @@ impl Admin {
             .await
     }
 
+    /// Like [`node_states`](Self::node_states), but it needs no controller. The states come from the metadata of the node
+    /// at `addr`, so they may be outdated. Never conclude from them that a node is empty.
+    ///
+    /// # Errors
+    /// `Incompatible` if the node's release does not support this request; `Unavailable`, `TimedOut`.
+    pub async fn last_known_nodes(&self, addr: &str) -> Result<Vec<NodeState>, Error> {
+        let ask = |call: Call| async move {
+            let request = Tagged::new(&());
+            let reply = call.api.last_known_nodes(call.context, request).await;
+            reply.map(tagged::read_reply)
+        };
+        let known = self.client.ask_once(addr, self.timeout, ask).await?;
+        Ok(known.nodes)
+    }
+
     /// Returns until when the nodes can be rolled back to their previous release.
     ///
     /// # Errors

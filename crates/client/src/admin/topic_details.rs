@@ -1,6 +1,6 @@
 //! Queries for the sizes and the effective settings of topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::{NodeId, TopicId};
 use floe_rpc::{
@@ -20,14 +20,22 @@ use crate::routing::Call;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicSizes {
     replicas: BTreeMap<PartitionKey, Vec<(NodeId, u64)>>,
+    reporters: BTreeSet<NodeId>,
 }
 
 impl TopicSizes {
     fn add(&mut self, node: NodeId, sizes: &[ReplicaSize]) {
+        self.reporters.insert(node);
         for size in sizes {
             let replicas = self.replicas.entry(size.key).or_default();
             replicas.push((node, size.size_bytes));
         }
+    }
+
+    /// Whether `node` has answered the request.
+    #[must_use]
+    pub fn has_reported(&self, node: NodeId) -> bool {
+        self.reporters.contains(&node)
     }
 
     /// Returns the size of a partition's replica on one node.

@@ -34,6 +34,10 @@ pub struct TransactionList {
     pub orphaned: Vec<OpenTransaction>,
     /// Whether every coordinator has responded. If not, some transactional ids may be missing.
     pub is_complete: bool,
+    /// The indexes of the coordinators that have not.
+    pub silent_coordinators: Vec<u32>,
+    /// The nodes that have not reported their partitions. `open` lacks the partitions that these lead.
+    pub silent_nodes: Vec<NodeId>,
 }
 
 /// An open transaction that may be orphaned.
@@ -126,29 +130,35 @@ impl Admin {
     ) -> BoxFuture<'_, Result<TransactionList, Error>> {
         Box::pin(async move {
             let before = self.cluster().await?;
-            let open = self.open_transactions_in(&before).await?;
-            let coordinators: BTreeSet<NodeId> =
-                before.coordinators.iter().flatten().copied().collect();
-            let nodes = before.nodes.iter();
-            let nodes = nodes.filter(|node| coordinators.contains(&node.node));
-            let lists = join_all(nodes.map(|node| self.transactions_of(node, includes_idle))).await;
-            let (mut transactions, mut answered) = (BTreeMap::new(), 0);
-            for list in lists {
-                if let Some(list) = unless_unavailable(list)? {
-                    answered += 1;
+            let mut list = self.open_transactions_in(&before).await?;
+
+            let mut nodes = Vec::from_iter(&before.nodes);
+            nodes.retain(|node| before.coordinators.contains(&Some(node.node)));
+            let asked = nodes
+                .iter()
+                .map(|node| self.transactions_of(node, includes_idle));
+            let responses = join_all(asked).await;
+
+            let mut transactions = BTreeMap::new();
+            let mut answered = BTreeSet::new();
+            for (node, response) in nodes.iter().zip(responses) {
+                if let Some(listed) = unless_unavailable(response)? {
+                    answered.insert(node.node);
                     let by_id = |one: TransactionInfo| (one.transactional_id.clone(), one);
-                    transactions.extend(list.into_iter().map(by_id));
+                    transactions.extend(listed.into_iter().map(by_id));
                 }
             }
+            list.transactions = transactions.into_values().collect();
+
             // A coordinator that moved during the listing may have been missed on both its old and its new node.
             let after = self.cluster().await?.coordinators;
-            let is_stable = after == before.coordinators && after.iter().all(Option::is_some);
-            Ok(TransactionList {
-                transactions: transactions.into_values().collect(),
-                open,
-                orphaned: Vec::new(),
-                is_complete: is_stable && answered == coordinators.len(),
-            })
+            for (index, (was_on, is_on)) in (0..).zip(before.coordinators.iter().zip(&after)) {
+                if was_on != is_on || !is_on.is_some_and(|node| answered.contains(&node)) {
+                    list.silent_coordinators.push(index);
+                }
+            }
+            list.is_complete = list.silent_coordinators.is_empty();
+            Ok(list)
         })
     }
 
@@ -157,7 +167,8 @@ impl Admin {
     /// # Errors
     /// The same as [`Admin::transactions`].
     pub async fn open_transactions(&self) -> Result<Vec<OpenTransaction>, Error> {
-        self.open_transactions_in(&self.cluster().await?).await
+        let cluster = self.cluster().await?;
+        Ok(self.open_transactions_in(&cluster).await?.open)
     }
 
     /// Describes a transactional id. Returns `None` if the id has never been used or has expired.
@@ -225,22 +236,29 @@ impl Admin {
             .await
     }
 
-    async fn open_transactions_in(
-        &self,
-        cluster: &ClusterInfo,
-    ) -> Result<Vec<OpenTransaction>, Error> {
+    /// Begins a list with what the leaders of partitions know.
+    async fn open_transactions_in(&self, cluster: &ClusterInfo) -> Result<TransactionList, Error> {
         let timeout = self.timeout.min(NODE_TIMEOUT);
         let ask = |call: Call| async move { call.api.open_transactions(call.context).await };
-        let nodes = cluster.nodes.iter().filter(|node| node.alive);
-        let asked = nodes.map(|node| self.client.ask_once(&node.client_addr, timeout, ask));
-        let mut open = Vec::new();
-        for list in join_all(asked).await {
-            open.extend(unless_unavailable(list)?.unwrap_or_default());
+        let (alive, down): (Vec<_>, Vec<_>) = cluster.nodes.iter().partition(|node| node.alive);
+        let asked = alive
+            .iter()
+            .map(|node| self.client.ask_once(&node.client_addr, timeout, ask));
+        let responses = join_all(asked).await;
+
+        let mut list = TransactionList::default();
+        list.silent_nodes.extend(down.iter().map(|node| node.node));
+        for (node, response) in alive.iter().zip(responses) {
+            match unless_unavailable(response)? {
+                Some(open) => list.open.extend(open),
+                None => list.silent_nodes.push(node.node),
+            }
         }
+
         // During a leader change, two nodes may report the same partition.
-        open.order_by_key(|one| (one.key, one.first_offset));
-        open.dedup_by_key(|one| (one.key, one.first_offset));
-        Ok(open)
+        list.open.order_by_key(|one| (one.key, one.first_offset));
+        list.open.dedup_by_key(|one| (one.key, one.first_offset));
+        Ok(list)
     }
 
     /// Reads all pages of one coordinator's list.
@@ -329,8 +347,8 @@ mod tests {
         let [first, second] = lists.map(|transactions| TransactionList {
             transactions,
             open: open.to_vec(),
-            orphaned: Vec::new(),
             is_complete,
+            ..TransactionList::default()
         });
         let mut suspects = first.suspects();
         second.confirm(&mut suspects);

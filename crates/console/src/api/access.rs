@@ -3,6 +3,7 @@
 //! Invariant: the lists are read with the viewer's own client, so the cluster authorizes every request.
 
 use floe_admin::cluster::access_word;
+use floe_admin::gaps::Gaps;
 use floe_admin::security::{AclRow, QuotaRow, UserRow};
 use floe_client::AccessQuestion;
 use floe_web::{Document, Request, StatusCode};
@@ -20,7 +21,7 @@ impl Api {
         let rows: Vec<_> = report.users.iter().map(UserRow::new).collect();
         let mut list = list(request, "users", &rows, |row| row.user.clone())?;
         list["access"] = access_word(report.phase).into();
-        Ok(self.with_time(list))
+        self.finish(list).await
     }
 
     pub(super) async fn acls(&self, request: &Request) -> Result<Document, ApiError> {
@@ -34,18 +35,23 @@ impl Api {
             true => "allow".into(),
             false => "deny".into(),
         };
-        Ok(self.with_time(list))
+        self.finish(list).await
     }
 
     pub(super) async fn quotas(&self, request: &Request) -> Result<Document, ApiError> {
         let quotas = self.admin().await?.quotas().await?;
         let rows: Vec<_> = quotas.iter().map(QuotaRow::new).collect();
-        Ok(self.with_time(list(request, "quotas", &rows, quota_text)?))
+        self.finish(list(request, "quotas", &rows, quota_text)?)
+            .await
     }
 
-    fn with_time(&self, mut list: Value) -> Document {
+    /// Adds the time and the gaps. These lists take no snapshot, so that they stay quick in a large cluster.
+    async fn finish(&self, mut list: Value) -> Result<Document, ApiError> {
+        let cluster = self.admin().await?.cluster().await?;
         list["time_ms"] = self.poller.env.clock.wall_ms().into();
-        Document::json(StatusCode::OK, &list)
+
+        let marked = Gaps::of_cluster(&cluster).mark(list);
+        Ok(Document::json(StatusCode::OK, &marked))
     }
 }
 

@@ -12,6 +12,7 @@ impl Api {
     pub(super) async fn backups(&self, request: &Request) -> Result<Document, ApiError> {
         let (admin, snapshot) = (self.admin().await?, self.snapshot().await?);
         let mut status = RemoteDocument::from(Box::pin(admin.remote_status()).await?);
+        let gaps = status.gaps();
         let (all, search) = (
             std::mem::take(&mut status.topics),
             request.parameter("search").unwrap_or_default(),
@@ -25,6 +26,6 @@ impl Api {
         document["topics"] = json!(page.rows);
         document["total"] = json!(found.len());
         document["next"] = json!(page.next);
-        Ok(self.document(&snapshot, document))
+        Ok(self.report(&snapshot, gaps, document))
     }
 }

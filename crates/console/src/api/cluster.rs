@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use floe_access::{Principal, UserName};
 use floe_admin::cluster::{NodeRow, StatusDocument};
-use floe_admin::health::{hidden_replicas, stopped_without};
+use floe_admin::health::{Summary, SummaryState, hidden_replicas, stopped_without};
 use floe_admin::topics::live_leader;
 use floe_client::{NodeId, PartitionInfo, PartitionKey, TopicInfo};
 use floe_model::ordering::OrderBy as _;
@@ -40,17 +40,35 @@ impl Api {
         let groups = behind.into_iter().take(FIRST_ROWS).map(GroupView::new);
         let topics = busiest.into_iter().take(FIRST_ROWS);
         let topics = topics.map(|topic| TopicView::new(&snapshot, topic));
-        let status = StatusDocument::new(
+        let mut status = StatusDocument::new(
             &snapshot.cluster,
             &snapshot.topics,
             &snapshot.nodes,
             &snapshot.diagnosis,
         );
-        Ok(self.document(
+
+        let mut summary = snapshot.summary.clone();
+        if let Some(age) = snapshot.outdated(self.poller.env.clock.wall_ms()) {
+            summary = Summary {
+                state: SummaryState::Warning,
+                text: format!(
+                    "The health of the cluster is unknown: this node is waiting for others, and {age}."
+                ),
+            };
+            status.summary.clone_from(&summary.text);
+            status.healthy = false;
+        }
+
+        let mut gaps = snapshot.node_gaps();
+        gaps.add_all(snapshot.coordinator_gaps());
+        gaps.add_all(&snapshot.topic_gaps(&snapshot.topics));
+
+        Ok(self.report(
             &snapshot,
+            gaps,
             json!({
                 "user": principal.user.as_ref().map(UserName::as_str),
-                "summary": snapshot.summary,
+                "summary": summary,
                 "status": status,
                 "diagnosis": snapshot.diagnosis,
                 "nodes": nodes.collect::<Vec<_>>(),
@@ -66,7 +84,11 @@ impl Api {
         let snapshot = self.snapshot().await?;
         let nodes = snapshot.nodes.iter().map(|node| NodeId(node.id));
         let charts = snapshot.traffic.as_ref().map(|all| all.charts(nodes));
-        Ok(self.document(&snapshot, json!({ "traffic": charts })))
+        Ok(self.report(
+            &snapshot,
+            snapshot.node_gaps(),
+            json!({ "traffic": charts }),
+        ))
     }
 
     pub(super) async fn node(&self, id: &str) -> Result<Document, ApiError> {
@@ -90,7 +112,7 @@ impl Api {
             "topics_total": topics_total,
             "traffic": traffic.map(|traffic| traffic.charts([NodeId(id)])),
         });
-        Ok(self.document(&snapshot, document))
+        Ok(self.report(&snapshot, snapshot.gaps_of_node(NodeId(id)), document))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use floe_admin::gaps::{Gaps, NO_RESPONSE, Subject};
 use floe_admin::groups::{GroupDocument, GroupRow, oldest_unread, phase_name};
 use floe_admin::health::{AdviceKind, AdviceRow, ClientAdvice, STUCK_AFTER};
 use floe_admin::offsets::ask_ends;
@@ -45,8 +46,9 @@ impl Api {
             .iter()
             .map(|group| GroupView::new(group))
             .collect();
-        Ok(self.document(
+        Ok(self.report(
             &snapshot,
+            snapshot.group_gaps(),
             json!({
                 "groups": rows,
                 "total": found.len(),
@@ -73,12 +75,15 @@ impl Api {
                 let mut view = GroupView::new(seen);
                 view.behind = GroupLag::unknown(format!("its coordinator is unreachable: {error}"));
                 let document = json!({ "group": null, "behind": view, "history": [] });
-                return Ok(self.document(&snapshot, document));
+
+                let mut gaps = Gaps::default();
+                gaps.add(Subject::Group(name.to_owned()), NO_RESPONSE);
+                return Ok(self.report(&snapshot, gaps, document));
             }
             (Err(error), _) => return Err(ApiError::from(error)),
         };
         let now_ms = self.poller.env.clock.wall_ms();
-        let document = measure(&admin, &snapshot, &group, now_ms).await;
+        let (document, gaps) = measure(&admin, &snapshot, &group, now_ms).await;
         let hosts = Box::pin(member_hosts(&admin, &snapshot, &group)).await;
         let behind = seen.map(|seen| {
             let mut view = GroupView::new(seen);
@@ -99,8 +104,9 @@ impl Api {
         let mut advice = Box::pin(asked).await.advice;
         let blocking = self.blocking_records(&advice).await;
         advice.truncate(ADVICE_MAX);
-        Ok(self.document(
+        Ok(self.report(
             &snapshot,
+            gaps,
             json!({
                 "group": document,
                 "behind": behind,
@@ -154,7 +160,7 @@ async fn measure(
     snapshot: &ClusterSnapshot,
     group: &GroupDescription,
     now_ms: i64,
-) -> GroupDocument {
+) -> (GroupDocument, Gaps) {
     let assigned = group.members.iter().flat_map(|member| &member.partitions);
     let committed = group.offsets.iter().map(|stored| &stored.key);
     let read: BTreeSet<_> = assigned.chain(committed).map(|key| key.topic_id).collect();
@@ -165,6 +171,8 @@ async fn measure(
         partition.high_watermark = None;
     }
     let mut ends = ask_ends(admin, &alive(snapshot), &topics).await;
+    let gaps = GroupDocument::new(group, &topics, &ends).gaps(&topics);
+
     for stored in &group.offsets {
         let older = snapshot.ends.get(&stored.key).copied();
         if let Some(end) = older.filter(|&end| end >= stored.offset.0) {
@@ -175,7 +183,7 @@ async fn measure(
     document.mark_offsets_beyond_end();
     let nodes = &snapshot.cluster.nodes;
     oldest_unread(admin, nodes, &topics, &mut document, now_ms).await;
-    document
+    (document, gaps)
 }
 
 /// The sort key of a group: highest time lag first, then unknown lag, then no lag, and unused groups last.

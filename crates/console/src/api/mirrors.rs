@@ -1,6 +1,7 @@
 //! Builds the API's JSON response about mirrors.
 
 use floe_admin::cluster::MirrorDocument;
+use floe_admin::gaps::Gaps;
 use floe_web::Document;
 use serde_json::json;
 
@@ -12,9 +13,12 @@ impl Api {
         let (admin, snapshot) = (self.admin().await?, self.snapshot().await?);
 
         let mut mirrors = Vec::new();
+        let mut gaps = Gaps::default();
         for status in Box::pin(admin.mirrors()).await? {
-            mirrors.push(MirrorDocument::complete(&admin, status).await);
+            let mirror = MirrorDocument::complete(&admin, status).await;
+            gaps.add_all(&mirror.gaps());
+            mirrors.push(mirror);
         }
-        Ok(self.document(&snapshot, json!({ "mirrors": mirrors })))
+        Ok(self.report(&snapshot, gaps, json!({ "mirrors": mirrors })))
     }
 }

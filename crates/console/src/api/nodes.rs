@@ -46,7 +46,12 @@ impl Api {
         });
         let rows: Vec<_> = rows.collect();
         let list = json!({ "partitions": rows, "total": found.len(), "next": page.next });
-        Ok(self.document(&snapshot, list))
+
+        let mut gaps = snapshot.gaps_of_node(node);
+        for (topic, info) in &page.rows {
+            gaps.add_unless_reported(topic, info, &snapshot.ends);
+        }
+        Ok(self.report(&snapshot, gaps, list))
     }
 
     pub(super) async fn node_settings(&self, id: &str) -> Result<Document, ApiError> {

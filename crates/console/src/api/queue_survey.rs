@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_admin::gaps::Gaps;
 use floe_admin::queues::QueueDocument;
 use floe_client::{Admin, Error, ErrorKind, GroupName};
 use futures::{FutureExt as _, StreamExt as _};
@@ -19,7 +20,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::Api;
-use super::queues::{DESCRIBED_AT_ONCE, row};
+use super::queues::{DESCRIBED_AT_ONCE, gaps_of, row};
 
 /// The pause after a round, for each queue in it. The survey so describes at most 50 queues per second on average.
 const PAUSE_PER_QUEUE: Duration = Duration::from_millis(20);
@@ -45,6 +46,8 @@ pub(super) struct SurveyedQueue {
     /// The queue as lists show it, with the field `attention`.
     pub(super) row: Value,
     pub(super) lag: Option<u64>,
+    pub(super) topics: Vec<String>,
+    pub(super) gaps: Gaps,
     troubles: Vec<Trouble>,
 }
 
@@ -68,9 +71,20 @@ impl SurveyedQueue {
             Err(_) => vec![Trouble::Unavailable],
         };
 
+        let topics = described
+            .as_ref()
+            .map(|it| it.topics.clone())
+            .unwrap_or_default();
+        let gaps = gaps_of(name, &described);
         let mut row = row(name, described);
         row["attention"] = json!(troubles);
-        Self { row, lag, troubles }
+        Self {
+            row,
+            lag,
+            topics,
+            gaps,
+            troubles,
+        }
     }
 
     /// Ranks unavailable queues first, and then by lag. With `by_attention`, all that need it precede the others.

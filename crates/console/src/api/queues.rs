@@ -1,7 +1,9 @@
 //! Builds the API's JSON responses that list the queues and describe one.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use floe_admin::gaps::{Gaps, NO_RESPONSE, Subject};
 use floe_admin::queues::QueueDocument;
 use floe_client::{Admin, Error, ErrorKind, GroupName, TopicId, TopicName};
 use floe_model::ordering::OrderBy as _;
@@ -11,8 +13,10 @@ use serde_json::{Value, json};
 
 use super::Api;
 use super::list::{ListPage, contains};
+use super::outages::is_outage;
 use super::queue_survey::SurveyedQueues;
 use crate::error::ApiError;
+use crate::snapshot::ClusterSnapshot;
 
 /// A queue whose coordinator does not answer within this time is listed with unknown figures.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,23 +39,31 @@ impl Api {
 
         if sort == "lag" || sort == "attention" {
             let surveyed = self.survey_queues(&admin, &all).await;
+            let gaps = surveyed_gaps(&snapshot, &found, &surveyed);
             let list = self.ranked_queues(request, found, &surveyed, sort == "attention")?;
-            return Ok(self.document(&snapshot, list));
+            return Ok(self.report(&snapshot, gaps, list));
         }
 
         let page = ListPage::of(request, &found, ToString::to_string)?;
         let mut loads = Vec::new();
         for name in page.rows.iter().map(ToString::to_string) {
             let admin = &admin;
-            loads.push(async move { row(&name, Box::pin(self.load_queue(admin, &name)).await) });
+            loads.push(async move { Box::pin(self.load_queue(admin, &name)).await });
         }
-        let rows: Vec<_> = futures::stream::iter(loads)
+        let loaded: Vec<_> = futures::stream::iter(loads)
             .buffered(DESCRIBED_AT_ONCE)
             .collect()
             .await;
 
+        let mut rows = Vec::new();
+        let mut gaps = Gaps::default();
+        for (name, described) in page.rows.iter().zip(loaded) {
+            gaps.add_all(&gaps_of(name.as_str(), &described));
+            rows.push(row(name.as_str(), described));
+        }
+
         let list = json!({ "queues": rows, "total": found.len(), "next": page.next });
-        Ok(self.document(&snapshot, list))
+        Ok(self.report(&snapshot, gaps, list))
     }
 
     /// A page of the queues `found`, in the order of their surveyed figures. Those that have none yet come last.
@@ -104,7 +116,7 @@ impl Api {
         let lags = self.poller.memory.lock().queue_lags(name);
         let mut document = json!(queue);
         document["history"] = json!(self.chart(lags, queue.counts.lag.map(|lag| lag as f64)));
-        Ok(self.document(&snapshot, document))
+        Ok(self.report(&snapshot, queue.gaps, document))
     }
 
     /// The queues that read a topic and that the user may describe, with their figures in that topic. `None` if they
@@ -188,16 +200,52 @@ impl Api {
     }
 }
 
+/// What the cached figures of the queues `found` lack. They may be older than an outage that the snapshot shows.
+fn surveyed_gaps(
+    snapshot: &ClusterSnapshot,
+    found: &[&GroupName],
+    surveyed: &SurveyedQueues,
+) -> Gaps {
+    let queues = Vec::from_iter(found.iter().filter_map(|name| surveyed.get(name.as_str())));
+    let read = queues.iter().flat_map(|queue| &queue.topics);
+    let read = BTreeSet::from_iter(read.map(String::as_str));
+
+    let mut gaps = Gaps::default();
+    for topic in &snapshot.topics {
+        if read.contains(topic.name.as_str()) {
+            gaps.add_missing_offsets(topic, &snapshot.ends);
+        }
+    }
+    for queue in queues {
+        gaps.add_all(&queue.gaps);
+    }
+    gaps
+}
+
+/// What the figures of a queue lack.
+pub(super) fn gaps_of(name: &str, described: &Result<QueueDocument, Error>) -> Gaps {
+    let mut gaps = Gaps::default();
+    match described {
+        Ok(queue) => gaps.add_all(&queue.gaps),
+        Err(error) if is_outage(error) => gaps.add(Subject::Queue(name.to_owned()), NO_RESPONSE),
+        Err(_) => {}
+    }
+    gaps
+}
+
 /// A queue as lists show it.
 pub(super) fn row(name: &str, described: Result<QueueDocument, Error>) -> Value {
-    match described {
+    let gaps = gaps_of(name, &described);
+    let row = match described {
         Ok(queue) => json!(QueueDocument {
             settings: Vec::new(),
             partitions: Vec::new(),
             ..queue
         }),
         Err(error) => json!({ "queue": name, "unknown": error.to_string() }),
-    }
+    };
+
+    json!(gaps.mark_row(row))
 }
 
 pub(super) fn queue_error(error: Error) -> ApiError {

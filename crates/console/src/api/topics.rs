@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use floe_admin::gaps::{Gaps, NO_RESPONSE, Subject};
 use floe_admin::offsets::{ask_ends, complete_start_offsets};
 use floe_admin::topics::{PartitionRow, TopicDocument, TopicRow};
 use floe_client::{Admin, PartitionInfo, PartitionKey, TopicInfo};
@@ -46,8 +47,9 @@ impl Api {
             .iter()
             .map(|topic| TopicView::new(&snapshot, topic));
         let rows: Vec<_> = rows.collect();
-        Ok(self.document(
+        Ok(self.report(
             &snapshot,
+            snapshot.topic_gaps(page.rows.iter().copied()),
             json!({ "topics": rows, "total": found.len(), "next": page.next }),
         ))
     }
@@ -58,7 +60,7 @@ impl Api {
         let snapshot = self.snapshot().await?;
         let (admin, alive) = (admin.timeout(DETAIL_TIMEOUT), alive(&snapshot));
         complete_start_offsets(&admin, &alive, std::slice::from_mut(&mut info)).await;
-        let (ends, mut document, queues, dead_letter_queues) = futures::join!(
+        let (ends, (mut document, mut gaps), queues, dead_letter_queues) = futures::join!(
             ask_ends(&admin, &alive, std::slice::from_ref(&info)),
             describe(&admin, &info),
             Box::pin(self.queues_of_topic(&admin, info.topic_id)),
@@ -86,8 +88,16 @@ impl Api {
         let groups: Vec<_> = groups.collect();
         let history = self.chart(history, records_per_s);
         let estimated = self.estimated_rates(&admin, &info, &ends, &history).await;
-        Ok(self.document(
+
+        gaps.add_missing_offsets(&info, &ends);
+        gaps.add_all(snapshot.coordinator_gaps());
+        if queues.is_none() || dead_letter_queues.is_none() {
+            gaps.add(Subject::Queues, NO_RESPONSE);
+        }
+
+        Ok(self.report(
             &snapshot,
+            gaps,
             json!({
                 "topic": document,
                 "records": records(&document.partitions),
@@ -103,12 +113,18 @@ impl Api {
 }
 
 /// Builds a topic's document, with its sizes and its effective settings.
-async fn describe(admin: &Admin, info: &TopicInfo) -> TopicDocument {
+async fn describe(admin: &Admin, info: &TopicInfo) -> (TopicDocument, Gaps) {
     let sizes = admin.topic_sizes(Some(info.topic_id));
     let (sizes, settings) = futures::join!(sizes, admin.topic_settings(info));
-    TopicDocument::new(info)
-        .with_sizes(info, &sizes.unwrap_or_default())
-        .with_settings(settings.ok().flatten().as_deref())
+    let sizes = sizes.unwrap_or_default();
+
+    let mut gaps = Gaps::default();
+    gaps.add_missing_sizes(info, &sizes);
+
+    let document = TopicDocument::new(info)
+        .with_sizes(info, &sizes)
+        .with_settings(settings.ok().flatten().as_deref());
+    (document, gaps)
 }
 
 pub(super) fn rate(snapshot: &ClusterSnapshot, topic: &TopicInfo) -> f64 {

@@ -25,11 +25,16 @@ impl Api {
             }
             Err(error) => return Err(ApiError::from(error)),
         };
-        let mut rows = TransactionRows::new(&snapshot.topics, &list.open).of_list(&list);
+
+        let builder = TransactionRows::new(&snapshot.topics, &list.open, &list.silent_nodes);
+        let mut rows = builder.of_list(&list);
         let total = rows.len();
         rows.truncate(ROWS_MAX);
-        Ok(self.document(
+        let rows = Vec::from_iter(rows.iter().map(|row| row.gaps.clone().mark_row(row)));
+
+        Ok(self.report(
             &snapshot,
+            builder.gaps_of_list(&list),
             json!({ "transactions": rows, "total": total, "complete": list.is_complete }),
         ))
     }

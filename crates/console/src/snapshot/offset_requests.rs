@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use floe_admin::gaps::Gaps;
 use floe_admin::offsets::key_of;
 use floe_client::{
     Admin, ClusterInfo, Error, ErrorKind, GroupListing, GroupPositions, NodeId, NodeInfo,
@@ -19,6 +20,14 @@ pub(super) struct Positions {
 }
 
 impl Positions {
+    pub(super) fn gaps(&self, cluster: &ClusterInfo) -> Gaps {
+        let silent_nodes = Vec::from_iter(self.unreachable.keys().flatten().copied());
+
+        let mut gaps = Gaps::default();
+        gaps.add_coordinators(cluster, &silent_nodes);
+        gaps
+    }
+
     pub(super) fn missing(&self) -> Option<String> {
         let (node, why) = self.unreachable.iter().next()?;
         Some(match node {

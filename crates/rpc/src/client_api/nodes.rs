@@ -36,6 +36,15 @@ pub struct NodeState {
     pub votes: bool,
 }
 
+tagged_message! {
+    /// The states of the nodes according to metadata that no controller has confirmed.
+    #[non_exhaustive]
+    pub struct LastKnownNodes {
+        /// All nodes, sorted by id.
+        1 optional nodes: Vec<NodeState>,
+    }
+}
+
 /// The desired state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -242,5 +251,29 @@ mod tests {
             "0125020e0d020801010301010102050401020401010601050801060a0a09020101040109060108"
         );
         assert_eq!(Tagged::new(&plan).read().unwrap(), plan);
+    }
+
+    #[test]
+    fn the_last_known_nodes_keep_their_bytes() {
+        let known = LastKnownNodes {
+            nodes: vec![NodeState {
+                node: NodeId(2),
+                rack: None,
+                alive: false,
+                silent_ms: 9,
+                order: NodeOrder::Drain,
+                build: None,
+                disk_size_bytes: None,
+                disk_free_bytes: None,
+                clock_offset_ms: None,
+                leaders: 3,
+                copies: 4,
+                votes: true,
+            }],
+        };
+
+        let encoded = wire::encode(&Tagged::new(&known)).unwrap();
+        assert_eq!(to_hex(&encoded), "010f020d0c020000090100000000030401");
+        assert_eq!(Tagged::new(&known).read().unwrap(), known);
     }
 }

@@ -9,7 +9,7 @@ use floe_model::{
 };
 
 use super::encoding::{ReadError, Reader, TaggedMessage, Value, put_positional, put_with_length};
-use crate::{CopyOf, Failure, Payload, PlannedMove};
+use crate::{CopyOf, Failure, NodeState, Payload, PlannedMove};
 
 macro_rules! positional {
     ($($name:ty),*) => {$(
@@ -33,7 +33,7 @@ positional!(bool, u32, u64, i64);
 positional!(ClusterId, NodeId, NodeUuid, RaftGroupId, RequestId, TopicId);
 positional!(GroupName, TopicName, PartitionIndex, Offset, LeaderEpoch);
 // Released methods have frozen these.
-positional!(CopyOf, Failure, PlannedMove);
+positional!(CopyOf, Failure, NodeState, PlannedMove);
 
 /// A message without fields. A later release can replace it with a declared message.
 impl TaggedMessage for () {}

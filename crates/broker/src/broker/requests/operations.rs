@@ -18,6 +18,11 @@ impl Broker {
         self.features.operations.node_states(self.listener)
     }
 
+    /// The same from this node's own metadata, which may be outdated.
+    pub(crate) fn last_known_nodes(&self) -> impl Future<Output = Result<Vec<NodeState>, Error>> {
+        self.features.operations.last_known_nodes(self.listener)
+    }
+
     /// Starts a node drain, a node removal or a cluster rebalance, and returns the planned reassignments.
     pub fn order_moves(
         &self,

@@ -74,6 +74,15 @@ impl Core {
         controller.filter(|&controller| self.is_alive(controller))
     }
 
+    /// The controller that reports may name. Followers remember one that has lost its majority until another is elected.
+    pub(crate) fn working_controller(&self) -> Option<NodeId> {
+        let voters = self.controller.group()?.voters();
+        let running = voters.iter().filter(|voter| self.is_running(voter.node_id));
+        let has_majority = 2 * running.count() > voters.len();
+
+        self.running_controller().filter(|_| has_majority)
+    }
+
     /// The leader of the metadata group, if it is running. This node may be unable to reach it.
     pub(crate) fn running_controller(&self) -> Option<NodeId> {
         let role = self.controller.group()?.role();

@@ -26,7 +26,7 @@ impl Cluster {
         Ok(ClusterInfo {
             cluster_id: formation.cluster_id,
             name: formation.name.clone(),
-            controller: self.core.running_controller(),
+            controller: self.core.working_controller(),
             answered_by: self.core.config.node_id,
             nodes: self.node_infos(listener, &state),
             metadata_version: state.version(),

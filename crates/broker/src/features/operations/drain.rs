@@ -51,6 +51,27 @@ impl Operations {
     /// The controller did not respond. Stale metadata could wrongly show a node as empty, so it is not used.
     pub(crate) async fn node_states(&self, listener: ListenerId) -> Result<Vec<NodeState>, Error> {
         let state = self.core.confirmed_metadata().await?;
+        self.node_states_in(state, listener).await
+    }
+
+    /// The same without a controller, for reports only.
+    ///
+    /// # Errors
+    /// The node belongs to no cluster yet, or is stopping.
+    pub(crate) async fn last_known_nodes(
+        &self,
+        listener: ListenerId,
+    ) -> Result<Vec<NodeState>, Error> {
+        self.core.check_serving_metadata()?;
+        self.node_states_in(self.core.metadata.state(), listener)
+            .await
+    }
+
+    async fn node_states_in(
+        &self,
+        state: Arc<State>,
+        listener: ListenerId,
+    ) -> Result<Vec<NodeState>, Error> {
         let scanned = Arc::clone(&state);
         let kept = self.core.scan(move |_| kept_replicas(&scanned)).await?;
         let now = self.core.env.clock.now();

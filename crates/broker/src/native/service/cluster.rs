@@ -3,8 +3,8 @@
 use floe_access::{Operation, Resource};
 use floe_rpc::{
     BalancePlan, ChaosRequest, ChaosState, ClusterInfo, ClusterLevel, DrainRack, ElectLeaders,
-    Failure, MovePlan, NodeState, OrderMoves, RecoverCluster, RecoveryPlan, RollbackWindow,
-    SetReplication, UpgradeCluster,
+    Failure, LastKnownNodes, MovePlan, NodeState, OrderMoves, RecoverCluster, RecoveryPlan,
+    RollbackWindow, SetReplication, UpgradeCluster,
 };
 
 use crate::native::authorization::{ClientService, to_change_unless};
@@ -31,6 +31,14 @@ impl ClientService {
     pub(super) async fn states_of_nodes(&self) -> Result<Vec<NodeState>, Failure> {
         let broker = self.with(Operation::Describe, Resource::Cluster).await?;
         Ok(broker.node_states().await?)
+    }
+
+    pub(super) async fn unconfirmed_states_of_nodes(&self) -> Result<LastKnownNodes, Failure> {
+        let broker = self.with(Operation::Describe, Resource::Cluster).await?;
+
+        let mut known = LastKnownNodes::default();
+        known.nodes = broker.last_known_nodes().await?;
+        Ok(known)
     }
 
     pub(super) async fn plan_moves(&self, request: OrderMoves) -> Result<MovePlan, Failure> {

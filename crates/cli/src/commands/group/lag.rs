@@ -1,14 +1,15 @@
 //! `floe group describe`: shows a group's members, committed offsets and lag. `floe group list` takes its lags from here.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 use std::slice;
 use std::time::Duration;
 
 use clap::Args;
+use floe_admin::gaps::{Gaps, NO_RESPONSE, Subject};
 use floe_admin::groups::{GroupDocument, oldest_unread};
-use floe_admin::offsets::complete_start_offsets;
-use floe_client::{GroupDescription, GroupListing, NodeInfo, PartitionKey, Start, TopicInfo};
+use floe_admin::offsets::{available_offsets, complete_start_offsets};
+use floe_client::{GroupDescription, GroupListing, NodeInfo, Start, TopicInfo};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::program::quoted;
 use floe_process::stderr::say;
@@ -17,7 +18,7 @@ use futures::StreamExt as _;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
-use crate::connect::offline::{describe_offline, offline_partitions};
+use crate::ui::gaps::{self, Report};
 use crate::ui::output::{Stdout, reader_gone};
 
 /// Limits each step of finding the lags for a list, which is still useful without them.
@@ -52,14 +53,18 @@ pub(super) async fn describe(args: DescribeArgs) -> Result<(), CommandError> {
             gone = reader_gone() => Err(CommandError::unwritten(&gone)),
         };
     }
-    let (document, incomplete) = ask(&connection, &args.group).await?;
-    let mut out = Stdout::new();
-    match args.output.output {
-        OutputForm::Json => out.json(&document)?,
-        OutputForm::Table => print(&document, &mut out)?,
+
+    let Measurement { document, report } = ask(&connection, &args.group).await?;
+    let is_lag_known = report.gaps.is_empty();
+    report.print(args.output.output, &document, |out| print(&document, out))?;
+
+    if is_lag_known {
+        return Ok(());
     }
-    out.flush()?;
-    incomplete.map_or(Ok(()), Err)
+    Err(
+        CommandError::new(ExitStatus::Unavailable, "the lag is incomplete")
+            .next(format!("find the cause:  floe doctor{}", connection.here())),
+    )
 }
 
 /// Shows the group repeatedly. If the cluster becomes unavailable, prints the error and keeps trying.
@@ -70,7 +75,7 @@ async fn watch(connection: &Connection, args: &DescribeArgs) -> Result<(), Comma
     let (mut lag_before, mut is_first) = (None, true);
     loop {
         ticks.tick().await;
-        let (document, incomplete) = match ask(connection, &args.group).await {
+        let Measurement { document, report } = match ask(connection, &args.group).await {
             Ok(answer) => answer,
             Err(error) if !is_first && error.status() == ExitStatus::Unavailable => {
                 error.message().into_iter().for_each(say);
@@ -78,8 +83,9 @@ async fn watch(connection: &Connection, args: &DescribeArgs) -> Result<(), Comma
             }
             Err(error) => return Err(error),
         };
+        let gaps = report.into_gaps();
         match args.output.output {
-            OutputForm::Json => out.json(&document)?,
+            OutputForm::Json => out.json(&gaps.clone().mark(&document))?,
             OutputForm::Table => {
                 if io::stdout().is_terminal() {
                     out.bytes(CLEAR)?;
@@ -101,89 +107,105 @@ async fn watch(connection: &Connection, args: &DescribeArgs) -> Result<(), Comma
         lag_before = document.lag.or(lag_before);
         is_first = false;
         out.flush()?;
-        if let Some(message) = incomplete.and_then(|error| error.message()) {
-            say(message);
-        }
+        gaps::warn(&gaps);
     }
 }
 
-/// Describes the group. If partitions are offline, also returns the error to report after the description.
-async fn ask(
-    connection: &Connection,
-    group: &str,
-) -> Result<(GroupDocument, Option<CommandError>), CommandError> {
+/// A group and its lag. The report's own gaps are the partitions whose lag is unknown.
+struct Measurement {
+    document: GroupDocument,
+    report: Report,
+}
+
+async fn ask(connection: &Connection, group: &str) -> Result<Measurement, CommandError> {
     let admin = connection.admin();
+    let mut report = connection.report().await?;
     let group = match admin.describe_group(group).await {
         Ok(group) => group,
-        Err(error) => return Err(connection.explain_group(&error, group).await),
+        Err(error) => {
+            let error = connection.explain_group(&error, group).await;
+            return Err(report.blame_outage(error));
+        }
     };
+
     let asked = futures::try_join!(admin.topics(), admin.cluster());
     let (topics, mut cluster) = asked.map_err(|error| connection.explain(&error))?;
     let mut topics = consumed(&topics, slice::from_ref(&group));
     cluster.nodes.retain(|node| node.alive);
-    let ends = ends(connection, &topics, &cluster.nodes).await?;
-    Box::pin(complete_start_offsets(&admin, &cluster.nodes, &mut topics)).await;
+    let nodes = &cluster.nodes;
+
+    let ends = Box::pin(available_offsets(&admin, nodes, &topics, Start::End)).await;
+    Box::pin(complete_start_offsets(&admin, nodes, &mut topics)).await;
+
     let mut document = GroupDocument::new(&group, &topics, &ends);
     document.mark_offsets_beyond_end();
     let now_ms = real_env()?.clock.wall_ms();
-    oldest_unread(&admin, &cluster.nodes, &topics, &mut document, now_ms).await;
-    let rows = document.partitions.iter();
-    let offline: Vec<String> = rows
-        .filter(|row| row.end_offset.is_none())
-        .map(|row| format!("{}-{}", row.topic, row.partition))
-        .collect();
-    let incomplete = (!offline.is_empty()).then(|| {
-        CommandError::new(ExitStatus::Unavailable, "the lag is incomplete".to_owned())
-            .at(describe_offline(&offline))
-            .next(format!("find the cause:  floe doctor{}", connection.here()))
-    });
-    Ok((document, incomplete))
+    oldest_unread(&admin, nodes, &topics, &mut document, now_ms).await;
+
+    report.gaps = document.gaps(&topics);
+    Ok(Measurement { document, report })
 }
 
-/// The total lag of each group for which it can be found in time.
+/// The lag of a group in a list.
+#[derive(Default)]
+pub(super) struct TotalLag {
+    pub(super) records: Option<i64>,
+    pub(super) gaps: Gaps,
+}
+
+/// The total lag of each listed group, in the same order.
 pub(super) async fn totals(
     connection: &Connection,
+    nodes: &[NodeInfo],
     listed: &[GroupListing],
-) -> HashMap<String, i64> {
+) -> Vec<TotalLag> {
+    let mut found = known_totals(connection, nodes, listed).await;
+
+    let total_of = |listing: &GroupListing| {
+        let name = listing.group.to_string();
+        found.remove(&name).unwrap_or_else(|| {
+            let mut unknown = TotalLag::default();
+            unknown.gaps.add(Subject::Group(name), NO_RESPONSE);
+            unknown
+        })
+    };
+    listed.iter().map(total_of).collect()
+}
+
+/// The totals of the groups that can be described in time, by name.
+async fn known_totals(
+    connection: &Connection,
+    nodes: &[NodeInfo],
+    listed: &[GroupListing],
+) -> BTreeMap<String, TotalLag> {
     let admin = connection.admin().timeout(LIST_STEP_LIMIT);
-    let groups = successes(
-        listed
-            .iter()
-            .map(|it| admin.describe_group(it.group.as_str())),
-    )
-    .await;
+    let requests = listed
+        .iter()
+        .map(|it| admin.describe_group(it.group.as_str()));
+    let groups = successes(requests).await;
     if groups.is_empty() {
-        return HashMap::new();
+        return BTreeMap::new();
     }
 
-    let Ok((topics, mut cluster)) = futures::try_join!(admin.topics(), admin.cluster()) else {
-        return HashMap::new();
+    let Ok(topics) = admin.topics().await else {
+        return BTreeMap::new();
     };
     let mut topics = consumed(&topics, &groups);
-    cluster.nodes.retain(|node| node.alive);
+    let alive = Vec::from_iter(nodes.iter().filter(|node| node.alive).cloned());
+    let ends = Box::pin(available_offsets(&admin, &alive, &topics, Start::End)).await;
+    Box::pin(complete_start_offsets(&admin, &alive, &mut topics)).await;
 
-    let found = successes(
-        topics
-            .chunks(1)
-            .map(|topic| ends(connection, topic, &cluster.nodes)),
-    )
-    .await;
-    let ends = HashMap::from_iter(found.into_iter().flatten());
-    Box::pin(complete_start_offsets(&admin, &cluster.nodes, &mut topics)).await;
-
-    let mut totals = HashMap::new();
+    let mut totals = BTreeMap::new();
     for group in &groups {
-        let mut document =
-            GroupDocument::new(group, &consumed(&topics, slice::from_ref(group)), &ends);
+        let topics = consumed(&topics, slice::from_ref(group));
+        let mut document = GroupDocument::new(group, &topics, &ends);
         document.mark_offsets_beyond_end();
-        if let Some(lag) = document.lag
-            && document
-                .partitions
-                .iter()
-                .all(|row| row.end_offset.is_some())
-        {
-            totals.insert(document.group, lag);
-        }
+
+        let total = TotalLag {
+            records: document.lag,
+            gaps: document.gaps(&topics),
+        };
+        totals.insert(document.group, total);
     }
     totals
 }
@@ -214,35 +236,6 @@ fn consumed(topics: &[TopicInfo], groups: &[GroupDescription]) -> Vec<TopicInfo>
         .filter(|topic| read.contains(&topic.topic_id))
         .cloned()
         .collect()
-}
-
-/// The end offsets of the partitions of `topics`, except those that are offline.
-async fn ends(
-    connection: &Connection,
-    topics: &[TopicInfo],
-    nodes: &[NodeInfo],
-) -> Result<HashMap<PartitionKey, i64>, CommandError> {
-    let mut ends = HashMap::new();
-    for topic in topics {
-        let offline = offline_partitions(topic, nodes);
-        let all = topic.partitions.iter().map(|info| info.partition.0);
-        let online: Vec<u32> = all.filter(|at| !offline.contains(at)).collect();
-        if online.is_empty() {
-            continue;
-        }
-        let admin = connection.admin().select_partitions(&online);
-        let found = admin.offsets(topic.name.as_str(), Start::End).await;
-        let found = found.map_err(|error| connection.explain(&error))?;
-        ends.extend(found.into_iter().filter_map(|(partition, end)| {
-            let topic_id = topic.topic_id;
-            let key = PartitionKey {
-                topic_id,
-                partition,
-            };
-            Some((key, end?.0))
-        }));
-    }
-    Ok(ends)
 }
 
 fn print(document: &GroupDocument, out: &mut Stdout) -> Result<(), CommandError> {

@@ -8,16 +8,17 @@ mod upgrade;
 
 use clap::{Args, Subcommand};
 use floe_admin::cluster::{NodeRow, StatusDocument, access_word};
+use floe_admin::gaps::Gaps;
 use floe_admin::health::Diagnosis;
 use floe_admin::topics::PartitionRow;
-use floe_client::{AccessQuestion, StoreHealth, TopicInfo};
+use floe_client::{AccessQuestion, PartitionInfo, StoreHealth, TopicInfo};
 use floe_process::failure::CommandError;
-use floe_process::stderr::say;
+use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
-use crate::commands::topic::{PARTITION_HEADER, add_offsets, partition_cells};
+use crate::commands::topic::{LeaderOffsets, PARTITION_HEADER, partition_cells};
 use crate::connect::connection::{Connection, topic_name};
-use crate::ui::output::Stdout;
+use crate::ui::gaps::Report;
 
 /// Subcommands of `floe cluster`.
 #[derive(Debug, Subcommand)]
@@ -115,8 +116,12 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
     document.access = access.as_ref().map(|report| access_word(report.phase));
     let is_restricted =
         connection.identity.may_miss_topics(access.as_ref()) && connection.is_restricted().await;
-    Stdout::new().document(args.output.output, &document, |document| {
-        let mut cells = status_cells(document, &here);
+
+    let mut report = Report::new(&cluster);
+    report.gaps.add_unreachable_nodes(&cluster);
+    report.gaps.add_unchecked_nodes(&diagnosis);
+    report.print(args.output.output, &document, |out| {
+        let mut cells = status_cells(&document, &here);
         if is_restricted {
             let note = "topic and partition counts cover only the topics that you may describe";
             cells.push(("note", note.to_owned()));
@@ -124,7 +129,7 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
         if args.connect.local.is_some() && !document.unknown.is_empty() {
             cells.push(("note", super::doctor::LOCAL_ADVICE.to_owned()));
         }
-        cells
+        out.fields(cells)
     })
 }
 
@@ -190,22 +195,21 @@ fn status_cells(document: &StatusDocument, here: &str) -> Vec<(&'static str, Str
 
 async fn nodes(args: StatusArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
-    let admin = connection.admin();
-    let cluster = admin.cluster().await;
-    let cluster = cluster.map_err(|error| connection.explain(&error))?;
-    let rows = NodeRow::ask(&admin, &cluster.nodes).await;
+    let cluster = connection.cluster().await?;
+    let rows = NodeRow::ask(&connection.admin(), &cluster.nodes).await;
+
     let header = [
         "NODE", "ALIVE", "STORE", "CLIENTS", "HTTP", "RACK", "LEADERS", "REPLICAS", "SYNCS",
         "MEMORY", "KAFKA",
     ];
-    for row in rows.iter().filter(|row| row.alive && row.store.is_none()) {
-        say(format_args!(
-            "node {} did not report its store and counters; see why:  floe doctor{}",
-            row.id,
-            connection.here()
-        ));
-    }
-    Stdout::new().rows(args.output.output, &rows, &header, node_cells)
+    let gaps_of = |row: &NodeRow| {
+        let mut gaps = Gaps::default();
+        gaps.add_unless_counted(row);
+        gaps
+    };
+    Report::new(&cluster).print_rows(args.output.output, &rows, gaps_of, |out| {
+        out.table(&header, rows.iter().map(node_cells))
+    })
 }
 
 fn store_word(store: StoreHealth) -> &'static str {
@@ -234,9 +238,18 @@ fn node_cells(row: &NodeRow) -> Vec<String> {
     ]
 }
 
+/// A row of `floe cluster partitions`.
+#[derive(Serialize)]
+struct ListedPartition {
+    #[serde(flatten)]
+    row: PartitionRow,
+    #[serde(skip)]
+    gaps: Gaps,
+}
+
 async fn partitions(args: PartitionsArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
-    let topics = match &args.topic {
+    let mut topics = match &args.topic {
         None => {
             let topics = connection.admin().topics().await;
             topics.map_err(|error| connection.explain(&error))?
@@ -249,19 +262,33 @@ async fn partitions(args: PartitionsArgs) -> Result<(), CommandError> {
             }
         }
     };
-    let mut rows = partition_rows(&topics);
     if args.unhealthy {
-        rows.retain(|row| !row.is_healthy());
+        for topic in &mut topics {
+            let is_unhealthy = |info: &PartitionInfo| !PartitionRow::new("", info).is_healthy();
+            topic.partitions.retain(is_unhealthy);
+        }
     }
-    add_offsets(&connection, &mut rows).await;
+
+    let cluster = connection.cluster().await?;
+    let offsets = Box::pin(LeaderOffsets::ask(&connection, &cluster.nodes, &topics)).await;
+    let mut rows = Vec::new();
+    for topic in &topics {
+        for partition in &topic.partitions {
+            let mut row = PartitionRow::new(topic.name.as_str(), partition);
+            let gaps = offsets.complete(&mut row, topic, partition);
+            rows.push(ListedPartition { row, gaps });
+        }
+    }
+
     if args.topic.is_none() {
         connection.note_hidden_topics(args.output.output).await;
     }
-    Stdout::new().rows(
+    let cells = rows.iter().map(|listed| partition_cells(&listed.row));
+    Report::new(&cluster).print_rows(
         args.output.output,
         &rows,
-        &PARTITION_HEADER,
-        partition_cells,
+        |listed| listed.gaps.clone(),
+        |out| out.table(&PARTITION_HEADER, cells),
     )
 }
 

@@ -1,11 +1,14 @@
 //! `floe doctor`: lists the cluster's problems by severity, each with advice.
 
 mod advertised;
+mod bundle;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use floe_admin::cluster::RollbackDocument;
+use floe_admin::gaps::{Gaps, Subject};
 use floe_admin::health::{ClientAdvice, Diagnosis};
 use floe_model::units::parse_duration;
 use floe_process::failure::{CommandError, ExitStatus};
@@ -34,6 +37,11 @@ pub(crate) struct DoctorArgs {
     /// Report a live consumer as stuck if it has not committed past a record for this long
     #[arg(long, default_value = "1m", value_parser = parse_duration, value_name = "TIME")]
     stuck_after: Duration,
+    /// Instead of the report, write a support bundle to this JSON file, or to stdout for -. It has the versions,
+    /// settings, findings, metrics and recent log lines of all reachable nodes, and the layout of the topics, but no
+    /// records or secrets. The exit code is 5 if something could not be collected
+    #[arg(long, value_name = "FILE", conflicts_with = "stuck_after")]
+    bundle: Option<PathBuf>,
 }
 
 /// The JSON document of `floe doctor`.
@@ -45,31 +53,51 @@ struct Report {
     clients: ClientAdvice,
     rollback: Option<RollbackDocument>,
     #[serde(skip)]
+    gaps: Gaps,
+    #[serde(skip)]
     address_notes: Vec<String>,
+}
+
+impl Report {
+    fn without_metadata(diagnosis: Diagnosis) -> Self {
+        let mut gaps = Gaps::default();
+        gaps.add(
+            Subject::Controller,
+            "no metadata is available, so only the given nodes were checked",
+        );
+
+        Self {
+            diagnosis,
+            clients: ClientAdvice::default(),
+            rollback: None,
+            gaps,
+            address_notes: Vec::new(),
+        }
+    }
 }
 
 /// Runs `floe doctor`.
 pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
+    if let Some(path) = &args.bundle {
+        return Box::pin(bundle::run(&args, path)).await;
+    }
+
     let unconnected = Connection::prepare(&args.connect)?;
     let report = tokio::select! {
         report = Box::pin(diagnose(&args, unconnected.clone())) => report?,
-        Some(diagnosis) = Box::pin(diagnose_without_metadata(unconnected)) => Report {
-            diagnosis,
-            clients: ClientAdvice::default(),
-            rollback: None,
-            address_notes: Vec::new(),
-        },
+        Some(diagnosis) = Box::pin(diagnose_without_metadata(unconnected)) => Report::without_metadata(diagnosis),
     };
     let Report {
         diagnosis,
         clients,
         rollback,
+        gaps,
         address_notes,
     } = &report;
 
     let mut out = Stdout::new();
     match args.output.output {
-        OutputForm::Json => out.json(&report)?,
+        OutputForm::Json => out.json(&gaps.clone().mark(&report))?,
         OutputForm::Table => {
             for line in diagnosis.lines() {
                 out.line(&typeable(&line))?;
@@ -84,6 +112,7 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
     }
     out.flush()?;
 
+    crate::ui::gaps::warn(gaps);
     address_notes.iter().for_each(say);
     if diagnosis.errors == 0
         && diagnosis.unknown.is_empty()
@@ -119,11 +148,17 @@ async fn diagnose(args: &DoctorArgs, unconnected: Unconnected) -> Result<Report,
     clients.add_topics_without_backup(&admin).await;
     let rollback = RollbackDocument::ask(&admin).await;
 
+    let mut gaps = Gaps::of_cluster(&cluster);
+    gaps.add_unreachable_nodes(&cluster);
+    gaps.add_unchecked_nodes(&diagnosis);
+    gaps.add_coordinators(&cluster, &[]);
+
     let address_notes = advertised::notes(&cluster.nodes, &diagnosis, &real_env()?).await;
     Ok(Report {
         diagnosis,
         clients,
         rollback,
+        gaps,
         address_notes,
     })
 }

@@ -19,6 +19,7 @@ use self::balance::BalanceWatch;
 use self::reasons::{Reasons, TrafficRow};
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
+use crate::ui::gaps::Report;
 use crate::ui::output::Stdout;
 use crate::ui::progress;
 
@@ -112,14 +113,13 @@ async fn print_plan_with(
         reasons.add_to(&mut document);
     }
 
-    let mut out = Stdout::new();
-    match output.output {
-        OutputForm::Json => out.json(&document)?,
-        OutputForm::Table => {
-            out.table(&header, document.moves.iter().map(MoveRow::cells))?;
-        }
-    }
-    out.flush()
+    // The sizes and the traffic of an unreachable node's replicas are unknown.
+    let cluster = connection.cluster().await?;
+    let mut report = Report::new(&cluster);
+    report.gaps.add_unreachable_nodes(&cluster);
+    report.print(output.output, &document, |out| {
+        out.table(&header, document.moves.iter().map(MoveRow::cells))
+    })
 }
 
 /// Starts a reassignment and waits until it is complete.

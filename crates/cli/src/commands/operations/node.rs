@@ -1,6 +1,7 @@
 //! `floe node`: lists, drains and decommissions nodes, and runs the hooks of a container.
 
 mod hooks;
+pub(super) mod log_level;
 mod rack;
 mod seeds;
 mod stopped;
@@ -9,6 +10,7 @@ mod traffic;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use floe_admin::gaps::{Gaps, Subject};
 use floe_client::{MoveOrder, NodeId, NodeInfo, NodeOrder, NodeState};
 use floe_process::failure::{CommandError, ExitStatus};
 use futures::future::join_all;
@@ -19,10 +21,10 @@ use self::traffic::Traffic;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
 use crate::commands::operations::moves::{self, Reassignment};
 use crate::connect::connection::Connection;
-use crate::ui::output::Stdout;
+use crate::ui::gaps::Report;
 
-/// The timeout for asking a node about the state of its disk.
-const DISK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout of the requests that only complete the list of nodes.
+const DETAIL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Subcommands of `floe node`.
 #[derive(Debug, Subcommand)]
@@ -43,6 +45,12 @@ pub(crate) enum NodeCommand {
     /// node with that node.id and an empty disk joins as a new node. To replace a failed node, do not remove
     /// it; start a node with its node.id and an empty disk.
     Remove(RemoveArgs),
+    /// Show the log level of the nodes, or change that of one node for some time
+    ///
+    /// The node returns to its setting log.level when the time is up, or when it restarts. A change replaces the
+    /// previous one, and affects neither the audit log nor libraries. The command needs no controller. The nodes of
+    /// floe dev share one level.
+    LogLevel(log_level::LogLevelArgs),
     /// Wait until a node may stop, as the stop hook of a container or service
     ///
     /// The command waits for the same turn as POST /stopz: one node at a time may stop, and only while the replicas
@@ -142,6 +150,7 @@ pub(crate) async fn run(command: NodeCommand) -> Result<(), CommandError> {
         NodeCommand::List(args) => list(args).await,
         NodeCommand::Drain(args) => drain(args).await,
         NodeCommand::Remove(args) => remove(args).await,
+        NodeCommand::LogLevel(args) => Box::pin(log_level::run(args)).await,
         NodeCommand::Prestop(args) => hooks::prestop(args).await,
         NodeCommand::Ready(args) => hooks::ready(args).await,
         NodeCommand::Stopped(args) => stopped::run(args).await,
@@ -150,11 +159,9 @@ pub(crate) async fn run(command: NodeCommand) -> Result<(), CommandError> {
 
 async fn list(args: ListArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
-    let admin = connection.admin();
-    let nodes = admin.node_states().await;
-    let nodes = nodes.map_err(|error| connection.explain(&error))?;
-    let cluster = admin.cluster().await;
-    let cluster = cluster.map_err(|error| connection.explain(&error))?;
+    let mut cluster = connection.cluster().await?;
+    let (nodes, failure) = Box::pin(best_known_states(&connection, &cluster.nodes)).await?;
+
     let row = |node: NodeState| {
         let info = cluster.nodes.iter().find(|info| info.node == node.node);
         NodeRow::new(node, info)
@@ -171,13 +178,55 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
         "NODE", "STATE", "BUILD", "DISK", "CLOCK", "LEADERS", "REPLICAS", "VOTER", "RACK", "KAFKA",
         "INTERNAL", "PRODUCED", "FETCHED",
     ];
-    Stdout::new().rows(args.output.output, &rows, &header, NodeRow::cells)
+    if failure.is_some() {
+        cluster.controller = None;
+    }
+    let gaps_of = |row: &NodeRow| {
+        let mut gaps = Gaps::default();
+        let subject = Subject::Node(NodeId(row.id));
+        if !row.alive {
+            gaps.add(subject, "unreachable");
+        } else if !traffic.contains_key(&row.id) {
+            gaps.add(subject, "its traffic could not be read");
+        }
+        gaps
+    };
+    Report::new(&cluster).print_rows(args.output.output, &rows, gaps_of, |out| {
+        out.table(&header, rows.iter().map(NodeRow::cells))
+    })?;
+
+    failure.map_or(Ok(()), Err)
+}
+
+/// The states that the controller confirms, or else those that one node knows, with the error to report after them.
+async fn best_known_states(
+    connection: &Connection,
+    nodes: &[NodeInfo],
+) -> Result<(Vec<NodeState>, Option<CommandError>), CommandError> {
+    let failure = match connection.admin().node_states().await {
+        Ok(states) => return Ok((states, None)),
+        Err(error) => connection.explain(&error),
+    };
+    if failure.status() != ExitStatus::Unavailable {
+        return Err(failure);
+    }
+
+    let admin = connection.admin().timeout(DETAIL_TIMEOUT);
+    let alive = nodes.iter().filter(|node| node.alive);
+    let answers = join_all(alive.map(|node| admin.last_known_nodes(&node.client_addr))).await;
+    let Some(states) = answers.into_iter().flatten().next() else {
+        return Err(failure);
+    };
+
+    // Scripts wait for a node to be empty, so outdated states must not be a success.
+    let what = "no controller has confirmed this list, so it may be outdated";
+    Ok((states, Some(failure.replace(ExitStatus::Unavailable, what))))
 }
 
 /// Adds the disk problems that the running nodes report to the states in the table. A node that does not answer keeps
 /// its state.
 async fn show_disk_problems(connection: &Connection, nodes: &[NodeInfo], rows: &mut [NodeRow]) {
-    let admin = connection.admin().timeout(DISK_TIMEOUT);
+    let admin = connection.admin().timeout(DETAIL_TIMEOUT);
     let alive = nodes.iter().filter(|node| node.alive);
     let answers = join_all(alive.map(|node| admin.findings(&node.client_addr))).await;
     for answer in answers.into_iter().flatten() {

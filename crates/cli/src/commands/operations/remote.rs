@@ -89,7 +89,8 @@ fn time_of(at_ms: i64) -> String {
 
 async fn status(args: StatusArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
-    let (document, mut out) = (describe(&connection).await?, Stdout::new());
+    let mut report = connection.report().await?;
+    let document = describe(&connection).await?;
     if let Some((bucket, at_ms)) = document.bucket.as_ref().zip(document.backup_at_ms) {
         say(format_args!(
             "the newest backup in {bucket} is from {}",
@@ -108,21 +109,23 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
         }
         say_objects_are_unchecked();
     }
-    match args.output.output {
-        OutputForm::Json => out.json(&document)?,
-        OutputForm::Table if document.topics.is_empty() => {}
-        OutputForm::Table => {
-            let header = [
-                "TOPIC",
-                "BACKUP",
-                "SAVED AT",
-                "RESTORABLE OFFSETS",
-                "LOST OFFSETS",
-            ];
-            out.table(&header, document.topics.iter().map(cells))?;
+
+    report.gaps = document.gaps();
+    report.print(args.output.output, &document, |out| {
+        if document.topics.is_empty() {
+            return Ok(());
         }
-    }
-    out.flush()?;
+
+        let header = [
+            "TOPIC",
+            "BACKUP",
+            "SAVED AT",
+            "RESTORABLE OFFSETS",
+            "LOST OFFSETS",
+        ];
+        out.table(&header, document.topics.iter().map(cells))
+    })?;
+
     connection.note_hidden_topics(args.output.output).await;
     if !document.ancestors.is_empty() && !document.has_taken_over {
         say(format_args!(

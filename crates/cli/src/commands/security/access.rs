@@ -4,18 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand, ValueEnum};
 use floe_admin::cluster::access_word;
+use floe_admin::gaps::{NO_RESPONSE, Subject};
 use floe_broker::WITHOUT_TLS;
 use floe_client::{AccessEdit, AccessQuestion, AccessReport};
-use floe_process::failure::CommandError;
+use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::program::typeable;
 use floe_process::stderr::say;
 use futures::future::join_all;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::commands::security::user::change;
 use crate::connect::connection::Connection;
+use crate::ui::gaps::{self, Report};
 use crate::ui::output::Stdout;
 
 /// The operation name that marks a row of `would_refuse` as a connection without TLS rather than a request.
@@ -91,7 +93,7 @@ struct AccessDocument {
     unguarded_nodes: Vec<u32>,
     /// The requests that would have been denied if ACLs were enforced.
     would_refuse: Vec<RefusalRow>,
-    /// Nodes that did not tell.
+    /// The nodes whose requests are missing from `would_refuse`.
     silent_nodes: Vec<u32>,
     #[serde(skip)]
     down_nodes: Vec<u32>,
@@ -164,23 +166,25 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
 
 async fn status(args: StatusArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
-    let document = ask(&connection).await?;
-    let mut out = Stdout::new();
-    match args.output.output {
-        OutputForm::Json => out.json(&document)?,
-        OutputForm::Table => {
-            for line in document.lines(&connection.here()) {
-                out.line(&typeable(&line))?;
-            }
-            document.print_refusals(&mut out)?;
+    let (document, report) = ask(&connection).await?;
+    report.print(args.output.output, &document, |out| {
+        for line in document.lines(&connection.here()) {
+            out.line(&typeable(&line))?;
         }
+        document.print_refusals(out)
+    })?;
+
+    // This list decides whether it is safe to close the cluster.
+    if document.state == "prepared" && !document.silent_nodes.is_empty() {
+        let what = "closing the cluster may deny more requests than these, because some nodes have not reported theirs";
+        return Err(CommandError::new(ExitStatus::Partial, what).next(connection.see_status()));
     }
-    out.flush()
+    Ok(())
 }
 
 async fn close(args: ChangeArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
-    let document = ask(&connection).await?;
+    let (document, report) = ask(&connection).await?;
     let here = connection.here();
     if document.state == "closed" {
         say("the cluster is already closed");
@@ -218,6 +222,7 @@ async fn close(args: ChangeArgs) -> Result<(), CommandError> {
             ));
         }
     }
+    gaps::warn(&report.gaps);
 
     connection
         .confirm_always(args.confirm, "require authentication and enforce ACLs")
@@ -231,33 +236,36 @@ async fn close(args: ChangeArgs) -> Result<(), CommandError> {
 }
 
 /// Queries every reachable node, because each node records only the requests that it served itself.
-async fn ask(connection: &Connection) -> Result<AccessDocument, CommandError> {
+async fn ask(connection: &Connection) -> Result<(AccessDocument, Report), CommandError> {
     let admin = connection.admin();
     let question = AccessQuestion::default();
-    let report = admin.access(question).await;
-    let report = report.map_err(|error| connection.explain(&error))?;
-    let cluster = admin.cluster().await;
-    let nodes = cluster.map_err(|error| connection.explain(&error))?.nodes;
-    let answered_by = report.answered_by;
-    let others = nodes
+    let first = admin.access(question).await;
+    let first = first.map_err(|error| connection.explain(&error))?;
+    let cluster = connection.cluster().await?;
+
+    let mut others = Vec::from_iter(&cluster.nodes);
+    others.retain(|node| node.alive && node.node != first.answered_by);
+    let asked = others
         .iter()
-        .filter(|node| node.alive && node.node != answered_by);
-    let asked = others.map(|node| async {
-        (
-            node.node.0,
-            admin.access_at(&node.client_addr, question).await,
-        )
-    });
-    let (mut reports, mut silent_nodes) = (vec![report], Vec::new());
-    for (node, answer) in join_all(asked).await {
-        match answer {
-            Ok(report) => reports.push(report),
-            Err(_) => silent_nodes.push(node),
+        .map(|node| admin.access_at(&node.client_addr, question));
+    let mut answers = vec![first];
+    answers.extend(join_all(asked).await.into_iter().flatten());
+
+    let mut report = Report::new(&cluster);
+    report.gaps.add_unreachable_nodes(&cluster);
+
+    let mut silent_nodes = Vec::new();
+    for node in &cluster.nodes {
+        if answers.iter().all(|answer| answer.answered_by != node.node) {
+            report.gaps.add(Subject::Node(node.node), NO_RESPONSE);
+            silent_nodes.push(node.node.0);
         }
     }
-    let down = nodes.iter().filter(|node| !node.alive);
+
+    let down = cluster.nodes.iter().filter(|node| !node.alive);
     let down_nodes = down.map(|node| node.node.0).collect();
-    Ok(AccessDocument::new(&reports, silent_nodes, down_nodes))
+    let document = AccessDocument::new(&answers, silent_nodes, down_nodes);
+    Ok((document, report))
 }
 
 impl AccessDocument {
@@ -340,12 +348,6 @@ impl AccessDocument {
             ));
         }
         lines.extend(self.plaintext_warning());
-        if !self.silent_nodes.is_empty() {
-            lines.push(format!(
-                "node {} did not report which requests would be denied",
-                numbers(&self.silent_nodes)
-            ));
-        }
         lines
     }
 

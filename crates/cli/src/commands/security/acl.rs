@@ -14,7 +14,6 @@ use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::commands::security::principal;
 use crate::commands::topic::counted;
 use crate::connect::connection::Connection;
-use crate::ui::output::Stdout;
 
 /// Subcommands of `floe acl`.
 #[derive(Debug, Subcommand)]
@@ -405,6 +404,7 @@ pub(crate) async fn all_rules(connection: &Connection) -> Result<Vec<Acl>, Comma
 
 async fn list(args: ListArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
+    let report = connection.report().await?;
     let mut rules = all_rules(&connection).await?;
     let is_about = |rule: &Acl, kind, name: &Option<String>| {
         name.as_ref()
@@ -427,7 +427,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
             "no ACLs found; to add one:  floe acl add --help"
         ));
     }
-    Stdout::new().rows(args.output.output, &rows, &ACL_COLUMNS, acl_cells)
+    report.print_table(args.output.output, &rows, &ACL_COLUMNS, acl_cells)
 }
 
 /// The header of a table of ACLs.

@@ -14,7 +14,6 @@ use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::commands::security::principal;
 use crate::commands::security::user::change;
 use crate::connect::connection::Connection;
-use crate::ui::output::Stdout;
 
 /// Subcommands of `floe quota`.
 #[derive(Debug, Subcommand)]
@@ -216,6 +215,7 @@ async fn entities_to_clear(
 
 async fn list(args: ListArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
+    let report = connection.report().await?;
     let quotas = connection.admin().quotas().await;
     let quotas = quotas.map_err(|error| connection.explain(&error))?;
     let rows: Vec<_> = quotas.iter().map(QuotaRow::new).collect();
@@ -223,7 +223,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
         say("no quotas are set, so clients are not throttled. To set one:  floe quota set --help");
     }
     let header = ["USER", "CLIENT ID", "ADDRESS", "QUOTA", "LIMIT"];
-    Stdout::new().rows(args.output.output, &rows, &header, |row| {
+    report.print_table(args.output.output, &rows, &header, |row| {
         let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
         vec![
             text(&row.user),

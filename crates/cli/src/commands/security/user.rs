@@ -255,8 +255,9 @@ async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
 
 async fn list(args: ListArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
-    let report = access(&connection).await?;
-    let rows: Vec<_> = report.users.iter().map(UserRow::new).collect();
+    let report = connection.report().await?;
+    let access = access(&connection).await?;
+    let rows: Vec<_> = access.users.iter().map(UserRow::new).collect();
     if rows.is_empty() {
         say(
             "no users exist, and every client has full access. Create the first user on a node's \
@@ -264,7 +265,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
         );
     }
     let header = ["USER", "SUPERUSER", "MECHANISMS"];
-    Stdout::new().rows(args.output.output, &rows, &header, |row| {
+    report.print_table(args.output.output, &rows, &header, |row| {
         let superuser = if row.superuser { "yes" } else { "no" };
         vec![
             row.user.clone(),

@@ -34,6 +34,7 @@ pub(super) async fn abort_orphaned(
     let nodes = connection.admin().node_states().await;
     nodes.map_err(|error| connection.explain(&error))?;
 
+    let report = connection.report().await?;
     let mut search = Search::default();
     let outcome = search.run(connection).await;
     let Search { topics, aborted } = search;
@@ -44,9 +45,9 @@ pub(super) async fn abort_orphaned(
         say("no transaction is orphaned");
     }
 
-    if form == OutputForm::Json || !aborted.is_empty() {
-        let rows = TransactionRows::new(&topics, &aborted).of_orphaned(&aborted);
-        print_rows(connection, form, &rows).await?;
+    if !aborted.is_empty() || (form == OutputForm::Json && outcome.is_ok()) {
+        let rows = TransactionRows::new(&topics, &aborted, &[]).of_orphaned(&aborted);
+        print_rows(connection, report, form, &rows).await?;
     }
 
     outcome.map_err(|error| error.unknown_if(!aborted.is_empty()))

@@ -84,8 +84,7 @@ pub(super) fn can_replace(replicas: &[NodeId], lost: NodeId, staying: &[NodeId])
 
 fn check_metadata(core: &Core, state: &State) -> Option<Finding> {
     let votes = MetadataVotes::of(core)?;
-    let has_majority = 2 * votes.unreachable.len() < votes.voters.len();
-    let Some(controller) = core.running_controller().filter(|_| has_majority) else {
+    let Some(controller) = core.working_controller() else {
         return Some(Finding::WithoutController(votes));
     };
     if !core.is_alive(controller) {

@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use clap::Args;
+use floe_admin::gaps::{Gaps, NO_LEADER, Subject};
 use floe_admin::topics::PartitionRow;
 use floe_client::{ElectLeaders, NodeId, NodeOrder, PartitionIndex, StoreHealth};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
 
 use super::partition_rows;
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::connection::{Connection, topic_name};
-use crate::ui::output::Stdout;
+use crate::ui::gaps;
 
 /// The timeout for asking whether the target node will keep its leaderships.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(2);
@@ -80,11 +81,21 @@ pub(super) async fn elect(args: ElectArgs) -> Result<(), CommandError> {
     if let Some(to) = args.to.filter(|_| moved > 0) {
         say(Box::pin(ask_outlook(&connection, NodeId(to))).await);
     }
-    let mut out = Stdout::new();
-    if args.output.output == OutputForm::Json {
-        out.json(&serde_json::json!({ "moved": moved }))?;
+
+    let mut gaps = Gaps::default();
+    for row in rows
+        .iter()
+        .filter(|row| args.selects(row) && row.leader.is_none())
+    {
+        let subject = Subject::Partition {
+            topic: row.topic.clone(),
+            partition: row.partition,
+        };
+        gaps.add(subject, NO_LEADER);
     }
-    out.flush()
+    gaps::warn(&gaps);
+    args.output
+        .json_only(&gaps.mark(serde_json::json!({ "moved": moved })))
 }
 
 /// Asks for the state of the target node, and describes whether it will keep the leaderships.

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_admin::cluster::{RecoveryDocument, RecoveryRow};
-use floe_client::{NodeId, RecoverCluster};
+use floe_client::{ClusterInfo, NodeId, RecoverCluster};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
 use tokio::time::Instant;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
-use crate::ui::output::Stdout;
+use crate::ui::gaps::Report;
 
 const HEADER: [&str; 6] = [
     "PARTITION",
@@ -75,6 +75,7 @@ impl RecoverArgs {
 /// Runs `floe cluster recover`.
 pub(super) async fn recover(args: RecoverArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
+    let cluster = connection.cluster().await?;
     let plan = connection
         .working_admin()
         .recover_cluster(&args.request())
@@ -85,7 +86,7 @@ pub(super) async fn recover(args: RecoverArgs) -> Result<(), CommandError> {
     })?;
 
     let document = RecoveryDocument::from(plan);
-    print(&document, args.output.output)?;
+    print(&cluster, &document, args.output.output)?;
     if document.total == 0 && document.lost_nodes.is_empty() {
         say("no partition or coordinator needs a recovery now");
         say(EARLIER_LOSSES);
@@ -116,14 +117,20 @@ pub(super) async fn recover(args: RecoverArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn print(document: &RecoveryDocument, form: OutputForm) -> Result<(), CommandError> {
-    let mut stdout = Stdout::new();
-    match form {
-        OutputForm::Json => stdout.json(document)?,
-        OutputForm::Table if document.groups.is_empty() => {}
-        OutputForm::Table => stdout.table(&HEADER, document.groups.iter().map(cells))?,
-    }
-    stdout.flush()
+fn print(
+    cluster: &ClusterInfo,
+    document: &RecoveryDocument,
+    form: OutputForm,
+) -> Result<(), CommandError> {
+    let mut report = Report::new(cluster);
+    report.gaps.add_unreachable_nodes(cluster);
+
+    report.print(form, document, |out| {
+        if document.groups.is_empty() {
+            return Ok(());
+        }
+        out.table(&HEADER, document.groups.iter().map(cells))
+    })
 }
 
 fn cells(row: &RecoveryRow) -> Vec<String> {

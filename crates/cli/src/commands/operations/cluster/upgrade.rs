@@ -2,13 +2,13 @@
 
 use clap::Args;
 use floe_admin::cluster::RollbackDocument;
+use floe_admin::gaps::Subject;
 use floe_client::{ClusterLevel, NodeId, UpgradeCluster};
 use floe_process::failure::CommandError;
 use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
-use crate::ui::output::Stdout;
 
 /// Arguments of `floe cluster upgrade`.
 #[derive(Args, Debug)]
@@ -48,20 +48,60 @@ pub(super) async fn upgrade(args: UpgradeArgs) -> Result<(), CommandError> {
         without: args.without.iter().copied().map(NodeId).collect(),
         is_question: args.dry_run,
     };
+    let see_levels = format!(
+        "see what each node supports:  floe cluster upgrade --dry-run{}",
+        connection.here()
+    );
+
+    let mut report = connection.report().await?;
     let upgraded = connection.working_admin().upgrade_cluster(request).await;
     let found = upgraded.map_err(|error| {
         let shown = connection.explain(&error);
-        let next = format!(
-            "see what each node supports:  floe cluster upgrade --dry-run{}",
-            connection.here()
-        );
-        shown.unknown_if(error.is_outcome_unknown()).or_next(&next)
+        shown
+            .unknown_if(error.is_outcome_unknown())
+            .or_next(&see_levels)
     })?;
+    if !args.dry_run
+        && let Some(what) = older_nodes(&found)
+    {
+        // A newer node refuses the same request with this exit code.
+        return Err(CommandError::usage(what).next(see_levels));
+    }
+
+    for node in found.nodes.iter().filter(|node| node.newest.is_none()) {
+        report.gaps.add(Subject::Node(node.node), "unreachable");
+    }
     let mut document = LevelDocument::from(found);
     if args.dry_run {
         document.rollback = RollbackDocument::ask(&connection.admin()).await;
     }
-    Stdout::new().document(args.output.output, &document, LevelDocument::cells)
+    report.print(args.output.output, &document, |out| {
+        out.fields(document.cells())
+    })
+}
+
+/// Names the nodes that keep the level below what another one supports. Such a node takes the upgrade for complete.
+fn older_nodes(found: &ClusterLevel) -> Option<String> {
+    let highest = found.nodes.iter().filter_map(|node| node.newest).max()?;
+    if highest <= found.level {
+        return None;
+    }
+
+    let mut obstacles = Vec::new();
+    for node in &found.nodes {
+        if let Some(newest) = node.newest.filter(|&newest| newest < highest) {
+            obstacles.push(format!(
+                "node {} runs a build that supports only up to feature level {}",
+                node.node, newest.0
+            ));
+        }
+    }
+    Some(format!(
+        "the feature level is {}, and has not risen to {}: {}",
+        found.level.0,
+        highest.0,
+        obstacles.join("; ")
+    ))
 }
 
 impl From<ClusterLevel> for LevelDocument {
@@ -109,5 +149,34 @@ impl LevelDocument {
             cells.push(("note", rollback.what.clone()));
         }
         cells
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_client::{Level, NodeLevel};
+
+    use super::*;
+
+    #[test]
+    fn an_upgrade_that_an_older_node_takes_for_complete_is_no_success() {
+        let answer = |supported: [Option<u32>; 3]| {
+            let nodes = (1..).zip(supported).map(|(id, newest)| NodeLevel {
+                node: NodeId(id),
+                newest: newest.map(Level),
+                build: String::new(),
+            });
+            older_nodes(&ClusterLevel {
+                level: Level(18),
+                newest: Level(18),
+                nodes: nodes.collect(),
+            })
+        };
+
+        assert_eq!(answer([Some(18), Some(18), None]), None);
+        assert_eq!(
+            answer([Some(18), Some(19), None]).unwrap(),
+            "the feature level is 18, and has not risen to 19: node 1 runs a build that supports only up to feature level 18"
+        );
     }
 }

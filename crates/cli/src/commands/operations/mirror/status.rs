@@ -28,7 +28,8 @@ pub(super) fn seconds(ms: i64) -> String {
 }
 
 pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
-    let (connection, mut out) = (Connection::open(&args.connect).await?, Stdout::new());
+    let connection = Connection::open(&args.connect).await?;
+    let mut report = connection.report().await?;
     let mut all = connection
         .working_admin()
         .mirrors()
@@ -62,18 +63,24 @@ pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
             ]
         })
     });
-    match args.output.output {
-        OutputForm::Json if args.name.is_some() => {
-            mirrors.iter().try_for_each(|it| out.json(it))?
+    let print_table = |out: &mut Stdout| {
+        if mirrors.is_empty() {
+            return Ok(());
         }
-        OutputForm::Json => out.json(&mirrors)?,
-        OutputForm::Table if mirrors.is_empty() => {}
-        OutputForm::Table => out.table(
+        out.table(
             &["SOURCE", "TOPIC", "STATE", "LAG", "BEHIND", "DETAIL"],
             rows,
-        )?,
+        )
+    };
+
+    let form = args.output.output;
+    match (&args.name, &mirrors[..]) {
+        (Some(_), [mirror]) => {
+            report.gaps = mirror.gaps();
+            report.print(form, mirror, print_table)?;
+        }
+        _ => report.print_rows(form, &mirrors, MirrorDocument::gaps, print_table)?,
     }
-    out.flush()?;
 
     if args.output.output == OutputForm::Table {
         mirrors.iter().for_each(say_notes);

@@ -24,7 +24,7 @@ pub(super) struct Traffic {
     fetched_bytes_per_s: Option<u64>,
 }
 
-/// Asks the running nodes, and returns their traffic by node id.
+/// Asks the running nodes, and returns the traffic of those that respond, by node id.
 pub(super) async fn ask(connection: &Connection, nodes: &[NodeInfo]) -> BTreeMap<u32, Traffic> {
     let admin = connection.admin().timeout(TRAFFIC_TIMEOUT);
     let alive: Vec<&NodeInfo> = nodes.iter().filter(|node| node.alive).collect();
@@ -32,7 +32,9 @@ pub(super) async fn ask(connection: &Connection, nodes: &[NodeInfo]) -> BTreeMap
 
     let mut by_node = BTreeMap::new();
     for (node, samples) in alive.into_iter().zip(answers) {
-        by_node.insert(node.node.0, Traffic::of(&samples.unwrap_or_default()));
+        if let Ok(samples) = samples {
+            by_node.insert(node.node.0, Traffic::of(&samples));
+        }
     }
     by_node
 }
