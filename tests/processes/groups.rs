@@ -176,7 +176,7 @@ async fn commands_name_an_offline_partition_and_show_the_lag_of_the_others() {
             break output;
         }
     };
-    refused(&described, 4, &["without a leader: work-0"]);
+    refused(&described, 4, &["is incomplete", "partitions work-0, "]);
     let document: Value = serde_json::from_str(&stdout(&described)).unwrap();
     assert!(document["lag"].is_null());
     for (at, info) in topic.partitions.iter().enumerate() {
