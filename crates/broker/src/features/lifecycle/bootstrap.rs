@@ -83,17 +83,27 @@ async fn join(lifecycle: &Lifecycle, publisher: MetadataPublisher) -> Result<(),
 
     // An outdated replica is loaded for the addresses of the peers, but only until its successor is known.
     let starts = core.journal.starts();
-    if !starts.is_all_outdated() {
-        if starts.is_outdated(spec.replica_id) {
-            return Ok(());
-        }
-        healing::wait_for_metadata(core).await;
+    if !starts.is_all_outdated() && starts.is_outdated(spec.replica_id) {
+        return Ok(());
     }
 
-    let machine = Box::new(MetadataMachine::new(publisher));
-    core.metadata.set_replaying(true);
-    let opened = core.raft.open_group(spec, machine).await;
-    core.metadata.set_replaying(false);
+    let opened = loop {
+        if !starts.is_all_outdated() {
+            healing::wait_for_metadata(core).await;
+        }
+
+        let machine = Box::new(MetadataMachine::new(publisher.clone()));
+        core.metadata.set_replaying(true);
+        let opened = core.raft.open_group(spec.clone(), machine).await;
+        core.metadata.set_replaying(false);
+
+        // The replay reads the log again, and can meet damage that the check before it did not.
+        let log = core.journal.group(RaftGroupId::METADATA);
+        let is_being_healed = log.is_some_and(|log| log.awaits_healing());
+        if opened.is_ok() || !is_being_healed || starts.is_all_outdated() {
+            break opened;
+        }
+    };
 
     match opened {
         Ok(group) => {
