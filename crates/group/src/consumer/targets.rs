@@ -18,10 +18,21 @@ pub(super) type Targets = BTreeMap<MemberId, BTreeSet<TopicIdPartition>>;
 impl ConsumerGroup {
     /// Returns the assignor that most members prefer. A tie goes to the uniform (sticky) assignor. With Floe's
     /// own (native) protocol, all members of a group always prefer the same assignor.
+    ///
+    /// Classic members vote once only they are left, because `uniform` would separate the partitions that they join.
     pub(super) fn assignor(&self) -> Assignor {
+        let is_all_classic = self.members.values().all(|one| one.classic.is_some());
+        let vote_of = |member: &Member| match &member.classic {
+            Some(classic) if is_all_classic => Some(match classic.protocols.first() {
+                Some(name) if name == "range" => Assignor::Range,
+                Some(_) | None => Assignor::StickyCooperative,
+            }),
+            Some(_) | None => member.assignor,
+        };
+
         let votes = |wanted: Assignor| {
             let members = self.members.values();
-            members.filter(|one| one.assignor == Some(wanted)).count()
+            members.filter(|one| vote_of(one) == Some(wanted)).count()
         };
         match votes(Assignor::Range) > votes(Assignor::StickyCooperative) {
             true => Assignor::Range,

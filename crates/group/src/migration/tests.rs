@@ -116,6 +116,19 @@ fn a_group_is_upgraded_only_after_its_rebalance() {
 }
 
 #[test]
+fn classic_members_keep_range_until_the_group_is_classic_again() {
+    let mut world = World::of(4, &[Eager, Eager, Modern]);
+    world.close(2);
+
+    let waiting = world.group.describe();
+    assert_eq!(waiting.kind, MembershipKind::Consumer);
+    assert_eq!(waiting.assignor, Some(crate::Assignor::Range));
+
+    world.settle();
+    assert_eq!(world.group.kind(), MembershipKind::Classic);
+}
+
+#[test]
 fn the_first_leader_after_a_downgrade_sees_one_generation() {
     let mut world = World::of(2, &[Modern, Cooperative, Cooperative, Cooperative]);
     assert_ne!(world.clients[1].epoch, world.clients[3].epoch);
