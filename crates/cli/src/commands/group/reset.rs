@@ -50,7 +50,8 @@ pub(crate) struct ResetArgs {
     )]
     shift_by: Option<i64>,
     /// Read the new offsets from this file, or from stdin for -. It lists TOPIC,PARTITION,OFFSET entries, separated by
-    /// spaces or lines, like the audit log and like kafka-consumer-groups.sh --export
+    /// spaces or lines, like the audit log. It can also be a spreadsheet's CSV file, or the export of
+    /// kafka-consumer-groups.sh, of which only this group's rows count
     #[arg(long, value_name = "FILE", conflicts_with_all = ["topic", "partition", "to", "shift_by"])]
     from_file: Option<PathBuf>,
     /// Remove active members from the group, so that they join again and continue at the new offsets
@@ -73,7 +74,10 @@ pub(super) async fn run(args: ResetArgs) -> Result<(), CommandError> {
     if let Some(topic) = &args.topic {
         topic_name(topic, &args.connect.server)?;
     }
-    let listed = args.from_file.as_deref().map(offsets_file::read);
+    let listed = args
+        .from_file
+        .as_deref()
+        .map(|path| offsets_file::read(path, group));
     let listed = listed.transpose()?;
 
     let connection = Connection::open(&args.connect).await?;
