@@ -3,13 +3,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use floe_broker::api::OffsetSought;
 use floe_broker::{Broker, NodeConfig, NotReadyReason};
 use floe_model::{Level, NodeId, Offset};
 use floe_record::{BatchBuilder, Compression, Record};
 use floe_rpc::{CreateTopic, FindingReport, NodeOrder, Severity};
 
-use crate::harness::{Cluster, batch, create_topic, eventually, key_of, produce, topic_name};
+use crate::harness::{
+    Cluster, batch, batch_of, create_topic, eventually, key_of, produce, topic_name,
+};
 use crate::nodes::{ordered, soon};
+use crate::retention::{create, now_ms, often};
+use crate::tiered::offset;
 
 /// The finding of this name, as the node has it now.
 pub(crate) fn finding(broker: &Broker, name: &str) -> Option<FindingReport> {
@@ -162,6 +167,36 @@ async fn a_topic_with_records_from_the_future_is_named() {
     assert_eq!(placed.unwrap(), Offset(1));
     let ahead = ["topic 'orders' has records with timestamps in the future"];
     found(&broker, "dated_ahead", Severity::Warning, &ahead).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_whose_records_expire_on_arrival_is_named_but_not_one_with_a_short_retention() {
+    let cluster = Cluster::start_with(1, often).await;
+    let broker = cluster.broker(1);
+
+    let brief = key_of(&create(&broker, "brief", &[("retention.ms", "1")]).await, 0);
+    cluster
+        .produce(brief, &batch_of(now_ms(), &["a"], None))
+        .await;
+    eventually("retention", async || {
+        offset(&cluster, brief, OffsetSought::Start).await == Some(1)
+    })
+    .await;
+    assert_eq!(finding(&broker, "expired_on_arrival"), None);
+
+    let orders = key_of(&create(&broker, "orders", &[]).await, 0);
+    let in_seconds = now_ms() / 1000;
+    cluster
+        .produce(orders, &batch_of(in_seconds, &["a"], None))
+        .await;
+    found(
+        &broker,
+        "expired_on_arrival",
+        Severity::Warning,
+        &["topic 'orders'"],
+    )
+    .await;
     cluster.stop().await;
 }
 

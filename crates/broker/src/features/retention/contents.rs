@@ -12,6 +12,8 @@ use crate::partition::Partition;
 
 /// A time in the distant past, which schedules a partition's retention check to run immediately.
 const NOW: i64 = i64::MIN;
+/// Producers' buffers and uploads explain this much time between a record's timestamp and its arrival.
+const LATENESS_MIN_MS: i64 = 24 * 3_600_000;
 
 /// The retention limits of a topic, with the current time.
 pub(super) struct RetentionBounds {
@@ -62,6 +64,23 @@ impl Contents {
             start = self.high_watermark;
         }
         (start > self.log_start).then_some(start)
+    }
+
+    /// Whether advancing the log to `start` deletes a segment whose records were too old when they were appended, and not
+    /// merely because the retention is short or has been shortened since.
+    pub(super) fn has_expired_on_arrival(&self, start: Offset, keep: &RetentionBounds) -> bool {
+        let Some(age_ms) = keep.age_ms.map(|age_ms| age_ms.max(LATENESS_MIN_MS)) else {
+            return false;
+        };
+
+        let now_ms = keep.moment.now_ms;
+        self.segments.iter().any(|segment| {
+            let is_deleted = self.log_start < segment.next_offset && segment.next_offset <= start;
+            let lateness_ms = segment
+                .last_appended_at_ms
+                .saturating_sub(newest_ms(segment, now_ms));
+            is_deleted && segment.record_bytes > 0 && lateness_ms > age_ms
+        })
     }
 
     /// When to check this partition again. `None` if no check is needed until the partition changes.

@@ -1,6 +1,11 @@
-//! Reports records whose timestamps lie in the future.
+//! Reports records whose timestamps lie in the future, or so far in the past that retention deletes them on arrival.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use floe_model::TopicId;
 use floe_rpc::FindingReport;
+use parking_lot::Mutex;
 
 use crate::core::Core;
 use crate::report::message::Message;
@@ -8,6 +13,49 @@ use crate::report::wording::Names;
 
 /// How far a record's timestamp may be ahead of the broker's clock, because client clocks are imprecise.
 const AHEAD_MAX_MS: i64 = 3_600_000;
+
+/// How long the deletion of records that had expired on arrival is reported.
+const EXPIRY_MEMORY: Duration = Duration::from_secs(3600);
+
+/// When this node last deleted records of each topic that had expired on arrival. An entry lasts for [`EXPIRY_MEMORY`].
+#[derive(Default)]
+pub(super) struct EarlyExpiries(Mutex<BTreeMap<TopicId, Duration>>);
+
+impl EarlyExpiries {
+    pub(super) fn note(&self, topic_id: TopicId, now: Duration) {
+        let mut all = self.0.lock();
+        all.retain(|_, at| now < *at + EXPIRY_MEMORY);
+        all.insert(topic_id, now);
+    }
+
+    pub(super) fn check(&self, core: &Core) -> Option<FindingReport> {
+        let state = core.metadata.state();
+        let now = core.env.clock.now();
+
+        let mut topics = Names::default();
+        for (topic_id, at) in &*self.0.lock() {
+            if let Some(topic) = state.topic(topic_id).filter(|_| now < *at + EXPIRY_MEMORY) {
+                topics.add(|| topic.name.to_string());
+            }
+        }
+        (!topics.is_empty()).then(|| expired_on_arrival(&topics))
+    }
+}
+
+fn expired_on_arrival(topics: &Names) -> FindingReport {
+    Message::new(
+        format!(
+            "retention has deleted records of {} whose timestamps were already older than retention.ms on arrival",
+            topics.as_topics()
+        ),
+        "check that the producers send milliseconds and not seconds, or let the topic set the timestamps",
+    )
+    .command(format!(
+        "floe topic alter {} --set message.timestamp.type=LogAppendTime",
+        topics.or("TOPIC")
+    ))
+    .warning("expired_on_arrival", None)
+}
 
 /// Finds topics that have records with timestamps too far in the future to be explained by clock skew. Only partitions
 /// that this node leads are checked.

@@ -24,6 +24,7 @@ use floe_model::{Offset, RaftGroupId};
 use futures::stream::{self, StreamExt as _};
 
 use self::contents::{Contents, RetentionBounds};
+use self::findings::EarlyExpiries;
 use self::trims::Trims;
 use crate::core::{Core, Feature, Moment};
 use crate::error::Error;
@@ -39,6 +40,7 @@ pub(crate) struct Retention {
     /// The latest count of the segments of this node's partition replicas.
     segments: AtomicU64,
     trims: Trims,
+    early_expiries: EarlyExpiries,
 }
 
 impl Retention {
@@ -48,6 +50,7 @@ impl Retention {
             schedule: Schedule::default(),
             segments: AtomicU64::default(),
             trims: Trims::default(),
+            early_expiries: EarlyExpiries::default(),
         })
     }
 }
@@ -73,6 +76,7 @@ impl Feature for Retention {
 
     fn findings(&self, _state: &State, found: &mut Findings) {
         found.add(Subject::ClientData, findings::check_dates(&self.core));
+        found.add(Subject::ClientData, self.early_expiries.check(&self.core));
     }
 }
 
@@ -134,6 +138,12 @@ async fn enforce(retention: &Retention, partition: &Partition, moment: Moment) -
     let start = contents().next_start(&keep);
     if let Some(start) = start {
         retention.trims.note_expiry(group, start);
+        if contents().has_expired_on_arrival(start, &keep) {
+            let topic_id = partition.key.topic_id;
+            retention
+                .early_expiries
+                .note(topic_id, core.env.clock.now());
+        }
     }
     if let Err(failure) = trim(partition, start).await {
         tracing::debug!(%group, %failure, "failed to advance the log start offset");
