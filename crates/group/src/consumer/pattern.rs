@@ -1,6 +1,6 @@
 //! Topic subscriptions by regular expression.
 //!
-//! As in Kafka, the pattern must match the whole topic name. Topic names are ASCII, so classes such
+//! As in Kafka, the pattern has RE2's syntax, and must match the whole topic name. Topic names are ASCII, so classes such
 //! as `\w` match ASCII only.
 //!
 //! A *dormant* pattern is stored with its member, but matches nothing. It is wrapped in a regular expression that no name
@@ -8,6 +8,8 @@
 //!
 //! Invariant: no pattern can stall the coordinator. Matching takes linear time, and both the
 //! pattern's length and its compiled size are limited.
+
+mod re2;
 
 use std::fmt;
 use std::sync::Arc;
@@ -33,9 +35,15 @@ pub struct TopicPattern {
 }
 
 /// The pattern is not a valid regular expression or exceeds the size limits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the regular expression is invalid or too large")]
-pub struct InvalidPattern;
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidPattern {
+    /// The text or its compiled form exceeds a limit.
+    #[error("it exceeds 1 KiB, or 64 KiB when it is compiled")]
+    TooLarge,
+    /// The parser's reason.
+    #[error("{0}")]
+    Syntax(String),
+}
 
 impl TopicPattern {
     /// Compiles a pattern.
@@ -59,15 +67,22 @@ impl TopicPattern {
     /// See [`Self::new`].
     pub fn active(text: &str) -> Result<Self, InvalidPattern> {
         if text.len() > PATTERN_BYTES_MAX {
-            return Err(InvalidPattern);
+            return Err(InvalidPattern::TooLarge);
         }
-        // First compile the pattern on its own. A pattern with unbalanced parentheses could become valid once
-        // the code below wraps it in another pair of parentheses.
-        compile(text)?;
+
+        // Earlier releases accepted the additional syntax of the `regex` crate, which the translation can spoil.
+        let program = compile_anchored(&re2::translate(text))
+            .or_else(|error| compile_anchored(text).map_err(|_| error))?;
         Ok(Self {
             text: text.to_owned(),
-            program: Some(Arc::new(compile(&format!(r"\A(?:{text})\z"))?)),
+            program: Some(Arc::new(program)),
         })
+    }
+
+    /// Whether coordinators below feature level 19 can compile this text, which they need to load its member.
+    #[must_use]
+    pub fn suits_older_releases(text: &str) -> bool {
+        text.len() <= PATTERN_BYTES_MAX && compile_anchored(text).is_ok()
     }
 
     /// The pattern as it was given.
@@ -106,6 +121,12 @@ impl TopicPattern {
     }
 }
 
+fn compile_anchored(text: &str) -> Result<Regex, InvalidPattern> {
+    // A pattern with unbalanced parentheses could become valid inside another pair.
+    compile(text)?;
+    compile(&format!(r"\A(?:{text})\z"))
+}
+
 fn compile(text: &str) -> Result<Regex, InvalidPattern> {
     RegexBuilder::new(text)
         .unicode(false)
@@ -113,7 +134,14 @@ fn compile(text: &str) -> Result<Regex, InvalidPattern> {
         .dfa_size_limit(PROGRAM_BYTES_MAX)
         .nest_limit(NESTING_MAX)
         .build()
-        .map_err(|_| InvalidPattern)
+        .map_err(|error| match error {
+            regex::Error::Syntax(report) => {
+                // The lines before the reason quote the translated pattern.
+                let reason = report.rsplit("error: ").next().unwrap_or_default();
+                InvalidPattern::Syntax(reason.to_owned())
+            }
+            _ => InvalidPattern::TooLarge,
+        })
 }
 
 impl fmt::Debug for TopicPattern {
@@ -145,6 +173,66 @@ mod tests {
             assert!(!pattern.matches(name), "{name}");
         }
         assert!(TopicPattern::new("(?i)ORDERS").unwrap().matches("orders"));
+    }
+
+    #[test]
+    fn the_forms_of_re2_mean_what_they_mean_in_kafka() {
+        for (text, matching, other) in [
+            (r"[\w-.]+", "a-b.c_", "a+"),
+            (r"[\w-_]+", "a-b_", "a.b"),
+            (r"[\d-z]+", "1-z", "a"),
+            (r"[a-z--]+", "a-b", "a.b"),
+            (r"[a-c-e]+", "b-e", "d"),
+            (r"[a&&b~~c[]+", "abc", "d"),
+            (r"[]a]+", "a", "b"),
+            (r"[^]a]", "b", "a"),
+            (r"[[:alpha:]-.]+", "a-.", "1"),
+            (r"[\x41-\103]", "B", "D"),
+            (r"\Qorders.eu\E-.*", "orders.eu-1", "ordersxeu-1"),
+            (r"\Qa.b", "a.b", "axb"),
+            (r"\Qab\E+", "abb", "abab"),
+            (r"a\_b\-\056\x2e\x{2E}", "a_b-...", "a_b-xxx"),
+            (r"a{2}|b{|c{,2}|\<d", "aa", "d"),
+            (r"a{1,}b{1,2}", "aab", "abbb"),
+            (r"(?P<1st>a)(?<b>b)(?)\C", "abc", "ab"),
+            (r"(?ii)a(?i-i:b)", "Ab", "AB"),
+            (r"(?x) a b", "ab", "a"),
+        ] {
+            let pattern = TopicPattern::new(text).unwrap();
+            assert!(
+                pattern.matches(matching) && !pattern.matches(other),
+                "{text}"
+            );
+
+            let dormant = TopicPattern::new(&pattern.to_dormant()).unwrap();
+            assert!(dormant.is_dormant() && dormant.original() == text, "{text}");
+        }
+        assert!(!TopicPattern::suits_older_releases(r"[\w-.]+"));
+        assert!(TopicPattern::suits_older_releases(r"[\w.-]+"));
+    }
+
+    #[test]
+    fn a_refusal_has_the_reason() {
+        for (text, reason) in [
+            ("(a", "unclosed group"),
+            ("[a", "unclosed character class"),
+            ("(?=a)", "look-around"),
+            (r"(a)\1", "backreferences"),
+            ("(a{1000}){1000}", "64 KiB"),
+        ] {
+            let error = TopicPattern::new(text).unwrap_err().to_string();
+            assert!(
+                error.contains(reason) && !error.contains('\n'),
+                "{text}: {error}"
+            );
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn no_text_makes_the_translation_panic(text in r"[\\\[\]{}()?:^,xpQE0-9aé<>P-]{0,12}") {
+            drop(TopicPattern::new(&text));
+        }
     }
 
     #[test]
