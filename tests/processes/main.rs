@@ -74,6 +74,7 @@ mod tiered;
 mod tls;
 mod topic_defaults;
 mod transactions;
+mod undo;
 mod upgrade;
 mod views;
 mod workers;

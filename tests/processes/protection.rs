@@ -108,3 +108,29 @@ fn a_file_is_told_to_add_the_settings_that_a_lowered_default_has_given_to_its_to
 
     succeed(&node, "apply -", &format!("{file}{}\n", lines.join("\n")));
 }
+
+#[test]
+fn the_schemas_of_a_protected_topic_cannot_be_deleted_permanently() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &[]);
+    let file = home.path().join("note.avsc");
+    std::fs::write(&file, r#""string""#).unwrap();
+    succeed(&node, "topic create t --set deletion.protection=true", "");
+
+    for subject in ["t-value", "t-eu-value"] {
+        succeed(
+            &node,
+            &format!("schema add {subject} {}", file.display()),
+            "",
+        );
+        succeed(&node, &format!("schema delete {subject}"), "");
+    }
+    succeed(&node, "schema delete t-eu-value --permanent", "");
+
+    let deletion = run(&node, "schema delete t-value --permanent", "");
+    assert!(!deletion.status.success());
+    assert!(String::from_utf8_lossy(&deletion.stderr).contains("'t' is protected"));
+
+    succeed(&node, "topic alter t --set deletion.protection=false", "");
+    succeed(&node, "schema delete t-value --permanent", "");
+}

@@ -10,7 +10,7 @@ pub use floe_group::{
 };
 pub use floe_kafka_client::{Endpoint, Login, Sources};
 pub use floe_metadata::{
-    ClientListener, ConfigEdit, DEAD_LETTER_CONTENT_DENIED, DEAD_LETTER_TOPIC, Effect,
+    ClientListener, ConfigEdit, DEAD_LETTER_CONTENT_DENIED, DEAD_LETTER_TOPIC, Effect, KafkaIds,
     MetadataRefusal, MoveRate, Origin, SETTINGS, SHARE_SETTINGS, Setting, SettingKind, ShareEdit,
     ShareSetting, ShareSettingKind, ShareSettings, StoredCompression, TopicConfig, TopicDefaults,
     setting, setting_at, settings_table,

@@ -77,6 +77,19 @@ const QueueImpact = ({ of: { dropped_jobs = [], queue_problems = [], queues_unch
   ${queue_problems.map((row) => html`<p class="warning">After this change, ${marks(row.what)}.</p>`)}
   ${queues_unchecked && html`<p class="warning">The effect on queues is unknown: ${marks(queues_unchecked)}</p>`}`;
 
+/** Whether backups can undo a removal, and whether a change ends them. Other previews lack these fields. */
+const BackupImpact = ({ of: { undo, undo_by_topics = [], ends_backups } }) => html`
+  ${(undo ? [undo] : undo_by_topics).map((row) => html`<p class=${row.possible ? null : "warning"}>${sentence(row.what)}</p>`)}
+  ${ends_backups && html`<p class="warning">${sentence(ends_backups)}</p>`}`;
+
+const sentence = (text) => marks(text[0].toUpperCase() + text.slice(1));
+
+/** Keeps a dialog open with the reason if the backup that its preview has promised did not succeed. */
+function reportUnsaved(answer, promised) {
+  const unsaved = answer.unsaved ?? (promised?.possible && !answer.undo?.possible ? [answer.undo] : []);
+  return unsaved[0] ? `The change was made, but ${unsaved.map((row) => row.what).join("; ")}` : answer;
+}
+
 /** Offers the topics whose names contain what the user has typed. */
 async function suggestTopics(event) {
   const mine = state.dialog;
@@ -141,7 +154,7 @@ const DIALOGS = {
       const [shown, total] = [topics.slice(0, 100), topics.length + unlisted];
       if (total === 0) return "No topic loses records through this change.";
       return html`
-        Topics that will permanently delete records sooner: <b>${count(total)}</b>
+        Topics that will delete records sooner: <b>${count(total)}</b>
         ${shown.map((row) => html`<br /><b>${row.topic}</b> ${verb(row)} ${row.removes}.`)}
         ${total > shown.length && html`<br />Not shown: ${count(total - shown.length)}`}`;
     },
@@ -157,7 +170,7 @@ const DIALOGS = {
     isDanger: true,
     preview: ({ partitions }) => {
       const deleted = sum(partitions, "deleted");
-      return deleted ? html`<b>${count(deleted)} records</b> will be permanently deleted from ${count(partitions.length)} partitions.` : "There are no records before this position.";
+      return deleted ? html`<b>${count(deleted)} records</b> will be deleted from ${count(partitions.length)} partitions.` : "There are no records before this position.";
     },
     view: ({ topic, isCompacted }) => html`
       <p>All records before this position are deleted for all consumers.</p>
@@ -173,16 +186,18 @@ const DIALOGS = {
     button: "Delete the topic",
     isDanger: true,
     view: ({ topic, document }) => html`
-      <p>${document.records === 0 ? "The topic is empty" : html`The topic’s ${known(document.records)} records will be permanently deleted`}${document.groups.length > 0 ? `. Consumer groups that read it: ${count(document.groups.length)}` : ""}.</p>
+      <p>${document.records === 0 ? "The topic is empty" : html`The topic’s ${known(document.records)} records will be deleted`}${document.groups.length > 0 ? `. Consumer groups that read it: ${count(document.groups.length)}` : ""}.</p>
+      <${BackupImpact} of=${document} />
       ${document.queues === null && html`<p class="warning">The queues that read it are unknown.</p>`}
       ${document.queues?.map((row) => html`<p class="warning">The queue <b>${name(row.queue)}</b> reads it. Unfinished records: ${known(row.lag)}</p>`)}
       ${document.dead_letter_queues?.map((row) => html`
         <p class="warning">The queue <b>${name(row.queue)}</b> needs it for its dead letters. Not redriven: ${known(row.pending_dead_letters ?? row.dead_letters)}</p>`)}
       <label>Type the name to confirm <input name="name" required autocomplete="off" /></label>`,
-    async send(fields, { topic }) {
+    async send(fields, { topic, document }) {
       if (fields.name !== topic.name) throw new Error(`The name does not match: ${topic.name}`);
-      await ask(topicPath(topic.name), { method: "DELETE" });
-      go(url("/topics"));
+      const answer = reportUnsaved(await ask(topicPath(topic.name), { method: "DELETE" }), document.undo);
+      if (typeof answer !== "string") go(url("/topics"));
+      return answer;
     },
   },
   again: {
@@ -274,7 +289,8 @@ async function submit(event) {
   Object.assign(mine, { isBusy: true, error: null });
   redraw();
   try {
-    const answer = await dialog.send(fields, mine.context, isPreview, mine.preview);
+    let answer = await dialog.send(fields, mine.context, isPreview, mine.preview);
+    if (!isPreview && answer && mine.preview) answer = reportUnsaved(answer, mine.preview.undo);
     // A preview must not confirm values that were typed while it was being computed.
     const isEdited = JSON.stringify(fields) !== JSON.stringify(Object.fromEntries(new FormData(event.target)));
     if (isPreview) mine.preview = isEdited ? null : answer;
@@ -307,7 +323,7 @@ export function Dialog() {
       <form onSubmit=${submit} onInput=${changed}>
         <h2 id="dialog-title">${dialog.title(mine.context)}</h2>
         ${mine.done ? html`<p role="status">${mine.done}</p>` : dialog.view(mine.context)}
-        ${mine.preview && !mine.done && html`<p class="preview" role="status">${dialog.preview(mine.preview)}</p><${QueueImpact} of=${mine.preview} />`}
+        ${mine.preview && !mine.done && html`<p class="preview" role="status">${dialog.preview(mine.preview)}</p><${BackupImpact} of=${mine.preview} /><${QueueImpact} of=${mine.preview} />`}
         ${mine.error && html`<${Refusal} error=${mine.error} />`}
         <p class="buttons">
           ${!mine.done && html`<button class=${dialog.isDanger && isPreviewed ? "danger strong" : "strong"} disabled=${mine.isBusy || isRefused}>${isPreviewed ? dialog.button : dialog.previewButton ?? "Preview"}</button>`}

@@ -57,7 +57,7 @@ function Attention({ cluster, queues }) {
   const { findings } = cluster.diagnosis;
   const ofGroups = cluster.groups.filter(isInTrouble).map(groupTrouble);
   const ofQueues = queues.filter((row) => row.attention.length > 0).map(queueTrouble);
-  if (findings.length + ofGroups.length + ofQueues.length === 0) return null;
+  if (findings.length + ofGroups.length + ofQueues.length === 0 && !cluster.backup_warning) return null;
 
   return html`
     <section class="card attention">
@@ -66,6 +66,11 @@ function Attention({ cluster, queues }) {
         ${byRemedy(findings).map((group) => html`<${Problem} findings=${group} />`)}
         <${Troubles} of=${ofGroups} path="/groups" noun="groups" />
         <${Troubles} of=${ofQueues} path="/queues?sort=attention" noun="queues" />
+        ${cluster.backup_warning && html`
+          <li>
+            <p><i aria-hidden="true" class="warning">▲</i>${marks(cluster.backup_warning)}</p>
+            <p class="quiet">If you need those records, set remote.storage.enable=true on the topics. See the <a href=${url("/backups")}>backups</a>.</p>
+          </li>`}
       </ul>
     </section>`;
 }

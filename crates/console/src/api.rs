@@ -311,18 +311,18 @@ impl Api {
 
     /// Like [`Self::report`], for a response that needs only the metadata.
     fn document(&self, snapshot: &ClusterSnapshot, value: Value) -> Document {
-        self.report(snapshot, Gaps::default(), value)
+        self.report(snapshot, &Gaps::default(), value)
     }
 
     /// Adds to `value` the fields that all API responses share: this node's current time, the time of the cluster
     /// snapshot, which actions the console allows, and what could not be asked.
-    fn report(&self, snapshot: &ClusterSnapshot, own_gaps: Gaps, mut value: Value) -> Document {
+    fn report(&self, snapshot: &ClusterSnapshot, own_gaps: &Gaps, mut value: Value) -> Document {
         let now_ms = self.poller.env.clock.wall_ms();
         let mut gaps = Gaps::of_cluster(&snapshot.cluster);
         if let Some(reason) = snapshot.outdated(now_ms) {
             gaps.add(Subject::Node(self.node), reason);
         }
-        gaps.add_all(&own_gaps);
+        gaps.add_all(own_gaps);
 
         if let Value::Object(fields) = &mut value {
             fields.insert("time_ms".to_owned(), now_ms.into());

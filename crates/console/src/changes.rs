@@ -5,9 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_admin::offsets::{LogPosition, find_group_offsets};
-use floe_admin::queues::{QueueImpact, TopicsChange};
-use floe_admin::topics::{TopicChangeEffect, TopicDocument};
-use floe_client::{Admin, ElectLeaders, Offset, PartitionIndex, Start, TopicName, TopicPartition};
+use floe_admin::queues::{QueueImpact, SettingEdits, TopicsChange};
+use floe_admin::topics::{RemovalKind, TopicChangeEffect, TopicDocument, Undo, UndoRow};
+use floe_client::{
+    Admin, AlterTopicPreview, ElectLeaders, Offset, PartitionIndex, PartitionRange, Start,
+    TopicName, TopicPartition,
+};
 use floe_model::ordering::CollectMap as _;
 use floe_model::units::setting_value;
 use floe_web::{Document, Method, Request, StatusCode};
@@ -142,17 +145,43 @@ impl Api {
         QueueImpact::of(&admin, change, self.poller.env.clock.wall_ms()).await
     }
 
+    /// Whether backups can undo the removal of records from a topic, or from any, also after `changes` of the settings.
+    pub(crate) async fn undo(
+        &self,
+        admin: &Admin,
+        topic: Option<&TopicName>,
+        changes: &SettingEdits,
+    ) -> Undo {
+        Undo::ask(admin, topic, changes, self.poller.env.clock.wall_ms()).await
+    }
+
+    pub(crate) async fn undo_of(
+        &self,
+        admin: &Admin,
+        topic: &TopicName,
+        kind: RemovalKind,
+    ) -> UndoRow {
+        let undo = self.undo(admin, Some(topic), &SettingEdits::new()).await;
+        undo.before(topic, kind)
+    }
+
     async fn delete_topic(&self, admin: &Admin, topic: &str) -> Result<Value, ApiError> {
         // The deletion reports an invalid name.
         let mut impact = QueueImpact::default();
+        let mut undo = None;
         if let Ok(name) = TopicName::new(topic) {
             impact = self
                 .queue_impact(admin, TopicsChange::deletion(&name))
                 .await;
+            undo = Some(self.undo_of(admin, &name, RemovalKind::Deletion).await);
         }
 
         let topic_id = admin.delete_topic(topic).await?;
-        let outcome = json!({ "name": topic, "deleted": true, "topic_id": topic_id.to_string() });
+        if let Some(promised) = &undo {
+            undo = promised.check_final_backup(admin, topic_id).await.or(undo);
+        }
+
+        let outcome = json!({ "name": topic, "deleted": true, "topic_id": topic_id.to_string(), "undo": undo });
         Ok(json!(impact.beside(outcome)))
     }
 
@@ -181,6 +210,20 @@ impl Api {
             .queue_impact(admin, TopicsChange::trim(&info.name, before))
             .await;
 
+        let mut undo = None;
+        if !targets.is_empty() {
+            undo = Some(self.undo_of(admin, &info.name, RemovalKind::Trim).await);
+        }
+        if let Some(promised) = undo.as_ref().filter(|_| !trim.preview) {
+            let ranges = targets
+                .iter()
+                .map(|one| PartitionRange::new(one.partition, one.start..one.to));
+            undo = promised
+                .save(admin, &info.name, ranges.collect())
+                .await
+                .or(undo);
+        }
+
         let mut rows = Vec::new();
         for target in targets {
             if !trim.preview {
@@ -192,7 +235,8 @@ impl Api {
                 "deleted": target.to.0 - target.start.0,
             }));
         }
-        let outcome = json!({ "topic": topic, "preview": trim.preview, "partitions": rows });
+        let outcome =
+            json!({ "topic": topic, "preview": trim.preview, "partitions": rows, "undo": undo });
         Ok(json!(impact.beside(outcome)))
     }
 
@@ -377,9 +421,17 @@ async fn alter(
             .ok();
     }
     let mut impact = QueueImpact::default();
+    let mut backups = BackupEffect::default();
     if let Some(Ok(preview)) = &previewed
         && let Ok(name) = TopicName::new(topic)
     {
+        let undo = api.undo(admin, Some(&name), &edits).await;
+        backups.ends_backups = undo.change_warning();
+        backups.undo = preview
+            .affected
+            .as_ref()
+            .map(|_| undo.before(&name, RemovalKind::Settings));
+
         let planned = TopicsChange::alteration(&name, edits, preview);
         impact = api.queue_impact(admin, planned).await;
     } else if !edits.is_empty() {
@@ -389,23 +441,15 @@ async fn alter(
     if change.preview
         && let Some(previewed) = previewed
     {
-        let effect = match previewed {
-            Ok(preview) => TopicChangeEffect::new(topic, &preview),
-            // The dialog requires a preview, and must keep working during a rolling upgrade.
-            Err(error) if error.kind() == floe_client::ErrorKind::Incompatible => {
-                TopicChangeEffect {
-                    topic: topic.to_owned(),
-                    loses_records: None,
-                    removes: Some(
-                        "records, which a node of an older release cannot check".to_owned(),
-                    ),
-                }
-            }
-            Err(error) => return Err(error.into()),
-        };
-        return Ok(json!(impact.beside(effect)));
+        return Ok(backups.added_to(json!(impact.beside(effect_of(topic, previewed)?))));
     }
 
+    if let Some((promised, name)) = backups.undo.as_ref().zip(TopicName::new(topic).ok()) {
+        backups.undo = promised
+            .save(admin, &name, Vec::new())
+            .await
+            .or(backups.undo);
+    }
     if let Some(replication) = change.replication {
         admin.set_replication(topic, replication).await?;
     }
@@ -414,5 +458,43 @@ async fn alter(
     } else {
         request.send().await?
     };
-    Ok(json!(impact.beside(TopicDocument::new(&changed))))
+    Ok(backups.added_to(json!(impact.beside(TopicDocument::new(&changed)))))
+}
+
+/// What a change of a topic's settings means for its backups.
+#[derive(Default)]
+struct BackupEffect {
+    undo: Option<UndoRow>,
+    ends_backups: Option<String>,
+}
+
+impl BackupEffect {
+    fn added_to(self, mut document: Value) -> Value {
+        if let Some(undo) = self.undo {
+            document["undo"] = json!(undo);
+        }
+        if let Some(warning) = self.ends_backups {
+            document["ends_backups"] = json!(warning);
+        }
+        document
+    }
+}
+
+fn effect_of(
+    topic: &str,
+    previewed: Result<AlterTopicPreview, floe_client::Error>,
+) -> Result<TopicChangeEffect, ApiError> {
+    match previewed {
+        Ok(preview) => Ok(TopicChangeEffect::new(topic, &preview)),
+        // The dialog requires a preview, and must keep working during a rolling upgrade.
+        Err(error) if error.kind() == floe_client::ErrorKind::Incompatible => {
+            Ok(TopicChangeEffect {
+                topic: topic.to_owned(),
+                loses_records: None,
+                removes: Some("records, which a node of an older release cannot check".to_owned()),
+                undo: None,
+            })
+        }
+        Err(error) => Err(error.into()),
+    }
 }

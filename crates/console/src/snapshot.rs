@@ -19,6 +19,7 @@ use floe_admin::cluster::NodeRow;
 use floe_admin::gaps::Gaps;
 use floe_admin::health::{Diagnosis, Summary};
 use floe_admin::offsets::poll_offsets;
+use floe_admin::topics::Undo;
 use floe_broker::Broker;
 use floe_client::{
     AccessFault, Admin, Client, ClientBuilder, ClusterInfo, Error, GroupListing, GroupName,
@@ -66,6 +67,8 @@ pub(crate) struct ClusterSnapshot {
     pub(crate) states: Vec<NodeState>,
     pub(crate) diagnosis: Diagnosis,
     pub(crate) summary: Summary,
+    /// Names the topics that backups do not cover, if the user may describe the cluster.
+    pub(crate) backup_warning: Option<String>,
     /// By name.
     pub(crate) topics: Vec<TopicInfo>,
     /// The end offsets of the partitions for which they are known.
@@ -269,10 +272,7 @@ impl Poller {
         let ((nodes, states, mut diagnosis), reading, sizes) =
             futures::join!(health, reading, admin.topic_sizes(None));
         // A node of an older release closes the connection on this request, so it must not overlap the one for sizes.
-        let traffic = match self.may_describe_cluster(&admin).await {
-            true => Some(Traffic::ask(&admin, &alive, self.env.clock.wall_ms()).await),
-            false => None,
-        };
+        let (traffic, backup_warning) = self.for_operators(&admin, &alive).await.unzip();
         let (positions, topics, ends) = reading?;
         hidden_replicas::correct_counts(&admin, &mut cluster.nodes, &topics).await;
         self.ask_times(&admin, &alive, &topics, &ends, &positions)
@@ -303,6 +303,7 @@ impl Poller {
             states,
             diagnosis,
             summary,
+            backup_warning: backup_warning.flatten(),
             topics,
             ends,
             sizes: sizes.unwrap_or_default(),
@@ -312,6 +313,22 @@ impl Poller {
             groups_missing,
             coordinator_gaps,
         })
+    }
+
+    /// Fetches the traffic and the warning about backups, if the console's user has the Describe permission on the cluster.
+    async fn for_operators(
+        &self,
+        admin: &Admin,
+        alive: &[NodeInfo],
+    ) -> Option<(Traffic, Option<String>)> {
+        if !self.may_describe_cluster(admin).await {
+            return None;
+        }
+
+        let now_ms = self.env.clock.wall_ms();
+        let traffic = Traffic::ask(admin, alive, now_ms).await;
+        let coverage = Undo::ask(admin, None, &std::collections::BTreeMap::new(), now_ms).await;
+        Some((traffic, coverage.coverage_warning()))
     }
 
     /// Fetches the health of the nodes, if the console's user has the Describe permission on the cluster.

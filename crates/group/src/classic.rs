@@ -30,7 +30,7 @@ mod sync;
 mod vote;
 
 pub(crate) use consumer_protocol::{Assignment, NamedPartitions, Subscription, encode_assignment};
-pub use consumer_protocol::{assigned_partitions, subscribed_topics};
+pub use consumer_protocol::{assigned_partitions, claims_partitions, subscribed_topics};
 pub(crate) use conversion::{AlignedGroup, AlignedMember, StableGroup, StableMember};
 pub use group::{ClassicGroup, Limits};
 pub use messages::{Join, JoinReply, MemberMetadata, Protocol, Sync, SyncReply};

@@ -43,6 +43,8 @@ pub struct SourceTopic {
     pub id: Option<TopicId>,
     /// The leader of each partition.
     pub leaders: Vec<Option<Leader>>,
+    /// The number of replicas of its least replicated partition.
+    pub replicas_min: usize,
 }
 
 /// What a client remembers between its requests for the layout.
@@ -249,7 +251,13 @@ impl Layout {
         }
 
         let id = (topic.topic_id != NO_ID).then_some(topic.topic_id);
-        self.topics.insert(name, SourceTopic { id, leaders });
+        let replicas = topic.partitions.iter().map(|it| it.replica_nodes.len());
+        let found = SourceTopic {
+            id,
+            leaders,
+            replicas_min: replicas.min().unwrap_or(0),
+        };
+        self.topics.insert(name, found);
         Ok(())
     }
 }

@@ -99,7 +99,7 @@ macro_rules! for_each_api {
             15 DescribeGroups DescribeGroupsRequest DescribeGroupsResponse 0..=6 flexible 5;
             16 ListGroups ListGroupsRequest ListGroupsResponse 0..=5 flexible 3;
             17 SaslHandshake SaslHandshakeRequest SaslHandshakeResponse 0..=1;
-            18 ApiVersions ApiVersionsRequest ApiVersionsResponse 0..=4 flexible 3;
+            18 ApiVersions ApiVersionsRequest ApiVersionsResponse 0..=5 flexible 3;
             19 CreateTopics CreateTopicsRequest CreateTopicsResponse 0..=7 flexible 5;
             20 DeleteTopics DeleteTopicsRequest DeleteTopicsResponse 0..=6 flexible 4;
             21 DeleteRecords DeleteRecordsRequest DeleteRecordsResponse 0..=2 flexible 2;

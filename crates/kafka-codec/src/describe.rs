@@ -77,6 +77,12 @@ macro_rules! messages {
                 );
             }
 
+            // `_map` is unused in a message without fields.
+            fn map_topic_ids(&mut self, _map: &dyn Fn(floe_model::TopicId) -> floe_model::TopicId) {
+                $($crate::wire::Wire::map_topic_ids(&mut self.$field, _map);)*
+                $($($crate::wire::Wire::map_topic_ids(&mut self.$tagged, _map);)*)?
+            }
+
             fn throttle_ms(&mut self) -> Option<&mut i32> {
                 None$(.or($crate::describe::throttle_ms!(self, $field)))*
             }

@@ -29,6 +29,11 @@ pub trait Message: Wire {
         }
     }
 
+    /// Replaces every topic id in the message.
+    fn replace_topic_ids(&mut self, map: &dyn Fn(floe_model::TopicId) -> floe_model::TopicId) {
+        self.map_topic_ids(map);
+    }
+
     /// Decodes a message body. Fields that the version lacks get their defaults. Trailing bytes are
     /// ignored, as in Kafka.
     ///

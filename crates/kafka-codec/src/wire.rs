@@ -24,6 +24,8 @@ pub trait Wire: Sized {
     fn throttle_ms(&mut self) -> Option<&mut i32> {
         None
     }
+    /// Replaces every topic id in the value.
+    fn map_topic_ids(&mut self, _map: &dyn Fn(TopicId) -> TopicId) {}
     /// Generates a value for tests that is valid in the message version for which the sampler `s` is
     /// configured.
     #[cfg(test)]
@@ -47,6 +49,12 @@ impl<T: Nullable> Wire for Option<T> {
         T::write_nullable(self.as_ref(), w);
     }
 
+    fn map_topic_ids(&mut self, map: &dyn Fn(TopicId) -> TopicId) {
+        if let Some(value) = self {
+            value.map_topic_ids(map);
+        }
+    }
+
     #[cfg(test)]
     fn sample(s: &mut crate::tests::sampler::Sampler) -> Self {
         (s.below(4) > 0).then(|| T::sample(s))
@@ -67,8 +75,10 @@ pub(crate) fn write_present<T: Nullable>(value: &Option<T>, w: &mut Writer) {
     }
 }
 
+type TopicIdMapping<T> = fn(&mut T, &dyn Fn(TopicId) -> TopicId);
+
 macro_rules! fixed {
-    ($($type:ty: $from:expr, $to:expr;)*) => {$(
+    ($($type:ty: $from:expr, $to:expr $(, $map:expr)?;)*) => {$(
         impl Wire for $type {
             fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
                 r.array().map($from)
@@ -78,6 +88,11 @@ macro_rules! fixed {
                 let to: fn(&Self) -> _ = $to;
                 w.put(&to(self));
             }
+
+            $(fn map_topic_ids(&mut self, map: &dyn Fn(TopicId) -> TopicId) {
+                let apply: TopicIdMapping<Self> = $map;
+                apply(self, map);
+            })?
 
             #[cfg(test)]
             fn sample(s: &mut crate::tests::sampler::Sampler) -> Self {
@@ -96,13 +111,13 @@ fixed! {
     i64: i64::from_be_bytes, |v| v.to_be_bytes();
     bool: |[byte]: [u8; 1]| byte != 0, |v| [u8::from(*v)];
     KafkaError: |code| KafkaError(i16::from_be_bytes(code)), |v| v.0.to_be_bytes();
-    TopicId: TopicId, |v| v.0;
+    TopicId: TopicId, |v| v.0, |v, map| *v = map(*v);
     Float64: |bits| Float64(u64::from_be_bytes(bits)), |v| v.0.to_be_bytes();
     NodeUuid: NodeUuid, |v| v.0;
 }
 
 macro_rules! nullable {
-    ($($type:ty $([$t:ident])?, $sample:expr, $read:expr, $write:expr;)*) => {$(
+    ($($type:ty $([$t:ident])?, $sample:expr, $read:expr, $write:expr $(, $map:expr)?;)*) => {$(
         impl$(<$t: Wire>)? Wire for $type {
             fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
                 let at = r.at();
@@ -112,6 +127,11 @@ macro_rules! nullable {
             fn write(&self, w: &mut Writer) {
                 Self::write_nullable(Some(self), w);
             }
+
+            $(fn map_topic_ids(&mut self, map: &dyn Fn(TopicId) -> TopicId) {
+                let apply: TopicIdMapping<Self> = $map;
+                apply(self, map);
+            })?
 
             #[cfg(test)]
             fn sample(s: &mut crate::tests::sampler::Sampler) -> Self {
@@ -146,5 +166,6 @@ nullable! {
         |r| Ok(r.nullable_bytes()?.map(Self::from)),
         |w, v| w.nullable_bytes(v.map(RecordSlices::slices));
     Vec<T> [T], |s| (0..s.below(4)).map(|_| T::sample(s)).collect(),
-        |r| r.nullable_array(), |w, v| w.nullable_array(v.map(Vec::as_slice));
+        |r| r.nullable_array(), |w, v| w.nullable_array(v.map(Vec::as_slice)),
+        |v, map| v.iter_mut().for_each(|element| element.map_topic_ids(map));
 }

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api::end_txn::early_commits::EarlyCommits;
 use crate::api::fetch::redirects::Redirects;
 use crate::api::fetch::sessions::{FetchSessions, PartitionFetch};
+use crate::api::offset_commit::former_member::FormerMembership;
 use crate::api::offset_commit::standalone::StandaloneCommits;
 use crate::connection::addresses::Addresses;
 use crate::connection::element_budget::ElementBudget;
@@ -63,6 +64,8 @@ pub(crate) struct KafkaListener {
     /// The key of the listener's TLS settings.
     pub(crate) tls_port: Port,
     pub(crate) authentication: AuthenticationMethods,
+    /// Whether SASL PLAIN is offered on connections without TLS.
+    pub(crate) allows_plain_without_tls: bool,
 }
 
 impl KafkaListener {
@@ -71,6 +74,7 @@ impl KafkaListener {
             id,
             tls_port: id.kafka_port(),
             authentication: config.kafka_methods(id),
+            allows_plain_without_tls: config.allows_plain_without_tls(id),
         }
     }
 
@@ -120,9 +124,11 @@ pub(crate) struct ConnectionMemory {
     pub(crate) reading_ended: CancellationToken,
     pub(crate) share_session_owner: OnceLock<SessionOwner>,
     pub(crate) standalone_commits: StandaloneCommits,
+    pub(crate) former_membership: FormerMembership,
     pub(crate) early_commits: EarlyCommits,
     pub(crate) is_java: AtomicBool,
     pub(crate) is_librdkafka: AtomicBool,
+    pub(crate) is_franz_go: AtomicBool,
     pub(crate) producer: Arc<ProducerAccount>,
 }
 
@@ -152,6 +158,11 @@ impl RequestContext {
     /// Whether the client has identified itself as librdkafka, or as one of Confluent's bindings of it.
     pub(crate) fn is_librdkafka(&self) -> bool {
         self.connection.is_librdkafka.load(Ordering::Relaxed)
+    }
+
+    /// Whether the client has identified itself as franz-go.
+    pub(crate) fn is_franz_go(&self) -> bool {
+        self.connection.is_franz_go.load(Ordering::Relaxed)
     }
 
     /// Makes an authenticated user the principal of the connection; see [`Broker::open_session`].

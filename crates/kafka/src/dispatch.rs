@@ -43,6 +43,7 @@ use crate::api::offset_commit::CommitRequest;
 use crate::api::produce::{Outcome, Producer};
 use crate::connection::element_budget::ElementShare;
 use crate::context::RequestContext;
+use crate::lookup::kafka_ids::Translation;
 
 /// A response up to this size fits the buffer of any socket, and needs no share of the memory budget.
 const UNRESERVED_BYTES_MAX: usize = 16 << 10;
@@ -121,16 +122,18 @@ macro_rules! served {
         ) -> Option<Answer> {
             match api {
                 $($(ApiKey::$key => {
-                    let request = match decode_counting::<$request>(cx, received) {
+                    let mut request = match decode_counting::<$request>(cx, received) {
                         Some(decoded) if share.try_reserve(decoded.elements) => decoded.message,
                         Some(_) => return None,
                         None => return Some(Answer::Close),
                     };
                     let version = received.header.api_version;
+                    let translation = Translation::of_request(cx, &mut request);
                     // Box the handler, so that the largest handler does not determine the size of
                     // every future.
                     let handling = Box::pin(api::$module::handle(cx, version, request));
-                    let response = cx.timed(handling).await;
+                    let mut response = cx.timed(handling).await;
+                    translation.apply_to_response(cx, &mut response);
                     Some(encode::<$request>(&response, &received.header))
                 })?)*
                 _ => Some(Answer::Close),

@@ -43,6 +43,7 @@ pub use state::deletions::{
 };
 pub use state::group_record::GroupRecord;
 pub use state::indexes::NodeLoad;
+pub use state::kafka_ids::KafkaIds;
 pub use state::layout_log::{LayoutChanges, LayoutCursor};
 pub use state::listeners::{ListenerAddresses, NodeListeners};
 pub use state::mirrors::{
@@ -61,7 +62,7 @@ pub use state::{RaftGroupOwner, State, offsets_partition_of, transaction_partiti
 pub use topic_config::{
     CompactionSettings, ConfigEdit, ConfigError, EarlierDeletion, Effect, PROTECTION, SETTINGS,
     Setting, SettingKind, StoredCompression, SubjectStrategy, TierLimits, TopicConfig,
-    TopicDefaults, setting, setting_at, settings_table,
+    TopicDefaults, is_repartition_topic, setting, setting_at, settings_table,
 };
 
 use floe_model::versioned;

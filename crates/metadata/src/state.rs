@@ -17,6 +17,7 @@ pub(crate) mod copied_acls;
 pub(crate) mod deletions;
 pub(crate) mod group_record;
 pub(crate) mod indexes;
+pub(crate) mod kafka_ids;
 pub(crate) mod layout_log;
 pub(crate) mod listeners;
 pub(crate) mod mirrors;
@@ -123,6 +124,9 @@ pub struct State {
     /// The restores of deleted topics. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) restores: restores::Restores,
+    /// The ids of restored topics in Kafka's protocol. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) kafka_ids: kafka_ids::KafkaIds,
     /// The ACLs that came from the sources of mirrors. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) copied_acls: copied_acls::CopiedAcls,
@@ -155,6 +159,7 @@ floe_model::replicated_fields! {
         layout_version: Nodes,
         topics: Topics,
         tombstones: Topics,
+        kafka_ids: Topics,
         deletions: TopicRestores | Bucket,
         topic_defaults: TopicDefaults,
         groups: GroupMembers,
@@ -242,6 +247,7 @@ impl Default for State {
             mirrors: Arc::default(),
             schemas: Arc::default(),
             restores: restores::Restores::default(),
+            kafka_ids: kafka_ids::KafkaIds::default(),
             copied_acls: copied_acls::CopiedAcls::default(),
             deletions: deletions::Deletions::default(),
             recoveries: RedBlackTreeMapSync::default(),

@@ -29,6 +29,7 @@ use serde::{Deserialize, Serialize};
 pub use defaults::TopicDefaults;
 pub use earlier_deletion::EarlierDeletion;
 pub use error::ConfigError;
+pub use protection::is_repartition_topic;
 pub use schemas::SubjectStrategy;
 pub use setting::{Effect, Setting, SettingKind, setting, setting_at};
 pub use table::{PROTECTION, SETTINGS};
@@ -198,7 +199,8 @@ impl TopicConfig {
     }
 
     /// The settings from which a request starts that replaces all of them. Omitting the protection does not lift it.
-    pub(crate) fn cleared(&self) -> Self {
+    #[must_use]
+    pub fn cleared(&self) -> Self {
         let mut cleared = self.clone();
         cleared
             .overrides

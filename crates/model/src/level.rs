@@ -103,6 +103,12 @@ impl Level {
     pub const ALIGNED_STATES: Self = Self::GROUP_RECOVERY;
     /// A checkpoint saves the recent state of a partition with very many producers in a file.
     pub const LARGE_RECENT_STATES: Self = Self::GROUP_RECOVERY;
+    /// A topic that is restored with all its records keeps its id for Kafka clients.
+    pub const KAFKA_TOPIC_IDS: Self = Self::GROUP_RECOVERY;
+    /// A trim or a stricter cleanup of a covered topic waits for a backup of its records.
+    pub const BACKUPS_BEFORE_REMOVAL: Self = Self::GROUP_RECOVERY;
+    /// Coordinators read subscription patterns in all of RE2's syntax.
+    pub const RE2_PATTERNS: Self = Self::GROUP_RECOVERY;
     /// The newest that this build reads and writes.
     pub const NEWEST: Self = Self::GROUP_RECOVERY;
 

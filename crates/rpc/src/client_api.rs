@@ -84,7 +84,10 @@ pub use records::{
 pub use recovery::{
     GroupRecovery, RecoverCluster, RecoveredLog, RecoveryBlockers, RecoveryOrigin, RecoveryPlan,
 };
-pub use remote::{BackupMethod, BackupState, BackupSummary, RemoteStatus, TopicBackup};
+pub use remote::{
+    BackupMethod, BackupState, BackupSummary, DeletedTopicInfo, DeletedTopics, PartitionRange,
+    RemoteStatus, SaveRecords, SavedRecords, SettingChange, TopicBackup, UndoOutlook, UndoQuery,
+};
 pub use saved_offsets::{
     FindSavedOffsets, GroupOffset, OffsetsSummary, ReplaceOffsets, SavedOffsets, SavedTopic,
 };
@@ -472,4 +475,10 @@ pub trait ClientApi {
     async fn node_diagnostics(request: Tagged<()>) -> TaggedReply<NodeDiagnostics>;
     /// Like `node_states`, but from this node's own metadata, which may be outdated. It needs no controller.
     async fn last_known_nodes(request: Tagged<()>) -> TaggedReply<LastKnownNodes>;
+    /// Says whether backups can undo the removal of records. It needs no controller.
+    async fn describe_undo(request: Tagged<UndoQuery>) -> TaggedReply<UndoOutlook>;
+    /// Has records backed up before their removal, and waits for a few seconds.
+    async fn save_records(request: Tagged<SaveRecords>) -> TaggedReply<SavedRecords>;
+    /// Lists the deleted topics that backups have covered.
+    async fn deleted_topics(request: Tagged<()>) -> TaggedReply<DeletedTopics>;
 }

@@ -566,6 +566,15 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::NodeDiagnostics {
             request: tagged::Tagged::new(&()),
         },
+        R::DescribeUndo {
+            request: tagged::Tagged::new(&crate::UndoQuery::default()),
+        },
+        R::SaveRecords {
+            request: tagged::Tagged::new(&crate::SaveRecords::default()),
+        },
+        R::DeletedTopics {
+            request: tagged::Tagged::new(&()),
+        },
     ]
 }
 

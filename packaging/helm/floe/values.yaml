@@ -62,7 +62,7 @@ remote:
   keySecretName: ""
   # A Secret whose key `ca.crt` has the CAs of the store. Without it, the image's public CAs apply, which images before 0.1.1 lack.
   caSecretName: ""
-  # Whether new topics are tiered by default.
+  # Whether new topics are tiered by default. Set it with a bucket, because backups otherwise lack the records of ordinary topics.
   newTopics: false
   # Times such as 10m.
   uploadInterval: ""

@@ -445,3 +445,31 @@ fn a_shorter_retention_counts_the_jobs_that_it_drops_even_for_a_reader() {
     assert_eq!(consequence["records"], 2);
     assert_eq!(result["dropped_jobs"][0]["queue"], "mailer");
 }
+
+#[test]
+fn a_dangling_link_is_a_warning_and_prevents_removals() {
+    let site = Site::start();
+    let teams = site.write(
+        "teams/shop.toml",
+        "[[topic]]\nname = \"orders\"\npartitions = 1\n",
+    );
+    let teams = teams.parent().unwrap();
+    std::os::unix::fs::symlink("../unmounted", teams.join("billing")).unwrap();
+    let apply = format!("apply {}", teams.display());
+
+    for removal in ["--remove-acls", "--remove-quotas"] {
+        let output = site.run(&format!("{apply} {removal}"), "");
+        refused(
+            &output,
+            2,
+            &[
+                "billing is a link that leads nowhere",
+                "nothing was changed",
+            ],
+        );
+    }
+    assert_eq!(site.json("topic list", ""), json!([]));
+
+    refused(&site.run(&apply, ""), 0, &["warning", "billing is a link"]);
+    assert_eq!(site.json("topic list", "")[0]["name"], "orders");
+}

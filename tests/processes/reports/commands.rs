@@ -49,6 +49,7 @@ pub(super) const REPORTS: &[Reporter] = &[
     report("node drain NODE --dry-run", Nodes, [&[0, 1], &[0, 1], &[4]]),
     report("node remove NODE --dry-run", Nodes, [&[0, 1], &[0, 1], &[4]]),
     report("topic list", Nodes, [&[0], &[0], &[0]]),
+    report("topic list --deleted", Everything, [&[0], &[0], &[4]]),
     report("topic describe orders", Offsets, [&[0], &[0], &[0]]),
     report("topic defaults", Everything, [&[0], &[0], &[4]]),
     report("topic defaults --set retention.ms=1h --dry-run", Everything, [&[0], &[0], &[4]]),

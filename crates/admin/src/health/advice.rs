@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_client::{
-    Admin, BackupMethod, ClientReport, GroupDescription, NodeInfo, ObservedPosition, Start,
-    TopicId, TopicInfo, UnreadQuery,
+    Admin, BackupMethod, ClientReport, ErrorKind, GroupDescription, NodeInfo, ObservedPosition,
+    Start, TopicId, TopicInfo, UnreadQuery,
 };
 use floe_model::ordering::CollectMap as _;
 use futures::StreamExt as _;
@@ -60,17 +60,49 @@ impl ClientAdvice {
         found
     }
 
-    /// Adds the topics whose records no backup has. A cluster without a usable bucket reports no topics.
+    /// Adds the topics that backups do not cover. A cluster without a bucket reports no topics.
     pub async fn add_topics_without_backup(&mut self, admin: &Admin) {
         let admin = admin.clone().timeout(NODE_TIMEOUT);
-        let status = Box::pin(admin.remote_status()).await.unwrap_or_default();
 
-        let unsaved = status
-            .topics
-            .iter()
-            .filter(|topic| topic.method == BackupMethod::None);
+        let uncovered = match Box::pin(admin.undo_outlook(None, &BTreeMap::new())).await {
+            Ok(outlook) => outlook.uncovered,
+            Err(error) if error.kind() == ErrorKind::Incompatible => {
+                let status = Box::pin(admin.remote_status()).await.unwrap_or_default();
+                let unsaved = status
+                    .topics
+                    .into_iter()
+                    .filter(|it| it.method == BackupMethod::None);
+                unsaved.map(|topic| topic.name).collect()
+            }
+            Err(_) => Vec::new(),
+        };
         self.advice
-            .extend(unsaved.map(|topic| rows::not_backed_up(&topic.name)));
+            .extend(uncovered.iter().map(rows::not_backed_up));
+    }
+
+    /// Adds the listeners that accept passwords without TLS, if the user may read the nodes' settings.
+    pub async fn add_plain_listeners(&mut self, admin: &Admin, nodes: &[NodeInfo]) {
+        let admin = &admin.clone().timeout(NODE_TIMEOUT);
+        let running = Vec::from_iter(nodes.iter().filter(|node| node.alive));
+        let asked = running
+            .iter()
+            .map(|node| admin.node_settings(&node.client_addr));
+
+        let mut nodes_by_setting = BTreeMap::<String, Vec<u32>>::new();
+        for (node, settings) in running.iter().zip(join_all(asked).await) {
+            for setting in settings.unwrap_or_default() {
+                if setting.name.ends_with("plain_without_tls") && setting.value == "true" {
+                    nodes_by_setting
+                        .entry(setting.name)
+                        .or_default()
+                        .push(node.node.0);
+                }
+            }
+        }
+
+        let listeners = nodes_by_setting.iter();
+        self.advice
+            .extend(listeners.map(|(setting, nodes)| rows::plain_without_tls(setting, nodes)));
     }
 
     /// Examines one group.

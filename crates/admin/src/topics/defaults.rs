@@ -5,6 +5,8 @@ use floe_model::ordering::OrderBy as _;
 use floe_model::units::{show_bytes, show_ms};
 use serde::Serialize;
 
+use super::UndoRow;
+
 /// A change that was previewed or applied.
 #[derive(Clone, Debug, Serialize)]
 pub struct DefaultsChange {
@@ -63,6 +65,9 @@ pub struct TopicChangeEffect {
     pub loses_records: Option<bool>,
     /// Which records are removed, as text for people, or `None` if none is removed sooner.
     pub removes: Option<String>,
+    /// Whether that can be undone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undo: Option<UndoRow>,
 }
 
 impl TopicChangeEffect {
@@ -88,6 +93,7 @@ impl TopicChangeEffect {
             topic: topic.to_owned(),
             loses_records,
             removes: (!reasons.is_empty()).then(|| reasons.join("; ")),
+            undo: None,
         }
     }
 }

@@ -4,8 +4,10 @@ mod defaults;
 mod document;
 mod record;
 mod subject;
+mod undo;
 
 pub use defaults::{AffectedTopicRow, DefaultsChange, TopicChangeEffect};
 pub use document::{PartitionRow, SettingRow, TopicDocument, TopicRow, live_leader};
 pub use record::{HeaderRow, RecordRow};
 pub use subject::SubjectRow;
+pub use undo::{RemovalKind, Undo, UndoRow};

@@ -92,6 +92,13 @@ impl Broker {
         state.formation().map(|formation| formation.cluster_id)
     }
 
+    /// Like [`Self::cluster_id`], but a restarted node knows it before it has replayed its metadata.
+    #[must_use]
+    pub fn cluster_id_of_disk(&self) -> Option<ClusterId> {
+        self.cluster_id()
+            .or_else(|| self.core().journal.identity().cluster_id)
+    }
+
     /// The leader of the metadata group, if one is known and alive.
     #[must_use]
     pub fn controller(&self) -> Option<NodeId> {

@@ -53,6 +53,8 @@ pub struct NamedListener {
     pub client_advertised: Option<String>,
     /// How clients of both ports may authenticate.
     pub authentication: AuthenticationMethods,
+    /// Whether Kafka clients may use SASL PLAIN on connections without TLS.
+    pub allows_plain_without_tls: bool,
 }
 
 /// A way in which a client obtains its principal.
@@ -153,6 +155,15 @@ impl NodeConfig {
     #[must_use]
     pub fn kafka_methods(&self, id: ListenerId) -> AuthenticationMethods {
         self.methods_or(id, self.kafka_authentication)
+    }
+
+    /// Whether the Kafka clients of a listener may use SASL PLAIN on connections without TLS.
+    #[must_use]
+    pub fn allows_plain_without_tls(&self, id: ListenerId) -> bool {
+        match self.named_listener(id) {
+            Some(listener) => listener.allows_plain_without_tls,
+            None => id == ListenerId::Default && self.kafka_allows_plain_without_tls,
+        }
     }
 
     /// How the native clients of a listener may authenticate. The default listener accepts every method, because the

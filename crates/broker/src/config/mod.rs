@@ -51,6 +51,8 @@ pub struct NodeConfig {
     pub kafka_advertised: Option<String>,
     /// How clients may authenticate on the Kafka port of the default listener.
     pub kafka_authentication: AuthenticationMethods,
+    /// Whether that port offers SASL PLAIN on connections without TLS.
+    pub kafka_allows_plain_without_tls: bool,
     /// The listeners in addition to the default one. They have distinct names, and there are at most 256.
     pub named_listeners: Vec<NamedListener>,
     /// The advertised address of the HTTP listener, if this process has one.
@@ -75,6 +77,8 @@ pub struct NodeConfig {
     pub auto_create_topics: Option<bool>,
     /// The number of partitions of an automatically created topic.
     pub default_partitions: u32,
+    /// Whether a topic that is created with a replication factor of 2 gets three replicas.
+    pub raises_two_replicas: bool,
     /// The storage settings. The directory in these settings is ignored, and `data_dir` is used instead.
     pub journal: JournalConfig,
     /// The settings of tiered storage.
@@ -283,6 +287,7 @@ impl NodeConfig {
             peer_advertised: None,
             kafka_advertised: None,
             kafka_authentication: AuthenticationMethods::ANY,
+            kafka_allows_plain_without_tls: false,
             named_listeners: Vec::new(),
             http_advertised: None,
             seeds: Vec::new(),
@@ -294,6 +299,7 @@ impl NodeConfig {
             rack: None,
             auto_create_topics: None,
             default_partitions: 1,
+            raises_two_replicas: false,
             journal: JournalConfig::default(),
             remote: RemoteConfig::default(),
             mirror: MirrorConfig::default(),

@@ -50,3 +50,19 @@ pub(crate) fn is_of_namesake(state: &State, key: &TopicIdPartition, epoch: Leade
     let base = state.base_term(&key.topic_id);
     is_restored && (base.0 + 1..base.0 + TERMS_AHEAD).contains(&epoch.term().0)
 }
+
+/// Whether `epoch` is from before a restore that has returned every record, and no repair has followed that up to `current`.
+pub(crate) fn precedes_complete_restore(
+    state: &State,
+    key: &TopicIdPartition,
+    epoch: LeaderEpoch,
+    current: LeaderEpoch,
+) -> bool {
+    if epoch.0 < 0 || state.kafka_ids().kafka_id(key.topic_id) == key.topic_id {
+        return false;
+    }
+
+    let base = state.base_term(&key.topic_id);
+    let unrepaired = base.0 + TERMS_AHEAD..base.0 + TERMS_AHEAD + TERMS_AHEAD / 2;
+    epoch.term() <= base && unrepaired.contains(&current.term().0)
+}

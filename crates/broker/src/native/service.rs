@@ -47,6 +47,7 @@ use floe_rpc::{
     TopicsRequest, TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim,
     UnreadQuery, UnreadRecord, UpgradeCluster,
 };
+use floe_rpc::{DeletedTopics, SaveRecords, SavedRecords, UndoOutlook, UndoQuery};
 use floe_rpc::{LastKnownNodes, NodeDiagnostics, NodeLogLevel, RecentLog, SetLogLevel};
 use tarpc::context::Context;
 
@@ -601,6 +602,26 @@ impl ClientApi for ClientService {
         request: Tagged<()>,
     ) -> TaggedReply<LastKnownNodes> {
         tagged::respond(request, |()| self.unconfirmed_states_of_nodes()).await
+    }
+
+    async fn describe_undo(
+        self,
+        _: Context,
+        request: Tagged<UndoQuery>,
+    ) -> TaggedReply<UndoOutlook> {
+        tagged::respond(request, |query| self.visible_undo_outlook(query)).await
+    }
+
+    async fn save_records(
+        self,
+        _: Context,
+        request: Tagged<SaveRecords>,
+    ) -> TaggedReply<SavedRecords> {
+        tagged::respond(request, |request| self.save_before_removal(request)).await
+    }
+
+    async fn deleted_topics(self, _: Context, request: Tagged<()>) -> TaggedReply<DeletedTopics> {
+        tagged::respond(request, |()| self.visible_deleted_topics()).await
     }
 
     async fn explain_balance(self, _: Context, request: Tagged<()>) -> TaggedReply<BalancePlan> {

@@ -51,6 +51,7 @@ fn expected(request: &Request) -> Answer {
         | Request::AcceptLargeFrames { .. } => Answer::Anything,
         Request::ListGroups { .. }
         | Request::ListQueues { .. }
+        | Request::DeletedTopics { .. }
         | Request::GroupPositions { .. }
         | Request::ListTransactions { .. }
         | Request::ReplicaSizes { .. }
@@ -90,6 +91,8 @@ fn expected(request: &Request) -> Answer {
         | Request::DescribeRollback { .. }
         | Request::NodeStates { .. }
         | Request::LastKnownNodes { .. }
+        | Request::DescribeUndo { .. }
+        | Request::SaveRecords { .. }
         | Request::DrainRack { .. }
         | Request::RecoverCluster { .. }
         | Request::OrderMoves { .. }
@@ -345,6 +348,19 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         Request::LastKnownNodes {
             request: floe_rpc::tagged::Tagged::new(&()),
         },
+        Request::DescribeUndo {
+            request: floe_rpc::tagged::Tagged::new(&floe_rpc::UndoQuery::default()),
+        },
+        Request::SaveRecords {
+            request: floe_rpc::tagged::Tagged::new(&{
+                let mut request = floe_rpc::SaveRecords::default();
+                request.topic = Some(topic.clone());
+                request
+            }),
+        },
+        Request::DeletedTopics {
+            request: floe_rpc::tagged::Tagged::new(&()),
+        },
         Request::ExplainBalance {
             request: floe_rpc::tagged::Tagged::new(&()),
         },
@@ -521,6 +537,9 @@ fn answer_of(response: &Response) -> Answer {
         }
         Response::OpenTransactions(Ok(open)) if open.is_empty() => return Answer::Nothing,
         Response::ReplicaSizes(Ok(sizes)) if sizes.is_empty() => return Answer::Nothing,
+        Response::DeletedTopics(Ok(found)) if found.read().unwrap().topics.is_empty() => {
+            return Answer::Nothing;
+        }
         Response::TopicSettings(Ok(None)) => return Answer::Nothing,
         _ => None,
     };

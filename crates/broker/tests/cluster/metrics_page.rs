@@ -194,7 +194,7 @@ fn tables(mut metrics: BTreeMap<String, Metric>) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_metrics_reference_lists_every_metric() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_with(3, crate::tiered::tiered).await;
     use_every_metric(&cluster).await;
     let mut metrics = BTreeMap::new();
     for broker in cluster.brokers() {

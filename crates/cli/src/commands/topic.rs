@@ -3,10 +3,12 @@
 mod alter;
 mod defaults;
 mod delete_records;
+mod deletion;
 mod offsets;
 mod preview;
 pub(super) mod protection;
 mod restore;
+mod restore_clients;
 mod restore_history;
 mod restore_losses;
 mod row;
@@ -26,10 +28,9 @@ use floe_client::{ErrorKind, TopicId, TopicInfo, TopicSizes};
 use floe_model::ordering::OrderBy as _;
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
-use serde_json::json;
 
 use self::row::ShownSettings;
-use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm};
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::gaps;
 use crate::ui::output::Stdout;
@@ -60,7 +61,9 @@ pub(crate) enum TopicCommand {
     /// If the new settings delete records sooner, the command warns. Use --dry-run to check first.
     Alter(alter::AlterArgs),
     /// Delete a topic and its records
-    Delete(DeleteArgs),
+    ///
+    /// The command first says whether backups can undo that, and warns if the topic's final backup fails.
+    Delete(deletion::DeleteArgs),
     /// Bring a deleted topic back from the newest backup that has it
     ///
     /// The topic returns with its settings, the records in the bucket, and the positions of its groups and queues.
@@ -68,8 +71,8 @@ pub(crate) enum TopicCommand {
     Restore(restore::RestoreArgs),
     /// Delete the oldest records of a topic, up to an offset or a time
     ///
-    /// The records become unreadable at once, and only `floe topic restore --as` can copy them from a backup. Their disk
-    /// space is freed in whole segments. With a time, each partition keeps its first record at or after that time, and
+    /// The records become unreadable at once. If backups cover the topic, they are backed up first, and `floe topic restore
+    /// --as` can copy them back. Their disk space is freed in whole segments. With a time, each partition keeps its first record at or after that time, and
     /// all later records.
     #[command(visible_alias = "trim")]
     DeleteRecords(delete_records::DeleteRecordsArgs),
@@ -126,6 +129,9 @@ pub(crate) struct ListArgs {
     /// Order of the topics; by size, the largest comes first
     #[arg(long, value_enum, default_value_t = TopicOrder::Name, value_name = "ORDER")]
     sort: TopicOrder,
+    /// List the deleted topics that floe topic restore can still bring back
+    #[arg(long, conflicts_with = "sort")]
+    deleted: bool,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -150,36 +156,18 @@ pub(crate) struct DescribeArgs {
     output: OutputArgs,
 }
 
-/// Arguments of `floe topic delete`.
-#[derive(Args, Debug)]
-pub(crate) struct DeleteArgs {
-    /// Name of the topic
-    topic: String,
-    /// Succeed if the topic does not exist
-    #[arg(long)]
-    if_exists: bool,
-    /// Show which jobs the topic's queues would lose, without deleting anything
-    #[arg(long)]
-    dry_run: bool,
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    confirm: ConfirmArgs,
-}
-
 /// Runs `floe topic`.
 pub(crate) async fn run(command: TopicCommand) -> Result<(), CommandError> {
     match command {
         TopicCommand::Create(args) => create(args).await,
+        TopicCommand::List(args) if args.deleted => deletion::list(&args).await,
         TopicCommand::List(args) => list(args).await,
         TopicCommand::Describe(args) => describe(args).await,
-        TopicCommand::Alter(args) => alter::run(args).await,
+        TopicCommand::Alter(args) => Box::pin(alter::run(args)).await,
         TopicCommand::Defaults(args) => Box::pin(defaults::run(args)).await,
-        TopicCommand::Delete(args) => delete(args).await,
+        TopicCommand::Delete(args) => Box::pin(deletion::run(args)).await,
         TopicCommand::Restore(args) => Box::pin(restore::run(args)).await,
-        TopicCommand::DeleteRecords(args) => delete_records::run(args).await,
+        TopicCommand::DeleteRecords(args) => Box::pin(delete_records::run(args)).await,
         TopicCommand::Produce(args) => Box::pin(super::produce::run(*args)).await,
         TopicCommand::Consume(args) => Box::pin(super::consume::run(*args)).await,
     }
@@ -391,41 +379,4 @@ async fn warn_of_missing_subjects(connection: &Connection, info: &TopicInfo) {
     for warning in subjects::warnings(&admin, info.name.as_str(), &info.configs, &[]).await {
         say(format_args!("warning: {warning}"));
     }
-}
-
-async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
-    let topic = topic_name(&args.topic, &args.connect.server)?;
-    let connection = Connection::open(&args.connect).await?;
-    if args.dry_run {
-        return Box::pin(preview::print_deletion(&connection, &args)).await;
-    }
-
-    let impact = Box::pin(preview::warn_of_deletion(&connection, &topic)).await;
-    connection
-        .confirm(args.confirm, &format!("delete topic '{}'", args.topic))
-        .await?;
-
-    let deleted = connection
-        .working_admin()
-        .delete_topic(args.topic.as_str())
-        .await;
-    let (topic_id, was_there) = match deleted {
-        Ok(topic_id) => (Some(topic_id.to_string()), true),
-        Err(error) if args.if_exists && error.kind() == ErrorKind::NotFound => (None, false),
-        Err(error) => {
-            let mut shown = connection.explain_existing_topic(&error, &args.topic).await;
-            if error.kind() == ErrorKind::TimedOut {
-                shown = shown.at("a deletion that has begun continues after the topic's final backup; repeat the command to wait for it");
-            }
-            return Err(shown.unknown_if(error.is_outcome_unknown()));
-        }
-    };
-    let verb = if was_there {
-        "deleted"
-    } else {
-        "did not exist"
-    };
-    say(format_args!("topic '{}' {verb}", args.topic));
-    let outcome = json!({ "name": args.topic, "deleted": was_there, "topic_id": topic_id });
-    args.output.json_only(&impact.beside(outcome))
 }

@@ -26,6 +26,6 @@ impl Api {
         document["topics"] = json!(page.rows);
         document["total"] = json!(found.len());
         document["next"] = json!(page.next);
-        Ok(self.report(&snapshot, gaps, document))
+        Ok(self.report(&snapshot, &gaps, document))
     }
 }

@@ -65,12 +65,13 @@ impl Api {
 
         Ok(self.report(
             &snapshot,
-            gaps,
+            &gaps,
             json!({
                 "user": principal.user.as_ref().map(UserName::as_str),
                 "summary": summary,
                 "status": status,
                 "diagnosis": snapshot.diagnosis,
+                "backup_warning": snapshot.backup_warning,
                 "nodes": nodes.collect::<Vec<_>>(),
                 "groups": groups.collect::<Vec<_>>(),
                 "groups_total": snapshot.groups.len(),
@@ -86,7 +87,7 @@ impl Api {
         let charts = snapshot.traffic.as_ref().map(|all| all.charts(nodes));
         Ok(self.report(
             &snapshot,
-            snapshot.node_gaps(),
+            &snapshot.node_gaps(),
             json!({ "traffic": charts }),
         ))
     }
@@ -112,7 +113,7 @@ impl Api {
             "topics_total": topics_total,
             "traffic": traffic.map(|traffic| traffic.charts([NodeId(id)])),
         });
-        Ok(self.report(&snapshot, snapshot.gaps_of_node(NodeId(id)), document))
+        Ok(self.report(&snapshot, &snapshot.gaps_of_node(NodeId(id)), document))
     }
 }
 

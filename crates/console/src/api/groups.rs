@@ -48,7 +48,7 @@ impl Api {
             .collect();
         Ok(self.report(
             &snapshot,
-            snapshot.group_gaps(),
+            &snapshot.group_gaps(),
             json!({
                 "groups": rows,
                 "total": found.len(),
@@ -78,7 +78,7 @@ impl Api {
 
                 let mut gaps = Gaps::default();
                 gaps.add(Subject::Group(name.to_owned()), NO_RESPONSE);
-                return Ok(self.report(&snapshot, gaps, document));
+                return Ok(self.report(&snapshot, &gaps, document));
             }
             (Err(error), _) => return Err(ApiError::from(error)),
         };
@@ -106,7 +106,7 @@ impl Api {
         advice.truncate(ADVICE_MAX);
         Ok(self.report(
             &snapshot,
-            gaps,
+            &gaps,
             json!({
                 "group": document,
                 "behind": behind,

@@ -19,6 +19,6 @@ impl Api {
             gaps.add_all(&mirror.gaps());
             mirrors.push(mirror);
         }
-        Ok(self.report(&snapshot, gaps, json!({ "mirrors": mirrors })))
+        Ok(self.report(&snapshot, &gaps, json!({ "mirrors": mirrors })))
     }
 }

@@ -51,7 +51,7 @@ impl Api {
         for (topic, info) in &page.rows {
             gaps.add_unless_reported(topic, info, &snapshot.ends);
         }
-        Ok(self.report(&snapshot, gaps, list))
+        Ok(self.report(&snapshot, &gaps, list))
     }
 
     pub(super) async fn node_settings(&self, id: &str) -> Result<Document, ApiError> {

@@ -41,7 +41,7 @@ impl Api {
             let surveyed = self.survey_queues(&admin, &all).await;
             let gaps = surveyed_gaps(&snapshot, &found, &surveyed);
             let list = self.ranked_queues(request, found, &surveyed, sort == "attention")?;
-            return Ok(self.report(&snapshot, gaps, list));
+            return Ok(self.report(&snapshot, &gaps, list));
         }
 
         let page = ListPage::of(request, &found, ToString::to_string)?;
@@ -63,7 +63,7 @@ impl Api {
         }
 
         let list = json!({ "queues": rows, "total": found.len(), "next": page.next });
-        Ok(self.report(&snapshot, gaps, list))
+        Ok(self.report(&snapshot, &gaps, list))
     }
 
     /// A page of the queues `found`, in the order of their surveyed figures. Those that have none yet come last.
@@ -116,7 +116,7 @@ impl Api {
         let lags = self.poller.memory.lock().queue_lags(name);
         let mut document = json!(queue);
         document["history"] = json!(self.chart(lags, queue.counts.lag.map(|lag| lag as f64)));
-        Ok(self.report(&snapshot, queue.gaps, document))
+        Ok(self.report(&snapshot, &queue.gaps, document))
     }
 
     /// The queues that read a topic and that the user may describe, with their figures in that topic. `None` if they

@@ -43,9 +43,19 @@ pub(crate) async fn alter(
     let planned = TopicsChange::defaults(new.configs.clone(), &preview);
     let impact = api.queue_impact(admin, planned).await;
 
+    let affected = Vec::from_iter(preview.topics.iter().map(|it| it.cleanup.topic.clone()));
+    let undo = api.undo(admin, None, &new.configs).await;
+
     let mut change = DefaultsChange::new(&preview);
+    let mut unsaved = Vec::new();
     if !new.preview {
+        unsaved = Box::pin(undo.save_all(admin, &affected)).await;
         change = change.applied(admin.alter_topic_defaults(&new.configs).await?);
     }
-    Ok(json!(impact.beside(change)))
+
+    let mut document = json!(impact.beside(change));
+    document["undo_by_topics"] = json!(undo.before_defaults(&affected));
+    document["unsaved"] = json!(unsaved);
+    document["ends_backups"] = json!(undo.change_warning());
+    Ok(document)
 }

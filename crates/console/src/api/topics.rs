@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use floe_admin::gaps::{Gaps, NO_RESPONSE, Subject};
 use floe_admin::offsets::{ask_ends, complete_start_offsets};
-use floe_admin::topics::{PartitionRow, TopicDocument, TopicRow};
+use floe_admin::topics::{PartitionRow, RemovalKind, TopicDocument, TopicRow};
 use floe_client::{Admin, PartitionInfo, PartitionKey, TopicInfo};
 use floe_model::ordering::OrderBy as _;
 use floe_web::{Document, Request};
@@ -49,7 +49,7 @@ impl Api {
         let rows: Vec<_> = rows.collect();
         Ok(self.report(
             &snapshot,
-            snapshot.topic_gaps(page.rows.iter().copied()),
+            &snapshot.topic_gaps(page.rows.iter().copied()),
             json!({ "topics": rows, "total": found.len(), "next": page.next }),
         ))
     }
@@ -60,11 +60,12 @@ impl Api {
         let snapshot = self.snapshot().await?;
         let (admin, alive) = (admin.timeout(DETAIL_TIMEOUT), alive(&snapshot));
         complete_start_offsets(&admin, &alive, std::slice::from_mut(&mut info)).await;
-        let (ends, (mut document, mut gaps), queues, dead_letter_queues) = futures::join!(
+        let (ends, (mut document, mut gaps), queues, dead_letter_queues, undo) = futures::join!(
             ask_ends(&admin, &alive, std::slice::from_ref(&info)),
             describe(&admin, &info),
             Box::pin(self.queues_of_topic(&admin, info.topic_id)),
             Box::pin(self.queues_with_dead_letters_in(&admin, &info.name)),
+            Box::pin(self.undo_of(&admin, &info.name, RemovalKind::Deletion)),
         );
         for row in &mut document.partitions {
             let partition = floe_client::PartitionIndex(row.partition);
@@ -97,7 +98,7 @@ impl Api {
 
         Ok(self.report(
             &snapshot,
-            gaps,
+            &gaps,
             json!({
                 "topic": document,
                 "records": records(&document.partitions),
@@ -107,6 +108,7 @@ impl Api {
                 "groups": groups,
                 "queues": queues,
                 "dead_letter_queues": dead_letter_queues,
+                "undo": undo,
             }),
         ))
     }

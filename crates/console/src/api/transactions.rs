@@ -34,7 +34,7 @@ impl Api {
 
         Ok(self.report(
             &snapshot,
-            builder.gaps_of_list(&list),
+            &builder.gaps_of_list(&list),
             json!({ "transactions": rows, "total": total, "complete": list.is_complete }),
         ))
     }

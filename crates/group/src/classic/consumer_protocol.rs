@@ -69,6 +69,13 @@ pub fn subscribed_topics(mut metadata: &[u8]) -> Option<BTreeSet<String>> {
     topics(&mut metadata)
 }
 
+/// Whether an encoded subscription says that its member still owns partitions.
+#[must_use]
+pub fn claims_partitions(metadata: &[u8]) -> bool {
+    let subscription = Subscription::parse(metadata);
+    subscription.is_some_and(|it| it.owned.values().any(|indexes| !indexes.is_empty()))
+}
+
 /// Returns the partitions in an encoded assignment by topic, or `None` if it is malformed.
 #[must_use]
 pub fn assigned_partitions(mut assignment: &[u8]) -> Option<BTreeMap<String, Vec<u32>>> {

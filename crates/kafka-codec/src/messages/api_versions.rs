@@ -10,6 +10,8 @@ messages! {
     struct ApiVersionsRequest {
         client_software_name: String [3..],
         client_software_version: String [3..],
+        cluster_id: Option<String> [5..],
+        node_id: i32 [5..] = -1,
     }
 
     /// The supported APIs and the cluster's features.

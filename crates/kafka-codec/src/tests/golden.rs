@@ -51,10 +51,24 @@ fn first_request_of_librdkafka() {
     let request = ApiVersionsRequest {
         client_software_name: "librdkafka".into(),
         client_software_version: "2.0.2".into(),
+        ..ApiVersionsRequest::default()
     };
     let hex = "00000024 0012 0003 00000001 0007 72646b61666b61 00
         0b 6c696272646b61666b61 06 322e302e32 00";
     check_request(&request, 3, hex);
+}
+
+#[test]
+fn api_versions_5_names_the_intended_cluster_and_node() {
+    let request = ApiVersionsRequest {
+        client_software_name: "a".into(),
+        client_software_version: "1".into(),
+        cluster_id: Some("id".into()),
+        node_id: 2,
+    };
+    let hex = "0000001e 0012 0005 00000001 0007 72646b61666b61 00
+        02 61 02 31 03 6964 00000002 00";
+    check_request(&request, 5, hex);
 }
 
 #[test]

@@ -15,22 +15,30 @@ use crate::dispatch::SERVED;
 const NAMED_FROM: i16 = 3;
 /// The software name of the Java client.
 const JAVA_CLIENT: &str = "apache-kafka-java";
+/// The software name of franz-go.
+const FRANZ_GO: &str = "kgo";
+/// The node id of a client that does not know which node it has reached.
+const NO_NODE: i32 = -1;
 
 pub(crate) async fn handle(
     cx: &RequestContext,
     version: i16,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
+    if let Err(error_code) = check(cx, version, &request) {
+        return ApiVersionsResponse {
+            error_code,
+            ..ApiVersionsResponse::default()
+        };
+    }
+
     if version >= NAMED_FROM {
         let name = &request.client_software_name;
         let version = &request.client_software_version;
-        if !is_software_name(name) || !is_software_name(version) {
-            return ApiVersionsResponse {
-                error_code: KafkaError::INVALID_REQUEST,
-                ..ApiVersionsResponse::default()
-            };
-        }
 
+        cx.connection
+            .is_franz_go
+            .store(name == FRANZ_GO, Ordering::Relaxed);
         cx.connection
             .is_java
             .store(name == JAVA_CLIENT, Ordering::Relaxed);
@@ -51,6 +59,38 @@ pub(crate) async fn handle(
         ..ApiVersionsResponse::default()
     };
     features::with_features(response, cx.broker().feature_level())
+}
+
+/// Refuses a malformed request, and a client that meant to reach another cluster or node (KIP-1242).
+fn check(
+    cx: &RequestContext,
+    version: i16,
+    request: &ApiVersionsRequest,
+) -> Result<(), KafkaError> {
+    let is_named = is_software_name(&request.client_software_name)
+        && is_software_name(&request.client_software_version);
+    let has_both_ids_or_none = request.cluster_id.is_some() == (request.node_id != NO_NODE);
+    if (version >= NAMED_FROM && !is_named) || !has_both_ids_or_none {
+        return Err(KafkaError::INVALID_REQUEST);
+    }
+
+    let Some(intended_cluster) = &request.cluster_id else {
+        return Ok(());
+    };
+    let broker = cx.broker();
+    let own_cluster = broker.cluster_id_of_disk().map(|id| id.to_string());
+    let is_own_node = u32::try_from(request.node_id) == Ok(broker.node_id().0);
+    if own_cluster.as_ref() == Some(intended_cluster) && is_own_node {
+        return Ok(());
+    }
+
+    if let Some(left_out) = cx.shared.may_warn() {
+        tracing::warn!(
+            peer_addr = %cx.peer_addr, intended_cluster, intended_node = request.node_id, left_out,
+            "refused a Kafka client that meant to reach another cluster or node; check the advertised addresses and DNS"
+        );
+    }
+    Err(KafkaError::REBOOTSTRAP_REQUIRED)
 }
 
 /// The response to an unsupported version of ApiVersions, which lists the supported versions.

@@ -5,14 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_broker::api::consumer::{Heartbeat, HeartbeatReply, JOIN_EPOCH, STATIC_LEAVE_EPOCH};
+use floe_broker::api::consumer::{
+    Heartbeat, HeartbeatReply, JOIN_EPOCH, STATIC_LEAVE_EPOCH, TopicPattern,
+};
 use floe_broker::api::{Assignor, Error, MemberRefusal};
 use floe_kafka_codec::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, MemberAssignment,
     TopicIdPartitions,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
-use floe_model::{PartitionIndex, TopicIdPartition, TopicName};
+use floe_model::{Level, PartitionIndex, TopicIdPartition, TopicName};
 
 use crate::context::RequestContext;
 use crate::errors::group::{group_error, joined_group, member_id};
@@ -51,6 +53,7 @@ pub(crate) async fn handle(
     }
 
     let member_id = request.member_id.clone();
+    let pattern = request.subscribed_topic_regex.clone();
     match beat(cx, request).await {
         Ok(Accepted { reply, interval_ms }) => ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id),
@@ -61,11 +64,25 @@ pub(crate) async fn handle(
             }),
             ..ConsumerGroupHeartbeatResponse::default()
         },
+        Err((error_code @ KafkaError::INVALID_REGULAR_EXPRESSION, _)) => {
+            ConsumerGroupHeartbeatResponse {
+                error_code,
+                error_message: Some(explain_pattern(&pattern.unwrap_or_default())),
+                ..ConsumerGroupHeartbeatResponse::default()
+            }
+        }
         Err((error_code, why)) => ConsumerGroupHeartbeatResponse {
             error_code,
             error_message: why.map(str::to_owned),
             ..ConsumerGroupHeartbeatResponse::default()
         },
+    }
+}
+
+fn explain_pattern(text: &str) -> String {
+    match TopicPattern::new(text) {
+        Err(reason) => format!("SubscribedTopicRegex is not a valid regular expression: {reason}."),
+        Ok(_) => "This form of SubscribedTopicRegex requires feature level 19.".to_owned(),
     }
 }
 
@@ -87,6 +104,12 @@ async fn beat(
     }
     let group = joined_group(&request.group_id).map_err(|error| (error, None))?;
     let mut beat = heartbeat(cx, request)?;
+    if let Some(pattern) = &beat.pattern
+        && cx.broker().feature_level() < Level::RE2_PATTERNS
+        && !TopicPattern::suits_older_releases(pattern)
+    {
+        return Err((KafkaError::INVALID_REGULAR_EXPRESSION, None));
+    }
     cx.name_topics(&group, &mut beat);
 
     let timeouts = cx.broker().consumer_timeouts(&group);
@@ -218,9 +241,6 @@ fn message_for(refusal: MemberRefusal) -> Option<&'static str> {
         }
         MemberRefusal::UnreleasedInstance => Some("Another member has this instance id."),
         MemberRefusal::FencedInstance => Some("Another member took this instance id over."),
-        MemberRefusal::InvalidPattern => {
-            Some("SubscribedTopicRegex is not a valid regular expression, or too large.")
-        }
         MemberRefusal::GroupFull => Some(
             "The group has reached its maximum size: 10,000 members, 4 MiB of subscriptions (512 KiB below feature \
              level 18), or 8 MiB together with its partitions.",

@@ -76,7 +76,8 @@ async fn create(
     } else {
         plan(topic)
     };
-    let plan = plan.inspect_err(|error| audit().failed(&error.message))?;
+    let mut plan = plan.inspect_err(|error| audit().failed(&error.message))?;
+    raise_two_replicas(cx, &mut plan);
 
     let has_assignment = plan.nodes.is_some();
     let made = cx.admin().make_topic(plan, intent).await;
@@ -87,6 +88,16 @@ async fn create(
         }
         error
     })
+}
+
+/// Applies `topics.raise_two_replicas`. The default factor is three, unless too few nodes accept new replicas.
+fn raise_two_replicas(cx: &RequestContext, plan: &mut TopicPlan) {
+    let broker = cx.broker();
+    let is_raised = broker.config().raises_two_replicas && plan.replication == Some(2);
+
+    if is_raised && broker.metadata_state().nodes().count() >= 3 {
+        plan.replication = None;
+    }
 }
 
 fn plan(topic: &CreatableTopic) -> Result<TopicPlan, AdminError> {

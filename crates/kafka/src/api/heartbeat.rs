@@ -31,4 +31,5 @@ async fn beat(cx: &RequestContext, request: HeartbeatRequest) -> Result<(), Kafk
     let beaten = cx.broker().classic_heartbeat(group, claim).await;
     cx.counted(beaten)
         .map_err(|failure| heartbeat_error(&failure))
+        .inspect_err(|&error| cx.note_member_error(&request.group_id, error))
 }

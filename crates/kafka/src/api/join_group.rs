@@ -3,7 +3,7 @@
 //! The response waits until the generation is complete. The members' protocol metadata is passed
 //! through unchanged.
 
-use floe_broker::api::classic::{Join, Protocol};
+use floe_broker::api::classic::{Join, Protocol, claims_partitions};
 use floe_broker::api::{Client, Error, JoinOutcome};
 use floe_kafka_codec::messages::{
     JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse, JoinGroupResponseMember,
@@ -33,9 +33,10 @@ pub(crate) async fn handle(
     let outcome = match may.and_then(|()| joined_group(&request.group_id)) {
         Ok(group) => match join(cx, version, request) {
             Ok(join) => {
-                let joined = cx.broker().join_classic_group(group, join).await;
+                let joined = cx.broker().join_classic_group(group.clone(), join).await;
                 cx.counted(joined)
                     .map_err(|failure: Error| group_error(&failure))
+                    .inspect_err(|&error| cx.note_member_error(group.as_str(), error))
             }
             Err(error) => Err(error),
         },
@@ -77,6 +78,10 @@ fn refused(error_code: KafkaError, member_id: String) -> JoinGroupResponse {
 }
 
 fn join(cx: &RequestContext, version: i16, request: JoinGroupRequest) -> Result<Join, KafkaError> {
+    if keeps_lost_partitions(cx, &request) {
+        return Err(KafkaError::ILLEGAL_GENERATION);
+    }
+
     let known = match request.member_id.as_str() {
         "" => None,
         id => Some(member_id(id)?),
@@ -111,6 +116,15 @@ fn join(cx: &RequestContext, version: i16, request: JoinGroupRequest) -> Result<
         is_id_required: version >= ID_FIRST_FROM,
         may_skip_assignment: version >= SKIPS_FROM,
     })
+}
+
+/// Before version 1.22.6, franz-go joins as a new member without giving up its partitions, and would continue at its old
+/// positions instead of the group's offsets. It gives them up after this error, which other clients treat as fatal.
+fn keeps_lost_partitions(cx: &RequestContext, request: &JoinGroupRequest) -> bool {
+    let is_new_consumer = request.member_id.is_empty() && request.protocol_type == "consumer";
+    let mut protocols = request.protocols.iter();
+
+    cx.is_franz_go() && is_new_consumer && protocols.any(|it| claims_partitions(&it.metadata))
 }
 
 /// Generates a unique member id, prefixed with the client's name for readability.

@@ -8,6 +8,7 @@
 //!
 //! Invariant: a commit is sent to the coordinator together with the earlier ones of its batch, or after they have ended.
 
+pub(crate) mod former_member;
 pub(crate) mod standalone;
 
 use std::collections::BTreeMap;
@@ -57,6 +58,8 @@ struct Checked<'a> {
     cx: &'a RequestContext,
     version: i16,
     topics: Vec<OffsetCommitRequestTopic>,
+    /// The group, if the sender has a generation in it.
+    member_of: Option<String>,
     refusals: Refusals,
     /// `None` if the request has nothing to store.
     commit: Option<Commit>,
@@ -77,6 +80,9 @@ impl Checked<'_> {
         if let Err(failure) = stored {
             self.cx.broker().count_refusal(failure);
             self.error = error_for_version(self.version, group_error(failure));
+            if let Some(group) = &self.member_of {
+                self.cx.note_member_error(group, self.error);
+            }
         }
     }
 }
@@ -110,6 +116,7 @@ async fn check(received: CommitRequest<'_>) -> Checked<'_> {
         cx,
         version: received.version,
         topics: std::mem::take(&mut request.topics),
+        member_of: None,
         refusals: Refusals::new(),
         commit: None,
         error: KafkaError::NONE,
@@ -118,6 +125,14 @@ async fn check(received: CommitRequest<'_>) -> Checked<'_> {
     let api = ApiKey::OffsetCommit;
     if let Err(error) = cx.may_use_group(api, &request.group_id).await {
         checked.error = error;
+        return checked;
+    }
+
+    let is_member = request.generation_id_or_member_epoch >= 0;
+    checked.member_of = is_member.then(|| request.group_id.clone());
+    // This precedes the lookup of the topics, because the client would repeat its commit until a restored topic exists.
+    if !is_member && cx.is_former_member(&request.group_id) {
+        checked.error = KafkaError::UNKNOWN_MEMBER_ID;
         return checked;
     }
 

@@ -96,7 +96,7 @@ async fn serve(
     validate(request)?;
     let session = sessions::advance(cx, &member, epoch).await?;
     let (named, forgotten) = named_and_forgotten(request);
-    let admitted = admit(cx, &session, &named, &forgotten).await;
+    let admitted = admit(cx, &member, &session, &named, &forgotten).await;
     let Admitted {
         allowed,
         denied,
@@ -158,6 +158,7 @@ struct Admitted {
 /// takes nothing from the node's budget.
 async fn admit(
     cx: &RequestContext,
+    member: &sessions::Member,
     session: &ShareSession,
     named: &[PartitionKey],
     forgotten: &[PartitionKey],
@@ -171,6 +172,12 @@ async fn admit(
     let mut added = named.to_vec();
     added.retain(|key| !unknown.contains_key(key));
     let mut allowed = session.update_partitions(&added, forgotten)?;
+
+    let state = cx.broker().metadata_state();
+    let is_missing = |topic_id: &TopicId| state.topic(topic_id).is_none();
+    let misses_topic = !unknown.is_empty() || allowed.topics().iter().any(is_missing);
+    let sessions = &cx.shared.share_sessions;
+    sessions.check_no_topic_returned(member, misses_topic, state.kafka_ids().returns())?;
 
     let mut topics = allowed.topics().to_vec();
     topics.extend(named.iter().map(|key| key.topic_id));

@@ -50,5 +50,8 @@ async fn sync(cx: &RequestContext, request: SyncGroupRequest) -> Result<SyncRepl
         assignments: assignments.collect(),
     };
     let synced = cx.broker().sync_classic_group(group, sync).await;
-    cx.counted(synced).map_err(|failure| sync_error(&failure))
+    cx.counted(synced)
+        .map_err(|failure| sync_error(&failure))
+        .inspect(|_| cx.note_assignment(&request.group_id))
+        .inspect_err(|&error| cx.note_member_error(&request.group_id, error))
 }

@@ -253,13 +253,14 @@ impl Login {
         self.session.as_ref().is_none_or(is_same)
     }
 
-    /// Returns the mechanisms offered on this connection. PLAIN requires TLS, because it sends the
-    /// password. So does OAUTHBEARER, unless the node's configuration waives that.
+    /// Returns the mechanisms offered on this connection. PLAIN and OAUTHBEARER send secrets, so they require TLS
+    /// unless the node's configuration waives that.
     fn mechanisms(&self, cx: &RequestContext) -> Vec<SaslMechanism> {
         let takes_tokens = cx.broker().check_token_login(self.is_encrypted).is_ok();
+        let takes_passwords = self.is_encrypted || cx.listener.allows_plain_without_tls;
         let scram = Mechanism::ALL.map(SaslMechanism::Scram).into_iter();
         scram
-            .chain(self.is_encrypted.then_some(SaslMechanism::Plain))
+            .chain(takes_passwords.then_some(SaslMechanism::Plain))
             .chain(takes_tokens.then_some(SaslMechanism::OAuthBearer))
             .filter(|mechanism| cx.listener.allows(mechanism.method()))
             .collect()
@@ -302,7 +303,9 @@ impl Login {
                     Err(error) if SaslMechanism::OAuthBearer.name() == request.mechanism => {
                         error.to_string()
                     }
-                    _ => "PLAIN requires TLS".to_owned(),
+                    _ => {
+                        "PLAIN requires TLS, unless the listener sets plain_without_tls".to_owned()
+                    }
                 };
 
                 let reason = format!("SASL mechanism '{wanted}' is not offered; {cause}");

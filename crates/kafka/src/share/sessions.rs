@@ -33,12 +33,38 @@ struct Entry {
     session: Arc<ShareSession>,
     next_epoch: i32,
     owner_id: u64,
+    /// Whether the client may count on a partition whose topic did not exist.
+    has_missed_topic: bool,
+    /// [`KafkaIds::returns`](floe_broker::api::KafkaIds::returns) at its last fetch.
+    topic_returns: u64,
 }
 
 impl ShareSessions {
     pub(crate) fn remove(&self, member: &Member) {
         let removed = self.by_member.lock().remove(member);
         drop(removed);
+    }
+
+    /// Fails if a topic that the session has missed may be back under its Kafka id. The client sees no change in that, so
+    /// it names those partitions again only in a new session.
+    pub(crate) fn check_no_topic_returned(
+        &self,
+        member: &Member,
+        misses_topic: bool,
+        topic_returns: u64,
+    ) -> Result<(), AdminError> {
+        let mut all = self.by_member.lock();
+        let Some(entry) = all.get_mut(member) else {
+            return Ok(());
+        };
+
+        entry.has_missed_topic |= misses_topic;
+        let earlier_returns = std::mem::replace(&mut entry.topic_returns, topic_returns);
+        if entry.has_missed_topic && earlier_returns != topic_returns {
+            let reason = "a topic of the session was restored";
+            return Err(AdminError::new(KafkaError::SHARE_SESSION_NOT_FOUND, reason));
+        }
+        Ok(())
     }
 }
 
@@ -123,6 +149,7 @@ pub(crate) async fn advance(
 /// Replaces the member's session. The member keeps its locks, because the old session ends after the new one has begun.
 async fn open(cx: &RequestContext, member: &Member) -> Result<Arc<ShareSession>, AdminError> {
     let (group, id) = member.clone();
+    let topic_returns = cx.broker().metadata_state().kafka_ids().returns();
     let session = match cx.broker().open_share_session(group, id).await {
         Ok(session) => Arc::new(session),
         Err(failure @ (Error::Share(_) | Error::Retry(RetryCause::TooManyShareSessions))) => {
@@ -143,6 +170,8 @@ async fn open(cx: &RequestContext, member: &Member) -> Result<Arc<ShareSession>,
         session: Arc::clone(&session),
         next_epoch: 1,
         owner_id: owner.id,
+        has_missed_topic: false,
+        topic_returns,
     };
 
     let replaced = sessions.by_member.lock().insert(member.clone(), entry);

@@ -152,6 +152,42 @@ async fn each_listener_has_its_own_tls_mode_and_methods() {
 }
 
 #[tokio::test]
+async fn only_a_listener_that_allows_it_offers_plain_without_tls() {
+    let tune = |config: &mut NodeConfig| {
+        for (name, allows_plain_without_tls) in [("proxied", true), ("direct", false)] {
+            config.named_listeners.push(NamedListener {
+                name: name.to_owned(),
+                authentication: [Scram, Plain].into_iter().collect(),
+                allows_plain_without_tls,
+                ..NamedListener::default()
+            });
+        }
+    };
+    let server = Server::tuned(GatewayLimits::default(), tune).await;
+    server.close(&["alice"]).await;
+
+    for mut client in [
+        server.connect().await,
+        plaintext(&address(&server, 1)).await,
+    ] {
+        let error = client.shake(1, "PLAIN").await;
+        assert_eq!(error, KafkaError::UNSUPPORTED_SASL_MECHANISM);
+    }
+
+    for (password, expected) in [
+        ("alice", KafkaError::NONE),
+        ("wrong", KafkaError::SASL_AUTHENTICATION_FAILED),
+    ] {
+        let mut client = plaintext(&address(&server, 0)).await;
+        assert_eq!(client.shake(1, "PLAIN").await, KafkaError::NONE);
+
+        let message = format!("\0alice\0{password}").into_bytes();
+        assert_eq!(client.tell(2, message).await.error_code, expected);
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn all_listeners_share_the_connection_limit() {
     let limits = GatewayLimits {
         connections_max: 1,

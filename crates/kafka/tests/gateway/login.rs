@@ -67,6 +67,7 @@ fn named_versions() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: "test".to_owned(),
         client_software_version: "1".to_owned(),
+        ..Default::default()
     }
 }
 

@@ -136,6 +136,7 @@ async fn a_forgotten_java_producer_continues_with_its_first_resend() {
     let hello = floe_kafka_codec::messages::ApiVersionsRequest {
         client_software_name: "apache-kafka-java".to_owned(),
         client_software_version: "4.1.0".to_owned(),
+        ..Default::default()
     };
     client.call(3, &hello).await;
     let me = identity(&mut client).await;

@@ -13,6 +13,7 @@ fn request() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: "test".to_owned(),
         client_software_version: "1.0".to_owned(),
+        ..Default::default()
     }
 }
 
@@ -41,7 +42,7 @@ fn framed(body: &[u8]) -> Vec<u8> {
 #[tokio::test]
 async fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
     let server = Server::start().await;
-    for version in [5, 99, i16::MAX] {
+    for version in [6, 99, i16::MAX] {
         let mut client = server.connect().await;
         let mut bytes = header(18, version, 7);
         // Tagged fields of the header, then the two names: what a newer client sends.
@@ -51,7 +52,7 @@ async fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
         let mut expected = 7i32.to_be_bytes().to_vec();
         expected.extend(35i16.to_be_bytes());
         expected.extend(1i32.to_be_bytes());
-        expected.extend([0, 18, 0, 0, 0, 4]);
+        expected.extend([0, 18, 0, 0, 0, 5]);
         assert_eq!(frame, expected);
         // The client asks again at once, on the same connection.
         let again = client.call(4, &request()).await;
@@ -64,9 +65,34 @@ async fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
 async fn every_version_of_api_versions_lists_the_same() {
     let server = Server::start().await;
     let mut client = server.connect().await;
-    let newest = client.call(4, &request()).await.api_keys;
-    for version in 0..=3 {
+    let newest = client.call(5, &request()).await.api_keys;
+    for version in 0..=4 {
         assert_eq!(client.call(version, &request()).await.api_keys, newest);
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_client_that_meant_another_cluster_or_node_is_told_to_bootstrap_again() {
+    let server = Server::start().await;
+    let own = server.broker().cluster_id().unwrap().to_string();
+    let misrouted = KafkaError::REBOOTSTRAP_REQUIRED;
+
+    for (cluster_id, node_id, expected) in [
+        (Some(own.as_str()), 1, KafkaError::NONE),
+        (None, -1, KafkaError::NONE),
+        (Some(own.as_str()), 2, misrouted),
+        (Some("another"), 1, misrouted),
+        (Some(own.as_str()), -1, KafkaError::INVALID_REQUEST),
+        (None, 1, KafkaError::INVALID_REQUEST),
+    ] {
+        let intended = ApiVersionsRequest {
+            cluster_id: cluster_id.map(str::to_owned),
+            node_id,
+            ..request()
+        };
+        let response = server.connect().await.call(5, &intended).await;
+        assert_eq!(response.error_code, expected, "{cluster_id:?} {node_id}");
     }
     server.stop().await;
 }

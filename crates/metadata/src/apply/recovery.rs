@@ -39,7 +39,9 @@ impl State {
     /// Skips the producer ids, schema ids, Raft group ids, replica ids and metadata versions that lost commands may have used.
     pub fn skip_lost_ids(&mut self) {
         // The replicas that a restore of a topic has loaded may be lost too.
-        self.restores.running = rpds::RedBlackTreeMapSync::default();
+        for topic_id in std::mem::take(&mut self.restores.running).keys() {
+            self.kafka_ids.forget(*topic_id);
+        }
         // The first voter of a recovery may be lost too, and its group would then never run.
         self.recoveries = rpds::RedBlackTreeMapSync::default();
         // A cluster that is restored from the final backup of a topic must not delete that topic again.

@@ -44,6 +44,13 @@ pub enum RestoreStep {
         /// The location of the second plan.
         plan: Vec<u8>,
     },
+    /// Like `Begin`, for a topic that returns with all its records.
+    BeginWithKafkaId {
+        /// The topic.
+        new: Box<NewRestore>,
+        /// The id by which Kafka clients knew the deleted topic.
+        kafka_id: TopicId,
+    },
 }
 
 impl RestoreStep {
@@ -52,6 +59,7 @@ impl RestoreStep {
         match self {
             Self::Begin(new) if new.raft_groups.is_empty() => Level::LIVE_RESTORES,
             Self::ObjectsCopied { .. } => Level::LIVE_RESTORES,
+            Self::BeginWithKafkaId { .. } => Level::KAFKA_TOPIC_IDS,
             Self::Begin(_) | Self::Loaded(_) | Self::OffsetsStored(_) | Self::Fail(_) => {
                 Level::TOPIC_RESTORES
             }
@@ -90,6 +98,11 @@ pub(super) fn step(state: &mut State, topic_id: TopicId, step: RestoreStep, at_m
     let running = state.restores.running.get_mut(&topic_id).map(Arc::make_mut);
     let (restore, failure) = match (step, running) {
         (RestoreStep::Begin(new), _) => return begin(state, topic_id, *new, at_ms),
+        (RestoreStep::BeginWithKafkaId { new, kafka_id }, _) => {
+            let begun = begin(state, topic_id, *new, at_ms)?;
+            state.kafka_ids.assign(topic_id, kafka_id);
+            return Ok(begun);
+        }
         (_, None) => return Ok((MetadataEffect::Done, Reach::Nothing)),
         (RestoreStep::Loaded(disk), Some(restore)) => {
             restore.loaded.insert(disk);
@@ -250,6 +263,7 @@ fn end(state: &mut State, restore: RunningRestore, failure: Option<String>, at_m
     });
 
     if failure.is_some() {
+        state.kafka_ids.forget(topic_id);
         for set in restore.replica_sets() {
             state.log_group(set.raft_group);
         }
@@ -260,6 +274,7 @@ fn end(state: &mut State, restore: RunningRestore, failure: Option<String>, at_m
             resume_queue(state, &group, topic_id, starts, at_ms);
         }
         state.restores.restored.insert_mut(topic_id);
+        state.kafka_ids.note_created(topic_id);
         state.store_topic(Topic {
             created_at_ms: at_ms,
             ..restore.topic

@@ -228,6 +228,7 @@ pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change
     state.retire_terms(&topic);
     state.note_deletion(&topic, at_ms);
     state.restores.restored.remove_mut(&topic_id);
+    state.kafka_ids.forget(topic_id);
     state.forget_mirrored_topic(&topic);
     state.unsubscribe_deleted_topic(topic_id, &topic.name);
     let sets = topic

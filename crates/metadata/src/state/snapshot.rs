@@ -25,8 +25,8 @@ use crate::state::share_groups::ShareOrigins;
 use crate::state::token_keys::TokenKeys;
 use crate::versioned::{self, DecodeError};
 use crate::{
-    CopiedAcls, Deletions, Mirrors, Operations, Recovery, Restores, Schemas, ShareGroups, State,
-    TopicDefaults,
+    CopiedAcls, Deletions, KafkaIds, Mirrors, Operations, Recovery, Restores, Schemas, ShareGroups,
+    State, TopicDefaults,
 };
 
 /// The first byte of a snapshot in the format that ends with the outcomes of recent requests. Older snapshots start
@@ -75,6 +75,8 @@ const SHARE_ORIGINS: u16 = 23;
 const DELETIONS: u16 = 26;
 /// The Raft groups that are being recovered. It is present while there are any, which requires feature level 19.
 const RECOVERIES: u16 = 27;
+/// The Kafka ids of restored topics. It is present once there were any, which requires feature level 19.
+const KAFKA_IDS: u16 = 28;
 
 impl State {
     /// The whole state as bytes.
@@ -146,6 +148,9 @@ impl State {
         }
         if !self.recoveries.is_empty() {
             sections.push((RECOVERIES, versioned::encode(&self.recoveries)));
+        }
+        if self.kafka_ids != KafkaIds::default() {
+            sections.push((KAFKA_IDS, versioned::encode(&self.kafka_ids)));
         }
 
         join_sections(sections)
@@ -229,6 +234,7 @@ struct Sections {
     copied_acls: CopiedAcls,
     deletions: Deletions,
     recoveries: RedBlackTreeMapSync<RaftGroupId, Recovery>,
+    kafka_ids: KafkaIds,
 }
 
 impl Sections {
@@ -268,6 +274,7 @@ impl Sections {
             COPIED_ACLS => self.copied_acls = versioned::decode_any_size(body)?,
             DELETIONS => self.deletions = versioned::decode_any_size(body)?,
             RECOVERIES => self.recoveries = versioned::decode_any_size(body)?,
+            KAFKA_IDS => self.kafka_ids = versioned::decode_any_size(body)?,
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
@@ -317,6 +324,7 @@ impl Sections {
             copied_acls: self.copied_acls,
             deletions: self.deletions,
             recoveries: self.recoveries,
+            kafka_ids: self.kafka_ids,
             ..state
         })
     }

@@ -59,7 +59,9 @@ impl TopicDefaults {
     }
 }
 
-fn is_repartition_topic(name: &str) -> bool {
+/// Whether Kafka Streams may have created a topic with this name, and purges its records once they are processed.
+#[must_use]
+pub fn is_repartition_topic(name: &str) -> bool {
     let has_suffix = REPARTITION_SUFFIXES.iter().any(|it| name.ends_with(it));
     has_suffix || (name.contains(UNNAMED_JOIN) && name.ends_with("-topic"))
 }

@@ -46,6 +46,19 @@ impl TopicConfig {
         self.subjects(table::VALUE_VALIDATION, table::VALUE_STRATEGY)
     }
 
+    /// Whether the name of `subject` shows that it has schemas of this topic, which need not validate them.
+    #[must_use]
+    pub fn may_use_subject(&self, topic: &str, subject: &str) -> bool {
+        // The name of a record's type has no hyphen, so `orders-eu-value` belongs to another topic than `orders`.
+        let named_topic = subject.rsplit_once('-').map(|(topic, _)| topic);
+        let strategies = [self.key_subjects(), self.value_subjects()];
+
+        match named_topic {
+            Some(named) => named == topic,
+            None => strategies.contains(&Some(SubjectStrategy::Record)),
+        }
+    }
+
     fn subjects(&self, validation: &str, strategy: &str) -> Option<SubjectStrategy> {
         if self.configured(validation) != Some("true") {
             return None;

@@ -114,6 +114,26 @@ pub struct TopicRestoreDetails {
     pub earlier_queues_at_ms: Option<i64>,
 }
 
+impl TopicRestoreDetails {
+    /// How many offsets of the deleted topic are not restored, or `None` if that is unknown for some partition.
+    #[must_use]
+    pub fn lost_offsets(&self) -> Option<u64> {
+        let mut count: u64 = self.lost_at_deletion.values().sum();
+
+        for partition in &self.restore.partitions {
+            self.lost_at_deletion.get(&partition.partition)?;
+            count += partition.lost_offsets?;
+        }
+        Some(count)
+    }
+
+    /// Whether the restore brings back every record that was acknowledged before the deletion.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.lost_offsets() == Some(0) && self.restore.losses.is_empty()
+    }
+}
+
 impl From<TopicRestore> for TopicRestoreDetails {
     fn from(restore: TopicRestore) -> Self {
         Self {

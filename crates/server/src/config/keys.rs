@@ -120,6 +120,9 @@ keys! {
     KAFKA_AUTHENTICATION = "listeners.kafka_authentication", Kind::Authentication, "any",
         "How clients may authenticate on listeners.kafka. A list without `anonymous` requires \
          authentication even in an open cluster. A closed cluster always requires it.";
+    KAFKA_PLAIN_WITHOUT_TLS = "listeners.kafka_plain_without_tls", Kind::Bool, "false",
+        "Whether listeners.kafka offers SASL PLAIN without TLS. The passwords are then unencrypted, \
+         so set it only behind a proxy that terminates TLS.";
     HTTP = "listeners.http", Kind::OptionalAddress, "127.0.0.1:9392",
         "The listen address for the web console, its API, /livez, /readyz, /stopz and /metrics. \
          If empty, the HTTP listener is disabled.";
@@ -337,6 +340,9 @@ keys! {
          Kafka clients, as in Kafka, but not for native clients. `floe dev` sets it to true.";
     DEFAULT_PARTITIONS = "topics.default_partitions", Kind::Integer(1, 10_000), "1",
         "The number of partitions of an automatically created topic.";
+    RAISE_TWO_REPLICAS = "topics.raise_two_replicas", Kind::Bool, "false",
+        "Whether a topic that a Kafka client creates with a replication factor of 2 gets three replicas, \
+         because two tolerate no failure. Explicit replica assignments stay as they are.";
     RETENTION_CHECK = "topics.retention_check", Kind::Time(100, DAY), "30s",
         "How often the node checks for expired records, offsets, consumer groups and \
          transactional ids.";
@@ -378,7 +384,7 @@ keys! {
 }
 
 /// The keys of a named listener, in which `NAME` stands for the listener's name.
-pub(crate) const LISTENER_KEYS: [Key; 6] = [
+pub(crate) const LISTENER_KEYS: [Key; 7] = [
     Key::new(
         "listeners.NAME.kafka",
         Kind::OptionalAddress,
@@ -418,6 +424,12 @@ pub(crate) const LISTENER_KEYS: [Key; 6] = [
         "any",
         "How clients may authenticate on both ports. The values have the same meaning as for \
          listeners.kafka_authentication.",
+    ),
+    Key::new(
+        "listeners.NAME.plain_without_tls",
+        Kind::Bool,
+        "false",
+        "The same as listeners.kafka_plain_without_tls, for the listener's Kafka port.",
     ),
 ];
 

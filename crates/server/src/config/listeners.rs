@@ -24,6 +24,7 @@ pub(crate) struct ListenerKeys {
     pub(crate) client_advertised: &'static Key,
     pub(crate) tls: &'static Key,
     pub(crate) authentication: &'static Key,
+    pub(crate) plain_without_tls: &'static Key,
 }
 
 impl ListenerKeys {
@@ -40,6 +41,7 @@ impl ListenerKeys {
             client_advertised,
             tls,
             authentication,
+            plain_without_tls,
         ] = LISTENER_KEYS.map(named);
         Self {
             kafka,
@@ -48,11 +50,12 @@ impl ListenerKeys {
             client_advertised,
             tls,
             authentication,
+            plain_without_tls,
         }
     }
 
     /// All keys, in the order of [`LISTENER_KEYS`].
-    pub(super) fn all(self) -> [&'static Key; 6] {
+    pub(super) fn all(self) -> [&'static Key; 7] {
         [
             self.kafka,
             self.kafka_advertised,
@@ -60,6 +63,7 @@ impl ListenerKeys {
             self.client_advertised,
             self.tls,
             self.authentication,
+            self.plain_without_tls,
         ]
     }
 
@@ -123,6 +127,7 @@ pub(super) fn named_listeners(settings: &Settings) -> Vec<NamedListener> {
             client_listen: settings.optional(keys.client),
             client_advertised: settings.optional(keys.client_advertised),
             authentication: settings.methods(keys.authentication),
+            allows_plain_without_tls: settings.flag(keys.plain_without_tls),
         }
     };
     settings.listeners().map(listener).collect()
@@ -149,10 +154,20 @@ pub fn advertised_hosts(settings: &Settings) -> Vec<&str> {
 
 /// Refuses listeners that no client could use as they are configured.
 pub(super) fn check(settings: &Settings) -> Result<(), CommandError> {
-    check_methods(settings, &keys::KAFKA_AUTHENTICATION, &keys::TLS_KAFKA)?;
+    check_methods(
+        settings,
+        &keys::KAFKA_AUTHENTICATION,
+        &keys::TLS_KAFKA,
+        &keys::KAFKA_PLAIN_WITHOUT_TLS,
+    )?;
     for (_, name, keys) in settings.listeners() {
         check_ports(settings, name, keys)?;
-        check_methods(settings, keys.authentication, keys.tls)?;
+        check_methods(
+            settings,
+            keys.authentication,
+            keys.tls,
+            keys.plain_without_tls,
+        )?;
         let only_plain: AuthenticationMethods = [AuthenticationMethod::Plain].into_iter().collect();
         let has_native_port = !settings.text(keys.client).is_empty();
         if has_native_port && settings.methods(keys.authentication) == only_plain {
@@ -186,7 +201,12 @@ fn check_ports(settings: &Settings, name: &str, keys: ListenerKeys) -> Result<()
 }
 
 /// Refuses a list of methods that names a method whose prerequisites are missing. `tls` is the listener's TLS mode.
-fn check_methods(settings: &Settings, key: &Key, tls: &Key) -> Result<(), CommandError> {
+fn check_methods(
+    settings: &Settings,
+    key: &Key,
+    tls: &Key,
+    plain_without_tls: &Key,
+) -> Result<(), CommandError> {
     use AuthenticationMethod::{Anonymous, Certificate, OAuthBearer, Plain};
     let methods = settings.methods(key);
     if methods == AuthenticationMethods::ANY {
@@ -199,10 +219,15 @@ fn check_methods(settings: &Settings, key: &Key, tls: &Key) -> Result<(), Comman
         tls.path
     );
     let carries_tokens = has_tls || settings.flag(&keys::OAUTH_ALLOW_PLAINTEXT);
+    let carries_passwords = has_tls || settings.flag(plain_without_tls);
+    let with_tls_or_proxy = format!(
+        "{with_tls}; behind a proxy that terminates TLS, set {} instead",
+        plain_without_tls.path
+    );
     let prerequisites = [
         (Certificate, has_tls, with_tls.as_str()),
         (Certificate, is_set(&keys::TLS_CA), "tls.ca"),
-        (Plain, has_tls, with_tls.as_str()),
+        (Plain, carries_passwords, with_tls_or_proxy.as_str()),
         (OAuthBearer, is_set(&keys::OAUTH_ISSUER), "oauth.issuer"),
         (OAuthBearer, carries_tokens, with_tls.as_str()),
     ];

@@ -32,6 +32,7 @@ pub fn node_config(settings: &Settings) -> Result<NodeConfig, CommandError> {
         peer_advertised: settings.optional(&keys::PEER_ADVERTISED),
         kafka_advertised: kafka.or_else(|| settings.optional(&keys::KAFKA)),
         kafka_authentication: settings.methods(&keys::KAFKA_AUTHENTICATION),
+        kafka_allows_plain_without_tls: settings.flag(&keys::KAFKA_PLAIN_WITHOUT_TLS),
         named_listeners: listeners::named_listeners(settings),
         http_advertised: http.or_else(|| settings.optional(&keys::HTTP)),
         seeds: seeds(settings),
@@ -43,6 +44,7 @@ pub fn node_config(settings: &Settings) -> Result<NodeConfig, CommandError> {
         rack: settings.optional(&keys::NODE_RACK),
         auto_create_topics: settings.optional_flag(&keys::AUTO_CREATE),
         default_partitions: small(settings, &keys::DEFAULT_PARTITIONS),
+        raises_two_replicas: settings.flag(&keys::RAISE_TWO_REPLICAS),
         journal: journal_config(settings),
         remote: super::remote::config(settings),
         // The sources are filled in at startup, because they read their files through the environment.

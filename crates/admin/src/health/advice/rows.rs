@@ -22,6 +22,8 @@ pub enum AdviceKind {
     WeakAcks,
     /// The cluster has a bucket, but a restore would bring a topic back without records.
     TopicNotBackedUp,
+    /// A listener accepts SASL PLAIN without TLS.
+    PlainWithoutTls,
 }
 
 /// Advice about one client or group.
@@ -73,8 +75,24 @@ pub(super) fn not_backed_up(topic: &TopicName) -> AdviceRow {
         partition: None,
         offset: None,
         client_ids: Vec::new(),
-        what: format!("a restore would bring the topic {topic} back empty"),
-        advice: "if you need its records, set remote.storage.enable=true on the topic; remote.new_topics does that for new topics",
+        what: format!("no backup covers the topic {topic}, so a restore would lack its records"),
+        advice: "if you need its records, set remote.storage.enable=true on the topic, and do not delay or disable its uploads; remote.new_topics does that for new topics",
+    }
+}
+
+pub(super) fn plain_without_tls(setting: &str, nodes: &[u32]) -> AdviceRow {
+    let ids = Vec::from_iter(nodes.iter().map(u32::to_string)).join(", ");
+    let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+
+    AdviceRow {
+        finding: AdviceKind::PlainWithoutTls,
+        group: None,
+        topics: Vec::new(),
+        partition: None,
+        offset: None,
+        client_ids: Vec::new(),
+        what: format!("{setting} lets clients send passwords unencrypted to {noun} {ids}"),
+        advice: "make sure that only the proxy which terminates TLS can reach that port",
     }
 }
 

@@ -1,10 +1,22 @@
 //! The requests about copies of records in other places: backups and mirrors.
 
-use floe_model::RequestId;
-use floe_rpc::{BackupSummary, RemoteStatus};
+use std::time::Duration;
 
+use floe_metadata::Command;
+use floe_model::{RequestId, TopicName};
+use floe_rpc::{
+    BackupSummary, DeletedTopicInfo, RemoteStatus, SaveRecords, SavedRecords, UndoOutlook,
+    UndoQuery,
+};
+
+use super::topics::edits_of;
 use crate::broker::Broker;
 use crate::error::Error;
+use crate::features::topics::coverage::EditOrigin;
+use crate::features::topics::defaults::resolve_names;
+
+/// Without a controller, the local metadata answers a question about undoing after this time.
+const CONFIRM_LIMIT: Duration = Duration::from_millis(500);
 
 impl Broker {
     /// Describes all mirrors.
@@ -55,6 +67,66 @@ impl Broker {
         before_ms: i64,
     ) -> impl Future<Output = Result<Option<BackupSummary>, Error>> {
         Box::pin(self.features.backups.describe(before_ms))
+    }
+
+    /// Says whether backups can undo the removal of records, by this node's metadata.
+    pub(crate) async fn undo_outlook(&self, query: UndoQuery) -> Result<UndoOutlook, Error> {
+        self.core().check_serving_metadata()?;
+
+        // The console's overview asks about the coverage all the time, which must not cost requests to the bucket.
+        let precedes_removal = query.topic.is_some() || !query.changes.is_empty();
+        let mut outlook = Box::pin(self.coverage_outlook(query)).await?;
+        if precedes_removal {
+            outlook.is_bucket_failing = self.features.backups.is_bucket_failing().await;
+        }
+        Ok(outlook)
+    }
+
+    async fn coverage_outlook(&self, query: UndoQuery) -> Result<UndoOutlook, Error> {
+        let backups = &self.features.backups;
+        let has_changes = !query.changes.is_empty();
+        let mut edits = edits_of(query.changes.into_iter().map(|it| (it.name, it.value)));
+
+        let Some(name) = &query.topic else {
+            let change = Command::EditTopicDefaults {
+                replace: false,
+                edits: resolve_names(edits)?,
+            };
+            let state = self.core().metadata.state();
+            return Ok(backups.undo_outlook(&state, None, has_changes.then_some(change)));
+        };
+
+        // The topic's settings may have been changed through another node a moment ago.
+        let confirmed = self.core().confirmer.confirm(CONFIRM_LIMIT).await;
+        let state = confirmed.unwrap_or_else(|_| self.core().metadata.state());
+        let topic = state
+            .topic_named(name)
+            .ok_or(Error::UnknownTopicOrPartition)?;
+
+        self.complete_edits(&state, topic, &mut edits, EditOrigin::Native);
+        let change = Command::EditTopicConfig {
+            topic_id: topic.topic_id,
+            replace: false,
+            edits,
+        };
+        Ok(backups.undo_outlook(&state, Some(topic), has_changes.then_some(change)))
+    }
+
+    /// Has records backed up before their removal, and waits for a few seconds.
+    pub(crate) fn save_records(
+        &self,
+        topic: &TopicName,
+        request: SaveRecords,
+    ) -> impl Future<Output = Result<SavedRecords, Error>> {
+        self.features.backups.save_records(topic, request)
+    }
+
+    /// The visible ones of the deleted topics that backups have covered.
+    pub(crate) fn deleted_topics(
+        &self,
+        is_visible: &(dyn Fn(&TopicName) -> bool + Sync),
+    ) -> impl Future<Output = Result<Vec<DeletedTopicInfo>, Error>> {
+        self.features.backups.deleted_topics(is_visible)
     }
 
     /// Claims the cluster's folder in the bucket, and those of the clusters from which it was restored.

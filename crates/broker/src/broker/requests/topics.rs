@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_metadata::{ConfigEdit, State, Topic};
+use floe_metadata::{Command, ConfigEdit, State, Topic};
 use floe_model::{NodeId, TopicId, TopicName};
 use floe_rpc::{
     AlterTopic, CreateTopic, SetReplication, StricterCleanup, TopicDefault, TopicInfo,
@@ -11,27 +11,99 @@ use floe_rpc::{
 
 use crate::broker::Broker;
 use crate::error::Error;
+use crate::features::topics::coverage::EditOrigin;
 use crate::features::topics::creation::{PlannedTopic, TopicPlan};
-use crate::features::topics::plan::Intent;
+use crate::features::topics::plan::{Intent, REMOTE_STORAGE};
+
+/// Converts the settings of a native request, in which `None` stands for the default.
+pub(super) fn edits_of(
+    settings: impl IntoIterator<Item = (String, Option<String>)>,
+) -> BTreeMap<String, ConfigEdit> {
+    let edit_of = |value: Option<String>| value.map_or(ConfigEdit::Reset, ConfigEdit::Set);
+    settings
+        .into_iter()
+        .map(|(key, value)| (key, edit_of(value)))
+        .collect()
+}
 
 impl Broker {
     /// Changes settings or adds partitions, and returns once every partition has a leader.
     pub fn alter_topic(
         &self,
-        request: AlterTopic,
+        mut request: AlterTopic,
     ) -> impl Future<Output = Result<TopicInfo, Error>> {
         Box::pin(async move {
-            let edits = request
-                .configs
-                .clone()
-                .into_iter()
-                .map(|(key, value)| (key, value.map_or(ConfigEdit::Reset, ConfigEdit::Set)))
-                .collect();
-            let backups = &self.features.backups;
-            backups.await_untiering(&request.name, false, edits).await?;
+            let mut edits = edits_of(request.configs.clone());
+            if self
+                .prepare_edits(&request.name, &mut edits, EditOrigin::Native, true)
+                .await?
+            {
+                request
+                    .configs
+                    .insert(REMOTE_STORAGE.to_owned(), Some("true".to_owned()));
+            }
 
             self.features.topics.alter_topic(request).await
         })
+    }
+
+    /// Adds tiering to `edits` if the topic needs that to stay in the backups, and returns whether it has. If they are about
+    /// to be applied, this also waits for what must precede them.
+    async fn prepare_edits(
+        &self,
+        name: &TopicName,
+        edits: &mut BTreeMap<String, ConfigEdit>,
+        origin: EditOrigin,
+        is_applied: bool,
+    ) -> Result<bool, Error> {
+        if self.config().remote.bucket.is_none() {
+            return Ok(false);
+        }
+
+        self.core().check_serving_metadata()?;
+        let topic_id = self.core().current_topic(name).await?;
+        let state = self.core().metadata.state();
+        let topic = state
+            .topic(&topic_id)
+            .ok_or(Error::UnknownTopicOrPartition)?;
+        let adds_tiering = self.complete_edits(&state, topic, edits, origin);
+
+        if is_applied {
+            let backups = &self.features.backups;
+            let replace = origin == EditOrigin::Kafka { replaces_all: true };
+            backups
+                .await_untiering(name, replace, edits.clone())
+                .await?;
+
+            let edits = edits.clone();
+            let command = Command::EditTopicConfig {
+                topic_id,
+                replace,
+                edits,
+            };
+            Box::pin(backups.save_before_change(command)).await;
+        }
+        Ok(adds_tiering)
+    }
+
+    pub(super) fn complete_edits(
+        &self,
+        state: &State,
+        topic: &Topic,
+        edits: &mut BTreeMap<String, ConfigEdit>,
+        origin: EditOrigin,
+    ) -> bool {
+        let adds_tiering = self
+            .features
+            .topics
+            .must_add_tiering(state, topic, edits, origin);
+        if adds_tiering {
+            edits.insert(
+                REMOTE_STORAGE.to_owned(),
+                ConfigEdit::Set("true".to_owned()),
+            );
+        }
+        adds_tiering
     }
 
     /// Increases the number of partitions to `count`, or validates that change.
@@ -52,16 +124,15 @@ impl Broker {
         &self,
         name: &TopicName,
         replace: bool,
-        edits: BTreeMap<String, ConfigEdit>,
+        mut edits: BTreeMap<String, ConfigEdit>,
         intent: Intent,
     ) -> impl Future<Output = Result<(), Error>> {
         Box::pin(async move {
-            if matches!(intent, Intent::CarryOut { .. }) {
-                let backups = &self.features.backups;
-                backups
-                    .await_untiering(name, replace, edits.clone())
-                    .await?;
-            }
+            let origin = EditOrigin::Kafka {
+                replaces_all: replace,
+            };
+            self.prepare_edits(name, &mut edits, origin, intent != Intent::Check)
+                .await?;
 
             let topics = &self.features.topics;
             topics.edit_topic_config(name, replace, edits, intent).await
@@ -121,9 +192,16 @@ impl Broker {
         edits: BTreeMap<String, ConfigEdit>,
         intent: Intent,
     ) -> impl Future<Output = Result<(), Error>> {
-        self.features
-            .topics
-            .edit_topic_defaults(replace, edits, intent)
+        Box::pin(async move {
+            if intent != Intent::Check {
+                let edits = edits.clone();
+                let command = Command::EditTopicDefaults { replace, edits };
+                self.features.backups.save_before_change(command).await;
+            }
+
+            let topics = &self.features.topics;
+            topics.edit_topic_defaults(replace, edits, intent).await
+        })
     }
 
     pub(crate) fn preview_alter_topic(

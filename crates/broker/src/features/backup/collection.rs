@@ -37,12 +37,14 @@ pub(super) async fn positions(
         .collect()
 }
 
-/// The closed partitions for which a final backup waits, however long the others may take.
+/// The partitions for which a final backup or a save waits, however long the others may take.
 #[derive(Clone, Copy)]
 pub(super) struct FinalGroups<'a> {
     pub(super) groups: &'a BTreeSet<RaftGroupId>,
     /// When the wait ends, on the monotonic clock.
     pub(super) until: Duration,
+    /// Whether they are about to be deleted, so that no later backup can have them.
+    pub(super) are_closed: bool,
 }
 
 /// Collects the reports for one backup.
@@ -59,7 +61,7 @@ pub(super) struct Collector<'a> {
     pub(super) grace: Duration,
     /// How long to wait for open transactions.
     pub(super) transaction_wait: Duration,
-    /// `None` unless this is a final backup.
+    /// `None` unless this is a final backup or a save.
     pub(super) closed: Option<FinalGroups<'a>>,
 }
 
@@ -85,7 +87,7 @@ impl Collector<'_> {
             let responses = self.ask(round, &groups, &reports).await;
             let state = core.metadata.state();
             groups.retain(|group| match responses.get(group) {
-                response if self.is_closed(*group) => !response.is_some_and(is_complete),
+                response if self.is_awaited(*group) => !response.is_some_and(is_complete),
                 _ if waited >= patience => false,
                 Some(report) => report.is_in_progress,
                 None => is_in_grace && state.replica_set(*group).is_some(),
@@ -102,6 +104,10 @@ impl Collector<'_> {
     }
 
     pub(super) fn is_closed(&self, group: RaftGroupId) -> bool {
+        self.is_awaited(group) && self.closed.is_some_and(|it| it.are_closed)
+    }
+
+    fn is_awaited(&self, group: RaftGroupId) -> bool {
         self.closed
             .is_some_and(|closed| closed.groups.contains(&group))
     }

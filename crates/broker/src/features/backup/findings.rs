@@ -4,14 +4,19 @@ use std::collections::BTreeMap;
 
 use floe_metadata::State;
 use floe_rpc::FindingReport;
+use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::Backups;
+use super::coverage::is_covered;
 use super::rounds::Progress;
 use crate::core::Core;
+use crate::report::gauges::{family, value};
 use crate::report::message::Message;
 use crate::report::wording::{Names, name_of, span};
+
+const UNCOVERED_SERIES_MAX: usize = 1000;
 
 pub(super) fn check(backups: &Backups, state: &State) -> Vec<FindingReport> {
     let progress = backups.progress.lock();
@@ -124,5 +129,35 @@ pub(super) fn add_metrics(backups: &Backups, to: &mut Registry) {
         "Unix time of the committed offsets in the newest backup that this node has written, or 0",
         Unit::Seconds,
         ConstGauge::new(offsets_ms / 1000),
+    );
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct TopicLabel {
+    topic: String,
+}
+
+/// Only the controller has these series, so that each topic appears once.
+pub(super) fn add_uncovered_topics(backups: &Backups, to: &mut Registry) {
+    let state = backups.core.metadata.state();
+    let mut uncovered = Vec::new();
+    if backups.store_if_controller().is_some() {
+        uncovered.extend(state.topics_by_name().filter(|it| !is_covered(&it.config)));
+    }
+
+    to.register(
+        "remote_uncovered_topics",
+        "Topics whose records the backups do not cover. Only the controller of a cluster with a bucket counts them",
+        ConstGauge::new(value(uncovered.len())),
+    );
+
+    let named = uncovered.iter().take(UNCOVERED_SERIES_MAX);
+    let labels = named.map(|it| TopicLabel {
+        topic: it.name.to_string(),
+    });
+    to.register(
+        "remote_uncovered_topic",
+        "1 for each of the first 1,000 of those topics",
+        family(labels.map(|label| (label, 1))),
     );
 }

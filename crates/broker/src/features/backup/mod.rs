@@ -1,7 +1,8 @@
 //! Backs the cluster up to its bucket (ADR 76), and deletes the objects that nothing needs any longer (ADR 117).
 //!
 //! The controller (`rounds`, `assembly`) has every leader (`reports`, `copies`) store what the bucket lacks of its Raft
-//! groups, and stores their reports with a snapshot of the metadata. A topic that is being deleted gets a final backup (`closing`).
+//! groups, and stores their reports with a snapshot of the metadata. A topic that is being deleted gets a final backup (`closing`),
+//! and so do records that a client is about to remove (`undo`, `saves`).
 //!
 //! Invariants:
 //! - A backup has the output of all work that its committed offsets have passed, or shows that it does not.
@@ -24,8 +25,10 @@ mod protocol;
 mod reports;
 mod requests;
 mod rounds;
+mod saves;
 mod status;
 mod sweeper;
+mod undo;
 mod unreadable;
 mod untiering;
 
@@ -42,6 +45,7 @@ use parking_lot::Mutex;
 use self::copies::Copies;
 use self::requests::Requests;
 use self::rounds::Progress;
+use self::saves::Saves;
 use crate::core::remote::store::{BackupError, BackupStore};
 use crate::core::{Core, Feature};
 use crate::error::Error;
@@ -98,6 +102,7 @@ pub(crate) struct Backups {
     offsets: Mutex<BTreeMap<RaftGroupId, HostedOffsets>>,
     copies: Copies,
     requests: Requests,
+    saves: Saves,
     describing: tokio::sync::Mutex<()>,
     progress: Mutex<Progress>,
     /// The time of the latest failed read that this node has recorded in the metadata.
@@ -122,6 +127,7 @@ impl Backups {
             offsets: Mutex::default(),
             copies: Copies::default(),
             requests: Requests::default(),
+            saves: Saves::default(),
             describing: tokio::sync::Mutex::default(),
             progress: Mutex::default(),
             marked_failure_at: Mutex::default(),
@@ -175,6 +181,7 @@ impl Feature for Backups {
 
     fn metrics(&self, scrape: &mut Scrape<'_>) {
         findings::add_metrics(self, scrape.registry);
+        findings::add_uncovered_topics(self, scrape.registry);
     }
 
     fn findings(&self, state: &State, found: &mut Findings) {

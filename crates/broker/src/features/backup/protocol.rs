@@ -1,6 +1,7 @@
 //! The messages about backups that nodes exchange.
 //!
-//! Invariant: variants are only appended. Those from `Starts` on require feature level 17, and those from `Close` on level 18.
+//! Invariant: variants are only appended. Those from `Starts` on require feature level 17, those from `Close` on level 18,
+//! and `SaveBefore` level 19.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Backups;
+use super::saves::{Ends, SaveReason};
 use crate::error::Error;
 
 /// The limit on the Raft groups in one request, so that the response fits in a control message.
@@ -43,6 +45,8 @@ pub(super) enum Request {
     Close(Vec<(RaftGroupId, u64)>),
     /// Asks coordinators to abort the transactions that include these partitions. The response is empty.
     AbortTransactions(Vec<TopicIdPartition>),
+    /// Asks the controller for a backup with the records before these offsets. The response is a `SaveProgress`.
+    SaveBefore(Ends, SaveReason),
 }
 
 /// A partition that accepts no further records.
@@ -120,10 +124,11 @@ impl Backups {
             Request::Unreadable(_) => versioned::encode(&self.unreadable()),
             Request::Starts(files) => versioned::encode(&self.hold_starts(&files)),
             Request::Save(round, wanted) => versioned::encode(&self.save(round, wanted).await),
-            Request::BackUpNow(_) if !self.core.controller.is_local() => {
+            Request::BackUpNow(_) | Request::SaveBefore(..) if !self.core.controller.is_local() => {
                 return Err(Error::NotController(None));
             }
             Request::BackUpNow(id) => versioned::encode(&self.poll_request(id)),
+            Request::SaveBefore(ends, reason) => versioned::encode(&self.poll_save(ends, reason)),
             Request::Close(closings) => versioned::encode(&self.close_partitions(closings).await),
             Request::AbortTransactions(keys) => {
                 self.transactions.abort_all_in(&keys).await;
@@ -177,6 +182,20 @@ mod tests {
         assert_eq!(versioned::encode(&close), [1, 6, 1, 7, 9]);
         assert_eq!(versioned::encode(&abort), [1, 7, 0]);
         assert_eq!(versioned::encode(&closed), [1, 2, 4, 1, 2, 0, 5]);
+    }
+
+    #[test]
+    fn the_messages_of_a_save_have_these_bytes() {
+        let ends = vec![(RaftGroupId(7), Offset(2))];
+        let request = Request::SaveBefore(ends.clone(), SaveReason::Operator);
+        let progress = crate::features::backup::saves::SaveProgress {
+            is_pending: true,
+            backup_at_ms: Some(3),
+            lacking: ends,
+        };
+
+        assert_eq!(versioned::encode(&request), [1, 8, 1, 7, 4, 2]);
+        assert_eq!(versioned::encode(&progress), [1, 1, 1, 6, 1, 7, 4]);
     }
 
     #[test]

@@ -3,7 +3,8 @@
 //! Invariants:
 //! - A backup's name is committed before the backup is stored.
 //! - A pending draft is used only directly after the backup that left it, and long before the sweeper may delete its chunks.
-//! - One backup is written at a time. The final backup of a closed topic cancels any other, which then begins again.
+//! - One backup is written at a time. The final backup of a closed topic cancels any other, and a save cancels a
+//!   periodic or requested one, which then begins again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,13 +16,12 @@ use floe_remote::{BACKUPS_FOLDER, Backup, Stamp};
 use floe_rpc::BackupState;
 
 use super::assembly::{Assembled, Pending, assemble};
-use super::closing;
 use super::collection::{Collector, FinalGroups};
 use super::coverage::state_of;
 use super::garbage::MissingObjects;
 use super::protocol::Round;
 use super::requests::BackupFailed;
-use super::{Backups, Failure};
+use super::{Backups, Failure, closing, saves};
 use crate::core::remote::store::{BackupError, BackupStore};
 use crate::error::Error;
 use crate::features::remote::{marker, millis};
@@ -39,7 +39,10 @@ const REQUESTED_PATIENCE: Duration = Duration::from_secs(60);
 const FINAL_BUCKET_WAIT: Duration = Duration::from_secs(3);
 /// The time limit of a final backup. With the closing before it, a failure is reported within the 30 seconds of admin clients.
 const FINAL_LIMIT: Duration = Duration::from_secs(14);
-/// The end of that time, which is reserved for storing the backup itself.
+/// The time limit of a save, which ends before the removals stop waiting for it.
+const SAVE_LIMIT: Duration = Duration::from_secs(9);
+const _: () = assert!(SAVE_LIMIT.as_millis() < saves::REMOVAL_WAIT.as_millis());
+/// The end of these times, which is reserved for storing the backup itself.
 const FINAL_STORE_TIME: Duration = Duration::from_secs(3);
 /// A final backup waits this long for the uploads and copies of other topics.
 const FINAL_PATIENCE: Duration = Duration::from_secs(6);
@@ -95,12 +98,20 @@ pub(super) async fn run(backups: Arc<Backups>) {
             () = closing::await_unsettled(core) => {
                 Box::pin(closing::settle_all(&backups, &mut writer, &mut postponements)).await;
             }
+            () = saves::await_request(&backups) => {
+                tokio::select! {
+                    biased;
+                    () = closing::await_unsettled(core) => continue,
+                    () = Box::pin(saves::serve_all(&backups, &mut writer)) => {}
+                }
+            }
             () = tokio::time::sleep(POLL_MAX.min(writer.interval / 4)), if has_bucket => {}
         }
 
         let Some(store) = backups.store_if_controller() else {
             *backups.progress.lock() = Progress::default();
             backups.requests.clear();
+            backups.saves.clear();
             writer = Writer::new(&backups);
             continue;
         };
@@ -116,6 +127,7 @@ pub(super) async fn run(backups: Arc<Backups>) {
         let outcome = tokio::select! {
             biased;
             () = closing::await_unsettled(core) => continue,
+            () = saves::await_request(&backups) => continue,
             outcome = Box::pin(writer.back_up(store, occasion)) => outcome,
         };
         let outcome = outcome.map(|stored| stored.stamp).map_err(|failure| {
@@ -213,21 +225,41 @@ impl<'a> Writer<'a> {
         &mut self,
         closed: &BTreeSet<RaftGroupId>,
     ) -> Option<Backup> {
+        let now = self.backups.core.env.clock.now();
+        let awaited = FinalGroups {
+            groups: closed,
+            until: now + FINAL_LIMIT - FINAL_STORE_TIME,
+            are_closed: true,
+        };
+        self.write_awaiting(awaited, FINAL_LIMIT).await
+    }
+
+    /// Like [`Self::write_final_backup`], for partitions that stay, but from which records are about to be removed.
+    pub(super) async fn write_save(&mut self, groups: &BTreeSet<RaftGroupId>) {
+        let now = self.backups.core.env.clock.now();
+        let awaited = FinalGroups {
+            groups,
+            until: now + SAVE_LIMIT - FINAL_STORE_TIME,
+            are_closed: false,
+        };
+        self.write_awaiting(awaited, SAVE_LIMIT).await;
+    }
+
+    async fn write_awaiting(
+        &mut self,
+        awaited: FinalGroups<'_>,
+        limit: Duration,
+    ) -> Option<Backup> {
         let backups = self.backups;
         let core = &*backups.core;
         let store = backups.store_if_controller()?;
 
-        let began_at = core.env.clock.now();
-        let periodic_at = began_at + self.time_until_periodic(&core.metadata.state());
+        let periodic_at = core.env.clock.now() + self.time_until_periodic(&core.metadata.state());
         let due_at = self.retry_at.unwrap_or(periodic_at);
-        let occasion = Occasion::Final(FinalGroups {
-            groups: closed,
-            until: began_at + FINAL_LIMIT - FINAL_STORE_TIME,
-        });
 
         backups.requests.begin();
-        let attempts = Box::pin(self.insist(store, occasion));
-        let stored = tokio::time::timeout(FINAL_LIMIT, attempts).await;
+        let attempts = Box::pin(self.insist(store, Occasion::Final(awaited)));
+        let stored = tokio::time::timeout(limit, attempts).await;
         let stored = stored.ok().flatten();
 
         // A backup that was cut short replaces neither a requested nor the next periodic one.
@@ -421,6 +453,11 @@ impl<'a> Writer<'a> {
             .collect();
 
         let backup = &assembled.backup;
+        let now = self.backups.core.env.clock.now();
+        self.backups
+            .saves
+            .note_backup(&assembled.state, stamp, backup, now);
+
         let previous = collector.previous;
         let mut progress = self.backups.progress.lock();
         progress.stored = Some(stamp);

@@ -1,7 +1,8 @@
 //! Expels the members of a group, so that they continue at offsets that a restore or a reset stores (ADR 80).
 //!
 //! A running consumer keeps its position in memory. Once it is expelled, the fence refuses its commits, also those in
-//! transactions. It then gives up its partitions, joins again, and reads the committed offsets.
+//! transactions. It then gives up its partitions, joins again, and reads the committed offsets. The Kafka gateway refuses
+//! the clients that try to commit or keep their old positions without their membership.
 //!
 //! Invariants:
 //! - A group counts as vacated only when the metadata and the fence list no member, so a failover brings none back.

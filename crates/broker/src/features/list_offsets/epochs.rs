@@ -10,7 +10,7 @@ use floe_rpc::PartitionKey;
 
 use super::OffsetLookup;
 use crate::error::{Error, RetryCause, out_of_range};
-use crate::metadata::terms::is_of_namesake;
+use crate::metadata::terms::{is_of_namesake, precedes_complete_restore};
 use crate::partition::Partition;
 
 /// Where a leader epoch ended.
@@ -49,14 +49,23 @@ impl OffsetLookup {
         current: LeaderEpoch,
         asked: LeaderEpoch,
     ) -> Option<EpochEnd> {
-        if is_of_namesake(&self.core.metadata.state(), &key, asked) {
+        let state = self.core.metadata.state();
+        if is_of_namesake(&state, &key, asked) {
             return Some(EpochEnd {
                 epoch: asked,
                 end_offset: partition.log_start_offset(),
             });
         }
 
+        // Downloaded records get a new epoch, which a mirror or a consumer would take for a truncation.
         let end = partition.log().high_watermark();
+        if precedes_complete_restore(&state, &key, asked, current) {
+            return Some(EpochEnd {
+                epoch: asked,
+                end_offset: end,
+            });
+        }
+
         end_of_epoch(&partition.epochs(), current, end, asked)
     }
 

@@ -149,7 +149,7 @@ pub(super) fn local_topic(state: &State, name: &MirrorName, candidate: &Candidat
     let origin = candidate.origin.as_ref();
     if record.is_some_and(|record| record.mirror.as_ref() == Some(name)) {
         LocalTopic::Mirrored(id)
-    } else if origin.is_some_and(|origin| origin.topic_id == id) {
+    } else if origin.is_some_and(|origin| origin.topic_id == state.kafka_ids().kafka_id(id)) {
         LocalTopic::Origin(id)
     } else {
         LocalTopic::Unrelated(id)

@@ -62,6 +62,11 @@ impl Remote {
         })
     }
 
+    /// Whether this node has records to upload, and its last attempt has failed.
+    pub(crate) fn are_uploads_failing(&self) -> bool {
+        self.uploads.outage.failing().is_some() && !self.uploads.is_idle()
+    }
+
     fn interval(&self) -> Duration {
         VISIT_INTERVAL.min(self.core.config.retention_check)
     }

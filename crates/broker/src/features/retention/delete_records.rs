@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use floe_metadata::{ProtectedChange, State, TopicConfig};
 use floe_model::{Level, Offset, TopicId, TopicName};
-use floe_rpc::{PartitionKey, Trim};
+use floe_rpc::PartitionKey;
 
 use super::Retention;
 use crate::error::{Error, out_of_range};
@@ -48,19 +48,6 @@ impl Retention {
             self.schedule.now(partition.group());
         }
         Ok(partition.log_start_offset())
-    }
-
-    /// Moves the log start offsets of several partitions forward, for a native client.
-    ///
-    /// # Errors
-    /// The error of the first partition that failed. The partitions before it have been trimmed.
-    pub(crate) async fn trim(&self, request: Trim) -> Result<(), Error> {
-        self.core.check_serving()?;
-        for (key, offset) in request.parts {
-            self.delete_records(key, Some(offset.max(Offset::ZERO)))
-                .await?;
-        }
-        Ok(())
     }
 
     /// Looks up a topic from which records are to be deleted. Any node can answer, unlike for the deletion itself.

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use floe_access::{Operation, Principal};
 use floe_metadata::{
-    Command, MetadataEffect, NewVersion, SchemaEdit, Schemas, StoredSchema, VersionRecord,
+    Command, MetadataEffect, NewVersion, SchemaEdit, Schemas, State, StoredSchema, VersionRecord,
 };
-use floe_model::schema::{RegistryErrorKind as Kind, RegistryMode, Schema, Subject};
+use floe_model::schema::{RegistryError, RegistryErrorKind as Kind, RegistryMode, Schema, Subject};
 use floe_rpc::{
     CheckedVersions, RegisteredSchema, SchemaChange, SchemaImport, SchemaReply, SchemaVersion,
 };
@@ -111,6 +111,23 @@ fn begin_audit(principal: &Principal, edit: &SchemaEdit) -> AuditedChange {
     }
 }
 
+/// Refuses to delete a schema permanently if the records of a protected topic may need it.
+fn check_unprotected(state: &State, subject: &Subject) -> Result<(), RegistryError> {
+    let mut protected = state.topics().filter(|topic| topic.config.is_protected());
+    let user = protected.find(|it| {
+        it.config
+            .may_use_subject(it.name.as_str(), subject.as_str())
+    });
+
+    match user {
+        Some(topic) => Err(Kind::Forbidden.because(format!(
+            "the topic '{}' is protected, and its records may need this schema; first set deletion.protection=false on it",
+            topic.name
+        ))),
+        None => Ok(()),
+    }
+}
+
 impl Registry {
     /// Authorizes and makes a change. If a concurrent change overtakes it, it is checked and proposed again.
     pub(crate) async fn change(
@@ -171,6 +188,9 @@ impl Registry {
                 is_permanent,
             } => {
                 let numbers = schemas.plan_deletion(&subject, version, is_permanent)?;
+                if is_permanent {
+                    check_unprotected(&self.core.metadata.state(), &subject)?;
+                }
                 let edit = SchemaEdit::Delete {
                     revision: schemas.revision(&subject),
                     subject,

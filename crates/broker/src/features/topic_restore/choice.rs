@@ -295,14 +295,16 @@ fn describe_ambiguity(newest: &BackedUpTopic, earlier: &BackedUpTopic) -> String
     )
 }
 
-/// The older backup with the most records that were deleted before the `source` was written. After a wrong retention,
-/// that is the last one before the change.
+/// The older backup with the most records that the `source` no longer has. After a wrong retention or an accidental
+/// compaction, that is the last one before the change.
 pub(super) async fn earlier_records(
+    core: &Core,
     store: BackupStore<'_>,
     source: &Source,
-) -> Result<Option<EarlierRecords>, BackupError> {
+) -> Result<Option<EarlierRecords>, LoadError> {
     let is_untrimmed = |saved: &GroupBackup| saved.restored_offsets().start.0 == 0;
-    if entries_of(&source.topic, &source.backup).all(is_untrimmed) {
+    let mut may_be_compacted = source.topic.config.requires_keys();
+    if !may_be_compacted && entries_of(&source.topic, &source.backup).all(is_untrimmed) {
         return Ok(None);
     }
 
@@ -322,9 +324,17 @@ pub(super) async fn earlier_records(
         // A backup may lack the partitions that were added later, which come last.
         let pairs =
             entries_of(&source.topic, &older).zip(entries_of(&source.topic, &source.backup));
-        let records: u64 = pairs
+        let mut records: u64 = pairs
             .map(|(older, chosen)| count_before(older, chosen))
             .sum();
+
+        // Compaction leaves the offsets, so only the settings show which backup it has not touched.
+        if may_be_compacted && was_compacted_later(core, source, &older).await {
+            may_be_compacted = false;
+            records = entries_of(&source.topic, &older)
+                .map(GroupBackup::restored_count)
+                .sum();
+        }
         if records > best.as_ref().map_or(0, |it| it.records) {
             best = Some(EarlierRecords {
                 backup_at_ms: stamp.at_ms,
@@ -333,6 +343,27 @@ pub(super) async fn earlier_records(
         }
     }
     Ok(best)
+}
+
+/// Whether the topic's compaction has begun, or has become stricter, between an `older` backup and the `source`.
+async fn was_compacted_later(core: &Core, source: &Source, older: &Backup) -> bool {
+    let snapshot = older.metadata.clone();
+    let decoded = core
+        .env
+        .spawn
+        .blocking(move || State::from_snapshot(&snapshot))
+        .await;
+    let Ok(Ok(state)) = decoded else {
+        return false;
+    };
+
+    let earlier = state.topic(&source.topic.topic_id);
+    earlier.is_some_and(|old| {
+        source
+            .state
+            .earlier_deletion(old, &source.topic)
+            .compacts_sooner
+    })
 }
 
 /// How many of the offsets that `older` restores precede those of `chosen`.

@@ -78,9 +78,11 @@ pub(super) async fn draft(
     }
 
     let live = core.metadata.state();
-    if request.new_name.is_some() {
-        draft.earlier_records = earlier_records(store, source).await?;
-    } else {
+    if request.new_name.is_some() || !source.topic.config.is_covered_by_backups() {
+        draft.earlier_records = Box::pin(earlier_records(core, store, source)).await?;
+        draft.name_earlier_backup();
+    }
+    if request.new_name.is_none() {
         for saved in source.backup.offsets.values() {
             let losses = draft.add_offsets(store, source, saved, &live).await?;
             if kept.is_none() {
@@ -164,7 +166,7 @@ async fn check_partition(
             "{place} was not reported to the backup, so its loss is unknown"
         )),
         None if lost > 0 && !saved.has_content() => Some(format!(
-            "{place} is empty, because none of its records had reached the bucket"
+            "{place} is empty, because this backup has none of its records"
         )),
         None => None,
     });
@@ -229,6 +231,18 @@ impl Draft {
             unreadable: BTreeMap::new(),
             earlier_records: None,
             progress: Progress::default(),
+        }
+    }
+
+    /// A refusal quotes only the first loss, so that must tell the user of a better backup.
+    fn name_earlier_backup(&mut self) {
+        let losses = &mut self.plan.report.losses;
+
+        if let Some((earlier, first)) = self.earlier_records.as_ref().zip(losses.first_mut()) {
+            *first = format!(
+                "an earlier backup has {} more records, which --at {} selects; {first}",
+                earlier.records, earlier.backup_at_ms
+            );
         }
     }
 

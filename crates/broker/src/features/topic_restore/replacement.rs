@@ -5,6 +5,7 @@
 //! Invariants:
 //! - The existing topic is closed only after every other check of the restore has passed.
 //! - Unless the request accepts a loss, the topic is deleted only if it was empty after it had been closed.
+//! - A restored topic is replaced only by a request that names a backup, and another one than that of its own restore.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use floe_metadata::{
 use floe_model::Level;
 use floe_rpc::{ReplacedTopic, RestoreTopicWith, TopicRestore};
 
-use super::TopicRestores;
+use super::plan::Plan;
+use super::{TopicRestores, final_error};
 use crate::error::Error;
 use crate::features::topics::deletion::{close_for_replacement, closing_command};
 use crate::metadata::{METADATA_TIMEOUT, ProposalError};
@@ -47,6 +49,35 @@ impl TopicRestores {
             apply(Arc::make_mut(&mut state), deletion)?;
         }
         Ok(state)
+    }
+
+    /// Refuses a replacement that may repeat the request which has restored the existing topic. Its sender may not know that
+    /// the first attempt has succeeded, and would drop the records that were written since.
+    pub(super) async fn check_not_repeated(&self, request: &RestoreTopicWith) -> Result<(), Error> {
+        let state = self.core.metadata.state();
+        let restores = state.restores();
+        let existing = replaced_in(&state, request).filter(|it| restores.is_restored(&it.topic_id));
+        let Some(existing) = existing else {
+            return Ok(());
+        };
+
+        let mut is_repeated = request.at_ms.is_none() && request.source_id.is_none();
+        let plan = restores.plans().find(|(id, _)| *id == existing.topic_id);
+        if let Some((_, location)) = plan.filter(|_| !is_repeated) {
+            let plan = Plan::read(self.store()?, location)
+                .await
+                .map_err(final_error)?;
+            let source_id = plan.origin.map(|origin| origin.topic_id);
+            let has_same_source = request.source_id.is_none() || request.source_id == source_id;
+            is_repeated = has_same_source && plan.requested_at_ms == request.at_ms;
+        }
+
+        if is_repeated {
+            return Err(Error::invalid_request(
+                "the topic is restored already, and was not changed again; to rewind it, name another backup with --at or --topic-id",
+            ));
+        }
+        Ok(())
     }
 
     /// Proposes the `first` step of a restore, and returns the topic that this has replaced.
@@ -87,6 +118,9 @@ impl TopicRestores {
         existing: &Topic,
         first: RestoreStep,
     ) -> Result<ReplacedTopic, Error> {
+        // Another attempt may have been completed while this one read the backup.
+        Box::pin(self.check_not_repeated(request)).await?;
+
         let core = &*self.core;
         let topic_id = existing.topic_id;
         let purpose = if request.accepts_loss {

@@ -43,6 +43,8 @@ impl TopicRestores {
             return Ok(details);
         }
 
+        Box::pin(self.check_not_repeated(request)).await?;
+
         let source = Box::pin(choice::find(&self.core, store, request)).await?;
         let kept = Box::pin(kept_groups(&self.core, &source, request)).await?;
         let drafted = Box::pin(draft(&self.core, store, &source, request, kept)).await;
@@ -73,7 +75,11 @@ impl TopicRestores {
             .write(&self.core, store)
             .await
             .map_err(final_error)?;
-        let first = RestoreStep::Begin(Box::new(new));
+        let new = Box::new(new);
+        let first = match former_kafka_id(&live, request, &source, &details) {
+            Some(kafka_id) => RestoreStep::BeginWithKafkaId { new, kafka_id },
+            None => RestoreStep::Begin(new),
+        };
         match Box::pin(self.propose_beginning(request, first)).await {
             Ok(None) => Ok(details),
             Ok(replaced) => {
@@ -136,6 +142,13 @@ impl TopicRestores {
         let mut details = TopicRestoreDetails::from(plan.report);
         if let Some(origin) = plan.origin {
             origin.progress.add_to(&mut details);
+            details.source_id = Some(origin.topic_id);
+        }
+
+        // The plan lacks what the deletion has lost, but only a complete topic keeps its id.
+        if state.kafka_ids().kafka_id(topic_id) != topic_id {
+            let partitions = details.restore.partitions.iter();
+            details.lost_at_deletion = partitions.map(|it| (it.partition, 0)).collect();
         }
         Ok(Some(details))
     }
@@ -262,6 +275,20 @@ impl TopicRestores {
             Err(_) => Err(timed_out(WaitTarget::Leaders, WAIT_MAX)),
         }
     }
+}
+
+/// The id that Kafka clients may keep for the topic. With it they also keep their positions, and a mirror its copy, so the
+/// topic must return with every record that they can have read.
+fn former_kafka_id(
+    live: &State,
+    request: &RestoreTopicWith,
+    source: &Source,
+    details: &TopicRestoreDetails,
+) -> Option<TopicId> {
+    let is_in_place = request.new_name.is_none() && details.ancestor.is_none();
+    let keeps_id = is_in_place && details.is_complete() && live.level() >= Level::KAFKA_TOPIC_IDS;
+
+    keeps_id.then(|| source.state.kafka_ids().kafka_id(source.topic.topic_id))
 }
 
 fn details_of(source: &Source, draft: &Draft) -> TopicRestoreDetails {

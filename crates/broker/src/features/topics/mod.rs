@@ -2,6 +2,7 @@
 
 mod alteration;
 mod budgets;
+pub(crate) mod coverage;
 pub(crate) mod creation;
 pub(crate) mod defaults;
 pub(crate) mod deletion;

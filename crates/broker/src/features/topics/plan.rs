@@ -30,7 +30,7 @@ pub enum Intent {
     Check,
 }
 
-pub(super) const REMOTE_STORAGE: &str = "remote.storage.enable";
+pub(crate) const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 impl TopicCatalog {
     /// Refuses `remote.storage.enable=true` if this node has no bucket. Local retention would silently have no effect.

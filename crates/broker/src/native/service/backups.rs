@@ -1,12 +1,13 @@
 //! Authorizes the native requests about backups and restores, and hides the topics that the client may not see.
 
-use floe_access::{Operation, Resource};
-use floe_model::{RequestId, TopicId};
+use floe_access::{Operation, RequiredPermission, Resource};
+use floe_model::{RequestId, TopicId, TopicName};
 use floe_rpc::{
-    BackupSummary, Failure, RemoteStatus, RestoreTopic, RestoreTopicWith, TopicRestore,
-    TopicRestoreDetails,
+    BackupSummary, DeletedTopics, Failure, RemoteStatus, RestoreTopic, RestoreTopicWith,
+    SaveRecords, SavedRecords, TopicRestore, TopicRestoreDetails, UndoOutlook, UndoQuery,
 };
 
+use crate::error::Error;
 use crate::native::authorization::ClientService;
 
 impl ClientService {
@@ -41,6 +42,47 @@ impl ClientService {
         let mut status = Box::pin(broker.remote_status()).await;
         status.topics.retain(|topic| self.sees_topic(&topic.name));
         Ok(status)
+    }
+
+    pub(super) async fn visible_undo_outlook(
+        &self,
+        query: UndoQuery,
+    ) -> Result<UndoOutlook, Failure> {
+        let broker = match &query.topic {
+            Some(topic) => {
+                self.with(Operation::Describe, Resource::Topic(topic.as_str()))
+                    .await?
+            }
+            None => self.with(Operation::Describe, Resource::Cluster).await?,
+        };
+
+        let mut outlook = Box::pin(broker.undo_outlook(query)).await?;
+        outlook.uncovered.retain(|topic| self.sees_topic(topic));
+        outlook
+            .uncovered_by_change
+            .retain(|topic| self.sees_topic(topic));
+        Ok(outlook)
+    }
+
+    /// Whoever may remove the records may have them saved first.
+    pub(super) async fn save_before_removal(
+        &self,
+        request: SaveRecords,
+    ) -> Result<SavedRecords, Failure> {
+        let topic = request.topic.clone().ok_or(Error::InvalidRequest(None))?;
+        let removals = [Operation::Delete, Operation::AlterConfigs]
+            .map(|operation| RequiredPermission::On(operation, Resource::Topic(topic.as_str())));
+
+        let broker = self.with_one(&removals).await?;
+        Ok(Box::pin(broker.save_records(&topic, request)).await?)
+    }
+
+    pub(super) async fn visible_deleted_topics(&self) -> Result<DeletedTopics, Failure> {
+        let is_visible = |name: &TopicName| self.sees_topic(name);
+
+        let mut deleted = DeletedTopics::default();
+        deleted.topics = Box::pin(self.for_all().deleted_topics(&is_visible)).await?;
+        Ok(deleted)
     }
 
     pub(super) async fn claim_bucket(&self) -> Result<(), Failure> {

@@ -458,7 +458,9 @@ async fn a_backup_is_not_complete_if_a_successor_with_more_records_exists_or_was
     assert_eq!(copy.source_id, first.source_id);
     assert_eq!(outcome(&copy), (20, None));
 
+    // Without a time, this would count as a repetition of the first restore.
     let again = request.clone().replace().accept_loss();
+    let again = again.at_ms(first.restore.backup_at_ms);
     assert_eq!(outcome(&preview(again.clone()).await), (20, None));
     let second = Box::pin(again.send_detailed()).await.unwrap();
     assert_eq!(outcome(&second), (20, Some(6)));

@@ -7,6 +7,7 @@ mod reads;
 pub(crate) mod recovery;
 mod rejoining;
 mod restored_offsets;
+mod saves;
 mod stores;
 mod topic_copy;
 mod topic_restore;

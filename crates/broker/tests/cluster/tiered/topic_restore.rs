@@ -217,8 +217,10 @@ async fn a_node_continues_a_half_written_replica_and_a_repeated_command_waits_fo
     cluster.kill_node(NodeId(1)).await;
     cluster.start_node(NodeId(1)).await;
 
-    let repeated = admin_of(&cluster).await.restore_topic("state").send().await;
-    assert_eq!(repeated.unwrap(), report);
+    let request = admin_of(&cluster).await.restore_topic("state");
+    let repeated = Box::pin(request.send_detailed()).await.unwrap();
+    assert_eq!(repeated.restore, report);
+    assert!(repeated.is_complete());
     assert_eq!(table(&cluster, key_in(&report)).await, expected);
     cluster.stop().await;
 }

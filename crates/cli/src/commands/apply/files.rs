@@ -1,7 +1,7 @@
 //! Finds the files that the arguments of `floe apply` name.
 //!
 //! Invariants:
-//! - No file is skipped because of an error, since `--remove-acls` would then remove the ACLs that it lists.
+//! - No file is skipped in silence because of an error, since `--remove-acls` would then remove the ACLs that it lists.
 //! - A file is returned once, however many arguments and links lead to it.
 
 use std::collections::BTreeSet;
@@ -10,9 +10,17 @@ use std::{fs, io};
 
 use floe_process::failure::CommandError;
 
+/// What the arguments name.
+pub(super) struct Found {
+    pub(super) files: Vec<PathBuf>,
+    /// The links in the directories whose targets are missing or out of reach, and may have been directories.
+    pub(super) dangling_links: Vec<PathBuf>,
+}
+
 /// Replaces each directory with the TOML files in it and below it, sorted by name.
-pub(super) fn find(arguments: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> {
+pub(super) fn find(arguments: &[PathBuf]) -> Result<Found, CommandError> {
     let mut files = Vec::new();
+    let mut dangling_links = Vec::new();
 
     for argument in arguments {
         if argument == Path::new("-") || !argument.is_dir() {
@@ -20,7 +28,7 @@ pub(super) fn find(arguments: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> 
             continue;
         }
 
-        let found = below(argument)?;
+        let found = below(argument, &mut dangling_links)?;
         if found.is_empty() {
             return Err(CommandError::usage(format!(
                 "the directory {} has no file whose name ends with .toml",
@@ -32,10 +40,13 @@ pub(super) fn find(arguments: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> 
 
     let mut seen = BTreeSet::new();
     files.retain(|file| seen.insert(identity(file)));
-    Ok(files)
+    Ok(Found {
+        files,
+        dangling_links,
+    })
 }
 
-fn below(root: &Path) -> Result<Vec<PathBuf>, CommandError> {
+fn below(root: &Path, dangling_links: &mut Vec<PathBuf>) -> Result<Vec<PathBuf>, CommandError> {
     let mut files = Vec::new();
     let mut visited = BTreeSet::new();
     let mut pending = vec![root.to_owned()];
@@ -45,6 +56,8 @@ fn below(root: &Path) -> Result<Vec<PathBuf>, CommandError> {
             let extension = path.extension().unwrap_or_default();
             if extension.eq_ignore_ascii_case("toml") {
                 files.push(path);
+            } else if !path.exists() {
+                dangling_links.push(path);
             }
         } else if visited.insert(identity(&path)) {
             let children = children(&path).map_err(|error| {

@@ -77,19 +77,31 @@ pub(crate) struct Resources {
     acls: acls::Acls,
     quotas: Vec<quotas::Quota>,
     warnings: BTreeSet<String>,
+    /// A link among the files that leads nowhere. It may stand for any number of entries.
+    dangling_link: Option<PathBuf>,
 }
 
 impl Resources {
     /// Reads files and directories.
     pub(crate) fn read(paths: &[PathBuf]) -> Result<Self, CommandError> {
         let mut sections = BTreeMap::<String, Vec<Entry>>::new();
-        for path in files::find(paths)? {
+        let found = files::find(paths)?;
+        for path in found.files {
             let text = read_text(&path, FILE_BYTES_MAX)?;
             for (kind, entries) in entry::parse(&path, &text)? {
                 sections.entry(kind).or_default().extend(entries);
             }
         }
-        Self::of(sections)
+
+        let mut resources = Self::of(sections)?;
+        for link in &found.dangling_links {
+            let link = link.display();
+            resources.warnings.insert(format!(
+                "{link} is a link that leads nowhere, so its files are not applied"
+            ));
+        }
+        resources.dangling_link = found.dangling_links.into_iter().next();
+        Ok(resources)
     }
 
     fn of(mut sections: BTreeMap<String, Vec<Entry>>) -> Result<Self, CommandError> {
@@ -103,6 +115,7 @@ impl Resources {
             acls: acls::read(entries("acl"), &mut warnings)?,
             quotas: quotas::read(entries("quota"), &mut warnings)?,
             warnings,
+            dangling_link: None,
         })
     }
 
@@ -170,6 +183,17 @@ async fn connect_to_current_node(args: &ConnectArgs) -> Result<Connection, Comma
 /// Runs `floe apply`.
 pub(crate) async fn run(args: ApplyArgs) -> Result<(), CommandError> {
     let resources = Resources::read(&args.files)?;
+    if let Some(link) = &resources.dangling_link
+        && (args.removals.remove_acls || args.removals.remove_quotas)
+    {
+        let what = format!(
+            "{} is a link that leads nowhere, so the files may be incomplete; nothing was changed",
+            link.display()
+        );
+        return Err(CommandError::usage(what)
+            .next("repair or delete the link, or leave out --remove-acls and --remove-quotas"));
+    }
+
     let connection = connect_to_current_node(&args.connect).await?;
     let mut plan = resources
         .plan(&connection, &args.removals, args.dry_run)
@@ -187,6 +211,9 @@ pub(crate) async fn run(args: ApplyArgs) -> Result<(), CommandError> {
     let losses = plan.losses();
     for loss in &losses {
         say(format_args!("warning: {loss}"));
+    }
+    for undo in plan.changes().filter_map(|change| change.undo.as_ref()) {
+        say(undo.line());
     }
     let lacks_consent = !losses.is_empty() && !args.accept_loss;
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use floe_admin::queues::{DroppedJobs, Removal};
+use floe_admin::topics::UndoRow;
 use floe_client::{AccessFault, Error};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
@@ -47,6 +48,7 @@ pub(super) enum ConsequenceKind {
     LocksOut,
     DeliversRecords,
     DropsJobs,
+    EndsBackups,
     GrantsAccess,
 }
 
@@ -80,6 +82,9 @@ pub(super) struct Change {
     /// Which of a topic's present records the change can lose.
     #[serde(skip)]
     pub(super) removal: Option<Removal>,
+    /// Whether a stricter retention or compaction can be undone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) undo: Option<UndoRow>,
     pub(super) consequences: Vec<Consequence>,
     /// The lines in which a schema differs from the previous version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -106,6 +111,7 @@ impl Change {
             fields: Vec::new(),
             loses: None,
             removal: None,
+            undo: None,
             consequences: Vec::new(),
             schema_diff: Vec::new(),
             unchecked: None,

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_admin::queues::Removal;
-use floe_admin::topics::{TopicChangeEffect, TopicRow};
+use floe_admin::topics::{RemovalKind, TopicChangeEffect, TopicRow, Undo, UndoRow};
 use floe_client::{
     AlterTopicPreview, AlterTopicRequest, CreateTopicRequest, ErrorKind, TopicInfo, TopicName,
     TopicSetting,
@@ -14,11 +14,12 @@ use floe_client::{
 use floe_metadata::{EarlierDeletion, TopicConfig};
 use floe_model::Level;
 use floe_process::failure::CommandError;
+use floe_process::stderr::say;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::entry::{Entry, Origin, Settings};
 use super::export::Section;
-use super::plan::{Action, Change, Plan, REQUESTS_AT_ONCE, Step, outcome};
+use super::plan::{Action, Change, ConsequenceKind, Plan, REQUESTS_AT_ONCE, Step, outcome};
 use super::schemas::Version;
 use crate::commands::topic::settings::canonical;
 use crate::commands::topic::subjects;
@@ -205,8 +206,10 @@ async fn alteration<'a>(
     }
 
     let needs_request = !change.fields.is_empty();
+    let mut promised = None;
     if needs_request {
-        Box::pin(preview(plan, &request, &settings, &mut change)).await?;
+        let is_stricter = Box::pin(preview(plan, &request, &settings, &mut change)).await?;
+        promised = Box::pin(note_undo(connection, &topic.name, is_stricter, &mut change)).await;
     }
     if changes_settings && takes_dead_letters(&own) && topic.config()?.check_dead_letters().is_err()
     {
@@ -234,6 +237,13 @@ async fn alteration<'a>(
 
     // The settings come first, because `min.insync.replicas` can forbid fewer replicas.
     let work = async move {
+        if let Some(promised) = promised
+            && let Some(saved) = promised
+                .save(&connection.working_admin(), &topic.name, Vec::new())
+                .await
+        {
+            say(saved.line());
+        }
         if needs_request {
             outcome(connection, request.send().await)?;
         }
@@ -247,6 +257,32 @@ async fn alteration<'a>(
         Ok(())
     };
     Ok(Some(Step::new(Some(&topic.origin), vec![change], work)))
+}
+
+/// Adds to `change` whether it ends the topic's backups, and whether a stricter cleanup can be undone.
+async fn note_undo(
+    connection: &Connection,
+    topic: &TopicName,
+    is_stricter: bool,
+    change: &mut Change,
+) -> Option<UndoRow> {
+    let settings = change.fields.iter().filter(|it| it.name != "partitions");
+    let edits = settings
+        .map(|it| (it.name.clone(), it.to.clone()))
+        .collect();
+    let undo = Undo::ask(
+        &connection.admin(),
+        Some(topic),
+        &edits,
+        connection.now_ms(),
+    )
+    .await;
+
+    if let Some(warning) = undo.change_warning() {
+        change.add_consequence(ConsequenceKind::EndsBackups, warning);
+    }
+    change.undo = is_stricter.then(|| undo.before(topic, RemovalKind::Settings));
+    change.undo.clone()
 }
 
 /// Returns the request that replaces the `own` settings with the file's, and adds the differences to `change`.
@@ -288,18 +324,19 @@ fn is_set_by_floe(key: &str, own: &Settings) -> bool {
     key == "remote.storage.enable" || (key == "max.message.bytes" && takes_dead_letters(own))
 }
 
-/// Validates a change of a topic that has these `settings`, and notes which records it can lose, now or later.
+/// Validates a change of a topic that has these `settings`, and notes which records it can lose, now or later. Returns
+/// whether its retention or compaction becomes stricter.
 async fn preview(
     plan: &Plan<'_>,
     request: &AlterTopicRequest,
     settings: &[TopicSetting],
     change: &mut Change,
-) -> Result<(), CommandError> {
+) -> Result<bool, CommandError> {
     let error = match Box::pin(request.preview()).await {
         Ok(preview) => {
             change.loses = TopicChangeEffect::new(&change.name, &preview).removes;
             change.removal = removal(present_deletion(&preview));
-            return Ok(());
+            return Ok(preview.affected.is_some());
         }
         Err(error) => error,
     };
@@ -318,7 +355,7 @@ async fn preview(
     }
 
     change.unchecked = Some(error.to_string());
-    Ok(())
+    Ok(change.removal.is_some())
 }
 
 /// The parts of a previewed change that may concern records which the topic already has.

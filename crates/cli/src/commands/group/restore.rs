@@ -128,10 +128,15 @@ async fn find(connection: &Connection, args: &RestoreArgs) -> Result<SavedOffset
             let when = args.at.map_or("", |_| " at or before that time");
             let place = args.topic.as_ref().map(|it| format!(" in topic '{it}'"));
             let place = place.unwrap_or_default();
-            format!(
+            let what = format!(
                 "no backup{when} has offsets of group '{}'{place}",
                 args.group
-            )
+            );
+
+            // A reset would create a consumer group, which then blocks the name of a deleted queue.
+            return Err(CommandError::failed(what)
+                .next(format!("if it was a consumer group, {from_audit_log}"))
+                .also("if it was a queue, create it again with floe queue create, and move it back with floe queue reset"));
         }
         // The cause is the state of the bucket or the cluster, so this is no usage error.
         Err(error) if error.kind() == ErrorKind::InvalidInput => error.to_string(),

@@ -146,6 +146,7 @@ async fn diagnose(args: &DoctorArgs, unconnected: Unconnected) -> Result<Report,
 
     let mut clients = ClientAdvice::ask(&admin, &cluster.nodes, args.stuck_after).await;
     clients.add_topics_without_backup(&admin).await;
+    clients.add_plain_listeners(&admin, &cluster.nodes).await;
     let rollback = RollbackDocument::ask(&admin).await;
 
     let mut gaps = Gaps::of_cluster(&cluster);

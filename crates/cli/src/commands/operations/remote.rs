@@ -1,7 +1,10 @@
 //! `floe remote`: writes and shows the backups of a running cluster, and decides which cluster may delete objects there.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
 use floe_admin::cluster::{RemoteDocument, TopicBackupRow};
+use floe_admin::topics::Undo;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
 use jiff::Timestamp;
@@ -155,6 +158,13 @@ async fn back_up(args: StatusArgs) -> Result<(), CommandError> {
     let backup = written.map_err(|error| explain(&connection, &error))?;
 
     let caveat = caveat(&backup);
+    let coverage = Undo::ask(
+        &connection.admin(),
+        None,
+        &BTreeMap::new(),
+        connection.now_ms(),
+    )
+    .await;
     match args.output.output {
         OutputForm::Json => {
             let mut out = Stdout::new();
@@ -163,6 +173,11 @@ async fn back_up(args: StatusArgs) -> Result<(), CommandError> {
             say_objects_are_unchecked();
         }
         OutputForm::Table => show_backups(vec![backup], OutputForm::Table)?,
+    }
+    if let Some(warning) = coverage.coverage_warning() {
+        say(format_args!(
+            "warning: {warning}; floe doctor lists all such topics, and has the remedy"
+        ));
     }
     connection.note_hidden_topics(args.output.output).await;
 

@@ -109,13 +109,22 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), CommandError> {
         }
     }
 
-    let request = alteration(&connection.working_admin(), &args, &pairs);
+    let admin = connection.working_admin();
+    let saved = match &warning.undo {
+        Some(promised) => promised.save(&admin, &topic, Vec::new()).await,
+        None => None,
+    };
+
+    let request = alteration(&admin, &args, &pairs);
     let info = match request.send().await {
         Ok(info) => info,
         Err(error) => {
             return Err(explain_alter(&connection, &error, &args.topic, args.partitions).await);
         }
     };
+    if let Some(saved) = saved {
+        say(saved.line());
+    }
     show_altered(&connection, &info, &args, &pairs, &warning.impact).await
 }
 

@@ -4,7 +4,7 @@
 
 use clap::Args;
 use floe_admin::queues::TopicsChange;
-use floe_admin::topics::DefaultsChange;
+use floe_admin::topics::{DefaultsChange, Undo};
 use floe_client::{TopicDefault, TopicDefaultEdits};
 use floe_metadata::TopicDefaults;
 use floe_process::failure::CommandError;
@@ -65,6 +65,15 @@ pub(super) async fn run(args: DefaultsArgs) -> Result<(), CommandError> {
         say("no topic loses records through this change");
     }
 
+    let affected = Vec::from_iter(preview.topics.iter().map(|it| it.cleanup.topic.clone()));
+    let undo = Undo::ask(&admin, None, &edits, connection.now_ms()).await;
+    for row in undo.before_defaults(&affected) {
+        say(row.line());
+    }
+    if let Some(warning) = undo.change_warning() {
+        say(format_args!("warning: {warning}"));
+    }
+
     let of_topics = TopicsChange::defaults(edits.clone(), &preview);
     let impact = check::topics(&connection, of_topics, args.dry_run).await;
     if deletes_sooner && !args.dry_run {
@@ -76,6 +85,7 @@ pub(super) async fn run(args: DefaultsArgs) -> Result<(), CommandError> {
     if args.dry_run {
         say("dry run: nothing was changed");
     } else {
+        let unsaved = Box::pin(undo.save_all(&admin, &affected)).await;
         let altered = admin.alter_topic_defaults(&edits).await;
         let defaults = altered.map_err(|error| {
             connection
@@ -83,6 +93,7 @@ pub(super) async fn run(args: DefaultsArgs) -> Result<(), CommandError> {
                 .unknown_if(error.is_outcome_unknown())
         })?;
         change = change.applied(defaults);
+        unsaved.iter().for_each(|row| say(row.line()));
     }
     match form {
         OutputForm::Table => change.defaults.map_or(Ok(()), |all| print(all, form)),

@@ -4,10 +4,13 @@
 //! - All selected partitions are checked before any record is deleted.
 //! - An offset beyond the end of a log is refused instead of rounded, so that a typo cannot empty a partition.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use floe_admin::offsets::{LogPosition, find_group_offsets, find_offsets};
 use floe_admin::queues::TopicsChange;
-use floe_client::{Error, ErrorKind, Offset, PartitionIndex, TopicInfo};
+use floe_admin::topics::{RemovalKind, Undo, UndoRow};
+use floe_client::{Error, ErrorKind, Offset, PartitionIndex, PartitionRange, TopicInfo, TopicName};
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::real_env;
 use floe_process::stderr::say;
@@ -56,11 +59,18 @@ struct StartRow {
     high_watermark: i64,
     /// The most unfinished jobs that queues lose with the records.
     unfinished_jobs: Option<u64>,
+    /// Whether the deletion of all these records can be undone, unless the partition loses none.
+    undo: Option<UndoRow>,
 }
 
 impl StartRow {
     fn is_change(&self) -> bool {
         self.log_start_offset > self.previous_log_start_offset
+    }
+
+    fn range(&self) -> PartitionRange {
+        let offsets = Offset(self.previous_log_start_offset)..Offset(self.log_start_offset);
+        PartitionRange::new(PartitionIndex(self.partition), offsets)
     }
 
     fn cells(&self) -> Vec<String> {
@@ -93,10 +103,9 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), CommandError> {
     refuse_beyond_end(&rows, &connection.here())?;
     Box::pin(count_jobs(&connection, &info, &mut rows, args.dry_run)).await;
 
-    if !args.dry_run && rows.iter().any(StartRow::is_change) {
-        connection
-            .confirm(args.confirm, &format!("delete records of topic '{topic}'"))
-            .await?;
+    let mut saved = None;
+    if rows.iter().any(StartRow::is_change) {
+        saved = Box::pin(confirm_and_save(&connection, &args, &info.name, &mut rows)).await?;
     }
 
     let failures = match args.dry_run {
@@ -114,11 +123,42 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), CommandError> {
             (_, false) => format!("deleted records from {partitions}"),
         });
     }
+    if let Some(saved) = saved.filter(|_| changed > 0) {
+        say(saved.line());
+    }
     if failure.is_none() || changed > 0 {
         let header = ["TOPIC", "PARTITION", "OLD START", "NEW START", "END"];
         Stdout::new().rows(args.output.output, &rows, &header, StartRow::cells)?;
     }
     failure.map_or(Ok(()), Err)
+}
+
+/// Says whether the deletion can be undone, and notes that in the rows. Unless this is a dry run, it then asks for consent,
+/// has the records backed up if the topic is covered, and returns how that went.
+async fn confirm_and_save(
+    connection: &Connection,
+    args: &DeleteRecordsArgs,
+    topic: &TopicName,
+    rows: &mut [StartRow],
+) -> Result<Option<UndoRow>, CommandError> {
+    let admin = connection.working_admin();
+    let undo = Undo::ask(&admin, Some(topic), &BTreeMap::new(), connection.now_ms()).await;
+    let promised = undo.before(topic, RemovalKind::Trim);
+    say(promised.line());
+
+    let mut saved = None;
+    if !args.dry_run {
+        let action = format!("delete records of topic '{topic}'");
+        connection.confirm(args.confirm, &action).await?;
+        saved = promised
+            .save(&admin, topic, rows.iter().map(StartRow::range).collect())
+            .await;
+    }
+
+    for row in rows.iter_mut().filter(|row| row.is_change()) {
+        row.undo = Some(saved.as_ref().unwrap_or(&promised).clone());
+    }
+    Ok(saved)
 }
 
 /// Warns about the unfinished jobs among the records, and adds their numbers to the rows.
@@ -202,6 +242,7 @@ async fn plan(
             log_start_offset: wanted.max(start).0,
             high_watermark: end.0,
             unfinished_jobs: Some(0),
+            undo: None,
         }
     });
     Ok(rows.collect())
@@ -270,6 +311,7 @@ mod tests {
             log_start_offset: 5,
             high_watermark,
             unfinished_jobs: None,
+            undo: None,
         };
         assert!(refuse_beyond_end(&[row(0, 9), row(1, 5)], "").is_ok());
         let refusal = refuse_beyond_end(&[row(0, 9), row(1, 4)], "").unwrap_err();

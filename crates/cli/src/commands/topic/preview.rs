@@ -1,17 +1,17 @@
-//! Reports which records `floe topic alter` makes a topic delete, and what that, its deletion or its replacement does to queues.
+//! Reports which records `floe topic alter` makes a topic delete, whether that can be undone, and what that or its
+//! replacement does to queues.
 //!
 //! Invariant: outside a dry run, the preview never fails, because scripts rely on the change being made.
 
 use std::time::Duration;
 
 use floe_admin::queues::{QueueImpact, Removal, SettingEdits, TopicsChange};
-use floe_admin::topics::TopicChangeEffect;
+use floe_admin::topics::{RemovalKind, TopicChangeEffect, Undo, UndoRow};
 use floe_client::{AlterTopicPreview, AlterTopicRequest, ErrorKind, TopicName};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
-use serde_json::json;
 
-use super::{DeleteArgs, protection};
+use super::protection;
 use crate::arguments::OutputArgs;
 use crate::commands::queue::check;
 use crate::connect::connection::Connection;
@@ -24,6 +24,7 @@ pub(super) const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Warning {
     pub(super) may_delete_sooner: bool,
     pub(super) impact: QueueImpact,
+    pub(super) undo: Option<UndoRow>,
 }
 
 /// Warns about a change that is about to be made.
@@ -38,11 +39,13 @@ pub(super) async fn warn(
         Ok(preview) => {
             let effect = TopicChangeEffect::new(topic.as_str(), &preview);
             say_loss(&effect, "will");
+            let undo = say_undo(connection, topic, &edits, &preview).await;
 
             let change = TopicsChange::alteration(topic, edits, &preview);
             return Warning {
                 may_delete_sooner: effect.removes.is_some(),
                 impact: check::topics(connection, change, false).await,
+                undo,
             };
         }
         Err(error) => error,
@@ -61,6 +64,7 @@ pub(super) async fn warn(
     }
     Warning {
         may_delete_sooner: may_succeed,
+        undo: None,
         impact: QueueImpact {
             queues_unchecked: Some(error.to_string()),
             ..QueueImpact::default()
@@ -76,7 +80,7 @@ pub(super) async fn print(
     preview: &AlterTopicPreview,
     output: OutputArgs,
 ) -> Result<(), CommandError> {
-    let effect = TopicChangeEffect::new(topic.as_str(), preview);
+    let mut effect = TopicChangeEffect::new(topic.as_str(), preview);
     if effect.removes.is_none() {
         say(format_args!(
             "topic '{}' loses no records through this change",
@@ -84,19 +88,12 @@ pub(super) async fn print(
         ));
     }
     say_loss(&effect, "would");
+    effect.undo = say_undo(connection, topic, &edits, preview).await;
 
     let change = TopicsChange::alteration(topic, edits, preview);
     let impact = check::topics(connection, change, true).await;
     say("dry run: nothing was changed");
     output.json_only(&impact.beside(effect))
-}
-
-/// Warns about a deletion that is about to be requested, unless it will have no effect.
-pub(super) async fn warn_of_deletion(connection: &Connection, topic: &TopicName) -> QueueImpact {
-    if !may_be_deleted(connection, topic).await {
-        return QueueImpact::default();
-    }
-    check::topics(connection, TopicsChange::deletion(topic), false).await
 }
 
 /// Warns about a restore that replaces the topic with this name, unless there is none that it could drop.
@@ -111,7 +108,8 @@ pub(super) async fn warn_of_replacement(
     check::replacement(connection, &[topic], Removal::All, is_tentative).await
 }
 
-async fn may_be_deleted(connection: &Connection, topic: &TopicName) -> bool {
+/// Whether a deletion can have an effect, because the topic may exist and is not known to be protected.
+pub(super) async fn may_be_deleted(connection: &Connection, topic: &TopicName) -> bool {
     let admin = connection.client.admin().timeout(WARNING_TIMEOUT);
 
     match admin.describe_topic(topic.as_str()).await {
@@ -120,30 +118,22 @@ async fn may_be_deleted(connection: &Connection, topic: &TopicName) -> bool {
     }
 }
 
-/// Runs `floe topic delete --dry-run`.
-pub(super) async fn print_deletion(
+/// Says whether a change of settings can be undone, and whether it ends the topic's backups.
+async fn say_undo(
     connection: &Connection,
-    args: &DeleteArgs,
-) -> Result<(), CommandError> {
-    let topic = args.topic.as_str();
-    let mut impact = QueueImpact::default();
-    let mut topic_id = None;
-
-    match connection.admin().describe_topic(topic).await {
-        Ok(info) => {
-            protection::refuse_deletion(&info)?;
-            impact = check::topics(connection, TopicsChange::deletion(&info.name), true).await;
-            topic_id = Some(info.topic_id.to_string());
-        }
-        Err(error) if args.if_exists && error.kind() == ErrorKind::NotFound => {
-            say(format_args!("topic '{topic}' does not exist"));
-        }
-        Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
+    topic: &TopicName,
+    edits: &SettingEdits,
+    preview: &AlterTopicPreview,
+) -> Option<UndoRow> {
+    let undo = Undo::ask(&connection.admin(), Some(topic), edits, connection.now_ms()).await;
+    if let Some(warning) = undo.change_warning() {
+        say(format_args!("warning: {warning}"));
     }
 
-    say("dry run: nothing was changed");
-    let outcome = json!({ "name": topic, "deleted": false, "topic_id": topic_id });
-    args.output.json_only(&impact.beside(outcome))
+    preview.affected.as_ref()?;
+    let row = undo.before(topic, RemovalKind::Settings);
+    say(row.line());
+    Some(row)
 }
 
 fn say_loss(effect: &TopicChangeEffect, modal_verb: &str) {

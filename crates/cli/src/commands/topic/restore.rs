@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use floe_admin::queues::QueueImpact;
 use floe_client::{
-    Error, ErrorKind, GroupName, PartitionRestore, RestoreTopicRequest, TopicId,
+    Error, ErrorKind, GroupName, PartitionRestore, RestoreTopicRequest, TopicId, TopicName,
     TopicRestoreDetails,
 };
 use floe_process::failure::CommandError;
@@ -14,9 +14,10 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::preview::warn_of_replacement;
+use super::restore_clients::{outlook, say_restarts};
 use super::restore_history::{earlier_document, history_document, say_alternatives};
-use super::restore_losses::{is_complete, replaced_document, say_lost, say_replaced};
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm, parse_moment};
+use super::restore_losses::{replaced_document, say_lost, say_replaced};
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm, parse_moment, typed};
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::output::Stdout;
 
@@ -65,7 +66,85 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
         topic_name(new_name, &args.connect.server)?;
     }
     let connection = Connection::open(&args.connect).await?;
+    Box::pin(refuse_moving_time(&connection, &name, &args)).await?;
 
+    let mut impact = QueueImpact::default();
+    if args.new_name.is_none() && (args.replace || args.dry_run) {
+        let is_tentative = args.dry_run || !args.accept_loss;
+        impact = Box::pin(warn_of_replacement(&connection, name.clone(), is_tentative)).await;
+    }
+
+    let details = Box::pin(send(request_of(&connection, &args), &args))
+        .await
+        .map_err(|error| explain(&connection, &error, &args))?;
+    impact.dropped_jobs.retain(|_| details.replaced.is_some());
+
+    let keeps_kafka_id = match (&args.new_name, args.dry_run) {
+        (Some(_), _) => false,
+        (None, true) => details.is_complete() && details.ancestor.is_none(),
+        (None, false) => outlook(&connection, &name)
+            .await
+            .is_some_and(|it| it.has_former_kafka_id),
+    };
+
+    let mut out = Stdout::new();
+    match args.output.output {
+        OutputForm::Json => out.json(&impact.beside(document(&args, &details, keeps_kafka_id)))?,
+        OutputForm::Table => {
+            let header = [
+                "PARTITION",
+                "START",
+                "END",
+                "SAVED AT",
+                "LOST UNTIL THEN",
+                "LOST SINCE",
+            ];
+            let rows = details
+                .restore
+                .partitions
+                .iter()
+                .map(|it| cells(&details, it));
+            out.table(&header, rows)?;
+        }
+    }
+    out.flush()?;
+
+    summarize(&args, &details);
+    if args.new_name.is_none() {
+        say_restarts(&details, keeps_kafka_id);
+    }
+    if args.dry_run {
+        check_dry_run(&args, &details)?;
+    }
+    Ok(())
+}
+
+/// A relative time is another one whenever the command is repeated, so the node could not recognize the repetition.
+async fn refuse_moving_time(
+    connection: &Connection,
+    name: &TopicName,
+    args: &RestoreArgs,
+) -> Result<(), CommandError> {
+    let is_relative =
+        typed("--at").is_some_and(|time| time.trim_start_matches('@').starts_with('-'));
+    let Some(at) = args.at.filter(|_| is_relative && args.replace) else {
+        return Ok(());
+    };
+    if !outlook(connection, name)
+        .await
+        .is_some_and(|it| it.is_restored)
+    {
+        return Ok(());
+    }
+
+    Err(CommandError::failed(format!(
+        "topic '{name}' is restored already, and was not changed again"
+    ))
+    .at("an earlier attempt of this command may have completed")
+    .next(format!("to rewind it, pass an absolute time:  --at {at}")))
+}
+
+fn request_of(connection: &Connection, args: &RestoreArgs) -> RestoreTopicRequest {
     let mut request = connection
         .admin_with_default_timeout(DEFAULT_TIMEOUT)
         .restore_topic(&args.topic);
@@ -90,42 +169,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
     if args.no_verify {
         request = request.skip_verification();
     }
-
-    let mut impact = QueueImpact::default();
-    if args.new_name.is_none() && (args.replace || args.dry_run) {
-        let is_tentative = args.dry_run || !args.accept_loss;
-        impact = Box::pin(warn_of_replacement(&connection, name, is_tentative)).await;
-    }
-
-    let details = Box::pin(send(request, &args))
-        .await
-        .map_err(|error| explain(&connection, &error, &args))?;
-    let report = &details.restore;
-    impact.dropped_jobs.retain(|_| details.replaced.is_some());
-
-    let mut out = Stdout::new();
-    match args.output.output {
-        OutputForm::Json => out.json(&impact.beside(document(&args, &details)))?,
-        OutputForm::Table => {
-            let header = [
-                "PARTITION",
-                "START",
-                "END",
-                "SAVED AT",
-                "LOST UNTIL THEN",
-                "LOST SINCE",
-            ];
-            let rows = report.partitions.iter().map(|it| cells(&details, it));
-            out.table(&header, rows)?;
-        }
-    }
-    out.flush()?;
-    summarize(&args, &details);
-
-    if args.dry_run {
-        check_dry_run(&args, &details)?;
-    }
-    Ok(())
+    request
 }
 
 /// Sends the request. If the name is taken, a dry run shows what `--replace` would do.
@@ -219,7 +263,7 @@ fn names(groups: &[GroupName]) -> Vec<&str> {
     groups.iter().map(GroupName::as_str).collect()
 }
 
-fn document(args: &RestoreArgs, details: &TopicRestoreDetails) -> Value {
+fn document(args: &RestoreArgs, details: &TopicRestoreDetails, keeps_kafka_id: bool) -> Value {
     let report = &details.restore;
     let partitions = report.partitions.iter().map(|it| {
         json!({
@@ -249,7 +293,8 @@ fn document(args: &RestoreArgs, details: &TopicRestoreDetails) -> Value {
         "earlier_queues_at_ms": details.earlier_queues_at_ms,
         "skipped_groups": names(&report.skipped_groups),
         "losses": report.losses,
-        "complete": is_complete(details),
+        "complete": details.is_complete(),
+        "keeps_kafka_id": keeps_kafka_id,
         "replaced": details.replaced.as_ref().map(replaced_document),
         "history": Vec::from_iter(details.history.iter().map(history_document)),
         "earlier_records": details.earlier_records.as_ref().map(earlier_document),

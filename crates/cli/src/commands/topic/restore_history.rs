@@ -25,7 +25,7 @@ pub(super) fn say_alternatives(name: &str, details: &TopicRestoreDetails) {
 
     if let Some(earlier) = &details.earlier_records {
         say(format_args!(
-            "an older backup has {} earlier records; to copy that one, pass --at {}",
+            "an older backup has {} earlier records; to use that one, pass --at {}",
             earlier.records,
             time_of(earlier.backup_at_ms)
         ));

@@ -1,30 +1,12 @@
 //! Says which records a topic's restore does not bring back, and which it drops with the topic that it replaces.
-//!
-//! Invariant: a topic is called complete only if every partition is known to be.
 
 use floe_client::{ReplacedTopic, TopicRestoreDetails};
 use floe_process::stderr::say;
 use serde_json::{Value, json};
 
-/// How many offsets of the deleted topic are not restored, or `None` if that is unknown for some partition.
-fn lost_count(details: &TopicRestoreDetails) -> Option<u64> {
-    let mut count: u64 = details.lost_at_deletion.values().sum();
-
-    for partition in &details.restore.partitions {
-        details.lost_at_deletion.get(&partition.partition)?;
-        count += partition.lost_offsets?;
-    }
-    Some(count)
-}
-
-/// Whether the restore brings back every record that was acknowledged before the deletion.
-pub(super) fn is_complete(details: &TopicRestoreDetails) -> bool {
-    lost_count(details) == Some(0) && details.restore.losses.is_empty()
-}
-
 pub(super) fn say_lost(details: &TopicRestoreDetails) {
-    match lost_count(details) {
-        Some(0) if is_complete(details) => {
+    match details.lost_offsets() {
+        Some(0) if details.is_complete() => {
             say("the backup has every record that was acknowledged before the deletion");
         }
         Some(0) => {}

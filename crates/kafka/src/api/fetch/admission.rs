@@ -10,7 +10,7 @@ use floe_broker::api::{
     PartitionRead, Wanted as _,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
-use floe_model::{LeaderEpoch, NodeId, Offset};
+use floe_model::{LeaderEpoch, NodeId, Offset, TopicId};
 
 use super::locality::Locality;
 use super::sessions::{FetchedTopic, PartitionFetch};
@@ -90,7 +90,10 @@ async fn find_keys(
     wanted: &[PartitionFetch],
     locality: &Locality,
 ) -> Vec<Result<PartitionKey, Fault>> {
-    let allowed = allowed_topics(cx, wanted).await;
+    // A topic that appears after this moment must count as unknown, because it has not been authorized.
+    let state = cx.broker().metadata_state();
+    let identify = |kafka_id: &TopicId| state.topic(&state.kafka_ids().topic_id(*kafka_id));
+    let allowed = allowed_topics(cx, wanted, |id| Some(identify(id)?.name.as_str())).await;
 
     let mut topics = BTreeMap::new();
     let mut keys = Vec::with_capacity(wanted.len());
@@ -106,8 +109,9 @@ async fn find_keys(
                     }
                     FetchedTopic::Identified(offsets_topic::ID) => Ok(offsets_topic::ID),
                     FetchedTopic::Named(name) => topic_lookup::by_name(cx, name).await,
-                    FetchedTopic::Identified(id) if cx.broker().has_topic(id) => Ok(*id),
-                    FetchedTopic::Identified(_) => Err(KafkaError::UNKNOWN_TOPIC_ID),
+                    FetchedTopic::Identified(id) => identify(id)
+                        .map(|topic| topic.topic_id)
+                        .ok_or(KafkaError::UNKNOWN_TOPIC_ID),
                 };
                 topics.insert(topic, found);
                 found
@@ -136,7 +140,11 @@ impl ReadableTopics {
     }
 }
 
-async fn allowed_topics(cx: &RequestContext, wanted: &[PartitionFetch]) -> ReadableTopics {
+async fn allowed_topics<'a>(
+    cx: &RequestContext,
+    wanted: &'a [PartitionFetch],
+    name_of: impl Fn(&TopicId) -> Option<&'a str>,
+) -> ReadableTopics {
     let mut readable = ReadableTopics {
         denied: BTreeSet::new(),
         error: KafkaError::NONE,
@@ -145,14 +153,13 @@ async fn allowed_topics(cx: &RequestContext, wanted: &[PartitionFetch]) -> Reada
         return readable;
     }
 
-    let state = cx.broker().metadata_state();
     let topics: BTreeSet<&FetchedTopic> = wanted.iter().map(|one| &one.partition.0).collect();
     let named = topics.into_iter().filter_map(|topic| {
         let name = match topic {
             FetchedTopic::Named(name) => &**name,
             FetchedTopic::Identified(offsets_topic::ID) => offsets_topic::NAME,
             // An unknown topic id needs no authorization, and is reported as unknown.
-            FetchedTopic::Identified(id) => state.topic(id)?.name.as_str(),
+            FetchedTopic::Identified(id) => name_of(id)?,
         };
         Some((topic, name))
     });

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, EndTxnRequest, FindCoordinatorRequest,
-    HeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
-    LeaveGroupMember, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest,
+    ApiVersionsRequest, DeleteGroupsRequest, DescribeGroupsRequest, EndTxnRequest,
+    FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest, JoinGroupRequestProtocol,
+    JoinGroupResponse, LeaveGroupMember, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest,
     OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetDeleteRequest,
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic, OffsetFetchRequest,
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, SyncGroupRequest, SyncGroupRequestAssignment,
@@ -301,6 +301,84 @@ async fn a_manually_assigned_consumer_commits_under_any_ids() {
             ..commit(-1, member_id, 0, "")
         };
         assert_eq!(committed(&mut client, 8, &named).await, KafkaError::NONE);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_that_has_lost_its_membership_commits_nothing_until_it_has_joined_again() {
+    let cluster = Cluster::start(1).await;
+    cluster.make("orders", 1).await;
+    let mut tool = cluster.connect(coordinator(&cluster).await).await;
+    let as_outsider = commit(-1, "", 0, "");
+    while committed(&mut tool, 6, &as_outsider).await != KafkaError::NONE {}
+
+    let mut consumer = cluster.connect(1).await;
+    let unknown = KafkaError::UNKNOWN_MEMBER_ID;
+    let heartbeat = HeartbeatRequest {
+        group_id: GROUP.to_owned(),
+        generation_id: 1,
+        member_id: "expelled".to_owned(),
+        ..HeartbeatRequest::default()
+    };
+    assert_eq!(consumer.call(1, &heartbeat).await.error_code, unknown);
+
+    assert_eq!(committed(&mut consumer, 2, &as_outsider).await, unknown);
+    assert_eq!(
+        committed(&mut tool, 2, &as_outsider).await,
+        KafkaError::NONE
+    );
+    let elsewhere = OffsetCommitRequest {
+        group_id: "audit".to_owned(),
+        ..as_outsider.clone()
+    };
+    assert_ne!(committed(&mut consumer, 2, &elsewhere).await, unknown);
+
+    let member = joined(&mut consumer, 2, &join("")).await;
+    let sync = SyncGroupRequest {
+        group_id: GROUP.to_owned(),
+        generation_id: member.generation_id,
+        member_id: member.member_id.clone(),
+        ..SyncGroupRequest::default()
+    };
+    assert_eq!(consumer.call(1, &sync).await.error_code, KafkaError::NONE);
+    let leave = LeaveGroupRequest {
+        group_id: GROUP.to_owned(),
+        member_id: member.member_id,
+        ..LeaveGroupRequest::default()
+    };
+    assert_eq!(consumer.call(1, &leave).await.error_code, KafkaError::NONE);
+
+    let error = committed(&mut consumer, 2, &as_outsider).await;
+    assert_eq!(error, KafkaError::NONE);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn franz_go_must_give_up_its_partitions_before_it_joins_as_a_new_member() {
+    let cluster = Cluster::start(1).await;
+    cluster.make("orders", 1).await;
+    coordinator(&cluster).await;
+
+    let mut owner = join("");
+    owner.protocols[0].metadata = Bytes::from_static(
+        b"\0\x01\0\0\0\x01\0\x06orders\xff\xff\xff\xff\0\0\0\x01\0\x06orders\0\0\0\x01\0\0\0\0",
+    );
+    for (software, request, expected) in [
+        ("kgo", &owner, KafkaError::ILLEGAL_GENERATION),
+        ("kgo", &join(""), KafkaError::MEMBER_ID_REQUIRED),
+        ("librdkafka", &owner, KafkaError::MEMBER_ID_REQUIRED),
+    ] {
+        let mut client = cluster.connect(1).await;
+        let introduction = ApiVersionsRequest {
+            client_software_name: software.to_owned(),
+            client_software_version: "1".to_owned(),
+            ..ApiVersionsRequest::default()
+        };
+        client.call(4, &introduction).await;
+
+        let response = joined(&mut client, 5, request).await;
+        assert_eq!(response.error_code, expected, "{software}");
     }
     cluster.stop().await;
 }

@@ -94,6 +94,7 @@ async fn a_node_that_has_just_failed_is_listed_only_with_named_topics_and_not_fo
     let java = ApiVersionsRequest {
         client_software_name: "apache-kafka-java".to_owned(),
         client_software_version: "4.4.0".to_owned(),
+        ..Default::default()
     };
     client.lock().await.call(4, &java).await;
     assert_eq!(listed(vec![named]).await, [1, 2]);

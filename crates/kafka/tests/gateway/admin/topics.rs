@@ -404,3 +404,22 @@ async fn every_partition_in_a_list_of_all_topics_has_a_leader_while_topics_are_m
     tokio::join!(making, listing);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_setting_gives_three_replicas_to_a_topic_that_asks_for_two() {
+    let cluster = Cluster::start_with(3, |config| config.raises_two_replicas = true).await;
+    let mut client = cluster.connect(1).await;
+
+    for (name, replication_factor, expected) in [("one", 1, 1), ("two", 2, 3)] {
+        let topic = CreatableTopic {
+            replication_factor,
+            ..creatable(name, 1)
+        };
+        let created = create(&mut client, vec![topic], false).await.remove(0);
+        assert_eq!(created.replication_factor, expected);
+
+        let replicas = &describe(&mut client, name).await.partitions[0].replica_nodes;
+        assert_eq!(i16::try_from(replicas.len()), Ok(expected));
+    }
+    cluster.stop().await;
+}

@@ -92,3 +92,22 @@ async fn whatever_is_selected_is_copied_or_named_and_a_hopeless_promotion_never_
     assert_eq!(new.cutover().await, 0);
     old.stop(new).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_check_names_the_topics_with_two_replicas() {
+    let (old, new) = tokio::join!(Box::pin(Site::start(3)), Box::pin(Site::start(1)));
+    new.point_at(&old);
+    for (topic, replicas) in [("pair", 2), ("triple", 3)] {
+        let request = old.admin().create_topic(topic).partitions(1);
+        request.replication(replicas).send().await.unwrap();
+    }
+
+    let all = ["*".to_owned()];
+    eventually("the warning", async || {
+        let report = new.admin().check_source(&name(), &all, &all).await.unwrap();
+        let mut warnings = report.problems.iter().filter(|it| !it.is_blocking);
+        warnings.any(|it| it.text.contains("two at the source: pair;"))
+    })
+    .await;
+    old.stop(new).await;
+}

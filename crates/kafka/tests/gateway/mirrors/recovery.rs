@@ -141,3 +141,27 @@ async fn after_a_restore_a_topic_that_the_backup_lacks_is_copied_from_its_start(
     assert_eq!(new.read().await, old.read().await);
     old.stop(new).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_continues_after_its_source_has_restored_a_compacted_topic() {
+    let (mut old, new) = Site::pair(1, &[("cleanup.policy", "compact")]).await;
+    std::fs::create_dir(old.nodes.data_dir(NodeId(1)).with_file_name("bucket")).unwrap();
+    old.kill(1).await;
+    old.restart(1).await;
+    new.point_at(&old);
+
+    old.write(&["a", "b"]).await;
+    new.add(Vec::new()).await.unwrap();
+    new.reaches_offset(2).await;
+
+    old.admin().delete_topic(TOPIC).await.unwrap();
+    new.reaches("the deletion", |it| it.fault.is_some()).await;
+    Box::pin(old.admin().restore_topic(TOPIC).send())
+        .await
+        .unwrap();
+
+    old.write(&["c"]).await;
+    new.reaches_offset(3).await;
+    assert_eq!(new.read().await, old.read().await);
+    old.stop(new).await;
+}

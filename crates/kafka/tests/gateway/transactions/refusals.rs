@@ -21,6 +21,7 @@ async fn transaction_version(client: &mut Client) -> (Option<i16>, i64) {
     let request = ApiVersionsRequest {
         client_software_name: "test".to_owned(),
         client_software_version: "1".to_owned(),
+        ..Default::default()
     };
     let response = client.call(4, &request).await;
     let mut features = response.finalized_features.iter();
@@ -248,6 +249,7 @@ async fn a_java_commit_that_overtakes_its_records_is_retried_once() {
     let java = ApiVersionsRequest {
         client_software_name: "apache-kafka-java".to_owned(),
         client_software_version: "4.3.1".to_owned(),
+        ..Default::default()
     };
     client.call(4, &java).await;
     let retry = KafkaError::CONCURRENT_TRANSACTIONS;

@@ -145,6 +145,44 @@ fn a_disaster_recovery_drops_a_running_restore() {
 }
 
 #[test]
+fn a_kafka_id_lasts_as_long_as_its_topic_or_the_restore_of_it() {
+    let with_id = || RestoreStep::BeginWithKafkaId {
+        new: Box::new(new_restore()),
+        kafka_id: topic_id(1),
+    };
+    let mut state = after_deletion();
+    assert!(step(&mut state, with_id()).is_err());
+    let level = Level::KAFKA_TOPIC_IDS;
+    apply(&mut state, Command::RaiseLevel { level, at_ms: 2 }).unwrap();
+
+    step(&mut state, with_id()).unwrap();
+    assert_eq!(state.kafka_ids().topic_id(topic_id(1)), topic_id(2));
+
+    let mut failed = state.clone();
+    step(&mut failed, RestoreStep::Fail("no bucket".to_owned())).unwrap();
+    assert!(failed.kafka_ids().is_empty());
+
+    let mut survivor = state.clone();
+    survivor.skip_lost_ids();
+    assert!(survivor.kafka_ids().is_empty());
+
+    for next in needed_steps() {
+        step(&mut state, next).unwrap();
+    }
+    state.skip_lost_ids();
+    assert_eq!(state.kafka_ids().kafka_id(topic_id(2)), topic_id(1));
+    assert_eq!(state.kafka_ids().returns(), 1);
+
+    let deletion = Command::DeleteTopic {
+        topic_id: topic_id(2),
+        at_ms: 30,
+    };
+    apply(&mut state, deletion).unwrap();
+    assert!(state.kafka_ids().is_empty());
+    assert_eq!(state.kafka_ids().topic_id(topic_id(1)), topic_id(1));
+}
+
+#[test]
 fn a_check_of_unreadable_offsets_clears_nothing_that_was_marked_meanwhile() {
     let mut state = after_deletion();
     let group = RaftGroupId(7);

@@ -59,7 +59,7 @@ fn a_named_listener_is_merged_from_all_layers() {
     );
     assert_eq!(source(&settings, listener.tls), "command line");
     assert_eq!(source(&settings, listener.authentication), "default");
-    assert_eq!(settings.iter().count(), KEYS.len() + 6);
+    assert_eq!(settings.iter().count(), KEYS.len() + 7);
     let refused = with("[listeners.out]\nport = 1\n", &[], &[]).unwrap_err();
     let text = refused.message().unwrap();
     assert!(

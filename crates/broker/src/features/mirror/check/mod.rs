@@ -38,6 +38,23 @@ pub(super) struct Examination {
     ends: Vec<(SourcePartition, Offset)>,
 }
 
+/// Names the topics with two replicas, which fail over in Kafka but not in Floe (ADR 116).
+fn examine_replication(layout: &Layout, candidates: &[Candidate]) -> Option<SourceProblem> {
+    let mut names = Vec::from_iter(candidates.iter().map(|candidate| &candidate.name));
+    names.retain(|name| {
+        layout
+            .topics
+            .get(*name)
+            .is_some_and(|it| it.replicas_min == 2)
+    });
+
+    let text = format!(
+        "two replicas tolerate no failure in Floe, and these topics have two at the source: {}; their copies get the default replication factor, and topics.raise_two_replicas gives that to the topics that applications create",
+        listed(&names)
+    );
+    (!names.is_empty()).then(|| problem("topic", false, text))
+}
+
 impl Mirroring {
     pub(crate) async fn check(
         &self,
@@ -64,6 +81,9 @@ impl Mirroring {
         report
             .problems
             .extend(examine_names(&state, &name, &candidates));
+        report
+            .problems
+            .extend(examine_replication(&layout, &candidates));
         let obstacles = Box::pin(self.examine_copies(&state, &name, &report.topics)).await;
         report.problems.extend(obstacles);
         Box::pin(self.examine_acls(&link, &state, &layout, &found.groups, &mut report)).await;
