@@ -139,6 +139,9 @@ class JavaScript(AppsTest):
     def test_floe_js_on_a_bad_network(self) -> None:
         self.check_tests("network.test.js")
 
+    def test_tracks_on_a_bad_network(self) -> None:
+        self.check_tests("track.test.js")
+
     def test_typescript_accepts_right_calls_and_rejects_wrong_ones(self) -> None:
         options = ["--strict", "--noEmit", "--module", "nodenext", "--target", "es2022"]
         self.assertEqual(run(self.project / "node_modules/.bin/tsc", *options, self.project / "usage.ts"), "")

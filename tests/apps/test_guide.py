@@ -5,6 +5,7 @@
 import atexit
 import contextlib
 import os
+import re
 import signal
 import subprocess
 import tempfile
@@ -128,6 +129,9 @@ class Guide(unittest.TestCase):
             courier.get_by_text("Your arrival is reported").wait_for()
             customer.get_by_text("60.174, 24.97").wait_for()
             customer.get_by_text("live").wait_for()
+
+            courier.close()
+            customer.get_by_text(re.compile(r"60.174, 24.97, [3-9] s ago")).wait_for()
 
     def check_history(self, post: list[str]) -> None:
         self.use_downloaded_packages()

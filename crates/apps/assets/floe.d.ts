@@ -22,6 +22,7 @@ export interface FetchOptions {
   body?: string;
   signal: AbortSignal;
   credentials: "omit";
+  cache?: "no-store";
 }
 
 /** The parts of a `Response` that floe.js uses. */
@@ -49,9 +50,16 @@ export interface Floe {
   sendLatest(topic: string, key: string, value: Value): Promise<Written>;
   /** Retries until the record is written. All its copies have the `id`, which is random by default, in the header `floe.app.id`. */
   sendEvent(topic: string, key: string | null, value: Value, options?: { id?: string }): Promise<Written>;
+  /**
+   * Writes a sample, and retries until it is written. The newest sample goes first, and waits for no earlier one.
+   * A topic keeps 3,600 unwritten samples in memory. Null deletes the key, as `sendLatest` does.
+   */
+  track(topic: string, key: string, value: Value): Promise<Written>;
+  /** How long ago a sample was taken, or another record was written. It uses the server's clock, because the device's can be wrong. */
+  ageMs(record: Pick<FloeRecord, "timestamp_ms" | "taken_ms">): number;
   /** Returns the newest record of a key, or null if it has no value. */
   get(topic: string, key: string): Promise<FloeRecord | null>;
-  /** Reports a key's current record, and then its changes. Returns a function that ends the watch. */
+  /** Reports a key's current record, and then its changes, without outdated or repeated samples. Returns a function that ends the watch. */
   watch(topic: string, key: string, onRecord: (record: FloeRecord) => void, options?: WatchOptions): () => void;
   /** Watches all keys with a prefix, on a connection of its own. */
   watchPrefix(topic: string, prefix: string, onRecord: (record: FloeRecord) => void, options?: PrefixOptions): () => void;
@@ -85,6 +93,11 @@ export interface TopicKey {
 
 export interface FloeRecord extends TopicKey, Written {
   timestamp_ms: number;
+  /** A sample has these three. The sender is random for each client and topic, and numbers its samples in ascending order. */
+  sender?: string;
+  sequence?: number;
+  /** When the sample was taken, by the server's clock. */
+  taken_ms?: number;
   /** Null if the value is not UTF-8. Its bytes are then in `value_hex`. */
   value: string | null;
   value_hex?: string;
@@ -95,7 +108,7 @@ export interface FloeRecord extends TopicKey, Written {
 
 export class FloeError extends Error {
   private constructor();
-  /** A code of the server, or `network`, `bad_response`, `token_unavailable`, `queue_full`, `timed_out` or `closed`. */
+  /** A code of the server, or `network`, `bad_response`, `token_unavailable`, `queue_full`, `timed_out`, `closed` or `server_outdated`. */
   readonly code: string;
   /** The HTTP status, if there was one. */
   readonly status?: number;

@@ -1,9 +1,11 @@
 // The client of Floe's app server, for browsers and Node.js. floe.d.ts documents the interface.
 //
 // Invariants:
-// - A topic has one post in flight, so records are written in the order of the calls.
+// - A topic has one post of records in flight, so they are written in the order of the calls.
 // - `send` repeats a post only if the server has confirmed that it wrote nothing.
-// - A key gets no other value while a lost post for that key can still be written.
+// - A key gets no other record while a lost post for that key can still be written. Samples do not wait, and are repeated instead.
+// - Once its lost posts have expired, a key has the value of the client's last call, whether that was a sample or a record.
+// - A watcher never receives an older sample of a key after a newer one.
 // - The status is `live` only while each watch has its current records, and the server's pings arrive on time.
 // - A call never uses a token that was requested after `close`, unless the call was made after it too.
 // - A record never uses the token of another user than the one at its call.
@@ -25,6 +27,8 @@ const DELIVERY_MS = 10_000;
 const DELIVERY_MARGIN_MS = 2000;
 /** A bad clock drifts by less than 100 ms in this time. */
 const CLOCK_AGE_MAX_MS = 300_000;
+/** If the wall clock gains this much on `performance.now()`, the device has slept, or its clock was set. */
+const SLEEP_MIN_MS = 1000;
 /** A first token that arrives this soon after `close` still serves the pending sends, because nobody logs in that quickly. */
 const CLOSE_GRACE_MS = 1000;
 const RETRY_MS = 1000;
@@ -34,6 +38,23 @@ const KEY_BYTES_MAX = 1024;
 const BATCH_RECORDS_MAX = 100;
 /** A character has at most three bytes, so a batch stays within the default request size. */
 const BATCH_CHARACTERS_MAX = 20_000;
+/** The unwritten samples of one topic. This is an hour of one position per second. */
+const QUEUED_SAMPLES_MAX = 3600;
+const QUEUED_SAMPLE_CHARACTERS_MAX = 1_000_000;
+/** The least time between two posts of samples, which leaves half of a user's default rate to other requests. */
+const TRACK_INTERVAL_MS = 100;
+/** With these, a page still has two of its six HTTP/1.1 connections beside its stream. */
+const TRACK_POSTS_MAX = 3;
+/** A post that has had no response for this long no longer delays newer samples. */
+const OVERTAKE_AFTER_MS = 500;
+/** After this long without a response, a key's newest sample is posted again. It is half of the 3 seconds that a recovery may take. */
+const REPOST_AFTER_MS = 1500;
+const TRACK_RETRY_MS = 250;
+/** The older samples in a post are halved down to this number while the network is too slow for them. */
+const BACKLOG_SAMPLES_MIN = 5;
+/** What one watch remembers of the samples that it has delivered. This is enough for about 50,000 keys with positions. */
+const REMEMBERED_CHARACTERS_MAX = 20_000_000;
+const REMEMBERED_OVERHEAD_CHARACTERS = 200;
 /** The refusals that a newer token may avoid. */
 const TOKEN_CODES = ["token_expired", "token_invalid", "denied"];
 /** The refusals that a single record can cause. */
@@ -58,18 +79,33 @@ export function connect({ token, url, onStatus, pauseWhenHidden = true, fetch = 
   const outboxes = new Map();
   let session = new Session(server, token);
 
+  function outboxOf(topic) {
+    if (!outboxes.has(topic)) outboxes.set(topic, new Outbox(topic, server));
+    return outboxes.get(topic);
+  }
+
   async function send(kind, topic, key, value, id) {
     if (kind === "latest" && key === null) throw new TypeError("sendLatest needs a key");
     const json = encodeRecord(key, value, id);
 
-    if (!outboxes.has(topic)) outboxes.set(topic, new Outbox(topic));
-    return outboxes.get(topic).add({ kind, session, login: session.login, key, json });
+    return outboxOf(topic).add({ kind, session, login: session.login, key, json });
+  }
+
+  async function track(topic, key, value) {
+    if (typeof key !== "string") throw new TypeError("track needs a key");
+    // A watcher cannot place a deletion among the samples, so it must follow all of them in the log.
+    if (value === null) return send("latest", topic, key, value);
+
+    const json = encodeRecord(key, value);
+    return outboxOf(topic).tracker.add({ session, login: session.login, key, json });
   }
 
   return {
     send: (topic, key, value) => send("once", topic, key, value),
     sendLatest: (topic, key, value) => send("latest", topic, key, value),
     sendEvent: (topic, key, value, options) => send("event", topic, key, value, options?.id ?? randomId()),
+    track,
+    ageMs: (record) => Math.max(0, Math.round(server.nowMs() - (record.taken_ms ?? record.timestamp_ms))),
     get: (topic, key) => session.get(topic, key),
     watch: (topic, key, onRecord, options) => watches.add(session, "key", { ...options, topic, key, onRecord }),
     watchPrefix: (topic, key, onRecord, options) => watches.add(session, "prefix", { ...options, topic, key, onRecord }),
@@ -118,6 +154,22 @@ function refuseOpaque(_, part) {
   return part;
 }
 
+/** A moment by both clocks of the device: one can stand still during sleep, and the other can be set. */
+class Instant {
+  #steadyMs = performance.now();
+  #wallMs = Date.now();
+
+  /** The time since this moment that only the wall clock has counted. */
+  get sleptMs() {
+    const gainedMs = Date.now() - this.#wallMs - (performance.now() - this.#steadyMs);
+    return gainedMs >= SLEEP_MIN_MS ? gainedMs : 0;
+  }
+
+  get elapsedMs() {
+    return performance.now() - this.#steadyMs + this.sleptMs;
+  }
+}
+
 /** The way to the app servers, and what their responses have revealed about their time. */
 class Server {
   #root;
@@ -126,10 +178,25 @@ class Server {
   #clockOffsetMs;
   #clockCheckedAtMs = -Infinity;
   #roundTripMs = 0;
+  /** The server's `timeMs` at an `instant`. Unlike the lower bound, it is not moved by a slow response. */
+  #estimate;
 
   constructor(root, fetch) {
     this.#root = root;
     this.#fetch = fetch;
+  }
+
+  /** The server's time, or the device's until a server has responded. */
+  nowMs() {
+    return this.#estimate ? this.#estimate.timeMs + this.#estimate.instant.elapsedMs : Date.now();
+  }
+
+  /** Keeps the estimate if a response with `timeMs` is consistent with it. */
+  #correctEstimate(timeMs) {
+    const estimatedMs = this.nowMs();
+    const isConsistent = this.#estimate && estimatedMs >= timeMs && estimatedMs <= timeMs + this.#roundTripMs + 1;
+
+    this.#estimate = { timeMs: isConsistent ? estimatedMs : timeMs, instant: new Instant() };
   }
 
   async fetch(path, options) {
@@ -146,6 +213,7 @@ class Server {
         this.#clockCheckedAtMs = performance.now();
         this.#clockOffsetMs = timeMs - this.#clockCheckedAtMs;
         this.#roundTripMs = this.#clockCheckedAtMs - startedAtMs;
+        this.#correctEstimate(timeMs);
       } else if (!response || response.status >= 500) {
         this.#clockCheckedAtMs = -Infinity;
       }
@@ -156,8 +224,10 @@ class Server {
   async exchange(path, options = {}) {
     const request = new AbortController();
     const timer = setTimeout(() => request.abort(new Error("no response")), REQUEST_TIMEOUT_MS);
+    options.signal?.addEventListener("abort", () => request.abort(new Error("no response")));
 
     try {
+      if (options.signal?.aborted) throw new Error("no response");
       const response = await this.fetch(path, { ...options, signal: request.signal });
       return { response, answer: await response.json().catch(() => null) };
     } catch (cause) {
@@ -167,13 +237,13 @@ class Server {
     }
   }
 
-  /** Sends `post.body`, and sets `post.harmlessAtMs` to the time after which it can no longer be written. */
+  /** Sends `post.body` unless `post.signal` ends it, and sets `post.harmlessAtMs` to the time after which it can no longer be written. */
   async post(path, headers, post) {
     // After a failure, a request without effect goes first, so that an outage leaves only one post in doubt.
     const isUnsure = performance.now() - this.#clockCheckedAtMs > CLOCK_AGE_MAX_MS || globalThis.navigator?.onLine === false;
-    if (isUnsure) await this.#checkClock();
+    if (isUnsure || this.#estimate?.instant.sleptMs) await this.#checkClock(post.signal);
 
-    const options = { method: "POST", body: post.body, headers: { ...headers, "Content-Type": "application/json" } };
+    const options = { method: "POST", body: post.body, signal: post.signal, headers: { ...headers, "Content-Type": "application/json" } };
     if (this.#clockOffsetMs !== undefined) {
       const arrivesByMs = performance.now() + Math.min(Math.max(2 * this.#roundTripMs, TRANSIT_MIN_MS), TRANSIT_MAX_MS);
       options.headers["Deadline-Ms"] = String(Math.floor(arrivesByMs + this.#clockOffsetMs));
@@ -182,13 +252,15 @@ class Server {
     return this.exchange(path, options);
   }
 
-  async #checkClock() {
-    const { response, answer } = await this.exchange("time");
+  async #checkClock(signal) {
+    // Chromium's cache would make this request wait for an equal one that hangs.
+    const { response, answer } = await this.exchange("time", { signal, cache: "no-store" });
     if (response.headers.get(TIME_HEADER)) return;
     if (response.status >= 500) throw errorOf(response, answer);
 
     // This server knows no deadlines.
     this.#clockOffsetMs = undefined;
+    this.#estimate = undefined;
     this.#clockCheckedAtMs = performance.now();
   }
 }
@@ -326,6 +398,22 @@ function closedError() {
   return new FloeError("closed", "the client was closed before the call had succeeded");
 }
 
+/** The error of a record that the response to its post does not report as written. */
+function errorOfResult({ code = "bad_response", error }, status) {
+  return new FloeError(code, error, { status: 503, retriable: true, mayBeWritten: status !== "refused" });
+}
+
+/** The error with which a repeated record or a sample is given up, or null if it is worth another attempt. */
+function finalError({ session, mayBeWritten }, error) {
+  const lacksToken = error.code.startsWith("token_") && (!session.canRenew || session.isLoggedOut);
+  // A proxy refuses a large post without a code.
+  const isRefused = RECORD_CODES.includes(error.code) || error.status === 413 || lacksToken;
+  if (!isRefused && !["closed", "server_outdated"].includes(error.code) && !session.ended.aborted) return null;
+
+  const { code, message, status } = session.ended.aborted ? closedError() : error;
+  return new FloeError(code, message, { status, mayBeWritten, cause: error });
+}
+
 /** The unsent records of one topic. Those that accumulate during a post form the next one. */
 class Outbox {
   #path;
@@ -335,13 +423,41 @@ class Outbox {
   #doubts = new Map();
   /** The records of the current batch that will be sent again. */
   #repeats = [];
+  /** For each key, the number of calls that have no outcome yet. */
+  #openCalls = new Map();
 
-  constructor(topic) {
+  constructor(topic, server) {
     this.#path = `topics/${encodeURIComponent(topic)}/records`;
+    this.tracker = new Tracker(topic, server, (key) => this.#mayStillWrite(key));
   }
 
   /** A record's `kind` is "once", "latest" or "event". */
   add(record) {
+    const { key } = record;
+    const { sequence } = this.tracker;
+    record.precedingSequence = sequence;
+    const outcome = this.#enqueue(record);
+
+    const settle = (mayBeWritten) => {
+      if (mayBeWritten) this.tracker.supersede(key, sequence);
+      this.#countCalls(key, -1);
+    };
+    this.#countCalls(key, 1);
+    outcome.then(() => settle(true), (error) => settle(error.mayBeWritten));
+    return outcome;
+  }
+
+  #countCalls(key, change) {
+    const count = (this.#openCalls.get(key) ?? 0) + change;
+    if (count > 0) this.#openCalls.set(key, count);
+    else this.#openCalls.delete(key);
+  }
+
+  #mayStillWrite(key) {
+    return this.#openCalls.has(key) || this.#doubts.get(key)?.harmlessAtMs > performance.now();
+  }
+
+  #enqueue(record) {
     const replaced = this.#replaceWaiting(record);
     if (replaced) return replaced.outcome;
 
@@ -360,11 +476,12 @@ class Outbox {
   }
 
   /** Gives a newer value to the record that waits with an older one, and returns that record. */
-  #replaceWaiting({ kind, login, key, json }) {
+  #replaceWaiting({ kind, login, key, json, precedingSequence }) {
     const last = kind === "latest" && this.#queue.filter((record) => record.key === key).pop();
     if (last?.kind !== "latest" || last.login !== login) return null;
 
     last.json = json;
+    last.precedingSequence = precedingSequence;
     return last;
   }
 
@@ -374,7 +491,16 @@ class Outbox {
 
     while (this.#queue.length > 0) {
       const count = this.#batchLength();
-      const heldMs = this.#timeInDoubtMs(this.#queue.slice(0, count));
+      const batch = this.#queue.slice(0, count);
+      if (batch.some((record) => this.tracker.isWritingBefore(record))) {
+        await sleep(TRACK_INTERVAL_MS);
+        this.#queue = this.#queue.filter((record) => !rejectIfOverdue(record));
+        continue;
+      }
+
+      // A newer sample can end this wait at any time.
+      const followsLostSample = batch.some((record) => this.tracker.isInDoubtBefore(record));
+      const heldMs = followsLostSample ? TRACK_INTERVAL_MS : this.#timeInDoubtMs(batch);
       if (heldMs > 0) {
         await sleep(heldMs);
         for (const record of this.#queue) record.deadlineMs += heldMs;
@@ -441,11 +567,11 @@ class Outbox {
     const deadlineMs = batch.find((record) => record.kind === "once")?.deadlineMs ?? 0;
 
     try {
-      const { records: results, code = "bad_response", error } = await batch[0].session.call(this.#path, post, deadlineMs, renewedCodes);
+      const answer = await batch[0].session.call(this.#path, post, deadlineMs, renewedCodes);
       batch.forEach((record, index) => {
-        const { status, partition, offset } = results?.[index] ?? {};
+        const { status, partition, offset } = answer.records?.[index] ?? {};
         if (status === "written") record.resolve({ partition, offset });
-        else this.#fail(record, post, new FloeError(code, error, { status: 503, retriable: true, mayBeWritten: status !== "refused" }));
+        else this.#fail(record, post, errorOfResult(answer, status));
       });
     } catch (error) {
       const mayHaveCulprit = batch.length > 1 && RECORD_CODES.includes(error.code);
@@ -463,7 +589,7 @@ class Outbox {
   }
 
   #fail(record, { harmlessAtMs }, error) {
-    const { kind, session, key, json } = record;
+    const { kind, key, json } = record;
     record.mayBeWritten ||= error.mayBeWritten;
 
     if (error.mayBeWritten && harmlessAtMs && key !== null) {
@@ -474,13 +600,8 @@ class Outbox {
     }
     if (kind === "once") return record.reject(error);
 
-    const lacksToken = error.code.startsWith("token_") && (!session.canRenew || session.isLoggedOut);
-    // A proxy refuses a large post without a code.
-    const isRefused = RECORD_CODES.includes(error.code) || error.status === 413 || lacksToken;
-    if (isRefused || error.code === "closed" || session.ended.aborted) {
-      const { code, message, status } = session.ended.aborted ? closedError() : error;
-      return record.reject(new FloeError(code, message, { status, mayBeWritten: record.mayBeWritten, cause: error }));
-    }
+    const final = finalError(record, error);
+    if (final) return record.reject(final);
 
     if (error.code !== record.lastCode) console.warn(`floe.js will repeat a record: ${error.message}`);
     record.lastCode = error.code;
@@ -494,8 +615,387 @@ function rejectIfOverdue({ kind, deadlineMs, reject }) {
   return isOverdue;
 }
 
-function backoffMs(firstMs, failures) {
-  return Math.min(firstMs * 2 ** failures, RETRY_MAX_MS) * (1 - Math.random() / 2);
+function backoffMs(firstMs, failures, maxMs = RETRY_MAX_MS) {
+  return Math.min(firstMs * 2 ** failures, maxMs) * (1 - Math.random() / 2);
+}
+
+/** The samples of one key, until the newest is certain to be the last of them in the log. */
+class Track {
+  /** The unwritten samples, oldest first. */
+  waiting = [];
+  /** The newest written sample. */
+  written = null;
+  /** Whether no other post can have followed `written`. */
+  isLast = false;
+  /** A record that was sent after the samples up to this one has replaced them. */
+  supersededSequence = 0;
+  postsInFlight = 0;
+  lastPost = null;
+  /** When the last lost post expires. */
+  harmlessAtMs = 0;
+
+  constructor(key) {
+    this.key = key;
+  }
+
+  get newest() {
+    const last = this.waiting.at(-1);
+    return last?.sequence > (this.written?.sequence ?? 0) ? last : this.written;
+  }
+
+  /** Whether none of the posts so far can still be written. */
+  get isQuiet() {
+    return this.postsInFlight === 0 && this.harmlessAtMs <= performance.now();
+  }
+
+  get hasWork() {
+    if (this.waiting.length > 0) return true;
+    if (!this.written || this.isLast) return false;
+
+    const { sequence, session, login } = this.written;
+    return sequence > this.supersededSequence && !session.ended.aborted && login === session.login;
+  }
+}
+
+/**
+ * Writes the samples of one topic. A post has the oldest unwritten samples, and ends with the newest sample of their keys, even if that is
+ * already written. Posts overtake each other, so a key's last post is one that began when no other could still be written.
+ */
+class Tracker {
+  /** The number of the newest sample. */
+  sequence = 0;
+  #sender = randomId().slice(0, 16);
+  #path;
+  #server;
+  /** Tells whether a record that is no sample may still be written to a key. */
+  #hasOpenRecord;
+  #tracks = new Map();
+  /** The unwritten samples of all keys, oldest first, and their size. */
+  #waiting = new Set();
+  #characters = 0;
+  #lastTakenMs = 0;
+  /** The posts in flight, oldest first. */
+  #posts = [];
+  #lastPost = null;
+  #nextPostAtMs = 0;
+  #backlogMax = BATCH_RECORDS_MAX;
+  #failures = 0;
+  #lastCode;
+  #timer;
+
+  constructor(topic, server, hasOpenRecord) {
+    this.#path = `topics/${encodeURIComponent(topic)}/samples`;
+    this.#server = server;
+    this.#hasOpenRecord = hasOpenRecord;
+  }
+
+  add({ session, login, key, json }) {
+    if (json.length > BATCH_CHARACTERS_MAX) throw new FloeError("too_large", `a sample may have at most ${BATCH_CHARACTERS_MAX} characters of JSON`);
+
+    const track = this.#tracks.get(key) ?? new Track(key);
+    this.#tracks.set(key, track);
+
+    this.sequence += 1;
+    const sample = { session, login, track, json, sequence: this.sequence, takenAt: new Instant(), postsInFlight: 0, mayBeWritten: false };
+    const outcome = new Promise((resolve, reject) => Object.assign(sample, { resolve, reject }));
+    track.waiting.push(sample);
+    this.#waiting.add(sample);
+    this.#characters += json.length;
+
+    while (this.#waiting.size > QUEUED_SAMPLES_MAX || this.#characters > QUEUED_SAMPLE_CHARACTERS_MAX) this.#dropOldest();
+    // After `close`, it would be too late to ask. A failure is reported by the post.
+    session.token().catch(() => {});
+    this.#advance();
+    return outcome;
+  }
+
+  /** Whether a record must wait for the samples of its key that were taken before it. */
+  isWritingBefore({ key, precedingSequence }) {
+    const track = this.#tracks.get(key);
+    if (!track) return false;
+
+    return track.waiting[0]?.sequence <= precedingSequence || (track.postsInFlight > 0 && !(track.newest?.sequence > precedingSequence));
+  }
+
+  /** Whether a lost post could replace a record. That does not matter once a newer sample is to replace it anyway. */
+  isInDoubtBefore({ key, precedingSequence }) {
+    const track = this.#tracks.get(key);
+    return track?.harmlessAtMs > performance.now() && !(track.newest?.sequence > precedingSequence);
+  }
+
+  /** A record has followed the key's samples up to `sequence`, so none of them may be repeated. */
+  supersede(key, sequence) {
+    const track = this.#tracks.get(key);
+    if (track) track.supersededSequence = Math.max(track.supersededSequence, sequence);
+  }
+
+  /** The longest track loses a sample, so that a busy key does not displace the only sample of another. */
+  #dropOldest() {
+    const longest = [...this.#tracks.values()].reduce((one, other) => (other.waiting.length > one.waiting.length ? other : one));
+    const [sample] = longest.waiting;
+    const mayBeWritten = sample.mayBeWritten || sample.postsInFlight > 0;
+
+    this.#remove(sample);
+    sample.reject(new FloeError("queue_full", "too many samples were waiting, so this one made room for a newer one", { mayBeWritten }));
+  }
+
+  #remove(sample) {
+    if (!this.#waiting.delete(sample)) return;
+
+    const { waiting } = sample.track;
+    waiting.splice(waiting.indexOf(sample), 1);
+    this.#characters -= sample.json.length;
+  }
+
+  /** Starts the post that is due. It runs again while there is work, and leaves no timer otherwise, so that a program can exit. */
+  #advance() {
+    clearTimeout(this.#timer);
+    let hasWork = false;
+
+    for (const track of this.#tracks.values()) {
+      if (track.hasWork) hasWork = true;
+      else if (track.isQuiet) this.#tracks.delete(track.key);
+    }
+    if (!hasWork) return;
+
+    const samples = this.#mayPost() ? this.#chooseSamples() : [];
+    if (samples.length > 0) this.#post(samples);
+
+    const waitMs = this.#nextPostAtMs - performance.now();
+    this.#timer = setTimeout(() => this.#advance(), waitMs > 0 ? waitMs : TRACK_INTERVAL_MS);
+  }
+
+  #mayPost() {
+    const nowMs = performance.now();
+    if (nowMs < this.#nextPostAtMs) return false;
+    if (!this.#posts.includes(this.#lastPost)) return true;
+
+    const patienceMs = this.#posts.length < TRACK_POSTS_MAX ? OVERTAKE_AFTER_MS : REPOST_AFTER_MS;
+    return nowMs >= this.#lastPost.startedAtMs + patienceMs;
+  }
+
+  /** Whether a key's newest sample needs a post of its own. */
+  #isDue(track) {
+    const { newest } = track;
+    if (!track.hasWork) return false;
+
+    if (newest !== track.written) return newest.postsInFlight === 0 || performance.now() >= newest.postedAtMs + REPOST_AFTER_MS;
+    return track.waiting.length === 0 && track.isQuiet && !this.#hasOpenRecord(track.key);
+  }
+
+  /** Returns samples of one user, oldest first. The newest of each key get their places first, and the keys take turns. */
+  #chooseSamples() {
+    const due = [...this.#tracks.values()].filter((track) => this.#isDue(track));
+    due.sort((one, other) => (one.lastPost?.startedAtMs ?? 0) - (other.lastPost?.startedAtMs ?? 0));
+
+    // A network that has not delivered one backlog gets no second one.
+    const isCongested = this.#posts.includes(this.#lastPost) && this.#posts.some((post) => post.hasBacklog);
+    const backlog = isCongested ? [] : [...this.#waiting].filter((sample) => sample.postsInFlight === 0 && sample !== sample.track.newest);
+
+    const candidates = [...due.map((track) => track.newest), ...backlog.slice(0, this.#backlogMax)];
+    const chosen = new Set();
+    let characters = 0;
+
+    for (const sample of candidates) {
+      const added = [...new Set([sample, sample.track.newest])].filter((one) => !chosen.has(one) && one.login === candidates[0].login);
+      if (chosen.size + added.length > BATCH_RECORDS_MAX || characters > BATCH_CHARACTERS_MAX) break;
+
+      for (const one of added) {
+        chosen.add(one);
+        characters += one.json.length;
+      }
+    }
+
+    return [...chosen].sort((one, other) => one.sequence - other.sequence);
+  }
+
+  async #post(samples) {
+    if (this.#posts.length === TRACK_POSTS_MAX) this.#abandonPost();
+
+    const tracks = [...new Set(samples.map((sample) => sample.track))];
+    const finalTracks = tracks.filter((track) => track.isQuiet && !this.#hasOpenRecord(track.key) && samples.includes(track.newest));
+    const post = { startedAtMs: performance.now(), hasBacklog: samples.length > tracks.length, request: new AbortController() };
+
+    this.#posts.push(post);
+    this.#lastPost = post;
+    this.#nextPostAtMs = post.startedAtMs + TRACK_INTERVAL_MS;
+    for (const sample of samples) Object.assign(sample, { postsInFlight: sample.postsInFlight + 1, postedAtMs: post.startedAtMs });
+    for (const track of tracks) Object.assign(track, { postsInFlight: track.postsInFlight + 1, lastPost: post, isLast: false });
+
+    await this.#write(post, samples);
+
+    this.#posts = this.#posts.filter((other) => other !== post);
+    for (const sample of samples) sample.postsInFlight -= 1;
+    for (const track of tracks) track.postsInFlight -= 1;
+    for (const track of finalTracks) if (track.lastPost === post) track.isLast = !post.hasFailed;
+
+    if (post === this.#lastPost) this.#pace(post);
+    this.#advance();
+  }
+
+  /** One post keeps its whole timeout, so that a slow network still makes progress. */
+  #abandonPost() {
+    const kept = this.#posts.find((post) => post.hasBacklog) ?? this.#posts[0];
+    const abandoned = this.#posts.find((post) => post !== kept);
+
+    this.#posts = this.#posts.filter((post) => post !== abandoned);
+    abandoned.request.abort();
+  }
+
+  /** Delays the next post after a failure. Only errors that need an operator, such as a missing topic, delay it by more than a second. */
+  #pace({ retriedError: error }) {
+    if (error && error.code !== this.#lastCode) console.warn(`floe.js will repeat a sample: ${error.message}`);
+    this.#lastCode = error?.code;
+    this.#failures = error ? this.#failures + 1 : 0;
+    if (!error) return;
+
+    const waitMaxMs = error.retriable || error.code === "bad_response" ? RETRY_MS : RETRY_MAX_MS;
+    this.#nextPostAtMs = performance.now() + backoffMs(TRACK_RETRY_MS, this.#failures - 1, waitMaxMs);
+  }
+
+  async #write(post, samples, renewedCodes) {
+    const [{ session, login }] = samples;
+    const encode = () => this.#encode(samples);
+    const request = {
+      login,
+      signal: post.request.signal,
+      // This is read once the server's time is known.
+      get body() {
+        return encode();
+      },
+    };
+
+    try {
+      const answer = await session.call(this.#path, request, 0, renewedCodes);
+      if (post.hasBacklog) this.#backlogMax = Math.min(2 * this.#backlogMax, BATCH_RECORDS_MAX);
+
+      samples.forEach((sample, index) => {
+        const { status, partition, offset } = answer.records?.[index] ?? {};
+        if (status === "written") this.#succeed(sample, { partition, offset });
+        else this.#fail(post, request, [sample], errorOfResult(answer, status));
+      });
+    } catch (error) {
+      const parts = partsWithCulprit(samples, error);
+      if (parts.length === 0) return this.#fail(post, request, samples, error.code === "not_found" ? outdatedError() : error);
+
+      // A new token has just been denied, so the parts need not ask for another.
+      const stillRenewed = error.code === "denied" ? ["token_expired"] : renewedCodes;
+      for (const part of parts) await this.#write(post, part, stillRenewed);
+    }
+  }
+
+  /** A sample is dated once, so that all its copies are equal, and never before its predecessor. */
+  #encode(samples) {
+    const nowMs = this.#server.nowMs();
+    for (const sample of new Set([...this.#waiting, ...samples])) {
+      sample.takenMs ??= Math.max(Math.round(nowMs - sample.takenAt.elapsedMs), this.#lastTakenMs);
+      this.#lastTakenMs = Math.max(this.#lastTakenMs, sample.takenMs);
+    }
+
+    const encode = ({ json, sequence, takenMs }) => `${json.slice(0, -1)},"sender":"${this.#sender}","sequence":${sequence},"taken_ms":${takenMs}}`;
+    return `[${samples.map(encode)}]`;
+  }
+
+  #succeed(sample, position) {
+    const { track } = sample;
+    if (!(track.written?.sequence > sample.sequence)) track.written = sample;
+
+    this.#remove(sample);
+    sample.resolve(position);
+  }
+
+  #fail(post, { harmlessAtMs }, samples, error) {
+    post.hasFailed = true;
+    const wasTooSlow = harmlessAtMs && ["late", "network"].includes(error.code);
+    if (wasTooSlow && post.hasBacklog) this.#backlogMax = Math.max(Math.ceil(samples.length / 2), BACKLOG_SAMPLES_MIN);
+
+    for (const sample of samples) {
+      sample.mayBeWritten ||= error.mayBeWritten;
+      if (error.mayBeWritten && harmlessAtMs) sample.track.harmlessAtMs = Math.max(sample.track.harmlessAtMs, harmlessAtMs);
+    }
+
+    // After `close`, the first failure ends the whole backlog.
+    const [{ session }] = samples;
+    const unsent = session.ended.aborted ? [...this.#waiting].filter((sample) => sample.session === session && sample.postsInFlight === 0) : [];
+
+    for (const sample of [...samples, ...unsent]) {
+      const final = finalError(sample, error);
+      if (final) this.#giveUp(sample, final);
+      else post.retriedError = error;
+    }
+  }
+
+  #giveUp(sample, error) {
+    if (sample.track.written === sample) sample.track.written = null;
+
+    this.#remove(sample);
+    sample.reject(error);
+  }
+}
+
+/** Halves the samples of a refused post if only some of them may be the cause. A token denies all samples of a key or none. */
+function partsWithCulprit(samples, error) {
+  if (!RECORD_CODES.includes(error.code) && error.status !== 413) return [];
+
+  const suspectOf = (sample) => (error.code === "denied" ? sample.track : sample);
+  const suspects = [...new Set(samples.map(suspectOf))];
+  if (suspects.length === 1) return [];
+
+  const firstHalf = new Set(suspects.slice(0, suspects.length / 2));
+  return [samples.filter((sample) => firstHalf.has(suspectOf(sample))), samples.filter((sample) => !firstHalf.has(suspectOf(sample)))];
+}
+
+function outdatedError() {
+  const message = "track needs an app server that is newer than version 0.1.2; upgrade all app servers, or use sendLatest";
+  return new FloeError("server_outdated", message, { status: 404 });
+}
+
+/** The newest sample of each key that a watcher has received. */
+class SeenSamples {
+  /** Each entry has the `record`, and whether it is "shown", "replaced" by something else than a sample, or "discarded" by a restart. */
+  #byKey = new Map();
+  #characters = 0;
+
+  /** Returns what the watcher should receive for a record or a deletion, or null. */
+  filter(record) {
+    const key = record.key === null ? `hex ${record.key_hex}` : `text ${record.key}`;
+    const seen = this.#byKey.get(key);
+
+    if (record.sender === undefined) {
+      if (seen) seen.state = "replaced";
+      return record;
+    }
+
+    const order = seen ? compareSamples(record, seen.record) : 1;
+    if (order > 0 || (order === 0 && seen.state !== "shown")) return this.#remember(key, record);
+    return seen.state === "discarded" ? this.#remember(key, seen.record) : null;
+  }
+
+  restart() {
+    for (const seen of this.#byKey.values()) if (seen.state === "shown") seen.state = "discarded";
+  }
+
+  /** At the limit, the keys that have not changed for the longest time are forgotten. */
+  #remember(key, record) {
+    const characters = key.length + (record.value ?? record.value_hex).length + REMEMBERED_OVERHEAD_CHARACTERS;
+    this.#forget(key);
+    this.#byKey.set(key, { record: { ...record }, state: "shown", characters });
+    this.#characters += characters;
+
+    while (this.#characters > REMEMBERED_CHARACTERS_MAX) this.#forget(this.#byKey.keys().next().value);
+    return record;
+  }
+
+  #forget(key) {
+    this.#characters -= this.#byKey.get(key)?.characters ?? 0;
+    this.#byKey.delete(key);
+  }
+}
+
+/** Positive if `one`, which has arrived later, is the newer sample, and zero if it is a copy. */
+function compareSamples(one, other) {
+  if (one.sender === other.sender) return one.sequence - other.sequence;
+  return one.taken_ms >= other.taken_ms ? 1 : -1;
 }
 
 /** One stream for all keys and one for each prefix, because all tabs of a browser share six HTTP/1.1 connections. */
@@ -521,6 +1021,7 @@ class Watches {
       throw new TypeError(`a watch needs a topic, a ${kind} and a function`);
     }
     watcher.parameter = `${kind}=${encodeURIComponent(`${watcher.topic}/${watcher.key}`)}`;
+    watcher.samples = new SeenSamples();
 
     const shared = [...this.#streams].find((stream) => kind === "key" && !stream.isPrefix);
     const stream = shared ?? new Stream(session, this, kind === "prefix");
@@ -779,7 +1280,10 @@ class Stream {
   }
 
   #deliver(watcher, event, body) {
-    if (event === "restart") return notify(watcher.onRestart);
+    if (event === "restart") {
+      watcher.samples.restart();
+      return notify(watcher.onRestart);
+    }
     if (event !== "record" && event !== "deleted") return;
 
     if (!this.isPrefix) {
@@ -789,7 +1293,8 @@ class Stream {
       watcher.version = version;
     }
 
-    notify(event === "record" ? watcher.onRecord : watcher.onDelete, body);
+    const change = watcher.samples.filter(body);
+    if (change) notify(event === "record" ? watcher.onRecord : watcher.onDelete, change);
   }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use floe_client::Compression;
 use floe_env::{cgroup_memory_limit_bytes, open_files_limit};
 use floe_model::TopicName;
 use floe_model::schema::Subject;
@@ -83,6 +84,8 @@ pub struct OauthConfig {
 pub struct TopicConfig {
     /// Whether a key is read only from its murmur2 partition.
     pub assume_default_partitioner: bool,
+    /// The codec of the batches that the server writes.
+    pub compression: Compression,
     /// The subject whose latest version encodes values.
     pub subject: Option<Subject>,
     /// The Protobuf message, unless it is the schema's first.

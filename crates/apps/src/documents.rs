@@ -2,13 +2,15 @@
 //!
 //! Invariants:
 //! - Keys and values appear only inside JSON strings, which have no line breaks, so no record can forge an event.
-//! - Headers are omitted, because they name the user who wrote the record.
+//! - Headers are omitted, because they name the user who wrote the record. Only a sample's stamp is passed on.
 
 use floe_client::{Change, Message, PartitionIndex};
 use floe_model::to_hex;
 use floe_web::Event;
 use serde::Serialize;
 use serde_json::json;
+
+use crate::samples::Stamp;
 
 /// The size at which an event cuts a value.
 const EVENT_VALUE_BYTES_MAX: usize = 16 << 10;
@@ -19,6 +21,8 @@ pub(crate) struct RecordDocument<'a> {
     partition: u32,
     offset: i64,
     timestamp_ms: i64,
+    #[serde(flatten)]
+    stamp: Option<Stamp<'a>>,
     key: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_hex: Option<String>,
@@ -60,6 +64,7 @@ impl<'a> RecordDocument<'a> {
             partition: message.partition.0,
             offset: message.offset.0,
             timestamp_ms: message.timestamp_ms,
+            stamp: Stamp::of_headers(&message.headers),
             key: key_text,
             key_hex: key_text.is_none().then(|| to_hex(key)),
             value,

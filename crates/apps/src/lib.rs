@@ -19,6 +19,7 @@ mod monitoring;
 mod recent;
 mod refusal;
 mod routes;
+mod samples;
 mod schemas;
 mod server;
 mod service;

@@ -22,6 +22,7 @@ use crate::tokens::Token;
 use crate::tokens::grants::{Permission, Target};
 use crate::users::User;
 use crate::watches::TopicKey;
+use crate::writing::body::Content;
 use crate::{cors, get, stream, writing};
 
 pub(crate) struct Routes {
@@ -30,7 +31,7 @@ pub(crate) struct Routes {
 
 #[derive(Clone, Copy)]
 enum Route<'a> {
-    Records { topic: &'a str },
+    Post { topic: &'a str, content: Content },
     Latest { topic: &'a str },
     Watch,
 }
@@ -44,6 +45,7 @@ pub(crate) struct Admitted {
 enum Operation {
     Write {
         topic: TopicName,
+        content: Content,
         deadline_ms: Option<i64>,
     },
     Get(TopicKey<TopicName>),
@@ -100,7 +102,15 @@ impl Routes {
         }
 
         let (method, route) = match head.parts()[..] {
-            ["v1", "topics", topic, "records"] => ("POST", Route::Records { topic }),
+            ["v1", "topics", topic, "records"] => {
+                let content = Content::Records;
+                ("POST", Route::Post { topic, content })
+            }
+            ["v1", "topics", topic, "samples"] => {
+                let arrived_at_ms = self.service.env.clock.wall_ms();
+                let content = Content::Samples { arrived_at_ms };
+                ("POST", Route::Post { topic, content })
+            }
             ["v1", "topics", topic, "latest"] => ("GET", Route::Latest { topic }),
             ["v1", "watch"] => ("GET", Route::Watch),
             // Like every response, this one has the time in a header.
@@ -109,7 +119,7 @@ impl Routes {
             }
             _ => {
                 self.note_refusal("not_found");
-                let reason = "the routes are /v1/topics/TOPIC/records, /v1/topics/TOPIC/latest, /v1/watch, /v1/time and /v1/floe.js";
+                let reason = "the routes are /v1/topics/TOPIC/records, /v1/topics/TOPIC/samples, /v1/topics/TOPIC/latest, /v1/watch, /v1/time and /v1/floe.js";
                 return Err(Document::error(StatusCode::NOT_FOUND, "not_found", reason));
             }
         };
@@ -127,10 +137,11 @@ impl Routes {
         let user = self.service.users.admit(&token.bearer.identity.user, now)?;
 
         let operation = match route {
-            Route::Records { topic } => {
+            Route::Post { topic, content } => {
                 token.grants.check_any_write(topic)?;
                 Operation::Write {
                     topic: self.exposed(topic)?,
+                    content,
                     deadline_ms: deadline_of_post(head)?,
                 }
             }
@@ -237,13 +248,17 @@ impl Routes {
         service.tokens.time_left(&token.bearer)?;
 
         match operation {
-            Operation::Write { topic, deadline_ms } => {
+            Operation::Write {
+                topic,
+                content,
+                deadline_ms,
+            } => {
                 service.metrics.count_request("write");
                 let now = service.env.clock.now();
                 user.posted_bytes.check(now)?;
                 user.posted_bytes.charge(body.len(), now);
 
-                writing::post(service, &token, &topic, body, deadline_ms)
+                writing::post(service, &token, &topic, body, content, deadline_ms)
                     .await
                     .map(Reply::Document)
             }

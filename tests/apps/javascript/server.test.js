@@ -122,6 +122,34 @@ test("a post that arrives after its successor is refused", async (context) => {
   assert.equal((await floe.get(TOPIC, "h/1")).value, "newer");
 });
 
+test("a late sample is briefly the latest record, which no watcher sees", async (context) => {
+  let deliver;
+  const delaysFirst = async (url, request) => {
+    if (deliver || !request.body) return fetch(url, request);
+    deliver = () => fetch(url, { ...request, signal: undefined });
+    throw new TypeError("reset");
+  };
+  const floe = client(context, () => sign("j/"), { fetch: delaysFirst });
+  const seen = [];
+  floe.watch(TOPIC, "j/1", (record) => seen.push(record));
+
+  await Promise.all(["older", "newer"].map((value) => floe.track(TOPIC, "j/1", value)));
+  await until(() => seen.at(-1)?.value === "newer");
+  const count = seen.length;
+
+  assert.equal((await deliver()).status, 200);
+  assert.equal((await floe.get(TOPIC, "j/1")).value, "older");
+
+  let repeated;
+  client(context, () => sign("j/")).watch(TOPIC, "j/1", (record) => (repeated = record));
+  await until(() => repeated?.value === "newer");
+
+  const stampOf = ({ sender, sequence, taken_ms }) => ({ sender, sequence, taken_ms });
+  assert.deepEqual(stampOf(repeated), stampOf(seen.at(-1)));
+  assert.equal(seen.length, count);
+  assert(floe.ageMs(repeated) > 14_000 && floe.ageMs(repeated) < 60_000, `${floe.ageMs(repeated)} ms`);
+});
+
 test("after a logout, each call has the token of its own user", async (context) => {
   let user = "i/alice";
   const floe = client(context, () => sign(user));

@@ -23,6 +23,8 @@ floe.watchPrefix("positions", "delivery-", (record) => record.key, { onRestart: 
 floe.watch("positions", "delivery-17", (record) => JSON.parse(record.value ?? "null"));
 (await floe.sendLatest("positions", "delivery-17", position)).offset satisfies number;
 await floe.sendEvent("arrivals", null, "arrived", { id: "arrival-17" });
+(await floe.track("positions", "delivery-17", position)).offset satisfies number;
+floe.watch("positions", "delivery-17", (record) => floe.ageMs(record) + (record.sequence ?? 0));
 floe.close();
 connect({ token: "", fetch });
 
@@ -32,6 +34,8 @@ connect({});
 floe.send("positions", "delivery-17", undefined);
 // @ts-expect-error Only a key has a latest value.
 floe.sendLatest("positions", null, position);
+// @ts-expect-error A sample needs a key.
+floe.track("positions", null, position);
 // @ts-expect-error The key may have no value.
 (await floe.get("positions", "delivery-17")).offset;
 // @ts-expect-error Only a prefix restarts.

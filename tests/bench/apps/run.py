@@ -1,7 +1,7 @@
-"""Couriers post once a second and customers watch, through one app server and three nodes, all with TLS.
+"""Couriers send a sample once a second, as `track` of floe.js does, and customers watch, through one app server and three nodes, all with TLS.
 
 After a steady phase, the node that leads the most partitions is killed, and then the server, whose clients move to a second one.
-A Kafka consumer then looks for every acknowledged record. The exit code is 1 if a requirement is missed."""
+A Kafka consumer then looks for every position. The exit code is 1 if a requirement is missed."""
 
 # mypy: disable-error-code="import-not-found"
 
@@ -24,6 +24,7 @@ from launcher import NODES
 from launcher.cluster import Cluster, check
 
 PARTITIONS = 12
+CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 PHASES = {"steady": "Steady", "leader": "Leader killed", "server": "Server killed"}
 
 
@@ -88,7 +89,7 @@ def read_topic(cluster: Cluster) -> list[str]:
     return records
 
 
-def measure(options: argparse.Namespace, cleanup: ExitStack) -> Any:
+def measure(options: argparse.Namespace, codec: str, cleanup: ExitStack) -> Any:
     directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="floe-apps-")))
     cleanup.callback(keep_logs, directory, "benchmark")
     write_tokens(directory, options)
@@ -102,7 +103,7 @@ def measure(options: argparse.Namespace, cleanup: ExitStack) -> Any:
 
     servers = []
     for number in range(2):
-        servers.append(AppServer(cluster, number, "limits.memory=512MiB", tls=True))
+        servers.append(AppServer(cluster, number, "limits.memory=512MiB", f"topics.{TOPIC}.compression={codec}", tls=True))
         cleanup.callback(servers[-1].kill)
 
     addresses = ",".join(f"127.0.0.1:{server.port}" for server in servers)
@@ -114,7 +115,10 @@ def measure(options: argparse.Namespace, cleanup: ExitStack) -> Any:
     acknowledged = set((directory / "ledger").read_text().splitlines())
     stored = read_topic(cluster)
     distinct = {record.rsplit(" ", 2)[0] for record in stored}
-    return report | {"acknowledged": len(acknowledged), "lost": len(acknowledged.difference(stored)), "duplicates": len(stored) - len(distinct)}
+    size_bytes = sum(partition["size_bytes"] for partition in cluster.ask("topic", "describe", TOPIC)["partitions"])
+
+    counts = {"acknowledged": len(acknowledged), "lost": len(acknowledged.difference(stored)), "duplicates": len(stored) - len(distinct)}
+    return report | counts | {"record_bytes": size_bytes / len(stored)}
 
 
 def show(report: Any) -> None:
@@ -131,7 +135,16 @@ def show(report: Any) -> None:
     print("Cores in the steady phase: server {server:.2f}, nodes {nodes:.2f}, generator {generator:.2f}".format(**report["cores"]))
     print("Peak memory: {:.0f} MiB in the first server, and {:.0f} MiB in the second".format(*report["memory_mib"]))
     print("The last customer was current {current_s:.1f} s after the server's kill, and {outdated} missed their last position".format(**report))
-    print("Of {acknowledged:,} acknowledged records, {lost} are lost, and the topic has {duplicates} duplicates".format(**report))
+    print("Of {positions:,} positions, {acknowledged:,} were acknowledged and {lost} of those are lost".format(**report))
+    print("The topic has {duplicates:,} duplicates, and {record_bytes:.0f} bytes per record".format(**report))
+
+
+def compare(reports: dict[str, Any]) -> None:
+    print("\n| Compression | Bytes per record | Cores of the server | Cores of the nodes | p99 to the customer |\n|---|---|---|---|---|")
+    for codec, report in reports.items():
+        cores = report["cores"]
+        p99_ms = report["phases"]["steady"]["customer_ms"]["p99"]
+        print(f"| {codec} | {report['record_bytes']:.0f} | {cores['server']:.2f} | {cores['nodes']:.2f} | {p99_ms:.0f} ms |")
 
 
 def missed_requirements(report: Any) -> list[str]:
@@ -141,7 +154,7 @@ def missed_requirements(report: Any) -> list[str]:
         "each server stays within 512 MiB": max(report["memory_mib"]) <= 512,
         "nothing fails before the server is killed": not any(phases[name]["failures"] for name in ("ramp", "steady", "leader")),
         "all customers are current within 15 s": report["current_s"] <= 15 and report["outdated"] == 0,
-        "each acknowledged record is stored once": report["lost"] == report["duplicates"] == 0,
+        "every position is acknowledged and stored": report["acknowledged"] == report["positions"] and report["lost"] == 0,
     }
     return [requirement for requirement, is_met in requirements.items() if not is_met]
 
@@ -151,12 +164,19 @@ def main() -> None:
     parser.add_argument("--couriers", type=int, default=5000, help="the number of couriers, and of customers (default: 5000)")
     parser.add_argument("--seconds", type=int, default=30, help="the length of the steady phase (default: 30)")
     parser.add_argument("--any-partitioner", action="store_true", help="leave assume_default_partitioner off, so that each key is watched in all partitions")
+    parser.add_argument("--compression", nargs="+", choices=CODECS, default=["none"], help="the server's codec; several are run in turn and compared (default: none)")
+    options = parser.parse_args()
 
-    with ExitStack() as cleanup:
-        report = measure(parser.parse_args(), cleanup)
+    reports = {}
+    for codec in options.compression:
+        print(f"Compression: {codec}")
+        with ExitStack() as cleanup:
+            reports[codec] = measure(options, codec, cleanup)
+        show(reports[codec])
 
-    show(report)
-    if missed := missed_requirements(report):
+    if len(reports) > 1:
+        compare(reports)
+    if missed := [f"{requirement} ({codec})" for codec, report in reports.items() for requirement in missed_requirements(report)]:
         sys.exit(f"Missed: {'; '.join(missed)}")
 
 

@@ -59,6 +59,10 @@ impl Fixture {
             "topics": {"t": {}, "u": {"assume_default_partitioner": true}, "missing": {}},
             "limits": limits,
         });
+        Self::with_settings(client, settings).await
+    }
+
+    pub(super) async fn with_settings(client: &Client, settings: Value) -> Self {
         let config: Config = serde_json::from_value(settings).unwrap();
 
         let mut env = Env::real().unwrap();
@@ -117,6 +121,12 @@ impl Fixture {
         .await
         .response()
         .await
+    }
+
+    pub(super) async fn post_samples(&self, token: &str, topic: &str, body: &Value) -> Response {
+        let start = format!("POST /v1/topics/{topic}/samples");
+        let mut wire = self.open(&request(&start, token, &body.to_string())).await;
+        wire.response().await
     }
 
     pub(super) async fn get(&self, token: &str, path: &str) -> Response {

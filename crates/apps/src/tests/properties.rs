@@ -13,7 +13,7 @@ use super::fixture::ALL;
 use crate::Grant;
 use crate::documents::event_of;
 use crate::tokens::grants::{Grants, Target};
-use crate::writing::body;
+use crate::writing::body::{self, Content};
 
 /// Any bytes, and often those that mean something in URLs, patterns, JSON or events.
 fn bytes() -> impl Strategy<Value = Vec<u8>> {
@@ -160,8 +160,8 @@ proptest! {
         let array = ["", "[", record.as_str(), ",", record.as_str(), "]", ""].join(space.as_str());
 
         let expected = floe_client::Record::new(value.as_str().map_or(original, str::to_owned)).key(key);
-        prop_assert_eq!(body::parse(array.as_bytes(), 2).unwrap(), vec![expected; 2]);
-        prop_assert_eq!(body::parse(array.as_bytes(), 1).unwrap_err().code, "too_large");
+        prop_assert_eq!(body::parse(array.as_bytes(), Content::Records, 2).unwrap(), vec![expected; 2]);
+        prop_assert_eq!(body::parse(array.as_bytes(), Content::Records, 1).unwrap_err().code, "too_large");
     }
 }
 
@@ -179,7 +179,12 @@ fn a_long_value_is_cut_between_characters() {
 #[test]
 fn deep_nesting_does_not_overflow_the_stack() {
     let value = "[".repeat(30_000) + &"]".repeat(30_000);
-    let records = body::parse(format!(r#"{{"value":{value}}}"#).as_bytes(), 1).unwrap();
+    let records = body::parse(
+        format!(r#"{{"value":{value}}}"#).as_bytes(),
+        Content::Records,
+        1,
+    )
+    .unwrap();
 
     assert_eq!(records, [floe_client::Record::new(value)]);
 }

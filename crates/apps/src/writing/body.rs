@@ -13,20 +13,49 @@ use serde_json::Deserializer;
 
 use crate::config::KEY_BYTES_MAX;
 use crate::refusal::Refusal;
+use crate::samples::{Stamp, StampFields};
 
 /// The header with the id by which consumers recognize a repeated record.
 const ID_HEADER: &[u8] = b"floe.app.id";
 /// This is room for a UUID and a name.
 const ID_BYTES_MAX: usize = 128;
 
-pub(crate) fn parse(body: &[u8], count_max: usize) -> Result<Vec<Record>, Refusal> {
+/// What a post contains.
+#[derive(Clone, Copy)]
+pub(crate) enum Content {
+    Records,
+    /// Records with a stamp.
+    Samples {
+        arrived_at_ms: i64,
+    },
+}
+
+/// The content of a field, which is `None` for null.
+type Field = Option<Bytes>;
+
+/// The fields that a record has named.
+#[derive(Default)]
+struct Fields {
+    key: Option<Field>,
+    value: Option<Field>,
+    id: Option<Field>,
+    sender: Option<Field>,
+    sequence: Option<Field>,
+    taken_ms: Option<Field>,
+}
+
+pub(crate) fn parse(
+    body: &[u8],
+    content: Content,
+    count_max: usize,
+) -> Result<Vec<Record>, Refusal> {
     let text = str::from_utf8(body).map_err(bad_json)?;
     // `children` relies on valid JSON.
     serde_json::from_str::<IgnoredAny>(text).map_err(bad_json)?;
 
     let text = text.trim_ascii();
     if !text.starts_with('[') {
-        return Ok(vec![record_of(text)?]);
+        return Ok(vec![record_of(text, content)?]);
     }
 
     let mut records = Vec::new();
@@ -36,7 +65,7 @@ pub(crate) fn parse(body: &[u8], count_max: usize) -> Result<Vec<Record>, Refusa
                 "a request may have at most {count_max} records"
             )));
         }
-        records.push(record_of(element)?);
+        records.push(record_of(element, content)?);
     }
 
     if records.is_empty() {
@@ -63,39 +92,11 @@ fn children(container: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-fn record_of(object: &str) -> Result<Record, Refusal> {
-    if !object.starts_with('{') {
-        return Err(Refusal::bad_request(
-            r#"a record is an object such as {"key":"K","value":"V"}"#,
-        ));
-    }
+fn record_of(object: &str, content: Content) -> Result<Record, Refusal> {
+    let fields = fields_of(object, content)?;
 
-    let mut key = None;
-    let mut value = None;
-    let mut id = None;
-    let mut fields = children(object);
-    while let (Some(name), Some(json)) = (fields.next(), fields.next()) {
-        let name: String = serde_json::from_str(name).map_err(bad_json)?;
-        let part = match name.as_str() {
-            "key" | "key_hex" => &mut key,
-            "value" | "value_hex" => &mut value,
-            "id" => &mut id,
-            _ => {
-                return Err(Refusal::bad_request(format!(
-                    "a record has only a key, a value and an id, not '{name}'"
-                )));
-            }
-        };
-
-        if part.replace(bytes_of(&name, json)?).is_some() {
-            return Err(Refusal::bad_request(
-                "a record has only one key, one value and one id",
-            ));
-        }
-    }
-
-    let key: Option<Bytes> = key.flatten();
-    let value = value.ok_or_else(|| {
+    let key = fields.key.flatten();
+    let value = fields.value.ok_or_else(|| {
         Refusal::bad_request("a record needs a value, which is null to delete its key")
     })?;
     if key.as_ref().is_some_and(|key| key.len() > KEY_BYTES_MAX) {
@@ -104,12 +105,71 @@ fn record_of(object: &str) -> Result<Record, Refusal> {
         )));
     }
 
+    let mut headers = Vec::from_iter(fields.id.flatten().map(id_header).transpose()?);
+    if let Content::Samples { arrived_at_ms } = content {
+        // A watcher gets no headers with a deletion, so it could not place one among the samples.
+        if key.is_none() || value.is_none() {
+            return Err(Refusal::bad_request(
+                "a sample needs a key and a value; to delete a key, post a record",
+            ));
+        }
+
+        let texts = StampFields {
+            sender: fields.sender.as_ref().and_then(Option::as_deref),
+            sequence: fields.sequence.as_ref().and_then(Option::as_deref),
+            taken_ms: fields.taken_ms.as_ref().and_then(Option::as_deref),
+        };
+        headers.extend(Stamp::parse(&texts)?.to_headers(arrived_at_ms));
+    }
+
     Ok(Record {
         key,
         value,
-        headers: Vec::from_iter(id.flatten().map(id_header).transpose()?),
+        headers,
         ..Record::default()
     })
+}
+
+fn fields_of(object: &str, content: Content) -> Result<Fields, Refusal> {
+    if !object.starts_with('{') {
+        return Err(Refusal::bad_request(
+            r#"a record is an object such as {"key":"K","value":"V"}"#,
+        ));
+    }
+
+    let is_sample = matches!(content, Content::Samples { .. });
+    let mut fields = Fields::default();
+    let mut texts = children(object);
+    while let (Some(name), Some(json)) = (texts.next(), texts.next()) {
+        let name: String = serde_json::from_str(name).map_err(bad_json)?;
+        let field = match name.as_str() {
+            "key" | "key_hex" => &mut fields.key,
+            "value" | "value_hex" => &mut fields.value,
+            "id" => &mut fields.id,
+            "sender" if is_sample => &mut fields.sender,
+            "sequence" if is_sample => &mut fields.sequence,
+            "taken_ms" if is_sample => &mut fields.taken_ms,
+            _ => return Err(unknown_field(&name, content)),
+        };
+
+        if field.replace(bytes_of(&name, json)?).is_some() {
+            return Err(Refusal::bad_request(format!(
+                "a record has each field only once, but '{name}' repeats one"
+            )));
+        }
+    }
+    Ok(fields)
+}
+
+fn unknown_field(name: &str, content: Content) -> Refusal {
+    let rule = match content {
+        Content::Records => "a record has only a key, a value and an id",
+        Content::Samples { .. } => {
+            "a sample has only a key, a value, an id, a sender, a sequence and taken_ms"
+        }
+    };
+
+    Refusal::bad_request(format!("{rule}, not '{name}'"))
 }
 
 fn id_header(id: Bytes) -> Result<Header, Refusal> {
@@ -125,7 +185,12 @@ fn id_header(id: Bytes) -> Result<Header, Refusal> {
     })
 }
 
-fn bytes_of(field: &str, json: &str) -> Result<Option<Bytes>, Refusal> {
+fn bytes_of(field: &str, json: &str) -> Result<Field, Refusal> {
+    // The stamp checks its numbers, and refuses a string for its quotes.
+    if matches!(field, "sequence" | "taken_ms") {
+        return Ok(Some(Bytes::copy_from_slice(json.as_bytes())));
+    }
+
     if !json.starts_with('"') {
         return match (field, json) {
             ("key" | "value", "null") => Ok(None),

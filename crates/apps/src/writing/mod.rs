@@ -22,6 +22,7 @@ use serde_json::json;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
+use self::body::Content;
 use self::writer::{Enqueued, Submission, Writer};
 use crate::refusal::Refusal;
 use crate::service::Service;
@@ -32,8 +33,8 @@ use crate::tokens::grants::{Permission, Target};
 const USER_HEADER: &[u8] = b"floe.app.user";
 /// An upper bound on what a record and its batch add to the key, the value and the user.
 const RECORD_OVERHEAD_BYTES: usize = 128;
-/// An upper bound on the name and the lengths of the header with a record's id.
-const ID_OVERHEAD_BYTES: usize = 16;
+/// An upper bound on the lengths that are stored with each further header.
+const HEADER_OVERHEAD_BYTES: usize = 5;
 
 /// The queues of the topics that have been written to.
 #[derive(Default)]
@@ -83,10 +84,11 @@ pub(crate) async fn post(
     token: &Token,
     topic: &TopicName,
     body: Vec<u8>,
+    content: Content,
     deadline_ms: Option<i64>,
 ) -> Result<Document, Refusal> {
     let began_at = service.env.clock.now();
-    let mut records = body::parse(&body, service.config.limits.request_records)?;
+    let mut records = body::parse(&body, content, service.config.limits.request_records)?;
     drop(body);
     authorize(token, topic, &mut records)?;
 
@@ -230,9 +232,10 @@ fn submit(
 fn size_bytes(record: &Record) -> usize {
     let headers = record.headers.iter().map(|header| &header.value);
     let parts = headers.chain([&record.key, &record.value]).flatten();
-    let has_id = record.headers.len() > 1;
+    let further_headers = record.headers.iter().skip(1);
+    let names_bytes: usize = further_headers
+        .map(|header| header.key.len() + HEADER_OVERHEAD_BYTES)
+        .sum();
 
-    RECORD_OVERHEAD_BYTES
-        + usize::from(has_id) * ID_OVERHEAD_BYTES
-        + parts.map(Bytes::len).sum::<usize>()
+    RECORD_OVERHEAD_BYTES + names_bytes + parts.map(Bytes::len).sum::<usize>()
 }

@@ -34,6 +34,8 @@ const PAUSE_PER_REQUEST: Duration = Duration::from_micros(500);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// A round of this size is followed by no pause.
 const ROUND_BYTES: usize = 1 << 20;
+/// The size at which a batch is full, unless the topic's limit is lower.
+const BATCH_BYTES: usize = 256 << 10;
 /// How often the topic's settings and its subject are read again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -177,6 +179,8 @@ impl Writer {
         let builder = service
             .client
             .producer(self.topic.as_str())
+            .compression(config.compression)
+            .batch_bytes(BATCH_BYTES.min(rules.batch_bytes_max))
             .buffer_bytes(partition_bytes.saturating_mul(rules.partition_count as usize))
             .delivery_timeout(CLUSTER_TIMEOUT);
         let producer = builder

@@ -1,10 +1,11 @@
-// The courier and the customer of one delivery. They batch and reconnect as floe.js does.
+// One delivery, its connections and its customer, who reconnects and skips outdated samples as floe.js does.
 
 package main
 
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -13,16 +14,12 @@ import (
 	"math/rand"
 	"net"
 	"net/http/httputil"
-	"sync"
 	"time"
 )
 
 const (
 	requestTimeout = 20 * time.Second
 	reconnectMax   = 8 * time.Second
-	// The value has about 150 bytes.
-	recordFormat = `{"key":"%s","value":{"seq":%d,"lat":60.169912,"lon":24.938431,"kmh":17.2,"hdg":241,"accuracy_m":4.5,` +
-		`"battery":0.83,"order":73314510714175,"phase":"to_customer","left_m":812.5}},`
 )
 
 // The servers are the benchmark's own, and verifying their certificates would take CPU time from them.
@@ -58,9 +55,10 @@ type connection struct {
 
 func (d *delivery) dueAt(seq int) time.Duration { return seconds(seq) + d.shift }
 
-func (d *delivery) dial() (*connection, error) {
+func (d *delivery) dial(ctx context.Context) (*connection, error) {
 	server := d.server.Load()
-	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: requestTimeout, KeepAlive: -1}, "tcp", d.servers[server], tlsConfig)
+	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: requestTimeout, KeepAlive: -1}, Config: tlsConfig}
+	conn, err := dialer.DialContext(ctx, "tcp", d.servers[server])
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +90,7 @@ func (c *connection) exchange(request []byte) ([]byte, error) {
 
 	body := make([]byte, length)
 	_, err := io.ReadFull(c.reader, body)
-	if status != 200 {
+	if status != 200 && status != 204 {
 		return nil, fmt.Errorf("status %d %.100s", status, body)
 	}
 	return body, err
@@ -108,60 +106,6 @@ func numberAfter(text []byte, label string) (number int, rest []byte) {
 		number = 10*number + int(rest[0]-'0')
 	}
 	return number, rest
-}
-
-func (d *delivery) ride(couriers *sync.WaitGroup) {
-	defer couriers.Done()
-
-	for next := d.first; next < d.seconds; {
-		d.sleepUntil(d.dueAt(next))
-		if err := d.postOnOneConnection(&next); err != nil {
-			d.fail("post", err)
-		}
-	}
-}
-
-// postOnOneConnection advances next, also past the positions that fail.
-func (d *delivery) postOnOneConnection(next *int) error {
-	c, err := d.dial()
-	if err != nil {
-		*next++
-		return err
-	}
-	defer c.Close()
-	must(c.SetDeadline(d.began.Add(seconds(d.seconds) + requestTimeout)))
-
-	var body, request []byte
-	for *next < d.seconds {
-		first := *next
-		d.sleepUntil(d.dueAt(first))
-
-		for body = body[:0]; *next < d.seconds && d.dueAt(*next) <= d.now(); *next++ {
-			body = fmt.Appendf(body, recordFormat, d.Key, *next)
-		}
-		request = fmt.Appendf(request[:0], "POST /v1/topics/positions/records HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s\r\n"+
-			"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n[%s]", d.Courier, len(body)+1, body[:len(body)-1])
-
-		answer, err := c.exchange(request)
-		if err != nil {
-			return err
-		}
-		d.acknowledge(first, *next, answer)
-	}
-	return nil
-}
-
-func (d *delivery) acknowledge(first, end int, answer []byte) {
-	d.mutex.Lock()
-	defer d.mutex.Unlock()
-
-	for seq := first; seq < end; seq++ {
-		p := &d.positions[seq]
-		p.partition, answer = numberAfter(answer, `"partition":`)
-		p.offset, answer = numberAfter(answer, `"offset":`)
-		p.acknowledgedAt = d.now()
-		d.acknowledged = seq
-	}
 }
 
 type backoff struct {
@@ -184,7 +128,7 @@ func (d *delivery) watch() {
 }
 
 func (d *delivery) watchOnOneConnection(retry *backoff) error {
-	c, err := d.dial()
+	c, err := d.dial(context.Background())
 	if err != nil {
 		return err
 	}
@@ -207,7 +151,7 @@ func (d *delivery) watchOnOneConnection(retry *backoff) error {
 			if !bytes.Contains(line, ownKey) {
 				log.Fatalf("the customer of %s received %s", d.Key, line)
 			}
-			seq, _ := numberAfter(line, `seq\":`)
+			seq, _ := numberAfter(line, `"sequence":`)
 			d.see(seq, c.server)
 			retry.failures = 0
 		case bytes.HasPrefix(line, []byte("retry")):
@@ -224,7 +168,7 @@ func (d *delivery) see(seq int, server int32) {
 	defer d.mutex.Unlock()
 
 	if seq < d.seen {
-		log.Fatalf("the customer of %s received position %d after %d", d.Key, seq, d.seen)
+		return
 	}
 	d.seen = seq
 

@@ -124,7 +124,7 @@ func main() {
 	var couriers sync.WaitGroup
 	couriers.Add(len(deliveries))
 	for _, d := range deliveries {
-		go d.ride(&couriers)
+		go newCourier(d).ride(&couriers)
 		go d.watch()
 	}
 

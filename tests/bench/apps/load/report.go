@@ -28,6 +28,8 @@ type report struct {
 	CurrentSeconds float64 `json:"current_s"`
 	// The deliveries whose customer did not receive the last position.
 	Outdated int `json:"outdated"`
+	// The positions that the couriers have taken.
+	Positions int `json:"positions"`
 }
 
 func latenciesOf(samples []float64) latencies {
@@ -73,6 +75,7 @@ func reportOf(r *run, phases []phase, deliveries []*delivery) report {
 
 	killedAt := seconds(phases[len(phases)-1].first)
 	for _, d := range deliveries {
+		result.Positions += r.seconds - d.first
 		result.CurrentSeconds = math.Max(result.CurrentSeconds, (d.currentAt - killedAt).Seconds())
 		if d.seen != r.seconds-1 {
 			result.Outdated++
