@@ -192,3 +192,14 @@ fn repeating_a_replacement_does_not_rewind_the_restored_topic() {
         assert_eq!(site.records(topic), "one\ntwo\nthree\n");
     }
 }
+
+#[test]
+fn a_replacement_says_first_that_it_cannot_be_undone() {
+    let site = Site::start(false);
+    site.create("orders", "remote.storage.enable=true");
+    site.says("topic delete orders", &[]);
+    site.create("orders", "cleanup.policy=delete");
+
+    let replacement = "topic restore orders --replace --accept-loss --dry-run";
+    site.says(replacement, &["its replacement cannot be undone"]);
+}

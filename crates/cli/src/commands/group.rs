@@ -5,6 +5,7 @@ mod moves;
 mod offsets_file;
 mod reset;
 mod restore;
+mod stale_commits;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -194,6 +194,7 @@ mod tests {
             (r"a\_b\-\056\x2e\x{2E}", "a_b-...", "a_b-xxx"),
             (r"a{2}|b{|c{,2}|\<d", "aa", "d"),
             (r"a{1,}b{1,2}", "aab", "abbb"),
+            (r"a{01}a|b", "b", "aa"),
             (r"(?P<1st>a)(?<b>b)(?)\C", "abc", "ab"),
             (r"(?ii)a(?i-i:b)", "Ab", "AB"),
             (r"(?x) a b", "ab", "a"),

@@ -17,6 +17,7 @@ use super::moves::{
     note_members, replace, rows,
 };
 use super::offsets_file;
+use super::stale_commits;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, absolute_position};
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::output::Stdout;
@@ -102,7 +103,10 @@ pub(super) async fn run(args: ResetArgs) -> Result<(), CommandError> {
 
     summarize(&connection, &args, before.as_ref()).await;
     let rows = rows(&targets, before.as_ref());
-    Stdout::new().rows(args.output.output, &rows, &HEADER, MoveRow::cells)
+    Stdout::new().rows(args.output.output, &rows, &HEADER, MoveRow::cells)?;
+
+    let expelled = before.as_ref().filter(|_| args.remove_members);
+    stale_commits::check(expelled, &rows, args.dry_run)
 }
 
 async fn summarize(connection: &Connection, args: &ResetArgs, before: Option<&GroupDescription>) {

@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use super::moves::{
     HEADER, MoveRow, Target, describe_if_exists, describe_topic, note_members, replace, rows,
 };
+use super::stale_commits;
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs, OutputForm, parse_moment};
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::output::Stdout;
@@ -92,7 +93,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
 
     summarize(&args, &saved, &rows, before.as_ref());
     connection.note_hidden_topics(args.output.output).await;
-    Ok(())
+    stale_commits::check(before.as_ref(), &rows, args.dry_run)
 }
 
 fn refuse_queue(connection: &Connection, queue: &str) -> CommandError {

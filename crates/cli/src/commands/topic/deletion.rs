@@ -157,7 +157,7 @@ impl DeletedRow {
         let records = if self.complete {
             "all"
         } else {
-            "those of an earlier backup"
+            "those of earlier backups, if any"
         };
 
         vec![

@@ -72,6 +72,14 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
     if args.new_name.is_none() && (args.replace || args.dry_run) {
         let is_tentative = args.dry_run || !args.accept_loss;
         impact = Box::pin(warn_of_replacement(&connection, name.clone(), is_tentative)).await;
+        if outlook(&connection, &name)
+            .await
+            .is_some_and(|it| it.uncovered.contains(&name))
+        {
+            say(format_args!(
+                "warning: no backup covers the existing topic '{name}', so its replacement cannot be undone"
+            ));
+        }
     }
 
     let details = Box::pin(send(request_of(&connection, &args), &args))

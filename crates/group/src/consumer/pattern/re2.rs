@@ -213,7 +213,10 @@ fn escaped_character(escaped: char) -> Option<char> {
 fn repetition_bytes(text: &str) -> Option<usize> {
     let (bounds, _) = text.strip_prefix('{')?.split_once('}')?;
     let (min, max) = bounds.split_once(',').unwrap_or((bounds, ""));
-    let is_number = |digits: &str| digits.bytes().all(|it| it.is_ascii_digit());
+    let is_number = |digits: &str| {
+        let has_leading_zero = digits.len() > 1 && digits.starts_with('0');
+        !has_leading_zero && digits.bytes().all(|it| it.is_ascii_digit())
+    };
 
     (!min.is_empty() && is_number(min) && is_number(max)).then_some(bounds.len() + "{}".len())
 }
