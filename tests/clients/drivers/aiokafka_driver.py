@@ -189,6 +189,25 @@ class Driver:
         await consumer.stop()
         return {"records": read}
 
+    @run
+    async def follow(self, group: str, topic: str, commits_each_poll: bool) -> None:
+        # The client assigns partitions from its cached metadata. If that is from the time of a restore, it reads nothing until
+        # the next refresh, which by default takes up to five minutes.
+        settings = {"auto_offset_reset": "earliest", "enable_auto_commit": not commits_each_poll, "metadata_max_age_ms": 10_000}
+        consumer = AIOKafkaConsumer(topic, **self.where, group_id=group, **settings)
+        await consumer.start()
+
+        while not self.leave_wanted():
+            try:
+                batches = (await consumer.getmany(timeout_ms=500)).values()
+                if records := [seen(m.partition, m.offset, m.value, True) for batch in batches for m in batch]:
+                    event(records=records)
+                    if commits_each_poll:
+                        await consumer.commit()
+            except KafkaError as error:
+                event(error=repr(error))
+        await consumer.stop()
+
     # --- transactions
 
     def _transactional_producer(self, transactional_id, timeout_ms):

@@ -185,6 +185,24 @@ class Driver:
         consumer.close()
         return {"records": read}
 
+    def follow(self, group: str, topic: str, commits_each_poll: bool) -> None:
+        consumer = Consumer(self.where | {"group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": not commits_each_poll})
+        consumer.subscribe([topic])
+
+        while not self.leave_wanted():
+            messages = consumer.consume(100, 0.5)
+            for error in filter(None, (m.error() for m in messages)):
+                event(error=str(error))
+
+            if records := [seen(m.partition(), m.offset(), m.value(), True) for m in messages if not m.error()]:
+                event(records=records)
+                try:
+                    if commits_each_poll:
+                        consumer.commit(asynchronous=False)
+                except KafkaException as error:
+                    event(error=str(error))
+        consumer.close()
+
     def member_start(self, member: str, **fields: object) -> None:
         self.members[member] = Member(self.where | {"topic.metadata.refresh.interval.ms": 2000}, member, **fields)
         self.members[member].start()

@@ -158,6 +158,21 @@ class Driver:
         consumer.close()
         return {"records": read}
 
+    def follow(self, group: str, topic: str, commits_each_poll: bool) -> None:
+        consumer = KafkaConsumer(topic, **self.where, group_id=group, auto_offset_reset="earliest", enable_auto_commit=not commits_each_poll)
+
+        while not self.leave_wanted():
+            try:
+                # Version 3.0 hangs for good if a poll times out while it rejoins because of changed metadata, as after a deletion.
+                batches = consumer.poll(300_000).values()
+                if records := [seen(m.partition, m.offset, m.value, True) for batch in batches for m in batch]:
+                    event(records=records)
+                    if commits_each_poll:
+                        consumer.commit()
+            except KafkaError as error:
+                event(error=repr(error))
+        consumer.close()
+
     # --- administration
 
     @property

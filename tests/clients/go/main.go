@@ -1,4 +1,4 @@
-// Driver of franz-go (see protocol.go).
+// Driver of franz-go (see protocol.go). $FLOE_CLIENT_LIBRARY selects the driver of another Go client instead.
 
 package main
 
@@ -29,14 +29,23 @@ type driver struct {
 }
 
 func main() {
-	d := &driver{seeds: strings.Split(os.Args[1], ","), members: map[string]context.CancelFunc{}}
-	serve(d.answer)
+	seeds := strings.Split(os.Args[1], ",")
+
+	switch os.Getenv("FLOE_CLIENT_LIBRARY") {
+	case "sarama":
+		serve(saramaDriver{seeds}.answer)
+	case "kafka-go":
+		serve(kafkaGoDriver{seeds}.answer)
+	default:
+		d := &driver{seeds: seeds, members: map[string]context.CancelFunc{}}
+		serve(d.answer)
+	}
 }
 
 func (d *driver) answer(r *request, lines <-chan *request) (fields, error) {
 	switch r.Op {
 	case "about":
-		return fields{"version": version()}, nil
+		return fields{"version": version("github.com/twmb/franz-go")}, nil
 	case "produce":
 		return d.produce(r)
 	case "stream":
@@ -47,6 +56,8 @@ func (d *driver) answer(r *request, lines <-chan *request) (fields, error) {
 		return d.group(r, lines)
 	case "group_read":
 		return d.groupRead(r)
+	case "follow":
+		return nil, d.follow(untilLeave(lines), r)
 	case "member_start":
 		d.startMember(r)
 		return nil, nil
@@ -67,10 +78,10 @@ func (d *driver) answer(r *request, lines <-chan *request) (fields, error) {
 	return d.administer(r)
 }
 
-func version() string {
+func version(path string) string {
 	info, _ := debug.ReadBuildInfo()
 	for _, module := range info.Deps {
-		if module.Path == "github.com/twmb/franz-go" {
+		if module.Path == path {
 			return strings.TrimPrefix(module.Version, "v")
 		}
 	}
@@ -174,11 +185,7 @@ func (d *driver) stream(r *request) (fields, error) {
 		made := &kgo.Record{Topic: r.Topic, Partition: int32(place) % r.Partitions, Value: []byte(strconv.Itoa(place))}
 		client.Produce(context.Background(), made, func(_ *kgo.Record, err error) {
 			defer open.Done()
-			if err != nil {
-				event(fields{"failed": place, "code": code(err), "message": err.Error()})
-				return
-			}
-			event(fields{"acked": place, "at": float64(time.Now().UnixMicro()) / 1e6})
+			reportDelivery(place, err)
 		})
 		time.Sleep(time.Duration(r.IntervalMs) * time.Millisecond)
 	}
@@ -251,12 +258,7 @@ func (d *driver) group(r *request, lines <-chan *request) (fields, error) {
 		return nil, err
 	}
 	defer client.Close()
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	go func() {
-		<-lines
-		cancel()
-	}()
+	ctx := untilLeave(lines)
 	for ctx.Err() == nil {
 		read := [][2]int64{}
 		client.PollFetches(ctx).EachRecord(func(one *kgo.Record) { read = append(read, [2]int64{int64(one.Partition), one.Offset}) })
@@ -289,6 +291,32 @@ func (d *driver) groupRead(r *request) (fields, error) {
 		}
 	}
 	return fields{"records": read}, nil
+}
+
+func (d *driver) follow(running context.Context, r *request) error {
+	options := inGroup(r)
+	if r.CommitsEachPoll {
+		options = append(options, kgo.DisableAutoCommit())
+	}
+
+	client, err := d.client(options...)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	for running.Err() == nil {
+		fetches := client.PollFetches(running)
+		fetches.EachError(func(_ string, _ int32, err error) { reportError(err) })
+		fetches.EachRecord(func(one *kgo.Record) { reportRecord(one.Partition, one.Offset, one.Value) })
+
+		if r.CommitsEachPoll {
+			if err := client.CommitUncommittedOffsets(running); err != nil {
+				reportError(err)
+			}
+		}
+	}
+	return nil
 }
 
 // --- administration

@@ -1,13 +1,15 @@
-// The driver protocol for the Go driver; drivers/protocol.py says what it is.
+// The driver protocol for the Go drivers; drivers/protocol.py says what it is.
 
 package main
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"errors"
 	"os"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -66,6 +68,8 @@ type request struct {
 	InstanceID  string `json:"instance_id"`
 	HeartbeatMs int    `json:"heartbeat_ms"`
 
+	CommitsEachPoll bool `json:"commits_each_poll"`
+
 	RecordLimit      bool              `json:"record_limit"`
 	Acknowledgements []acknowledgement `json:"acknowledgements"`
 	API              int16             `json:"api"`
@@ -89,6 +93,30 @@ func write(answer fields) {
 }
 
 func event(f fields) { write(fields{"event": f}) }
+
+func reportDelivery(place int, err error) {
+	if err != nil {
+		event(fields{"failed": place, "code": code(err), "message": err.Error()})
+		return
+	}
+	event(fields{"acked": place, "at": float64(time.Now().UnixMicro()) / 1e6})
+}
+
+func reportRecord(partition int32, offset int64, value []byte) {
+	event(fields{"records": [][]any{{partition, offset, value}}})
+}
+
+func reportError(err error) { event(fields{"error": err.Error()}) }
+
+// untilLeave returns a context that ends when the harness asks the running request to end.
+func untilLeave(lines <-chan *request) context.Context {
+	running, stop := context.WithCancel(context.Background())
+	go func() {
+		<-lines
+		stop()
+	}()
+	return running
+}
 
 // code is Kafka's code of an error, or nil.
 func code(err error) any {

@@ -49,6 +49,12 @@ def go_command():
     return shutil.which("go") or shutil.which("/usr/local/go/bin/go")
 
 
+def other_go_clients(layout: Layout) -> list[Client]:
+    """The clients that take part only in the checks of an undo. Their drivers are in the program of franz-go."""
+    titles = {"sarama": "Sarama", "kafka-go": "kafka-go"}
+    return [Client(name, title, ("go",), (layout.cached("go", "franz-go"),), {"FLOE_CLIENT_LIBRARY": name}) for name, title in titles.items()]
+
+
 def all_clients(layout, floe_binary):
     venv = layout.cached("python", "bin", "python")
 

@@ -92,11 +92,15 @@ class FloeCluster:
 
     def floe(self, *arguments: str) -> str:
         """Runs a command against the cluster, and returns its output."""
+        return self.floe_with_remarks(*arguments)[0]
+
+    def floe_with_remarks(self, *arguments: str) -> tuple[str, str]:
+        """Runs a command against the cluster, and returns its standard output and standard error."""
         command = [self.binary, *arguments, "--server", self.native]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60)
         if done.returncode != 0:
             raise RuntimeError(f"{' '.join(command)}: {done.stderr.strip()}")
-        return done.stdout
+        return done.stdout, done.stderr
 
     def keep_logs(self, folder):
         """Copies what the nodes have logged, for whoever looks into a failure."""

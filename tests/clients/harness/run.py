@@ -13,8 +13,8 @@ from unittest import mock
 
 from launcher import floe_binary, free_base_port
 
-from . import access, delivery, failover, install, matrix, older, pairwise, snippets, sso, switching, tables, transactions
-from .clients import Layout, all_clients
+from . import access, delivery, failover, install, matrix, older, pairwise, snippets, sso, switching, tables, transactions, undo
+from .clients import Layout, all_clients, other_go_clients
 from .driver import Driver, Failed, Lacks, Silent
 from .fetching import followers, queues, tiered
 from .floe import FloeCluster
@@ -56,6 +56,11 @@ class Run:
     def close(self):
         for driver in self._drivers:
             driver.close()
+
+    def kill_drivers(self) -> None:
+        """Spares `close` its wait for each driver whose request never ends."""
+        for driver in self._drivers:
+            driver.kill()
 
     def introduce(self):
         """Asks every driver for the version of its client."""
@@ -133,8 +138,13 @@ def parse(arguments):
     parser.add_argument("--write-matrix", action="store_true", help="write the table into docs/kafka-compatibility.md instead of comparing it")
     parser.add_argument("--tls", action="store_true", help=f"over TLS, the clients whose drivers know it: {', '.join(OVER_TLS)}")
     parser.add_argument("--closed", action="store_true", help="the same with a login, at a cluster that is closed and keeps to rules; Kafka's tools manage them")
+    parser.add_argument("--undo", action="store_true", help=f"instead of the other checks, undo mistakes while these clients run: {', '.join(undo.CLIENTS)}")
     parser.add_argument("--reference", action="store_true", help="run against Apache Kafka, to check the tests themselves")
-    return parser.parse_args(arguments)
+
+    options = parser.parse_args(arguments)
+    if options.undo and any((options.all, options.write_matrix, options.tls, options.closed, options.reference)):
+        parser.error("--undo can be combined only with --install, --only and the names of clients")
+    return options
 
 
 def chosen(clients, names):
@@ -160,11 +170,13 @@ def main(arguments):
     layout = Layout(os.environ["FLOE_ROOT"])
     binary = floe_binary()
     current, native = all_clients(layout, binary)
+    if options.undo:
+        current = chosen(current + other_go_clients(layout), undo.CLIENTS)
     everyone = current + (older.clients(layout, current) if options.all else [])
     clients = chosen(everyone, options.clients or (OVER_TLS if options.tls else []))
     if options.tls and (others := [client.name for client in clients if client.name not in OVER_TLS]):
         sys.exit(f"scripts/test-clients: --tls is not for {', '.join(others)}")
-    runs_flink = any(client.name == "java" for client in clients) and wanted(options.only, transactions.flink.CELL) and not (options.tls or options.reference)
+    runs_flink = any(client.name == "java" for client in clients) and wanted(options.only, transactions.flink.CELL) and not (options.tls or options.reference or options.undo)
     install.provide(layout, clients, options.install, {"flink"} if runs_flink else set())
     failed = 0
     shutil.rmtree(layout.cached("logs"), ignore_errors=True)
@@ -173,14 +185,14 @@ def main(arguments):
         if not part:
             continue
         results = Results(layout.results)
-        for tests_failover in (False, True):
+        for tests_failover in (False,) if options.undo else (False, True):
             # A closed cluster puts its credentials into the environment.
             with mock.patch.dict(os.environ):
                 one_pass(options, layout, binary, part, native, results, tests_failover)
         failed += results.count(FAIL)
         if not any(entry["cells"] for entry in results.clients.values()):
             sys.exit(f"scripts/test-clients: no check is named like {options.only}")
-        if not options.reference and not options.tls and not options.only and len(part) == len(members):
+        if not options.reference and not options.tls and not options.only and not options.undo and len(part) == len(members):
             failed += matrix.publish(layout, results, section, options.write_matrix)
         print(f"{results.count(LACKS)} features are lacking in clients, {results.count(GAP)} in Floe")
         print(f"{results.count(PASS)} passed, {results.count(FAIL)} failed")
@@ -231,12 +243,16 @@ def one_pass(options, layout, binary, clients, native, results, tests_failover):
     try:
         if issuer:
             cluster.settings = issuer.settings()
+        if options.undo:
+            cluster.settings = undo.SETTINGS
         cluster.up()
         if options.closed:
             access.close(cluster)
         run = Run(layout, clients, native, cluster, results)
         try:
-            if tests_failover:
+            if options.undo:
+                undo.run(run, lambda cell: wanted(options.only, cell))
+            elif tests_failover:
                 failover_checks(run, options.only)
             else:
                 steady_checks(run, options.only, issuer)

@@ -15,6 +15,7 @@ import java.util.concurrent.TimeUnit;
 import org.apache.kafka.clients.admin.*;
 import org.apache.kafka.clients.consumer.*;
 import org.apache.kafka.clients.producer.*;
+import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.KafkaFuture;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
@@ -51,6 +52,7 @@ public final class Driver {
       case "consume_to_end": return consumeToEnd(fields);
       case "group": return group(fields);
       case "group_read": return groupRead(fields);
+      case "follow": return follow(fields);
       case "member_start":
         members.put(fields.get("member").asText(), GroupMember.start(bootstrap, fields));
         return Map.of();
@@ -281,6 +283,30 @@ public final class Driver {
       consumer.commitSync();
     }
     return Map.of("records", read);
+  }
+
+  private Map<String, Object> follow(JsonNode fields) {
+    boolean commitsEachPoll = fields.get("commits_each_poll").asBoolean();
+    Map<String, Object> settings = where(bootstrap);
+    settings.put("group.id", fields.get("group").asText());
+    settings.put("auto.offset.reset", "earliest");
+    settings.put("enable.auto.commit", !commitsEachPoll);
+
+    try (var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+      consumer.subscribe(List.of(fields.get("topic").asText()));
+      while (!protocol.leaveWanted()) {
+        try {
+          ConsumerRecords<byte[], byte[]> records = consumer.poll(Duration.ofMillis(500));
+          records.forEach(one -> Protocol.event(Map.of("records", List.of(List.of(one.partition(), one.offset(), Protocol.encode(one.value()))))));
+          if (commitsEachPoll && !records.isEmpty()) {
+            consumer.commitSync();
+          }
+        } catch (KafkaException error) {
+          Protocol.event(Map.of("error", error.toString()));
+        }
+      }
+    }
+    return Map.of();
   }
 
   // --- administration

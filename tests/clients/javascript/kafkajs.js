@@ -7,7 +7,7 @@ const { version } = require('kafkajs/package.json');
 const SnappyCodec = require('kafkajs-snappy');
 const LZ4 = require('kafkajs-lz4');
 const { ZstdCodec } = require('zstd-codec');
-const { Lacks, event, decode, headersOf, rowOf, serve, sleep, codeOf } = require('./protocol');
+const { Lacks, event, encode, decode, headersOf, rowOf, serve, sleep, codeOf } = require('./protocol');
 
 CompressionCodecs[CompressionTypes.Snappy] = SnappyCodec;
 CompressionCodecs[CompressionTypes.LZ4] = new LZ4().codec;
@@ -67,11 +67,11 @@ class Driver {
     }
   }
 
-  async stream({ topic, partitions, count, interval_ms: intervalMs }) {
+  async stream({ topic, partitions, count, interval_ms: intervalMs, idempotent = true }) {
     // Looks for a new leader for a minute, as the other clients do; by default for 9 seconds.
     const kafka = new Kafka({ ...this.options, retry: { retries: 8 } });
     const producer = kafka.producer({
-      idempotent: true, maxInFlightRequests: 1, createPartitioner: Partitioners.DefaultPartitioner,
+      idempotent, maxInFlightRequests: 1, createPartitioner: Partitioners.DefaultPartitioner,
       retry: { retries: Number.MAX_SAFE_INTEGER, initialRetryTime: 50, maxRetryTime: 1000 },
     });
     await producer.connect();
@@ -159,6 +159,20 @@ class Driver {
     await Promise.race([done, sleep(timeoutMs)]);
     await consumer.disconnect();
     return { records };
+  }
+
+  // It always commits after each batch, because that is the client's default.
+  async follow({ group, topic }) {
+    const consumer = this.kafka.consumer({ groupId: group });
+    consumer.on(consumer.events.CRASH, ({ payload }) => event({ error: `${payload.error}, restart: ${payload.restart}` }));
+    await consumer.connect();
+    await consumer.subscribe({ topic, fromBeginning: true });
+
+    await consumer.run({
+      eachMessage: async ({ partition, message }) => event({ records: [[partition, Number(message.offset), encode(message.value)]] }),
+    });
+    await this.leaveWanted();
+    await consumer.disconnect();
   }
 
   // --- transactions
