@@ -11,7 +11,9 @@ use floe_broker::NodeConfig;
 use floe_env::{Bucket, BucketError, Env, FolderBucket, Listing};
 use floe_kafka::GatewayLimits;
 use floe_kafka_codec::KafkaError;
-use floe_kafka_codec::messages::{ApiVersionsRequest, FetchPartitionResponse};
+use floe_kafka_codec::messages::{
+    ApiVersionsRequest, FetchPartitionResponse, JoinGroupRequest, JoinGroupRequestProtocol,
+};
 use floe_model::{NodeId, TopicId, TopicName};
 use floe_testkit::eventually;
 use futures::future::BoxFuture;
@@ -266,5 +268,51 @@ async fn a_share_session_that_has_missed_its_topic_starts_again_when_that_return
         })
     })
     .await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_rejoins_during_a_restore_learns_that_it_was_expelled() {
+    let folder = tempfile::tempdir().unwrap();
+    let (server, _) = serve_tiered(&folder).await;
+    let admin = admin_of(&server).await;
+    let mut client = server.connect().await;
+
+    let length = u8::try_from(TOPIC.len()).unwrap();
+    let subscription = [&[0, 0, 0, 0, 0, 1, 0, length], TOPIC.as_bytes(), &[0xff; 4]].concat();
+    let mut join = JoinGroupRequest {
+        group_id: "billing".to_owned(),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer".to_owned(),
+        protocols: vec![JoinGroupRequestProtocol {
+            name: "range".to_owned(),
+            metadata: subscription.into(),
+        }],
+        ..JoinGroupRequest::default()
+    };
+    eventually("the membership", async || {
+        let response = client.call(2, &join).await;
+        join.member_id = response.member_id;
+        response.error_code == KafkaError::NONE
+    })
+    .await;
+    append(&mut client).await;
+    delete(&server, TOPIC).await;
+
+    // The restore waits some seconds for the member to notice.
+    let restore = Box::pin(admin.restore_topic(TOPIC).send());
+    let rejoin = async {
+        eventually("the expulsion", async || {
+            let group = admin.describe_group("billing").await;
+            !group.is_ok_and(|group| !group.members.is_empty())
+        })
+        .await;
+        client.call(2, &join).await.error_code
+    };
+    let (restored, error) = tokio::join!(restore, Box::pin(rejoin));
+
+    restored.unwrap();
+    assert_eq!(error, KafkaError::UNKNOWN_MEMBER_ID);
     server.stop().await;
 }

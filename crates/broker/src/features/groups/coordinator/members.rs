@@ -44,7 +44,7 @@ impl ActiveCoordinator {
 
         self.note_expelled(name, &request);
         if self.must_wait(&state, name, &request) {
-            return drop(reply.send(Err(MemberRefusal::Loading.into())));
+            return drop(reply.send(Err(self.refusal_of_waiting(name, &request).into())));
         }
 
         if let Err(refusal) = self.find_for(name, &request) {

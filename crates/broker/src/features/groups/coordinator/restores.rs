@@ -8,7 +8,7 @@
 
 use floe_group::classic::{assigned_partitions, subscribed_topics};
 use floe_group::consumer::{Heartbeat, JOIN_EPOCH, TopicPattern};
-use floe_group::{CONSUMER, MemberRequest};
+use floe_group::{CONSUMER, MemberRefusal, MemberRequest};
 use floe_metadata::State;
 use floe_model::{GroupName, TopicName};
 
@@ -65,6 +65,26 @@ impl ActiveCoordinator {
 
         let mut restores = state.restores().all_running();
         restores.any(|it| self.begins_to_read(name, request, &it.topic.name) && it.is_loaded())
+    }
+
+    /// The answer to a request that has to wait. An expelled member must learn of that at once, because kafka-python abandons a
+    /// join when its metadata changes back, and would read on from its old position without being a member.
+    pub(super) fn refusal_of_waiting(
+        &self,
+        name: &GroupName,
+        request: &MemberRequest,
+    ) -> MemberRefusal {
+        let (MemberRequest::Join(_), Some(sender)) = (request, request.sender()) else {
+            return MemberRefusal::Loading;
+        };
+
+        let description = self.groups.get(name).map(|group| group.describe());
+        let mut members = description.iter().flat_map(|it| &it.members);
+        if members.any(|member| member.member_id == sender.as_str()) {
+            MemberRefusal::Loading
+        } else {
+            MemberRefusal::UnknownMember
+        }
     }
 
     fn begins_to_read(&self, name: &GroupName, request: &MemberRequest, topic: &TopicName) -> bool {
