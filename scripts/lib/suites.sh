@@ -55,8 +55,8 @@ suite processes full 12 '(root)' 'Commands and real nodes that are killed, pause
   'with_programs processes --skip upgrade::'
 suite upgrade full 1 '(git)' 'Upgrades from the first and the previous release; building them once adds ~45 minutes' \
   'build_release '{"FLOE_RELEASED_BIN $FIRST_RELEASE","FLOE_PREVIOUS_BIN $PREVIOUS_RELEASE"} 'with_releases processes upgrade::'
-suite clients full '~45' 'Python (apt)' 'All Kafka clients, also with TLS, authentication and ACLs' \
-  'with_programs scripts/test-clients --install'{,' --closed'}
+suite clients full '~50' 'Python (apt)' 'All Kafka clients, also with TLS, authentication and ACLs, and during restores' \
+  'with_programs scripts/test-clients --install'{,' --closed',' --undo'}
 suite fixtures full '~3' 'Python (mvn) (go)' "The tutorial, and the manual's fixtures for pytest, JUnit and Go" \
   'with_programs scripts/test-fixtures'
 suite platforms full '~20' 'Linux Python (micromamba)' 'Compilation for macOS and Windows, and the portable platform' \

@@ -57,11 +57,14 @@ class Consumer:
         self.driver = self.open_driver()
         self.driver.start("follow", **self.request)
 
-    def restart(self) -> None:
+    def stop(self) -> None:
         """Closes the client in good order, which lets it commit its positions."""
         self.driver.leave()
         self.driver.close()
         self.earlier_events += self.driver.snapshot()
+
+    def restart(self) -> None:
+        self.stop()
         self.start()
 
     def events(self) -> list[Document]:
@@ -69,6 +72,9 @@ class Consumer:
 
     def forget_events(self) -> None:
         self.mark += len(self.events())
+
+    def forget_earlier_events(self) -> None:
+        self.mark = len(self.earlier_events)
 
     def errors(self) -> list[str]:
         return list(dict.fromkeys(event["error"] for event in self.events() if "error" in event))
@@ -170,7 +176,7 @@ class Drill:
         self._reset_groups_by_mistake()
 
         self._expect_from(end_at_backup)
-        for consumer, report in zip(self.consumers, self._in_each_group("restore", "--at", backup_time), strict=True):
+        for consumer, report in zip(self.consumers, self._rewind_groups("restore", "--at", backup_time), strict=True):
             consumer.first = report["offsets"][0]["offset"]
             check(consumer.first <= end_at_backup, f"{consumer.group} was restored to {consumer.first}, but the topic ended at {end_at_backup}")
         self._await_progress()
@@ -182,7 +188,7 @@ class Drill:
         self._expect_from(offset)
         with tempfile.NamedTemporaryFile("w", suffix=".csv") as file:
             print(f"{self.topic},0,{offset}", file=file, flush=True)
-            self._in_each_group("reset", "--from-file", file.name, "--remove-members")
+            self._rewind_groups("reset", "--from-file", file.name, "--remove-members")
         self._await_progress()
 
     def restore_deleted_topic(self) -> None:
@@ -302,6 +308,28 @@ class Drill:
 
     def _in_each_group(self, command: str, *arguments: str) -> list[Document]:
         return [self._floe("group", command, consumer.group, *arguments) for consumer in self.consumers]
+
+    def _rewind_groups(self, command: str, *arguments: str) -> list[Document]:
+        """For kafka-go, the command must fail and name it. The test then follows the command's advice."""
+        reports = []
+        for consumer in self.consumers:
+            rewind = partial(self._floe, "group", command, consumer.group, *arguments)
+            if not consumer.group.startswith("kafka-go"):
+                reports.append(rewind())
+                continue
+
+            try:
+                rewind()
+                refusal = ""
+            except RuntimeError as error:
+                refusal = str(error)
+            check("kafka-go readers" in refusal, f"the rewind has not named kafka-go: {refusal}")
+
+            consumer.stop()
+            reports.append(rewind())
+            consumer.start()
+            consumer.forget_earlier_events()
+        return reports
 
     def _restore_topic(self, *arguments: str) -> tuple[Document, str]:
         output, remarks = self.cluster.floe_with_remarks("topic", "restore", self.topic, *arguments, "-o", "json")
