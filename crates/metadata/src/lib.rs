@@ -43,7 +43,6 @@ pub use state::deletions::{
 };
 pub use state::group_record::GroupRecord;
 pub use state::indexes::NodeLoad;
-pub use state::kafka_ids::KafkaIds;
 pub use state::layout_log::{LayoutChanges, LayoutCursor};
 pub use state::listeners::{ListenerAddresses, NodeListeners};
 pub use state::mirrors::{
@@ -53,6 +52,7 @@ pub use state::operations::{DesiredNodeState, MoveRate, Operations};
 pub use state::recoveries::{Recovery, RecoveryBasis, RecoverySource};
 pub use state::replica_move::ReplicaMove;
 pub use state::replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet};
+pub use state::restores::kafka_ids::KafkaIds;
 pub use state::restores::{Restores, RunningRestore};
 pub use state::schemas::{Schemas, StoredSchema, VersionRecord};
 pub use state::share_groups::{PartitionStart, ShareGroups, ShareOrigin, Subscription};

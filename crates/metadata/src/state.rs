@@ -17,7 +17,6 @@ pub(crate) mod copied_acls;
 pub(crate) mod deletions;
 pub(crate) mod group_record;
 pub(crate) mod indexes;
-pub(crate) mod kafka_ids;
 pub(crate) mod layout_log;
 pub(crate) mod listeners;
 pub(crate) mod mirrors;
@@ -126,7 +125,7 @@ pub struct State {
     pub(crate) restores: restores::Restores,
     /// The ids of restored topics in Kafka's protocol. A snapshot stores this field in its own section.
     #[serde(skip)]
-    pub(crate) kafka_ids: kafka_ids::KafkaIds,
+    pub(crate) kafka_ids: restores::kafka_ids::KafkaIds,
     /// The ACLs that came from the sources of mirrors. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) copied_acls: copied_acls::CopiedAcls,
@@ -247,7 +246,7 @@ impl Default for State {
             mirrors: Arc::default(),
             schemas: Arc::default(),
             restores: restores::Restores::default(),
-            kafka_ids: kafka_ids::KafkaIds::default(),
+            kafka_ids: restores::kafka_ids::KafkaIds::default(),
             copied_acls: copied_acls::CopiedAcls::default(),
             deletions: deletions::Deletions::default(),
             recoveries: RedBlackTreeMapSync::default(),

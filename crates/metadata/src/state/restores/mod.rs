@@ -4,6 +4,8 @@
 //! - A topic that is being restored is not among the topics. Its name and its Raft groups are reserved.
 //! - A restore is remembered until the oldest kept backup is newer than its end.
 
+pub(crate) mod kafka_ids;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
