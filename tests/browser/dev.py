@@ -47,11 +47,12 @@ class Dev(DevCluster):
         for group in ("analytics", HOSTILE, "..", "a/b"):
             self.ask("POST", "group/seek", {"group": group, "topic": "orders", "to": "start"})
 
-    def command(self, *command: str, stdin: str = "") -> None:
-        """Runs a command of `floe` to its end."""
+    def command(self, *command: str, stdin: str = "") -> str:
+        """Runs a command of `floe` to its end, and returns its output."""
         arguments = [self.binary, *command, "--server", self.server]
         done = subprocess.run(arguments, input=stdin, capture_output=True, text=True, timeout=LIMIT_S)
         assert done.returncode == 0, done.stderr
+        return done.stdout
 
     def produce(self, topic: str, records: Iterable[Mapping[str, str | None]]) -> None:
         self.command("produce", topic, "--input", "json", stdin="".join(json.dumps(record) + "\n" for record in records))

@@ -82,7 +82,7 @@ class SchemasTest(unittest.TestCase):
 
     def find(self, text: str = "", field: str = "") -> None:
         self.page.get_by_label("Text", exact=True).fill(text)
-        self.page.get_by_label("Field", exact=True).fill(field)
+        self.page.get_by_label("Where", exact=True).fill(field)
         self.page.get_by_role("button", name="Find").click()
 
     def export(self, file_format: str) -> str:
@@ -227,6 +227,8 @@ class SchemasTest(unittest.TestCase):
                 self.await_orders(name, (1, "Oslo"))
                 self.find(field=f"id={LONG}")
                 self.await_orders(name, (0, "Paris"))
+                self.find(field=f'id>{LONG} and customer.city!="Paris, Texas"')
+                self.await_orders(name, (1, "Oslo"))
                 self.find(field=f"id={LONG - 1}")
                 self.page.get_by_text("No matching records.").wait_for()
                 self.page.get_by_role("link", name="Clear").click()
@@ -263,6 +265,32 @@ class SchemasTest(unittest.TestCase):
                     self.assertEqual(self.dev.ask("GET", f"topics/restored-{name}/records/0/{row['offset']}"), {**row, "topic": f"restored-{name}"})
                 cells = [(row["value_format"], json.loads(row["value"])) for row in csv.DictReader(io.StringIO(self.export("csv"), newline=""))]
                 self.assertEqual(cells, [("json", order(name, *one)) for one in enumerate(CITIES)])
+
+    def test_the_decoded_export_equals_that_of_the_command_also_for_a_long_value(self) -> None:
+        self.create("long")
+        for number, city in enumerate(("Oslo", "x" * 20_000)):
+            self.send("long", "avro", number, city)
+        self.open("/topics/long?from=start")
+        self.page.locator(".records li").nth(1).wait_for()
+
+        printed = self.dev.command("consume", "long", "--until-end", "--decode", "-o", "json")
+        rows = [json.loads(line) for line in self.export("decoded").splitlines()]
+        self.assertEqual(rows, [json.loads(line) for line in printed.splitlines()])
+        self.assertEqual(rows[1]["value_decoded"], order("avro", 1, "x" * 20_000))
+
+    def test_fields_are_shown_as_columns_in_a_wide_window(self) -> None:
+        self.create("mixed")
+        self.send("mixed", "avro", 0, "Oslo")
+        self.dev.produce("mixed", [{"key": "k", "value": value} for value in (json.dumps({"id": 1.50, HOSTILE: HOSTILE}), "no JSON")])
+        self.page.set_viewport_size({"width": 1900, "height": 900})
+        self.open("/topics/mixed?from=start")
+        self.page.get_by_label("Columns").check()
+
+        self.page.locator(".headings .columns").wait_for()
+        cells = [row.locator("span").all_text_contents() for row in self.page.locator(".columns").all()]
+        self.assertEqual(cells, [["id", "customer.city", HOSTILE], [str(LONG), "Oslo", ""], ["1.5", "", HOSTILE]])
+        self.assertEqual(self.page.locator(".records summary code").last.inner_text(), "no JSON")
+        self.assertGreater(self.page.evaluate("document.querySelector('.records').offsetWidth"), 1800)
 
     def test_a_subject_is_found_and_leads_to_its_versions_and_references(self) -> None:
         second = ORDER_PROTO.replace("2;\n", "2;\n  string note = 3;\n")
@@ -336,7 +364,7 @@ class SchemasTest(unittest.TestCase):
         self.assertIn("Schemas", self.visitor.tab_stops())
         self.find(field="customer.city=Paris")
         self.await_orders("avro", (0, "Paris"))
-        self.assertTrue(self.page.get_by_label("Field", exact=True).evaluate("(input) => input.scrollWidth <= input.clientWidth"), "the whole condition is visible")
+        self.assertTrue(self.page.get_by_label("Where", exact=True).evaluate("(input) => input.scrollWidth <= input.clientWidth"), "the whole condition is visible")
         self.page.locator(".records summary").click()
         self.page.locator(".records pre").wait_for()
         self.assertLessEqual(self.visitor.overflow(), 0, "no sideways scrolling")

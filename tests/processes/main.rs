@@ -64,6 +64,7 @@ mod replaced_offsets;
 mod reports;
 mod rust_client;
 mod rust_fixture;
+mod searches;
 mod second_cluster;
 mod signal;
 mod slow_disks;

@@ -7,6 +7,7 @@
 //! - The cluster is reached only through the client library, with the caller's permissions.
 
 pub mod cluster;
+pub mod conditions;
 pub mod gaps;
 pub mod groups;
 pub mod health;

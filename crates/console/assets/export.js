@@ -7,7 +7,7 @@
 
 import { ask, count, html } from "./ui.js";
 import { redraw, state } from "./state.js";
-import { CSV_HEADER, csvLine, jsonLine } from "./formats.js";
+import { CSV_HEADER, csvLine, decodedLine, jsonLine } from "./formats.js";
 
 /** The limits of one export. */
 const RECORDS_MAX = 100_000;
@@ -16,6 +16,7 @@ const PAGE_RECORDS = 500;
 
 const FILES = {
   jsonl: { title: "JSON Lines (exact)", type: "application/x-ndjson", header: "", line: jsonLine },
+  decoded: { title: "JSON Lines (with decoded keys and values)", extension: "jsonl", type: "application/x-ndjson", header: "", line: decodedLine },
   csv: { title: "CSV (for spreadsheets)", type: "text/csv", header: CSV_HEADER, line: csvLine },
 };
 
@@ -50,7 +51,8 @@ async function* records({ topic, rows, query, next }, isWanted) {
       const place = `${row.partition}/${row.offset}`;
       if (seen.has(place) || !isWanted()) continue;
       seen.add(place);
-      yield row.truncated ? await ask(`${path}/${place}`) : row;
+      const isCut = row.truncated || row.key_schema?.truncated || row.value_schema?.truncated;
+      yield isCut ? await ask(`${path}/${place}?decode=1`) : row;
     }
     if (!next || !isWanted()) return;
     const following = new URLSearchParams(query);
@@ -91,7 +93,7 @@ export const exportDialog = {
     <p class="quiet">Records are saved oldest first. In a CSV file, an apostrophe is inserted before text that a spreadsheet could run as a formula.</p>
     ${state.dialog.isBusy && html`<p role="status">Records read so far: ${count(exported ?? 0)}</p>`}`,
   async send({ format, scope }, context) {
-    const { type, header, line } = FILES[format];
+    const { type, header, line, extension = format } = FILES[format];
     const dialog = state.dialog;
     const isWanted = () => state.dialog === dialog;
     const lines = [];
@@ -107,7 +109,7 @@ export const exportDialog = {
       context.exported = lines.length;
     }
     if (!isWanted()) return null;
-    save(`${context.topic}.${format}`, type, [header, oldestFirst(lines).join("")]);
+    save(`${context.topic}.${extension}`, type, [header, oldestFirst(lines).join("")]);
     const saved = `Records saved: ${count(lines.length)}.${racesCompaction ? tombstoneWarning(context, Date.now() - began) : ""}`;
     return isCut ? `${saved} The export is incomplete, because it reached its size limit. Use floe consume to read more.` : saved;
   },

@@ -8,12 +8,12 @@ const KEY_TYPES = [["", "text"], ["hex", "hex"], ["integer", "integer"]];
 /** The parameters of the fields under "More filters". */
 const MORE = ["key_type", "match_case", "from", "until", "partition"];
 
-export const isSearch = () => ["key", "contains", "field"].some((name) => state.query.get(name));
+export const isSearch = () => ["key", "contains", "where", "field"].some((name) => state.query.get(name));
 
 /** The API parameters that the page's query stands for. Throws an Error if the key does not have the chosen type. */
 export function parameters() {
   const { query } = state;
-  const chosen = new URLSearchParams(["from", "until", "partition", "contains", "field"].filter((name) => query.get(name)).map((name) => [name, query.get(name)]));
+  const chosen = new URLSearchParams(["from", "until", "partition", "contains", "where", "field"].filter((name) => query.get(name)).map((name) => [name, query.get(name)]));
   chosen.set("decode", "1");
   if (query.get("contains") && !query.get("match_case")) chosen.set("ignore_case", "1");
   const [key, type] = [query.get("key"), query.get("key_type")];
@@ -59,7 +59,8 @@ export function Filters({ topic }) {
     <form class="filters card" onSubmit=${submit} key=${state.query.toString()}>
       <label>Key <input name="key" defaultValue=${given("key")} placeholder="exact key" autocomplete="off" /></label>
       <label>Text <input name="text" defaultValue=${given("contains")} placeholder="in key, value or headers" autocomplete="off" /></label>
-      <label>Field <input name="field" defaultValue=${given("field")} placeholder="customer.city=Paris" autocomplete="off" /></label>
+      <label>Where <input name="where" defaultValue=${given("where")} placeholder="speed>=80 and courier.id=42" autocomplete="off" /></label>
+      ${given("field") && html`<label>Field <input name="field" defaultValue=${given("field")} autocomplete="off" /></label>`}
       <span class="buttons"><button>Find</button>${(hasMore || isSearch()) && html`<a href=${state.path}>Clear</a>`}</span>
       <details open=${hasMore}>
         <summary>More filters</summary>

@@ -93,6 +93,15 @@ export function oneLine(data, format, most) {
 /** A record as `floe consume -o json` prints it, and as `floe produce --input json` reads it. */
 export const jsonLine = ({ key_schema, value_schema, ...row }) => `${JSON.stringify(row)}\n`;
 
+/** A record as `floe consume --decode -o json` prints it. The decoded JSON is inserted as text, so that numbers keep their digits. */
+export function decodedLine(row) {
+  const parts = ["key", "value"].filter((part) => row[`${part}_schema`]?.json).map((part) => {
+    const { id, json } = row[`${part}_schema`];
+    return `,"${part}_schema_id":${id},"${part}_decoded":${json}`;
+  });
+  return `${jsonLine(row).slice(0, -"}\n".length)}${parts.join("")}}\n`;
+}
+
 /** The first line of a CSV file. The byte order mark makes spreadsheets read the file as UTF-8. */
 export const CSV_HEADER = "\ufefftopic,partition,offset,timestamp,key_format,key,value_format,value,headers\r\n";
 

@@ -14,13 +14,16 @@ const LIVE_MAX = 200;
 
 const address = (params) => `/api/v1/topics/${encodeURIComponent(state.params[0])}/records?${params}`;
 
+/** Whether a page of the API can be empty although later ones are not. */
+const isScan = (mine) => isSearch() || mine.misdated.length > 0;
+
 /** Called whenever the page or its parameters change. */
 export function openRecords() {
   const chosen = state.query.toString();
   const isShown = !state.query.get("tab");
   if (state.own.records?.chosen === chosen && isShown) return;
   closeRecords();
-  state.own.records = { chosen, list: [], next: null, looked: 0, isBusy: false, error: null, stream: null, skipped: 0 };
+  state.own.records = { chosen, list: [], next: null, looked: 0, unreadable: 0, misdated: [], isBusy: false, error: null, stream: null, skipped: 0 };
   if (isShown) load();
 }
 
@@ -58,6 +61,8 @@ async function load() {
       mine.list.push(...answer.records.filter((row) => !have.has(place(row))));
       mine.next = mine.isLive ? null : answer.next;
       mine.looked += answer.looked_at;
+      mine.unreadable += answer.unreadable ?? 0;
+      mine.misdated = answer.misdated_partitions ?? [];
       mine.reached = answer.reached_ms ?? mine.reached;
       mine.partitions = answer.partitions;
       mine.isHeldBack = answer.held_back;
@@ -68,7 +73,7 @@ async function load() {
     }
     if (mine.isOver) return;
     redraw();
-  } while (isSearch() && mine.next && mine.list.length < wanted && !mine.isStopped);
+  } while (isScan(mine) && mine.next && mine.list.length < wanted && !mine.isStopped);
   mine.isBusy = false;
   redraw();
 }
@@ -124,13 +129,15 @@ function toggleLive() {
 }
 
 function Progress({ mine }) {
-  if (!isSearch() || mine.error) return null;
+  if (!isScan(mine) || mine.error) return null;
   const reached = mine.reached && mine.next ? ` ${state.query.get("from") ? "up" : "back"} to ${time(mine.reached)}` : "";
   const { partitions } = mine;
   const where = partitions ? ` in ${partitions.length === 1 ? "partition" : "partitions"} ${partitions.join(", ")}` : "";
   return html`
     <p class="quiet" aria-live="polite">
       Scanned ${count(mine.looked)} records${where}${reached}.
+      ${mine.unreadable > 0 && ` Of those, ${count(mine.unreadable)} were skipped, because their values are neither JSON nor decoded.`}
+      ${mine.misdated.length > 0 && " Some timestamps are out of order, so all later records are scanned too."}
       ${mine.isBusy && html` <button class="plain" onClick=${() => { mine.isStopped = true; }}>Stop</button>`}
       ${partitions && !state.query.get("partition") && " This topic has too many partitions to search them all. These are the ones that the default partitioners of common clients choose for the key."}
     </p>`;

@@ -1,4 +1,4 @@
-//! Decodes the records of one request or stream, if it has the parameter `decode` or a filter on a field.
+//! Decodes the records of one request or stream, if it has the parameter `decode` or a filter with conditions.
 //!
 //! Invariant: records are shown even if decoding fails, and a user gets only the schemas that the ACLs allow.
 
@@ -61,7 +61,11 @@ impl Decoding {
 
 impl Api {
     pub(crate) async fn decoding(&self, request: &Request) -> Result<Decoding, ApiError> {
-        match flag(request, "decode")? || request.parameter("field").is_some() {
+        let has_conditions = ["where", "field"]
+            .iter()
+            .any(|name| request.parameter(name).is_some());
+
+        match flag(request, "decode")? || has_conditions {
             true => Ok(Decoding::start(&self.poller).await?),
             false => Ok(Decoding::default()),
         }

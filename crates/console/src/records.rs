@@ -4,7 +4,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use floe_admin::offsets::{LogPosition, find_offsets};
+use floe_admin::offsets::{LogPosition, TimeRange, find_offsets, misdated_partitions};
 use floe_admin::topics::RecordRow;
 use floe_client::{
     Admin, ErrorKind, Message, Offset, PartitionIndex, PieceReader, Start, TopicName,
@@ -22,7 +22,7 @@ use crate::cursor::Cursor;
 use crate::decoding::Decoding;
 use crate::error::ApiError;
 use crate::query::{flag, number, position};
-use crate::search::{Direction, Filter, Search, SearchPage, default_partitions};
+use crate::search::{Direction, Filter, Misdated, Search, SearchPage, default_partitions};
 
 /// The default and maximum number of records per response.
 const RECORDS: usize = 50;
@@ -64,6 +64,22 @@ struct ShownRecord<'a> {
     value_schema: Option<ShownJson<'a>>,
 }
 
+impl<'a> ShownRecord<'a> {
+    fn whole(message: &'a Message, decoded: &'a DecodedRecord) -> Self {
+        let whole = |part: &'a Decoded| ShownJson::within(part, usize::MAX);
+
+        Self {
+            row: RecordRow::new(message),
+            key_bytes: None,
+            value_bytes: None,
+            headers_total: None,
+            truncated: false,
+            key_schema: decoded.key.as_ref().map(whole),
+            value_schema: decoded.value.as_ref().map(whole),
+        }
+    }
+}
+
 /// A decoded key or value. The JSON is sent as text, because a browser would round its large numbers.
 #[derive(Serialize)]
 struct ShownJson<'a> {
@@ -79,12 +95,15 @@ struct ShownJson<'a> {
 
 impl<'a> From<&'a Decoded> for ShownJson<'a> {
     fn from(decoded: &'a Decoded) -> Self {
+        Self::within(decoded, SHOWN_BYTES)
+    }
+}
+
+impl<'a> ShownJson<'a> {
+    fn within(decoded: &'a Decoded, bytes_max: usize) -> Self {
         let whole = decoded.json.as_deref().ok();
-        let json = whole.and_then(|json| {
-            (0..=SHOWN_BYTES)
-                .rev()
-                .find_map(|end| json.get(..end.min(json.len())))
-        });
+        let json = whole.and_then(|json| json.get(..json.floor_char_boundary(bytes_max)));
+
         Self {
             id: decoded.id.map(|id| id.0),
             json,
@@ -208,6 +227,40 @@ impl RecordQuery {
         let indexes = self.partitions.iter().map(|index| index.0);
         (self.partitions.len() < self.partition_count as usize).then(|| indexes.collect())
     }
+
+    /// Lowers the `ends` of the logs to the `limits`, except where that could hide records of the time `range`. Those
+    /// partitions are filtered instead.
+    async fn stop_at(
+        &mut self,
+        pieces: &PieceReader,
+        limits: BTreeMap<PartitionIndex, Offset>,
+        range: Option<TimeRange>,
+        ends: &mut BTreeMap<PartitionIndex, Offset>,
+        now_ms: i64,
+    ) -> Result<(), ApiError> {
+        let mut misdated = BTreeSet::new();
+        if let Some(range) = range {
+            let remainders = limits.iter().filter_map(|(&partition, &limit)| {
+                let topic = self.topic.clone();
+                Some((
+                    TopicPartition { topic, partition },
+                    limit..*ends.get(&partition)?,
+                ))
+            });
+            let found = misdated_partitions(pieces, remainders.collect(), now_ms).await?;
+
+            misdated.extend(found.into_iter().map(|place| place.partition));
+            self.filter.misdated = (!misdated.is_empty()).then(|| Misdated {
+                partitions: misdated.clone(),
+                range,
+            });
+        }
+
+        for (partition, end) in ends.iter_mut().filter(|(it, _)| !misdated.contains(*it)) {
+            *end = limits.get(partition).map_or(*end, |&limit| limit.min(*end));
+        }
+        Ok(())
+    }
 }
 
 impl Api {
@@ -255,7 +308,7 @@ impl Api {
             Some(after) => Some(after.parse().map_err(ApiError::invalid)?),
             None => None,
         };
-        let record_query = self.record_query(request, topic).await?;
+        let mut record_query = self.record_query(request, topic).await?;
         let (admin, pieces) = (self.admin().await?, self.pieces().await?);
         let searched = record_query.subset();
         let admin = admin.select_partitions(searched.as_deref().unwrap_or_default());
@@ -264,7 +317,12 @@ impl Api {
             None => known(&admin.offsets(topic, Start::End).await?),
             Some(_) => BTreeMap::new(),
         };
-        let [starts, ends] = bounds(&admin, topic, until).await?;
+        let [starts, mut ends] = bounds(&admin, topic).await?;
+        if let Some(until) = until {
+            let limits = find_offsets(&admin, topic, until).await?;
+            let range = TimeRange::between(place, Some(until));
+            Box::pin(record_query.stop_at(pieces, limits, range, &mut ends, now_ms)).await?;
+        }
         let is_held_back = ends.iter().any(|(at, end)| watermarks.get(at) > Some(end));
         let begins: BTreeMap<_, _> = match (after, direction) {
             (Some(Cursor(after)), _) => after,
@@ -300,17 +358,20 @@ impl Api {
                 Box::pin(past_compaction(&admin, search.topic, places, found.next)).await?;
         }
         let records = all_shown(&found.messages, search.decoding).await;
-        Ok(self.page(found, &records, searched.as_deref(), is_held_back))
+        Ok(self.page(found, &records, &record_query, is_held_back))
     }
 
     fn page(
         &self,
         found: SearchPage,
         records: &[serde_json::Value],
-        searched: Option<&[u32]>,
+        query: &RecordQuery,
         is_held_back: bool,
     ) -> Document {
-        let only = searched.filter(|searched| searched.len() == 1);
+        let searched = query.subset();
+        let only = searched.as_ref().filter(|searched| searched.len() == 1);
+        let misdated = query.filter.misdated.iter().flat_map(|it| &it.partitions);
+
         Document::json(
             StatusCode::OK,
             &json!({
@@ -318,6 +379,8 @@ impl Api {
                 "records": records,
                 "next": found.next.map(|next| next.to_string()),
                 "looked_at": found.records,
+                "unreadable": found.unreadable,
+                "misdated_partitions": Vec::from_iter(misdated.map(|index| index.0)),
                 "reached_ms": found.reached_ms,
                 "partition": only.map(|only| only[0]),
                 "partitions": searched,
@@ -342,7 +405,11 @@ impl Api {
         };
         let message = self.read_one(topic, partition, offset).await?;
         if request.parameter("value").is_none() {
-            return Ok(Document::json(StatusCode::OK, &RecordRow::new(&message)));
+            let decoded = self.decoding(request).await?.one(&message).await;
+            return Ok(Document::json(
+                StatusCode::OK,
+                &ShownRecord::whole(&message, &decoded),
+            ));
         }
         let value = message.value.unwrap_or_default();
         let extension = extension_of(&value);
@@ -426,25 +493,16 @@ fn partitions_to_read(
     Ok(likely.into_iter().collect())
 }
 
-/// Returns the first offset and the last stable offset of each partition. The latter is lowered to the position `until`.
+/// Returns the first offset and the last stable offset of each partition.
 async fn bounds(
     admin: &Admin,
     topic: &str,
-    until: Option<LogPosition>,
 ) -> Result<[BTreeMap<PartitionIndex, Offset>; 2], ApiError> {
     let (starts, ends) = futures::try_join!(
         admin.offsets(topic, Start::Start),
         admin.last_stable_offsets(topic)
     )?;
-    let (starts, mut ends) = (known(&starts), known(&ends));
-    if let Some(until) = until {
-        for (partition, limit) in find_offsets(admin, topic, until).await? {
-            if let Some(end) = ends.get_mut(&partition) {
-                *end = limit.min(*end);
-            }
-        }
-    }
-    Ok([starts, ends])
+    Ok([known(&starts), known(&ends)])
 }
 
 /// The file extension of a downloaded value.

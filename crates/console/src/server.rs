@@ -85,6 +85,7 @@ impl Console {
             "chart.js",
             "record.js",
             "formats.js",
+            "columns.js",
             "filters.js",
             "export.js",
             "security.js",

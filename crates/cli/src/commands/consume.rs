@@ -11,7 +11,9 @@ mod reading;
 mod source;
 
 use clap::Args;
+use floe_admin::conditions::Conditions;
 use floe_admin::offsets::LogPosition;
+use floe_client::TopicPartition;
 use floe_process::failure::{CommandError, ExitStatus};
 use floe_process::stderr::say;
 use floe_process::{Signals, real_env};
@@ -69,7 +71,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(long)]
     until_end: bool,
     /// Stop before this offset, or before the first record at or after this @TIME, in each partition. Like
-    /// --until-end, this does not wait for new records
+    /// --until-end, this does not wait for new records. A partition whose timestamps are out of order is filtered instead
     #[arg(
         long,
         value_name = "POSITION",
@@ -78,7 +80,7 @@ pub(crate) struct ConsumeArgs {
         conflicts_with = "until_end"
     )]
     until: Option<LogPosition>,
-    /// Print the newest N records, oldest first, and stop. With --key or --grep, print the newest N matching
+    /// Print the newest N records, oldest first, and stop. With --key, --grep or --where, print the newest N matching
     /// records
     #[arg(long, value_name = "N", conflicts_with_all = ["group", "number"],
         value_parser = clap::value_parser!(u32).range(1..=LAST_MAX))]
@@ -98,6 +100,10 @@ pub(crate) struct ConsumeArgs {
     /// Print only records whose value matches this regular expression; start it with (?i) to ignore case
     #[arg(long, value_name = "PATTERN", value_parser = filter::parse_pattern)]
     grep: Option<Regex>,
+    /// Print only records whose decoded or JSON value and headers meet these conditions, such as
+    /// 'courier.id=42 and speed>=80 and header:source=app'
+    #[arg(long = "where", value_name = "CONDITIONS")]
+    conditions: Option<Conditions>,
     /// Record format: %t topic, %p partition, %o offset, %T timestamp (ms), %k key, %v value, %h headers, %%
     /// a percent sign. The escapes \n, \t and \xNN are supported. The format json means -o json
     #[arg(long, default_value = "%v\\n", value_name = "FORMAT")]
@@ -161,6 +167,8 @@ impl ConsumeArgs {
         Filter {
             key: self.key.clone(),
             value: self.grep.clone(),
+            conditions: self.conditions.clone(),
+            shows_decoded: self.decode.is_requested(),
         }
     }
 }
@@ -187,30 +195,18 @@ pub(crate) async fn run(mut args: ConsumeArgs) -> Result<(), CommandError> {
     let mut signals = Signals::install()?;
     let connection = Connection::open(&args.connect).await?;
     let connection = connection.needing(args.needed_acls());
-    let decoding = Decoding::start(&args.decode, &connection)?;
+    let decoding = match args.conditions {
+        Some(_) => Decoding::always(&args.decode, &connection)?,
+        None => Decoding::start(&args.decode, &connection)?,
+    };
     let began = env.clock.now();
     let opened = Source::open(&connection, &args, range);
     let source = tokio::select! {
         opened = opened => opened?,
         () = signals.next() => return interrupted(&args),
     };
-    if range.until.is_some_and(|until| until != LogPosition::End) && source.plan.is_empty() {
-        say(
-            "no stored record is in this range; 'floe topic describe' shows the start and end offsets",
-        );
-    }
-    if let [first, others @ ..] = &source.plan.held_back[..] {
-        let more = match others.len() {
-            0 => String::new(),
-            count => format!(" and {count} more"),
-        };
-        say(format_args!(
-            "warning: records behind an open transaction are not read, in partition {}-{}{more}; see:  floe transaction list{}",
-            first.topic,
-            first.partition,
-            connection.here()
-        ));
-    }
+    say_limits(&source, range, &connection);
+
     let is_export = range.until == Some(LogPosition::End) && args.last.is_none();
     let compaction =
         is_export.then(|| CompactionCheck::new(connection.admin(), &source.plan, began));
@@ -223,6 +219,44 @@ pub(crate) async fn run(mut args: ConsumeArgs) -> Result<(), CommandError> {
         gone = reader_gone() => Err(CommandError::unwritten(&gone)),
     };
     reading.end(outcome, &connection).await
+}
+
+/// Says why the command may print other records than the user expects.
+fn say_limits(source: &Source, range: ReadRange, connection: &Connection) {
+    let plan = &source.plan;
+    if range.until.is_some_and(|until| until != LogPosition::End) && plan.is_empty() {
+        say(
+            "no stored record is in this range; 'floe topic describe' shows the start and end offsets",
+        );
+    }
+
+    if let Some(partitions) = name_partitions(&plan.held_back) {
+        say(format_args!(
+            "warning: records behind an open transaction are not read, in {partitions}; see:  floe transaction list{}",
+            connection.here()
+        ));
+    }
+
+    if let Some(partitions) = name_partitions(&plan.misdated) {
+        let consequence = if source.is_member {
+            "the group stops early there; omit --group to find all records of the range"
+        } else {
+            "all later records are read, and filtered by their timestamps"
+        };
+        say(format_args!(
+            "warning: timestamps are out of order in {partitions}, so {consequence}"
+        ));
+    }
+}
+
+fn name_partitions<'a>(places: impl IntoIterator<Item = &'a TopicPartition>) -> Option<String> {
+    let mut places = places.into_iter();
+    let TopicPartition { topic, partition } = places.next()?;
+
+    Some(match places.count() {
+        0 => format!("partition {topic}-{partition}"),
+        count => format!("partition {topic}-{partition} and {count} more"),
+    })
 }
 
 /// The command's result after a signal interrupted it: success if the command was to read forever, and a partial

@@ -50,6 +50,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     "floe consume orders --last 10",
     r"floe consume orders payments --offset latest --format '%t %k %v\n'",
     "floe consume orders --offset @-1h --until @-10m",
+    "floe consume positions --until-end --where 'courier=42 and speed>=80'",
     "floe consume orders --group billing",
     "floe consume orders --until-end -o json > orders.jsonl",
     "floe get prices apple",

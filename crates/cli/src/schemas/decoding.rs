@@ -36,14 +36,20 @@ impl DecodeArgs {
         connection: &Connection,
         effort: Effort,
     ) -> Result<Option<Decoder>, CommandError> {
-        if !self.decode && !self.registry.is_external() {
-            return Ok(None);
-        }
+        let requested = self.is_requested().then(|| self.open(connection, effort));
+        requested.transpose()
+    }
 
+    pub(crate) fn is_requested(&self) -> bool {
+        self.decode || self.registry.is_external()
+    }
+
+    fn open(&self, connection: &Connection, effort: Effort) -> Result<Decoder, CommandError> {
         let env = real_env()?;
         let registry = self.registry.open(connection)?;
         let parsers = ParserProcess::start(&env, MemoryBound::default());
-        Ok(Some(Decoder::new(registry, parsers, env.clock, effort)))
+
+        Ok(Decoder::new(registry, parsers, env.clock, effort))
     }
 }
 
@@ -69,11 +75,20 @@ pub(crate) struct Decoding {
 
 impl Decoding {
     pub(crate) fn start(args: &DecodeArgs, connection: &Connection) -> Result<Self, CommandError> {
-        Ok(Self {
-            decoder: args.decoder(connection, Effort::Thorough)?,
+        Ok(Self::with(args.decoder(connection, Effort::Thorough)?))
+    }
+
+    /// Decodes even if the options do not ask for it.
+    pub(crate) fn always(args: &DecodeArgs, connection: &Connection) -> Result<Self, CommandError> {
+        Ok(Self::with(Some(args.open(connection, Effort::Thorough)?)))
+    }
+
+    fn with(decoder: Option<Decoder>) -> Self {
+        Self {
+            decoder,
             undecoded: Warned::default(),
             ambiguous: Warned::default(),
-        })
+        }
     }
 
     pub(crate) fn is_on(&self) -> bool {
@@ -91,7 +106,8 @@ impl Decoding {
 
         let decoded = Box::pin(decoder.decode(messages)).await;
         let decoded = decoded.map_err(|fault| {
-            explain(&fault, None).next("to print the bytes, omit --decode and --schema-registry")
+            explain(&fault, None)
+                .next("to print the bytes, omit --decode, --where and --schema-registry")
         })?;
 
         for (message, record) in messages.iter().zip(&decoded) {

@@ -1,13 +1,16 @@
-//! Selects records by key, text and field, for searches and for live streams.
+//! Selects records by key, text, conditions and time, for searches and for live streams.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use floe_client::Message;
+use floe_admin::conditions::{Conditions, Verdict};
+use floe_admin::offsets::TimeRange;
+use floe_client::{Message, PartitionIndex};
 use floe_model::bytes_from_hex;
 use floe_registry::DecodedRecord;
 use floe_web::Request;
 use memchr::memmem::Finder;
 
-use super::field::FieldCondition;
 use crate::error::ApiError;
 
 /// The conditions that a record must meet.
@@ -17,8 +20,17 @@ pub(crate) struct Filter {
     pub(crate) keys: Vec<Bytes>,
     /// The record must contain this text in the key, the value or a header.
     contains: Option<Text>,
-    /// The value, decoded or as plain JSON, must meet this condition.
-    field: Option<FieldCondition>,
+    /// The headers and the value, decoded or as plain JSON, must meet these.
+    conditions: Option<Conditions>,
+    /// Set if offsets cannot delimit the requested time range in some partitions.
+    pub(crate) misdated: Option<Misdated>,
+}
+
+/// The partitions whose records are selected by their timestamps.
+#[derive(Clone, Debug)]
+pub(crate) struct Misdated {
+    pub(crate) partitions: BTreeSet<PartitionIndex>,
+    pub(crate) range: TimeRange,
 }
 
 #[derive(Clone, Debug)]
@@ -59,7 +71,7 @@ fn lower_case(bytes: &[u8]) -> Vec<u8> {
 }
 
 impl Filter {
-    /// Parses the query parameters `key`, `key_hex`, `contains`, `ignore_case` and `field`.
+    /// Parses the query parameters `key`, `key_hex`, `contains`, `ignore_case`, `where` and `field`.
     pub(crate) fn of(request: &Request) -> Result<Self, ApiError> {
         let text = |name: &str| request.parameter(name).filter(|text| !text.is_empty());
         let mut keys: Vec<_> = text("key").map(Bytes::from).into_iter().collect();
@@ -69,38 +81,59 @@ impl Filter {
         }
         let ignores_case = request.parameter("ignore_case").is_some();
         let contains = text("contains").map(|text| Text::new(&text, ignores_case));
-        let invalid = || ApiError::invalid("field must be PATH=VALUE, such as customer.city=Paris");
-        let field = text("field").map(|text| FieldCondition::parse(&text).ok_or_else(invalid));
+
+        let parsed = [
+            text("where").map(|text| text.parse()),
+            text("field").map(|text| Conditions::of_field(&text)),
+        ];
+        let conditions: Result<Vec<_>, _> = parsed.into_iter().flatten().collect();
+        let conditions = conditions.map_err(ApiError::invalid)?;
+
         Ok(Self {
             keys,
             contains,
-            field: field.transpose()?,
+            conditions: conditions.into_iter().reduce(Conditions::and),
+            misdated: None,
         })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.keys.is_empty() && !self.reads_content()
+        self.keys.is_empty() && !self.reads_content() && self.misdated.is_none()
     }
 
     /// Whether the result depends on the decoded form of a record.
     pub(crate) fn reads_content(&self) -> bool {
-        self.contains.is_some() || self.field.is_some()
+        self.contains.is_some() || self.conditions.is_some()
     }
 
     pub(crate) fn takes(&self, message: &Message, decoded: &DecodedRecord) -> bool {
+        self.judge(message, decoded) == Verdict::Match
+    }
+
+    pub(crate) fn judge(&self, message: &Message, decoded: &DecodedRecord) -> Verdict {
         let key = message.key.as_ref();
         let has_key = self.keys.is_empty() || key.is_some_and(|key| self.keys.contains(key));
+        let is_in_range = self.misdated.as_ref().is_none_or(|misdated| {
+            !misdated.partitions.contains(&message.partition)
+                || misdated.range.contains(message.timestamp_ms)
+        });
         let value = decoded
             .value_json()
             .map(str::as_bytes)
             .or(message.value.as_deref());
-        let has_field = |field: &FieldCondition| value.is_some_and(|value| field.holds(value));
-        if !has_key || !self.field.as_ref().is_none_or(has_field) {
-            return false;
+        if !has_key || !is_in_range || !self.has_text(message, decoded, value) {
+            return Verdict::Mismatch;
         }
+
+        let conditions = self.conditions.as_ref();
+        conditions.map_or(Verdict::Match, |it| it.judge(value, &message.headers))
+    }
+
+    fn has_text(&self, message: &Message, decoded: &DecodedRecord, value: Option<&[u8]>) -> bool {
         let Some(text) = &self.contains else {
             return true;
         };
+
         let has = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| text.is_in(bytes));
         has(value)
             || has(decoded
@@ -142,9 +175,8 @@ mod tests {
     fn a_text_is_found_wherever_it_stands_also_among_bytes_that_are_none() {
         let takes = |contains: &str, message: &Message| {
             let filter = Filter {
-                keys: Vec::new(),
                 contains: Some(Text::new(contains, false)),
-                field: None,
+                ..Filter::default()
             };
             filter.takes(message, &DecodedRecord::default())
         };
@@ -172,8 +204,7 @@ mod tests {
     fn a_key_is_compared_as_a_whole() {
         let filter = Filter {
             keys: vec!["other".into(), "courier-4".into()],
-            contains: None,
-            field: None,
+            ..Filter::default()
         };
         let takes = |key| filter.takes(&message(key, b""), &DecodedRecord::default());
         assert!(takes(Some("courier-4")));

@@ -7,7 +7,6 @@
 //! Invariant: the records of one partition stay in offset order, whatever their timestamps are. Otherwise one offset
 //! per partition could not separate a page from the next one.
 
-mod field;
 mod filter;
 mod partitioners;
 
@@ -15,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use floe_admin::conditions::Verdict;
 use floe_client::{
     Error, ErrorKind, Header, Message, Offset, PartitionIndex, PieceReader, TopicName,
     TopicPartition,
@@ -23,7 +23,7 @@ use floe_env::Env;
 use floe_model::ordering::{CollectMap as _, OrderBy as _};
 use futures::StreamExt as _;
 
-pub(crate) use self::filter::Filter;
+pub(crate) use self::filter::{Filter, Misdated};
 pub(crate) use self::partitioners::default_partitions;
 use crate::cursor::Cursor;
 use crate::decoding::Decoding;
@@ -99,10 +99,22 @@ struct ScanResult {
     /// The memory of `found`.
     found_bytes: usize,
     records: u64,
+    unreadable: u64,
     bytes: usize,
 }
 
 impl ScanResult {
+    fn add(&mut self, verdict: Verdict, message: Message) {
+        match verdict {
+            Verdict::Match => {
+                self.found_bytes += memory_bytes(&message);
+                self.found.push_back(detached(message));
+            }
+            Verdict::Mismatch => {}
+            Verdict::Unreadable => self.unreadable += 1,
+        }
+    }
+
     /// Drops the oldest matches that exceed [`FOUND_BYTES_MAX`], but keeps one. Returns the offset after the dropped ones.
     fn drop_oldest(&mut self) -> Option<Offset> {
         let mut end = None;
@@ -126,6 +138,7 @@ struct Step {
     /// The number and the size of the records that were looked at.
     records: u64,
     bytes: usize,
+    unreadable: u64,
     deadline: Duration,
 }
 
@@ -138,6 +151,7 @@ impl Step {
             }));
         self.found_bytes += scanned.found_bytes;
         self.records += scanned.records;
+        self.unreadable += scanned.unreadable;
         self.bytes += scanned.bytes;
         self.ranges.insert(scanned.range.partition, scanned.range);
     }
@@ -151,6 +165,8 @@ pub(crate) struct SearchPage {
     pub(crate) next: Option<Cursor>,
     /// Records looked at.
     pub(crate) records: u64,
+    /// Those among them whose fields could not be compared.
+    pub(crate) unreadable: u64,
     /// The timestamp up to which all partitions have been scanned.
     pub(crate) reached_ms: Option<i64>,
 }
@@ -194,6 +210,7 @@ impl Search<'_> {
             found_bytes: 0,
             records: 0,
             bytes: 0,
+            unreadable: 0,
             deadline: self.env.clock.now() + STEP_TIME,
         };
 
@@ -327,6 +344,7 @@ impl Search<'_> {
             messages: step.found.into_iter().map(|one| one.message).collect(),
             next: (!open.is_empty()).then_some(Cursor(open)),
             records: step.records,
+            unreadable: step.unreadable,
             reached_ms,
         }
     }
@@ -348,6 +366,7 @@ impl Search<'_> {
             found: VecDeque::new(),
             found_bytes: 0,
             records: 0,
+            unreadable: 0,
             bytes: 0,
         };
         let mut next = begin;
@@ -379,10 +398,7 @@ impl Search<'_> {
                     Direction::Backwards => message.timestamp_ms.min(*reached),
                     Direction::Forwards => message.timestamp_ms.max(*reached),
                 };
-                if self.filter.takes(&message, &decoded) {
-                    scanned.found_bytes += memory_bytes(&message);
-                    scanned.found.push_back(detached(message));
-                }
+                scanned.add(self.filter.judge(&message, &decoded), message);
             }
             if self.direction == Direction::Forwards {
                 break;

@@ -295,3 +295,88 @@ async fn a_record_with_a_truncated_header_is_marked() {
     assert_eq!(page["records"][1].get("truncated"), None);
     served.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conditions_are_answered_or_refused_and_unreadable_values_are_counted() {
+    let served = serve().await;
+    served.become_ready().await;
+    let begin_ms = fill(&served, 20).await;
+    let producer = served
+        .client()
+        .await
+        .producer("orders")
+        .build()
+        .await
+        .unwrap();
+    producer.send(Record::new("no JSON")).await.unwrap();
+
+    let between = "from=start&limit=2&where=id%3E73314510714175490+and+id%3C%3D73314510714175495";
+    assert_eq!(read_all(&served, between, begin_ms).await, [3, 4, 5, 6, 7]);
+    let both = format!("{between}&field=id%3D73314510714175492");
+    assert_eq!(read_all(&served, &both, begin_ms).await, [4]);
+
+    let mut unreadable = 0;
+    let mut after = Some(String::new());
+    while let Some(cursor) = after {
+        let page = served
+            .get(&format!(
+                "/api/v1/topics/orders/records?where=id%3C0{cursor}"
+            ))
+            .await;
+        unreadable += page["unreadable"].as_u64().unwrap();
+        after = page["next"].as_str().map(|next| format!("&after={next}"));
+    }
+    assert_eq!(unreadable, 1);
+
+    for refused in ["where=id%3D1+or+id%3D2", "field=id%3E%3D1"] {
+        let path = format!("/api/v1/topics/orders/records?{refused}");
+        assert_eq!(served.ask("GET", &path, "").await.0, 400, "{refused}");
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_that_was_ahead_hides_no_record_of_a_time_range() {
+    const YEAR_S: i64 = 365 * 86_400;
+    let served = serve().await;
+    served.become_ready().await;
+    let begin_ms = fill(&served, 0).await;
+    let producer = served
+        .client()
+        .await
+        .producer("orders")
+        .build()
+        .await
+        .unwrap();
+
+    // The second outlier is no longer in the future.
+    for (partition, outlier) in (0..).zip([YEAR_S, 1800]) {
+        for second in [0, outlier].into_iter().chain(1..30) {
+            let record = Record::new("x").partition(partition);
+            producer
+                .send(record.timestamp_ms(begin_ms + second * 1000))
+                .await
+                .unwrap();
+        }
+    }
+
+    let until = format!("until=@{}", begin_ms + 20_000);
+    for (from, first) in [
+        (format!("from=@{}", begin_ms + 10_000), 10),
+        ("from=end".to_owned(), 0),
+    ] {
+        let mut seconds = read_all(&served, &format!("limit=7&{from}&{until}"), begin_ms).await;
+        seconds.sort_unstable();
+        assert_eq!(
+            seconds,
+            Vec::from_iter((first..20).flat_map(|it| [it, it])),
+            "{from}"
+        );
+    }
+
+    let page = served
+        .get(&format!("/api/v1/topics/orders/records?{until}"))
+        .await;
+    assert_eq!(page["misdated_partitions"], serde_json::json!([0, 1]));
+    served.stop().await;
+}

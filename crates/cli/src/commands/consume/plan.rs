@@ -1,8 +1,10 @@
 //! Resolves the positions on the command line of `floe consume` to offsets in the partitions of its topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use floe_admin::offsets::{LogPosition, find_group_offsets, find_offsets};
+use floe_admin::offsets::{
+    LogPosition, TimeRange, find_group_offsets, find_offsets, misdated_partitions,
+};
 use floe_client::{Admin, Error, Offset, TopicId, TopicInfo, TopicName, TopicPartition};
 
 use super::ConsumeArgs;
@@ -28,6 +30,11 @@ pub(super) struct Plan {
     pub(super) begins: Offsets,
     /// The partitions in which reading stops early, at an open transaction.
     pub(super) held_back: Vec<TopicPartition>,
+    /// The partitions whose timestamps are out of order after the end of the time range.
+    pub(super) misdated: BTreeSet<TopicPartition>,
+    /// The timestamps that select the records of those partitions. A group has none, because it would commit the records
+    /// after the range.
+    pub(super) filtered_range: Option<TimeRange>,
 }
 
 impl Plan {
@@ -59,10 +66,14 @@ impl Plan {
             None => BTreeMap::new(),
         };
         let ends = offsets_at(&admin, &info, LogPosition::End).await?;
-        let limits = match range.until {
+        let mut limits = match range.until {
             None | Some(LogPosition::End) => Offsets::new(),
             Some(until) => offsets_at(&admin, &info, until).await?,
         };
+        if let Some(times) = TimeRange::between(range.start, range.until) {
+            self.filtered_range = args.group.is_none().then_some(times);
+            Box::pin(self.lift_misdated_limits(connection, &mut limits, &ends)).await?;
+        }
         for (place, &end) in &ends {
             let stop = limits.get(place).map_or(end, |&limit| limit.min(end));
             self.stops.insert(place.clone(), stop);
@@ -83,7 +94,9 @@ impl Plan {
                 let begin = wanted.get(place).copied().unwrap_or(start);
                 let mut begin =
                     Offset(begin.0 - i64::from(range.rewind)).clamp(start, end.max(start));
-                if let Some(count) = enough_records(args, &info) {
+                if let Some(count) =
+                    enough_records(args, &info).filter(|_| !self.misdated.contains(place))
+                {
                     let stop = self.stops.get(place).copied().unwrap_or(end).max(begin);
                     let pieces = connection.client.pieces();
                     begin = Box::pin(start_of_last(&pieces, place, begin..stop, count)).await?;
@@ -95,6 +108,27 @@ impl Plan {
             .extend(is_compacted(&info).then(|| info.name.clone()));
         self.ends.extend(ends);
         self.topics.insert(info.name, info.topic_id);
+        Ok(())
+    }
+
+    /// Notes the partitions whose `limits` could hide records of the time range, and removes those if records are filtered.
+    async fn lift_misdated_limits(
+        &mut self,
+        connection: &Connection,
+        limits: &mut Offsets,
+        ends: &Offsets,
+    ) -> Result<(), Error> {
+        let remainders = limits
+            .iter()
+            .filter_map(|(place, &limit)| Some((place.clone(), limit..*ends.get(place)?)));
+        let pieces = connection.client.pieces();
+        let misdated =
+            misdated_partitions(&pieces, remainders.collect(), connection.now_ms()).await?;
+
+        if self.filtered_range.is_some() {
+            limits.retain(|place, _| !misdated.contains(place));
+        }
+        self.misdated.extend(misdated);
         Ok(())
     }
 }

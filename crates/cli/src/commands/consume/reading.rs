@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_admin::conditions::Verdict;
 use floe_client::{Error, ErrorKind, Message};
 use floe_env::Clock;
 use floe_process::failure::{CommandError, ExitStatus};
@@ -48,6 +49,8 @@ pub(super) struct ConsumeRun {
     decoding: Decoding,
     /// Whether the consumer's position is past records that still wait to be decoded.
     has_unprinted: bool,
+    /// The records whose fields could not be compared.
+    unreadable: u64,
     /// Set if the command reads to the end of its topics.
     compaction: Option<CompactionCheck>,
     printer: Printer,
@@ -76,6 +79,7 @@ impl ConsumeRun {
             filter: args.filter(),
             decoding,
             has_unprinted: false,
+            unreadable: 0,
             compaction,
             printer: Printer::new(args),
             last_tended: clock.now(),
@@ -179,13 +183,22 @@ impl ConsumeRun {
         if let Some(check) = &mut self.compaction {
             check.count(&place);
         }
-        true
+
+        let plan = &self.source.plan;
+        let range = plan
+            .filtered_range
+            .filter(|_| plan.misdated.contains(&place));
+        range.is_none_or(|range| range.contains(message.timestamp_ms))
     }
 
     fn print(&mut self, message: &Message, decoded: &DecodedRecord) -> Result<(), CommandError> {
-        if self.filter.matches(message, decoded) {
-            self.printer.print(message, decoded)?;
-            self.finish.count();
+        match self.filter.judge(message, decoded) {
+            Verdict::Match => {
+                self.printer.print(message, self.filter.shown(decoded))?;
+                self.finish.count();
+            }
+            Verdict::Mismatch => {}
+            Verdict::Unreadable => self.unreadable += 1,
         }
         Ok(())
     }
@@ -301,6 +314,13 @@ impl ConsumeRun {
         connection: &Connection,
     ) -> Result<(), CommandError> {
         let flushed = self.printer.flush();
+        if self.unreadable > 0 {
+            say(format_args!(
+                "warning: --where has skipped {} records whose values are neither JSON nor decoded",
+                self.unreadable
+            ));
+        }
+
         if !self.source.is_member {
             return flushed.and(outcome);
         }
