@@ -290,7 +290,7 @@ class SchemasTest(unittest.TestCase):
         cells = [row.locator("span").all_text_contents() for row in self.page.locator(".columns").all()]
         self.assertEqual(cells, [["id", "customer.city", HOSTILE], [str(LONG), "Oslo", ""], ["1.5", "", HOSTILE]])
         self.assertEqual(self.page.locator(".records summary code").last.inner_text(), "no JSON")
-        self.assertGreater(self.page.evaluate("document.querySelector('.records').offsetWidth"), 1800)
+        self.assertGreater(self.page.evaluate("document.querySelector('.records').offsetWidth"), 1700, "other pages are at most 1,080 pixels wide")
 
     def test_a_subject_is_found_and_leads_to_its_versions_and_references(self) -> None:
         second = ORDER_PROTO.replace("2;\n", "2;\n  string note = 3;\n")
