@@ -46,6 +46,9 @@ fn delete_with_backlog(site: &Site, application: &Application) {
 
 pub(super) fn deleted_topic(site: &Site, application: &mut Application, row: &mut Row) {
     delete_with_backlog(site, application);
+
+    let deleted = site.run(&row.next("topic list", &[]));
+    assert!(deleted.contains("orders"), "{deleted}");
     site.run(&row.next("topic restore", &[TOPIC]));
 }
 
