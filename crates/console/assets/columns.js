@@ -36,18 +36,24 @@ function parse(row) {
 }
 
 /** The texts of a record's fields by their paths, or null unless its value is a whole JSON object. */
-export function fieldsOf(row) {
+function fieldsOf(row) {
   if (!parsed.has(row)) parsed.set(row, parse(row));
   return parsed.get(row);
 }
 
-/** The `paths` that get a column, in the order of their first appearance, and the number of the `omitted` ones. */
+/** The `headings` of the first fields that the rows have, and a function that returns a row's cells, or null if it has no fields. */
 export function columnsOf(rows) {
-  const paths = [...new Set(rows.flatMap((row) => [...(fieldsOf(row)?.keys() ?? [])]))];
-  return { paths: paths.slice(0, COLUMNS_MAX), omitted: Math.max(0, paths.length - COLUMNS_MAX) };
+  const all = [...new Set(rows.flatMap((row) => [...(fieldsOf(row)?.keys() ?? [])]))];
+  const paths = all.slice(0, COLUMNS_MAX);
+  const rest = all.length > paths.length && html`<small>${all.length - paths.length} more fields are in the details.</small>`;
+
+  return {
+    headings: html`${rest}<${Cells} texts=${paths} />`,
+    cellsOf: (row) => fieldsOf(row) && html`<${Cells} texts=${paths.map((path) => fieldsOf(row).get(path) ?? "")} />`,
+  };
 }
 
-export function Cells({ texts }) {
+function Cells({ texts }) {
   const cut = (text) => (text.length > CELL_LENGTH ? `${text.slice(0, CELL_LENGTH)}…` : text);
   return html`<code class="columns">${texts.map((text) => html`<span title=${cut(text)}>${marks(cut(text))}</span>`)}</code>`;
 }

@@ -5,7 +5,6 @@ import { redraw, state } from "./state.js";
 import { Facts, bytes, marks, time, zone } from "./parts.js";
 import { FORMATS, bytesOf, field, hexDump, oneLine, resolve, textOf } from "./formats.js";
 import { open } from "./changes.js";
-import { Cells, columnsOf, fieldsOf } from "./columns.js";
 
 /** How many characters or bytes of a key or value the list shows, and how many the details of a record show. */
 const LINE_LENGTH = 240;
@@ -85,10 +84,9 @@ function Details({ row, keyData, value, allows }) {
     </p>`;
 }
 
-function Record({ id, row, note, allows, paths }) {
+function Record({ id, row, note, allows, columns }) {
   const { opened, ...formats } = display();
   const [key, value] = [field(row, "key"), field(row, "value")];
-  const fields = paths && fieldsOf(row);
   // Formatting a large value is slow, so the details are rendered only while the record is open.
   const toggle = (event) => {
     if (event.target.open) opened.add(id);
@@ -103,9 +101,7 @@ function Record({ id, row, note, allows, paths }) {
           <span class="partition number">${row.partition}</span>
           <span class="offset number">${row.offset}</span>
           <span class="key">${key === null ? html`<span class="quiet">no key</span>` : html`<${Line} data=${key} format=${formats.key} isNarrow />`}</span>
-          ${fields
-            ? html`<${Cells} texts=${paths.map((path) => fields.get(path) ?? "")} />`
-            : html`<code>${value === null ? html`<i class="quiet">tombstone</i>` : html`<${Line} data=${value} format=${formats.value} />`}</code>`}
+          ${columns?.cellsOf(row) ?? html`<code>${value === null ? html`<i class="quiet">tombstone</i>` : html`<${Line} data=${value} format=${formats.value} />`}</code>`}
           ${note && html`<small class="note">${note}</small>`}
         </summary>
         ${opened.has(id) && html`<${Details} row=${row} keyData=${key} value=${value} allows=${allows} />`}
@@ -124,20 +120,14 @@ function FormatChoice({ part, title }) {
     </select>`;
 }
 
-function ColumnsChoice({ omitted }) {
-  const choose = (event) => {
-    display().hasColumns = event.target.checked;
-    redraw();
-  };
-  const rest = display().hasColumns && omitted > 0 && ` (${omitted} more fields are in the details)`;
-  return html`<label class="check"><input type="checkbox" checked=${Boolean(display().hasColumns)} onChange=${choose} /> Columns${rest}</label>`;
+async function chooseColumns(event) {
+  display().columns = event.target.checked ? await import("./columns.js") : null;
+  redraw();
 }
 
 /** `rows` consist of an id, a record and an optional note. A record stays open for as long as its id is listed. */
 export function RecordList({ rows, allows }) {
-  const columns = columnsOf(rows.map(([, row]) => row));
-  const hasFields = columns.paths.length > 0;
-  const paths = hasFields && display().hasColumns ? columns.paths : null;
+  const columns = display().columns?.columnsOf(rows.map(([, row]) => row));
 
   return html`
     <div class="records card">
@@ -146,9 +136,9 @@ export function RecordList({ rows, allows }) {
         <span class="number">Partition</span>
         <span class="number">Offset</span>
         <span class="choice">Key <${FormatChoice} part="key" title="Key" /></span>
-        <span class="choice">Value <${FormatChoice} part="value" title="Value" />${hasFields && html`<${ColumnsChoice} omitted=${columns.omitted} />`}</span>
-        ${paths && html`<${Cells} texts=${paths} />`}
+        <span class="choice">Value <${FormatChoice} part="value" title="Value" /><label class="check"><input type="checkbox" defaultChecked=${Boolean(columns)} onChange=${chooseColumns} /> Columns</label></span>
+        ${columns?.headings}
       </div>
-      <ul>${rows.map(([id, row, note]) => html`<${Record} key=${id} id=${id} row=${row} note=${note} allows=${allows} paths=${paths} />`)}</ul>
+      <ul>${rows.map(([id, row, note]) => html`<${Record} key=${id} id=${id} row=${row} note=${note} allows=${allows} columns=${columns} />`)}</ul>
     </div>`;
 }
