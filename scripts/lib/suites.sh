@@ -74,6 +74,8 @@ suite mirror full '~60' 'Linux Python (apt)' 'Mirrors of three Kafka versions an
   'with_programs scripts/test-mirror --install --kafka '{4.4,3.7,2.8}
 suite schemas full '~10' 'Linux Python (apt)' 'The schema registry with real serializers' \
   'with_programs schemas'
+suite lake full '~20' 'Linux Python mvn (apt) (micromamba)' 'Queries and Iceberg tables, read by DuckDB, PyIceberg and Spark' \
+  'with_programs scripts/test-lake'
 suite apps full '~21' 'Linux Python (apt)' 'The app server with Chromium, curl and nginx' \
   'with_programs scripts/test-apps --install'
 suite browser full '~10' 'Python (apt)' "The console and the demo's map in Chromium" \

@@ -66,6 +66,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["client", "token", "web", "access", "env", "model"],
     ),
     ("schema-formats", &["model"]),
+    ("lake", &["client", "s3", "tls", "web", "env", "model"]),
     ("http-auth", &["broker", "web", "access", "env"]),
     (
         "registry",
@@ -142,6 +143,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "server", "process", "apps", "broker", "admin", "client", "demo", "jepsen", "metadata",
             "journal", "record", "access", "env", "model", "tls", "token", "remote", "registry",
+            "lake",
         ],
     ),
     (
@@ -266,6 +268,7 @@ fn replaceable_libraries_have_one_home() {
         ("prost-reflect", &["schema-formats"]),
         ("protox", &["schema-formats"]),
         ("object_store", &["s3"]),
+        ("parquet", &["lake"]),
         ("jsonwebtoken", &["token"]),
         ("rustls", &["tls"]),
         ("rustls-webpki", &["tls"]),

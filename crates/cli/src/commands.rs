@@ -18,6 +18,7 @@ pub(crate) mod latest;
 pub(crate) mod operations;
 pub(crate) mod produce;
 pub(crate) mod profile;
+pub(crate) mod query;
 pub(crate) mod queue;
 pub(crate) mod schema;
 pub(crate) mod security;
@@ -83,6 +84,12 @@ pub(crate) enum Command {
     /// so far behind that it may have missed a deletion, it prints all records again. It announces that on standard
     /// error, or with -o json in a line that has "restart": true.
     Watch(latest::WatchArgs),
+    /// Answer a SQL query about topics, with the duckdb program as the engine
+    ///
+    /// Each topic whose table name is a word of the query is read up to its current end. A table has the topic's name,
+    /// with underscores for dots and hyphens. Its columns are the fields of the values, and floe_key, floe_timestamp and
+    /// others. The answer is complete, or the command fails. docs/analytics.md describes the columns.
+    Query(query::QueryArgs),
     /// List, describe and delete consumer groups, and reset their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),

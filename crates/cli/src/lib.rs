@@ -117,6 +117,7 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         Command::Consume(args) => consume::run(args).await,
         Command::Get(args) => latest::get(args).await,
         Command::Watch(args) => latest::watch(args).await,
+        Command::Query(args) => Box::pin(commands::query::run(args)).await,
         Command::Group(command) => group::run(command).await,
         Command::Queue(command) => commands::queue::run(command).await,
         Command::Schema(command) => Box::pin(commands::schema::run(command)).await,

@@ -51,6 +51,15 @@ impl BucketError {
     }
 }
 
+/// The outcome of [`Bucket::create`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Creation {
+    /// This call has stored the object.
+    Created,
+    /// The name is taken, or another call is taking it. Nothing has changed.
+    Exists,
+}
+
 /// The names directly inside a folder of a bucket, without the folder's own name. Both lists are sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing {
@@ -102,6 +111,12 @@ pub struct ListingPage {
 pub trait Bucket: fmt::Debug + fmt::Display + Send + Sync {
     /// Stores the concatenation of `parts`.
     fn put(&self, name: &str, parts: Vec<Bytes>) -> BoxFuture<'_, Result<(), BucketError>>;
+
+    /// Stores an object unless its name is taken. Of concurrent calls for one name, at most one stores its object.
+    fn create(&self, _name: &str, _body: Bytes) -> BoxFuture<'_, Result<Creation, BucketError>> {
+        let cause = format!("{self} does not support conditional writes");
+        Box::pin(std::future::ready(Err(BucketError::Refused(cause))))
+    }
 
     /// Reads a range of an object, or all of it. The result is shorter if the object ends within the range.
     fn get(

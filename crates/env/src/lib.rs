@@ -33,7 +33,9 @@ mod tls;
 mod unauthenticated;
 mod vfs;
 
-pub use bucket::{Bucket, BucketError, FolderBucket, Listing, ListingPage, UNFINISHED_SUFFIX};
+pub use bucket::{
+    Bucket, BucketError, Creation, FolderBucket, Listing, ListingPage, UNFINISHED_SUFFIX,
+};
 pub use chaos::{DiskFault, FaultHits, Faults, Supervisor, SupervisorRequest};
 pub use clock::{Clock, RealClock, SimClock, timer_deadline};
 pub use descriptors::{ClientDescriptors, ClientPriority, DescriptorPermit, DescriptorShares};

@@ -107,6 +107,13 @@ pub trait Vfs: Send + Sync {
     /// # Errors
     /// Returns the operating system's error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Gives a file a second name, which must be free. Durable only after `sync_dir`.
+    ///
+    /// # Errors
+    /// Returns `AlreadyExists` if the name is taken, or the operating system's error.
+    fn hard_link(&self, _original: &Path, _link: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Removes a file.
     ///
     /// # Errors
@@ -266,6 +273,11 @@ impl Vfs for RealVfs {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         check_may_block();
         fs::rename(from, to)
+    }
+
+    fn hard_link(&self, original: &Path, link: &Path) -> io::Result<()> {
+        check_may_block();
+        fs::hard_link(original, link)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {

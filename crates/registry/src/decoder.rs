@@ -13,7 +13,9 @@ use floe_broker::api::SchemaParsers;
 use floe_client::Message;
 use floe_client::schema::{RegistryErrorKind as Kind, SchemaGuid, SchemaId, SchemaKey};
 use floe_env::Clock;
-use floe_model::schema::{DecodedJson, JobError, JobOutput, ResolvedSchema, SchemaJob, unframe};
+use floe_model::schema::{
+    DecodedJson, JobError, JobOutput, ResolvedSchema, SchemaJob, SchemaType, ValueType, unframe,
+};
 use futures::future::BoxFuture;
 
 use crate::{Registry, RegistryFault};
@@ -49,6 +51,8 @@ pub struct Decoded {
     pub json: Result<String, String>,
     /// Why the producer may have meant something else than the JSON.
     pub warning: Option<String>,
+    /// The encoded indexes of a Protobuf message. They are empty for other formats, and for the file's first message.
+    pub message_indexes: Vec<u8>,
 }
 
 /// The parts of a record that have the prefix of a schema.
@@ -96,6 +100,18 @@ fn split(message: &Message, part: Part) -> Option<(SchemaKey, Vec<u8>)> {
         )),
         None => unframe(bytes).map(|(id, payload)| (SchemaKey::Id(id), payload.to_vec())),
     }
+}
+
+/// The message indexes with which a Protobuf payload starts: a count and that many indexes, all as zigzag varints.
+fn message_indexes(payload: &[u8]) -> Vec<u8> {
+    let count = usize::from(payload.first().map_or(0, |zigzag| zigzag / 2));
+    if count == 0 {
+        return Vec::new();
+    }
+
+    let mut last_bytes = payload.iter().zip(1..).filter(|(byte, _)| **byte < 0x80);
+    let len_bytes = last_bytes.nth(count).map_or(0, |(_, len_bytes)| len_bytes);
+    payload[..len_bytes].to_vec()
 }
 
 /// Decodes the records of one command, request or stream.
@@ -157,7 +173,14 @@ impl Decoder {
                     }
                 }
                 for (key, (indexes, payloads)) in by_schema {
-                    let (id, texts) = match (self.find(key, part).await?, key) {
+                    let found = self.find(key, part).await?;
+                    let mut named = Vec::new();
+                    if matches!(&found, Ok((_, it)) if it.schema_type == SchemaType::Protobuf) {
+                        named.extend(payloads.iter().map(|it| message_indexes(it)));
+                    }
+                    let mut named = named.into_iter();
+
+                    let (id, texts) = match (found, key) {
                         (Ok((id, schema)), _) => (
                             Some(id),
                             self.run(&schema, payloads, &mut room_bytes).await?,
@@ -170,6 +193,7 @@ impl Decoder {
                             id: id.filter(|id| id.0 > 0),
                             warning: json.as_ref().ok().and_then(|it| it.warning.clone()),
                             json: json.map(|it| it.text),
+                            message_indexes: named.next().unwrap_or_default(),
                         });
                         match part {
                             Part::Key => records[index].key = decoded,
@@ -179,6 +203,38 @@ impl Decoder {
                 }
             }
             Ok(records)
+        })
+    }
+
+    /// The type of the values that have this schema and these message indexes, or the reason why there is none.
+    ///
+    /// # Errors
+    /// The registry or the parsers are unavailable.
+    pub fn value_type(
+        &mut self,
+        id: SchemaId,
+        message_indexes: Vec<u8>,
+    ) -> BoxFuture<'_, Result<Result<ValueType, String>, RegistryFault>> {
+        Box::pin(async move {
+            let schema = match self.find(SchemaKey::Id(id), Part::Value).await? {
+                Ok((_, schema)) => schema,
+                Err(why) => return Ok(Err(why)),
+            };
+
+            let job = SchemaJob::Columns {
+                schema,
+                message_indexes,
+            };
+            match self.parsers.run(job).await {
+                Ok(JobOutput::Columns(value_type)) => Ok(Ok(value_type)),
+                Ok(_) => Ok(Err(
+                    "the parser returned the result of another job".to_owned()
+                )),
+                Err(JobError::Unavailable(why)) => {
+                    Err(Kind::ParsersUnavailable.because(why).into())
+                }
+                Err(error) => Ok(Err(error.to_string())),
+            }
         })
     }
 

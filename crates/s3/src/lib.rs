@@ -10,29 +10,32 @@ mod connector;
 mod credentials;
 mod explanation;
 mod settings;
+mod signer;
 
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use floe_env::{Bucket, BucketError, Env, Listing, ListingPage, RuntimeThread};
+use floe_env::{Bucket, BucketError, Creation, Env, Listing, ListingPage, RuntimeThread};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectStore as _, PutOptions, RetryConfig};
+use object_store::{GetOptions, ObjectStore as _, PutMode, PutOptions, RetryConfig};
 
 use self::connector::Connector;
 pub use self::credentials::Credentials;
 use self::explanation::{explain, explain_credentials, is_denied};
 pub use self::settings::{S3Settings, SettingsError};
+pub use self::signer::AwsSigner;
 
 /// A prefix of an S3 bucket.
 #[derive(Debug)]
 pub struct S3Bucket {
     url: String,
+    region: String,
     prefix: Path,
     store: Arc<AmazonS3>,
     thread: RuntimeThread,
@@ -71,6 +74,7 @@ impl S3Bucket {
         let store = builder.build();
         Ok(Self {
             url: settings.url.clone(),
+            region: settings.region.clone(),
             prefix,
             store: Arc::new(store.map_err(|error| SettingsError::Other(error.to_string()))?),
             thread: RuntimeThread::start("floe-s3")
@@ -114,6 +118,20 @@ impl Bucket for S3Bucket {
                 .put_opts(&path, payload, PutOptions::default())
                 .await
                 .map(drop)
+        })
+    }
+
+    fn create(&self, name: &str, body: Bytes) -> BoxFuture<'_, Result<Creation, BucketError>> {
+        let store = Arc::clone(&self.store);
+        let path = self.path(name);
+
+        self.run(async move {
+            let options = PutOptions::from(PutMode::Create);
+            match store.put_opts(&path, body.into(), options).await {
+                Ok(_) => Ok(Creation::Created),
+                Err(object_store::Error::AlreadyExists { .. }) => Ok(Creation::Exists),
+                Err(error) => Err(error),
+            }
         })
     }
 

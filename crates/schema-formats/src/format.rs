@@ -3,7 +3,7 @@
 //! Invariant: a record that fails to convert does not affect the other records of its job, unless they exceed the job's
 //! output limit together.
 
-use floe_model::schema::{DecodedJson, ResolvedSchema, SchemaType};
+use floe_model::schema::{DecodedJson, ResolvedSchema, SchemaType, ValueType};
 use sha2::{Digest, Sha256};
 
 use crate::error::Invalid;
@@ -102,6 +102,14 @@ impl Parsed {
             Format::Avro(_) | Format::Json(_) => {
                 Err(Invalid::new("only a Protobuf schema has a serialized form"))
             }
+        }
+    }
+
+    pub(crate) fn columns(&self, message_indexes: &[u8]) -> Result<ValueType, Invalid> {
+        match &self.format {
+            Format::Avro(schema) => Ok(avro::columns(schema)),
+            Format::Protobuf(schema) => protobuf::columns(schema, message_indexes),
+            Format::Json(schema) => Ok(json_schema::columns(schema)),
         }
     }
 

@@ -10,6 +10,7 @@
 
 mod avro;
 mod cache;
+mod columns;
 mod document;
 mod error;
 mod findings;
@@ -69,6 +70,10 @@ impl Parsers {
             SchemaJob::Decode { schema, payloads } => {
                 JobOutput::Decoded(self.cache.parsed(schema)?.decode(payloads)?)
             }
+            SchemaJob::Columns {
+                schema,
+                message_indexes,
+            } => JobOutput::Columns(self.cache.parsed(schema)?.columns(message_indexes)?),
             SchemaJob::Encode {
                 schema,
                 message,

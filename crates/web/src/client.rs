@@ -1,4 +1,4 @@
-//! Sends one `GET` request on an HTTP/1.1 connection that the caller has opened and authenticated.
+//! Sends one request on an HTTP/1.1 connection that the caller has opened and authenticated.
 //!
 //! Invariant: redirects are not followed, and the size of a body is bounded. The caller bounds the time.
 
@@ -7,9 +7,9 @@ use std::fmt;
 use bytes::Bytes;
 use floe_env::Stream;
 use futures::future::BoxFuture;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::header::{ACCEPT, AUTHORIZATION, HOST, HeaderValue, USER_AGENT};
-use hyper::{Request, StatusCode, Uri};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::header::{ACCEPT, AUTHORIZATION, HOST, HeaderMap, HeaderValue, USER_AGENT};
+use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 
 /// The server that an HTTP or HTTPS URL names.
@@ -75,15 +75,60 @@ impl<'a> Get<'a> {
     /// # Errors
     /// The connection has failed, the response is malformed, or its body is too large.
     pub fn send(self, stream: Stream) -> BoxFuture<'a, Result<(StatusCode, Bytes), ExchangeError>> {
-        let exchange = async move {
-            let mut request = Request::get(self.path)
-                .header(HOST, self.origin.authority.as_str())
-                .header(ACCEPT, self.accept)
-                .header(USER_AGENT, "floe");
+        Box::pin(async move {
+            let accept = HeaderValue::from_str(self.accept);
+            let accept = accept.map_err(|error| ExchangeError(error.into()))?;
+
+            let mut headers = HeaderMap::new();
+            headers.insert(ACCEPT, accept);
             if let Some(value) = self.authorization {
-                request = request.header(AUTHORIZATION, value);
+                headers.insert(AUTHORIZATION, value);
             }
-            let request = request.body(Empty::<Bytes>::new())?;
+
+            let call = Call {
+                method: Method::GET,
+                origin: self.origin,
+                path: self.path,
+                headers,
+                body: Bytes::new(),
+                body_bytes_max: self.body_bytes_max,
+            };
+            call.send(stream).await
+        })
+    }
+}
+
+/// A request with any method, such as `POST`.
+pub struct Call<'a> {
+    /// The method.
+    pub method: Method,
+    /// The server.
+    pub origin: &'a Origin,
+    /// The path with the query.
+    pub path: &'a str,
+    /// The headers, besides `Host` and `User-Agent`.
+    pub headers: HeaderMap,
+    /// The body of the request.
+    pub body: Bytes,
+    /// The size limit of the response's body for each status. With `None`, the body is not read.
+    pub body_bytes_max: fn(StatusCode) -> Option<usize>,
+}
+
+impl<'a> Call<'a> {
+    /// Returns the status and the body of the response.
+    ///
+    /// # Errors
+    /// The connection has failed, the response is malformed, or its body is too large.
+    pub fn send(self, stream: Stream) -> BoxFuture<'a, Result<(StatusCode, Bytes), ExchangeError>> {
+        let exchange = async move {
+            let mut request = Request::builder()
+                .method(self.method)
+                .uri(self.path)
+                .header(HOST, self.origin.authority.as_str())
+                .header(USER_AGENT, "floe")
+                .body(Full::new(self.body))?;
+            request.headers_mut().extend(self.headers);
+
             let (mut sender, connection) =
                 hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
             let response = async move {

@@ -112,7 +112,7 @@ const OTHERS: [&str; 4] = [
      access set, quota set, quota remove, schema add, schema delete, schema config, schema import, mirror add, mirror acls, \
      mirror promote, mirror failover, mirror delete, remote backup, remote take-over, bench, chaos",
     // These answer one question, or fail.
-    "node ready, node stopped, schema show, schema check, mirror check, mirror verify, mirror wait",
+    "query, node ready, node stopped, schema show, schema check, mirror check, mirror verify, mirror wait",
     // These run until they are stopped.
     "serve, dev, demo, watch",
     // These work on files.

@@ -2,3 +2,4 @@
 
 pub(crate) mod decoding;
 pub(crate) mod registry;
+pub(crate) mod rows;

@@ -13,9 +13,9 @@ use std::{fmt, iter};
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use super::{Bucket, BucketError, Listing, UNFINISHED_SUFFIX};
+use super::{Bucket, BucketError, Creation, Listing, UNFINISHED_SUFFIX};
 use crate::net::BoxFuture;
-use crate::{Env, OpenMode, Spawn, Vfs};
+use crate::{Env, OpenMode, Rng, Spawn, Vfs};
 
 const THREADS_MAX: usize = 16;
 
@@ -23,6 +23,7 @@ const THREADS_MAX: usize = 16;
 pub struct FolderBucket {
     root: PathBuf,
     vfs: Arc<dyn Vfs>,
+    rng: Rng,
     spawn: Spawn,
     threads: Arc<Semaphore>,
 }
@@ -34,6 +35,7 @@ impl FolderBucket {
         Self {
             root,
             vfs: Arc::clone(&env.vfs),
+            rng: env.rng.clone(),
             spawn: env
                 .spawn
                 .clone()
@@ -88,13 +90,29 @@ impl Bucket for FolderBucket {
                 return Err(error);
             }
             vfs.rename(&partial, &path)?;
-            let folders = path
-                .ancestors()
-                .skip(1)
-                .take_while(|folder| *folder != root);
-            folders
-                .chain(iter::once(root))
-                .try_for_each(|folder| vfs.sync_dir(folder))
+            sync_folders(vfs, root, &path)
+        })
+    }
+
+    fn create(&self, name: &str, body: Bytes) -> BoxFuture<'_, Result<Creation, BucketError>> {
+        let path = self.root.join(name);
+        // Concurrent calls must not write to the same file.
+        let partial = format!("{name}.{:016x}{UNFINISHED_SUFFIX}", self.rng.next_u64());
+        let partial = self.root.join(partial);
+
+        self.run(move |vfs, root| {
+            vfs.create_dir_all(path.parent().unwrap_or(root))?;
+
+            let linked =
+                write_synced(vfs, &partial, &[body]).and_then(|()| vfs.hard_link(&partial, &path));
+            // A file that stays behind does not change the outcome.
+            drop(vfs.remove_file(&partial));
+
+            match linked {
+                Ok(()) => sync_folders(vfs, root, &path).map(|()| Creation::Created),
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(Creation::Exists),
+                Err(error) => Err(error),
+            }
         })
     }
 
@@ -147,6 +165,17 @@ fn write_synced(vfs: &dyn Vfs, path: &Path, parts: &[Bytes]) -> io::Result<()> {
     file.sync_data()?;
     file.evict_from_cache(0..len_bytes);
     Ok(())
+}
+
+/// Makes the name of `path` durable, and those of its folders below `root`.
+fn sync_folders(vfs: &dyn Vfs, root: &Path, path: &Path) -> io::Result<()> {
+    let folders = path
+        .ancestors()
+        .skip(1)
+        .take_while(|folder| *folder != root);
+    folders
+        .chain(iter::once(root))
+        .try_for_each(|folder| vfs.sync_dir(folder))
 }
 
 fn or_absent<T: Default>(result: io::Result<T>) -> io::Result<T> {

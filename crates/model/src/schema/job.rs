@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::SchemaType;
+use super::{SchemaType, ValueType};
 
 /// A schema together with everything that it imports, directly or not.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -54,6 +54,13 @@ pub enum SchemaJob {
     Print(ResolvedSchema),
     /// Writes out the imported types of an Avro schema. The output is [`JobOutput::Expanded`].
     Expand(ResolvedSchema),
+    /// Describes the JSON that `Decode` returns, as the types of a table. The output is [`JobOutput::Columns`].
+    Columns {
+        /// The schema that the payloads were written with.
+        schema: ResolvedSchema,
+        /// The message indexes with which a Protobuf payload starts. Without them, the first message is described.
+        message_indexes: Vec<u8>,
+    },
 }
 
 /// The result of a [`SchemaJob`].
@@ -80,6 +87,8 @@ pub enum JobOutput {
     Printed(String),
     /// The digest of the equal schema without references.
     Expanded([u8; 32]),
+    /// The type of the decoded values.
+    Columns(ValueType),
 }
 
 /// A decoded key or value.

@@ -6,6 +6,7 @@ mod error;
 mod imports;
 mod job;
 mod record;
+mod value_type;
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,6 +18,7 @@ pub use self::error::{RegistryError, RegistryErrorKind};
 pub use self::imports::ImportFault;
 pub use self::job::{DecodedJson, JobError, JobOutput, ResolvedSchema, SchemaJob};
 pub use self::record::{frame, unframe};
+pub use self::value_type::{FieldType, ScalarType, ValueType};
 use crate::{from_hex, to_hex};
 
 /// The longest text of a schema, in bytes.

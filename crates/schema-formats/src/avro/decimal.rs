@@ -21,8 +21,8 @@ const LIMB: u64 = 1_000_000_000;
 
 #[derive(Clone, Copy)]
 pub(super) struct Decimal {
-    precision: usize,
-    scale: usize,
+    pub(super) precision: usize,
+    pub(super) scale: usize,
 }
 
 impl Decimal {

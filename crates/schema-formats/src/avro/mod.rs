@@ -5,6 +5,7 @@
 //!
 //! Invariant: a [`Schema`] is a graph in which every name is resolved, so later steps see through references.
 
+mod columns;
 mod comments;
 mod compare;
 mod decimal;
@@ -19,6 +20,7 @@ mod wire;
 
 use std::collections::BTreeMap;
 
+pub(crate) use self::columns::columns;
 pub(crate) use self::comments::without_comments;
 pub(crate) use self::compare::compare;
 use self::logical::Logical;

@@ -5,6 +5,7 @@
 //! - The normal form is the schema's own JSON with sorted keys.
 //! - The guards run before `jsonschema` compiles a schema or validates a document.
 
+mod columns;
 mod compare;
 mod compile;
 mod graph;
@@ -20,6 +21,7 @@ use floe_model::schema::ResolvedSchema;
 use jsonschema::{Draft, ValidationError, Validator};
 use serde_json::Value;
 
+pub(crate) use self::columns::columns;
 pub(crate) use self::compare::compare;
 use self::compile::validator;
 use self::imports::Imports;

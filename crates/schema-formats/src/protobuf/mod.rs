@@ -6,6 +6,7 @@
 //! - The text that is stored for a descriptor gives each message the index that it has in the descriptor.
 
 mod builtin;
+mod columns;
 mod compare;
 mod decode;
 mod encode;
@@ -30,6 +31,7 @@ use floe_model::schema::ResolvedSchema;
 use prost_reflect::prost_types::DescriptorProto;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 
+pub(crate) use self::columns::columns;
 pub(crate) use self::compare::compare;
 pub(crate) use self::decode::decode;
 pub(crate) use self::encode::encode;
