@@ -124,7 +124,8 @@ impl RaftGroupCore {
             .map(|entry| frame_bytes(entry.encoded_len()))
             .sum();
         check_open(&node)?;
-        if !self.has_capacity(&node, bytes) {
+        // A barrier takes no space. Refusing it would block a leader that only reports its direct commits.
+        if !entries.is_empty() && !self.has_capacity(&node, bytes) {
             return Err(AppendError::Full);
         }
         // Only a leader appends entries that have no offsets yet.

@@ -133,6 +133,31 @@ fn a_full_disk_refuses_produce_keeps_votes_and_heals_by_itself() {
     });
 }
 
+/// Openraft appends nothing when it learns of direct commits, and takes no other command until that returns.
+#[test]
+fn a_barrier_is_accepted_while_entries_are_refused() {
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        let log = create(&journal, GROUP).await;
+
+        // Nothing is written meanwhile, because this task does not yield.
+        let count = config().tail_bytes / 8000 + 2;
+        let entries = Vec::from_iter((0..count).map(|index| entry(index, 8000)));
+        log.append(entries, Box::new(|_| {})).unwrap();
+        (0..count).for_each(|index| applied(&log, index));
+
+        let refused = log.append(vec![entry(count, 1)], Box::new(|_| {}));
+        assert!(matches!(refused, Err(AppendError::Full)), "{refused:?}");
+
+        let (done, synced) = tokio::sync::oneshot::channel();
+        log.append(Vec::new(), Box::new(move |result| drop(done.send(result))))
+            .unwrap();
+        synced.await.unwrap().unwrap();
+        assert_eq!(log.durable_log_id(), Some(id(count - 1)));
+    });
+}
+
 #[test]
 fn a_full_disk_that_cannot_even_overwrite_holds_writes_back_until_there_is_room() {
     for refuses_direct in [false, true] {
