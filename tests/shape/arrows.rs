@@ -143,7 +143,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "server", "process", "apps", "broker", "admin", "client", "demo", "jepsen", "metadata",
             "journal", "record", "access", "env", "model", "tls", "token", "remote", "registry",
-            "lake",
+            "lake", "s3",
         ],
     ),
     (

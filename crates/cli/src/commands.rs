@@ -14,6 +14,7 @@ pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod group;
 pub(crate) mod health_check;
+pub(crate) mod lake;
 pub(crate) mod latest;
 pub(crate) mod operations;
 pub(crate) mod produce;
@@ -90,6 +91,9 @@ pub(crate) enum Command {
     /// with underscores for dots and hyphens. Its columns are the fields of the values, and floe_key, floe_timestamp and
     /// others. The answer is complete, or the command fails. docs/analytics.md describes the columns.
     Query(query::QueryArgs),
+    /// Keep topics as Iceberg tables in a folder or a bucket
+    #[command(subcommand)]
+    Lake(lake::LakeCommand),
     /// List, describe and delete consumer groups, and reset their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),

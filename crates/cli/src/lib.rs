@@ -118,6 +118,7 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         Command::Get(args) => latest::get(args).await,
         Command::Watch(args) => latest::watch(args).await,
         Command::Query(args) => Box::pin(commands::query::run(args)).await,
+        Command::Lake(command) => Box::pin(commands::lake::run(command)).await,
         Command::Group(command) => group::run(command).await,
         Command::Queue(command) => commands::queue::run(command).await,
         Command::Schema(command) => Box::pin(commands::schema::run(command)).await,

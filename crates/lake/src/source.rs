@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use floe_client::{Admin, Client, ErrorKind, Message, PieceReader, Start};
-use floe_model::{Offset, TopicName, TopicPartition};
+use floe_model::{Offset, PartitionIndex, TopicName, TopicPartition};
 use futures::future::BoxFuture;
 
 use crate::LakeError;
@@ -78,6 +78,17 @@ impl Chunk {
 
 /// Where records come from.
 pub trait Source: Send + Sync {
+    /// The topics that the client may describe.
+    fn topics(&self) -> BoxFuture<'_, Result<Vec<TopicName>, LakeError>>;
+
+    /// Commits an offset for each of a topic's first partitions to a group without members.
+    fn publish<'a>(
+        &'a self,
+        group: &'a str,
+        topic: &'a TopicName,
+        offsets: &'a [i64],
+    ) -> BoxFuture<'a, Result<(), LakeError>>;
+
     /// Describes a topic, or returns `None` if it does not exist.
     fn describe<'a>(
         &'a self,
@@ -141,6 +152,26 @@ impl ClusterSource {
 }
 
 impl Source for ClusterSource {
+    fn topics(&self) -> BoxFuture<'_, Result<Vec<TopicName>, LakeError>> {
+        Box::pin(async move {
+            let topics = self.admin.topics().await?;
+            Ok(topics.into_iter().map(|it| it.name).collect())
+        })
+    }
+
+    fn publish<'a>(
+        &'a self,
+        group: &'a str,
+        topic: &'a TopicName,
+        offsets: &'a [i64],
+    ) -> BoxFuture<'a, Result<(), LakeError>> {
+        let offsets = offsets.iter().enumerate();
+        let offsets =
+            Vec::from_iter(offsets.map(|(index, it)| (place_of(topic, index), Offset(*it))));
+
+        Box::pin(async move { Ok(self.admin.seek_group(group, &offsets).await?) })
+    }
+
     fn describe<'a>(
         &'a self,
         topic: &'a TopicName,
@@ -185,6 +216,13 @@ impl Source for ClusterSource {
             let asking = self.admin.end_after_compaction(place, Offset(end_offset));
             Ok(asking.await?.map(|later| later.0))
         })
+    }
+}
+
+pub(crate) fn place_of(topic: &TopicName, index: usize) -> TopicPartition {
+    TopicPartition {
+        topic: topic.clone(),
+        partition: PartitionIndex(index as u32),
     }
 }
 

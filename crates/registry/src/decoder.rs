@@ -3,7 +3,8 @@
 //! Other binary data can look like a schema prefix, so a part counts as decoded only if its schema exists and consumes
 //! all of it.
 //!
-//! Invariant: the cached schemas are bounded. So is the rate of lookups that find nothing, except with [`Effort::Strict`].
+//! Invariant: the cached schemas are bounded. So is the rate of lookups that find nothing, except with [`Effort::Strict`]
+//! and [`Effort::Lasting`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,6 +41,15 @@ pub enum Effort {
     Thorough,
     /// For a worker, which gives up what it cannot decode: whatever is not the fault of the record fails the call.
     Strict,
+    /// For a table, which keeps what it cannot decode. It is like `Strict`, but a schema that may not be read is the
+    /// record's fault, because any producer can name one.
+    Lasting,
+}
+
+impl Effort {
+    fn is_strict(self) -> bool {
+        matches!(self, Self::Strict | Self::Lasting)
+    }
 }
 
 /// A key or value that has the prefix of a schema.
@@ -163,7 +173,7 @@ impl Decoder {
             let mut records = vec![DecodedRecord::default(); messages.len()];
             let mut room_bytes = match self.effort {
                 Effort::Bounded => BOUNDED_BYTES_MAX,
-                Effort::Thorough | Effort::Strict => usize::MAX,
+                Effort::Thorough | Effort::Strict | Effort::Lasting => usize::MAX,
             };
             for part in [Part::Value, Part::Key] {
                 let mut by_schema = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
@@ -256,7 +266,7 @@ impl Decoder {
         {
             return Ok(Err(why.clone()));
         }
-        let is_strict = self.effort == Effort::Strict;
+        let is_strict = self.effort.is_strict();
         let has_room = misses.len() < MISSES_MAX;
         if !has_room && !is_strict {
             return Ok(Err(
@@ -281,7 +291,7 @@ impl Decoder {
             // An integer key can name anyone's schema by chance.
             RegistryFault::Cluster(error) => {
                 error.access() == Some(floe_client::AccessFault::Denied)
-                    && (!is_strict || part == Part::Key)
+                    && (self.effort != Effort::Strict || part == Part::Key)
             }
             RegistryFault::External(_) => false,
         };
@@ -290,7 +300,7 @@ impl Decoder {
             (true, _) if has_room => drop(misses.insert(key, miss.clone())),
             (true, _) => {}
             (false, Effort::Bounded) => self.outage = Some(miss.clone()),
-            (false, Effort::Thorough | Effort::Strict) => return Err(fault),
+            (false, _) => return Err(fault),
         }
         Ok(Err(miss.1))
     }
@@ -331,7 +341,7 @@ impl Decoder {
             };
             let results = match self.parsers.run(job).await {
                 Ok(JobOutput::Decoded(results)) if results.len() == chunk.len() => results,
-                Err(JobError::Unavailable(why)) if self.effort == Effort::Strict => {
+                Err(JobError::Unavailable(why)) if self.effort.is_strict() => {
                     return Err(RegistryFault::Refused(
                         Kind::ParsersUnavailable.because(why),
                     ));

@@ -16,7 +16,7 @@ use floe_client::schema::{
     Compatibility, RegisteredSchema, RegistryErrorKind as Kind, SchemaId, SchemaKey, SchemaVersion,
     Subject,
 };
-use floe_env::{Env, Port, Stream};
+use floe_env::Env;
 use floe_web::client::{Get, Origin};
 use floe_web::{StatusCode, Uri};
 use futures::future::BoxFuture;
@@ -112,17 +112,6 @@ impl ExternalRegistry {
         })
     }
 
-    async fn connect(&self) -> Result<Stream, BoxError> {
-        let (net, addr) = (&self.env.net, self.origin.addr.as_str());
-        net.resolve(addr).await?;
-        let stream = net.connect(addr).await?.stream;
-        match (self.origin.is_https, net.tls(Port::Client)) {
-            (true, Some(tls)) => Ok(tls.connect(addr, stream).await?.stream),
-            (true, None) => Err("TLS is not available".into()),
-            (false, _) => Ok(stream),
-        }
-    }
-
     async fn exchange(&self, path: &str) -> Result<(StatusCode, Bytes), BoxError> {
         let authorization = self.authorization.as_deref().map(str::parse);
         let request = Get {
@@ -132,7 +121,7 @@ impl ExternalRegistry {
             authorization: authorization.transpose()?,
             body_bytes_max: |_| Some(RESPONSE_BYTES_MAX),
         };
-        Ok(request.send(self.connect().await?).await?)
+        Ok(request.send(self.origin.connect(&self.env).await?).await?)
     }
 
     fn unusable(&self, why: impl fmt::Display) -> RegistryFault {

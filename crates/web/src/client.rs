@@ -1,11 +1,11 @@
-//! Sends one request on an HTTP/1.1 connection that the caller has opened and authenticated.
+//! Opens an HTTP/1.1 connection, and sends one request on it.
 //!
 //! Invariant: redirects are not followed, and the size of a body is bounded. The caller bounds the time.
 
 use std::fmt;
 
 use bytes::Bytes;
-use floe_env::Stream;
+use floe_env::{Env, Port, Stream};
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::header::{ACCEPT, AUTHORIZATION, HOST, HeaderMap, HeaderValue, USER_AGENT};
@@ -40,6 +40,26 @@ impl Origin {
             addr: format!("{host}:{}", port.unwrap_or(default_port)),
             authority: authority.to_owned(),
         })
+    }
+
+    /// Opens a connection. For HTTPS, the TLS of `env` must trust the server.
+    ///
+    /// # Errors
+    /// The server cannot be reached, or its certificate is refused.
+    #[must_use]
+    pub fn connect<'a>(&'a self, env: &'a Env) -> BoxFuture<'a, Result<Stream, ExchangeError>> {
+        let connecting = async move {
+            let addr = self.addr.as_str();
+            env.net.resolve(addr).await?;
+            let stream = env.net.connect(addr).await?.stream;
+
+            match (self.is_https, env.net.tls(Port::Client)) {
+                (true, Some(tls)) => Ok(tls.connect(addr, stream).await?.stream),
+                (true, None) => Err("TLS is not available".into()),
+                (false, _) => Ok(stream),
+            }
+        };
+        Box::pin(async move { connecting.await.map_err(ExchangeError) })
     }
 }
 

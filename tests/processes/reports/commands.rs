@@ -105,7 +105,7 @@ pub(super) const ROUTES: &[(&str, Source)] = &[
 ];
 
 /// The commands that are no reports about a running cluster. A single word stands for all its subcommands.
-const OTHERS: [&str; 4] = [
+const OTHERS: [&str; 5] = [
     // These change the cluster.
     "produce, topic create, group delete, queue create, queue work, transaction abort, cluster elect, cluster init, \
      node prestop, user create, user passwd, user alter, user delete, acl add, acl remove, access close, access open, \
@@ -115,6 +115,8 @@ const OTHERS: [&str; 4] = [
     "query, node ready, node stopped, schema show, schema check, mirror check, mirror verify, mirror wait",
     // These run until they are stopped.
     "serve, dev, demo, watch",
+    // These need a destination, and `tests/lake` runs them during outages.
+    "lake",
     // These work on files.
     "apps, profile, log, restore, cert, config, version, completions",
 ];

@@ -68,7 +68,7 @@ impl RowArgs {
         let env = real_env()?;
         let parsers = ParserProcess::start(&env, memory);
         Ok(RegistryDecoder {
-            decoder: Decoder::new(registry.clone(), parsers, env.clock, Effort::Strict),
+            decoder: Decoder::new(registry.clone(), parsers, env.clock, Effort::Lasting),
             registry,
         })
     }
@@ -190,8 +190,8 @@ pub(crate) async fn select_topics(
 pub(crate) fn explain(connection: &Connection, error: &LakeError) -> CommandError {
     let status = match error {
         LakeError::Cluster(error) => return connection.explain(error),
-        LakeError::Registry(_) | LakeError::Stalled { .. } => ExitStatus::Unavailable,
-        LakeError::Bucket { source, .. } if source.is_transient() => ExitStatus::Unavailable,
+        LakeError::NoTable(_) => ExitStatus::NotFound,
+        _ if error.is_transient() => ExitStatus::Unavailable,
         _ => ExitStatus::Failed,
     };
     CommandError::new(status, error.to_string())

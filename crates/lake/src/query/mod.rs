@@ -7,14 +7,14 @@ mod view;
 
 use std::ops::Range;
 
-use floe_model::{PartitionIndex, TopicName, TopicPartition};
+use floe_model::{TopicName, TopicPartition};
 use futures::future::BoxFuture;
 
 use self::properties::Properties;
 use crate::rows::columns::Columns;
 use crate::rows::converter::{Converter, FileSink, RowSettings};
 use crate::rows::file::EncodedFile;
-use crate::source::{CHUNK_BYTES, record_bytes};
+use crate::source::{CHUNK_BYTES, place_of, record_bytes};
 use crate::{LakeError, RecordDecoder, Source, Store, TopicState, table_name};
 
 const BUFFER_BYTES: usize = 128 << 20;
@@ -32,6 +32,8 @@ pub struct Selection {
     pub state: TopicState,
     /// The offsets of each partition.
     pub ranges: Vec<Range<i64>>,
+    /// The earliest timestamp. The ranges have earlier ones too if a producer's clock was ahead.
+    pub from_ms: i64,
     /// The subject whose latest schema describes the values that name none.
     pub plain_subject: Option<String>,
 }
@@ -76,12 +78,13 @@ impl Extractor<'_> {
     ) -> BoxFuture<'a, Result<View, LakeError>> {
         Box::pin(async move {
             let mut converter = self.converter(selection).await?;
-            for (range, index) in selection.ranges.iter().zip(0..) {
-                let place = TopicPartition {
-                    topic: selection.topic.clone(),
-                    partition: PartitionIndex(index),
+            for (index, range) in selection.ranges.iter().enumerate() {
+                let place = place_of(&selection.topic, index);
+                let part = Part {
+                    place: &place,
+                    from_ms: selection.from_ms,
                 };
-                self.read_all(&place, range.clone(), &mut converter).await?;
+                self.read_all(part, range.clone(), &mut converter).await?;
             }
 
             let now = self.source.describe(&selection.topic).await?;
@@ -128,13 +131,15 @@ impl Extractor<'_> {
     /// Reads a range, and on if compaction has meanwhile replaced some of its records with later ones.
     async fn read_all(
         &mut self,
-        place: &TopicPartition,
+        part: Part<'_>,
         mut range: Range<i64>,
         converter: &mut Converter<Files>,
     ) -> Result<(), LakeError> {
+        let place = part.place;
+
         for _ in 0..EXTENSIONS_MAX {
             let rows_before = converter.row_count;
-            self.read(place, range.clone(), converter).await?;
+            self.read(part, range.clone(), converter).await?;
 
             let row_count = converter.row_count - rows_before;
             if row_count as i64 >= range.end - range.start {
@@ -151,7 +156,7 @@ impl Extractor<'_> {
 
     async fn read(
         &mut self,
-        place: &TopicPartition,
+        Part { place, from_ms }: Part<'_>,
         range: Range<i64>,
         converter: &mut Converter<Files>,
     ) -> Result<(), LakeError> {
@@ -160,7 +165,8 @@ impl Extractor<'_> {
         while offset < range.end {
             let chunk = self.source.read(place, offset, CHUNK_BYTES).await?;
             let chunk = chunk.ok_or_else(|| overtaken(place, "retention"))?;
-            let chunk = chunk.until(place, offset, range.end)?;
+            let mut chunk = chunk.until(place, offset, range.end)?;
+            chunk.messages.retain(|it| it.timestamp_ms >= from_ms);
 
             self.read_bytes += chunk.messages.iter().map(record_bytes).sum::<usize>() as u64;
             if self.read_bytes > self.limit_bytes {
@@ -174,6 +180,13 @@ impl Extractor<'_> {
         }
         Ok(())
     }
+}
+
+/// The records of one partition that a query needs.
+#[derive(Clone, Copy)]
+struct Part<'a> {
+    place: &'a TopicPartition,
+    from_ms: i64,
 }
 
 fn overtaken(place: &TopicPartition, cause: &'static str) -> LakeError {
@@ -192,7 +205,12 @@ struct Files {
 impl FileSink for Files {
     const SPLITS_DAYS: bool = false;
 
-    fn store(&mut self, file: EncodedFile, _: Option<i32>) -> BoxFuture<'_, Result<(), LakeError>> {
+    fn store(
+        &mut self,
+        file: EncodedFile,
+        _: &Columns,
+        _: Option<i32>,
+    ) -> BoxFuture<'_, Result<(), LakeError>> {
         let number = FIRST_FILE_NUMBER.saturating_sub(self.paths.len());
         let name = format!("{}/{number:06}.parquet", self.table);
         self.paths.push(self.store.location(&name));

@@ -46,6 +46,8 @@ pub(crate) enum ColumnKind {
         value: Box<Column>,
     },
     Struct(Vec<Column>),
+    /// A column that another writer has added, with its type in Iceberg's JSON.
+    Foreign(Value),
 }
 
 /// All columns of a table.
@@ -72,7 +74,17 @@ impl Column {
             ColumnKind::List(element) => vec![element],
             ColumnKind::Map { key, value } => vec![key, value],
             ColumnKind::Struct(fields) => fields.iter().collect(),
-            ColumnKind::Scalar(_) => Vec::new(),
+            ColumnKind::Scalar(_) | ColumnKind::Foreign(_) => Vec::new(),
+        }
+    }
+
+    /// Whether Floe's files have the column. Parquet cannot store one that has no values of Floe in it.
+    pub(crate) fn is_written(&self) -> bool {
+        match &self.kind {
+            ColumnKind::Scalar(_) => true,
+            ColumnKind::List(inner) | ColumnKind::Map { value: inner, .. } => inner.is_written(),
+            ColumnKind::Struct(fields) => fields.iter().any(Self::is_written),
+            ColumnKind::Foreign(_) => false,
         }
     }
 

@@ -35,10 +35,11 @@ pub(crate) trait FileSink: Send {
     /// Whether each UTC day needs its own files.
     const SPLITS_DAYS: bool;
 
-    /// Stores a file, whose rows have this day if days are split.
+    /// Stores a file, whose rows have these columns, and this day if days are split.
     fn store(
         &mut self,
         file: EncodedFile,
+        columns: &Columns,
         day: Option<i32>,
     ) -> BoxFuture<'_, Result<(), LakeError>>;
 
@@ -126,6 +127,10 @@ impl<Sink: FileSink> Converter<Sink> {
         Ok(())
     }
 
+    pub(crate) fn open_count(&self) -> usize {
+        self.open.len()
+    }
+
     /// Writes all open files.
     pub(crate) async fn flush(&mut self) -> Result<(), LakeError> {
         while let Some(&day) = self.open.keys().next() {
@@ -137,7 +142,7 @@ impl<Sink: FileSink> Converter<Sink> {
     /// Writes a file that has the columns, but no rows.
     pub(crate) async fn write_empty(&mut self) -> Result<(), LakeError> {
         let file = OpenFile::new(&self.layout.schema)?.finish()?;
-        self.sink.store(file, None).await
+        self.sink.store(file, &self.columns, None).await
     }
 
     async fn add_group(
@@ -188,11 +193,11 @@ impl<Sink: FileSink> Converter<Sink> {
             return Ok(());
         }
 
-        let before = self.columns.clone();
+        let mut grown = self.columns.clone();
         for schema in unknown {
             let bound = decoder.value_type(&schema).await?.map(|value_type| {
-                self.columns.grow(&fields_of(&value_type));
-                let binding = Binding::new(&value_type, &self.columns);
+                grown.grow(&fields_of(&value_type));
+                let binding = Binding::new(&value_type, &grown);
                 BoundType {
                     value_type,
                     binding,
@@ -200,11 +205,12 @@ impl<Sink: FileSink> Converter<Sink> {
             });
             self.types.insert(schema, bound);
         }
-        if self.columns == before {
+        if grown == self.columns {
             return Ok(());
         }
 
         self.flush().await?;
+        self.columns = grown;
         self.layout = Layout::of(&self.columns)?;
         for bound in self.types.values_mut().flatten() {
             bound.binding = Binding::new(&bound.value_type, &self.columns);
@@ -290,6 +296,6 @@ impl<Sink: FileSink> Converter<Sink> {
         };
 
         self.open_bytes -= file.memory_bytes();
-        self.sink.store(file.finish()?, day).await
+        self.sink.store(file.finish()?, &self.columns, day).await
     }
 }

@@ -9,12 +9,14 @@ use bytes::Bytes;
 use parquet::basic::{Compression, Type as PhysicalType, ZstdLevel};
 use parquet::errors::ParquetError;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
+use parquet::file::reader::RowGroupReader;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::{SchemaDescriptor, TypePtr};
 
 use super::Cell;
 use super::layout::Layout;
 use super::leaf::Leaf;
+use super::statistics::{self, ColumnStatistics};
 
 /// The memory of the values at which a row group ends.
 const ROW_GROUP_BYTES: usize = 16 << 20;
@@ -31,12 +33,13 @@ pub(crate) struct OpenFile {
     leaves: Vec<Leaf>,
     /// The memory of the values in `leaves`.
     buffered_bytes: usize,
-    row_count: i64,
 }
 
 /// A complete file.
 pub(crate) struct EncodedFile {
     pub(crate) bytes: Bytes,
+    pub(crate) row_count: i64,
+    pub(crate) statistics: Vec<ColumnStatistics>,
 }
 
 impl OpenFile {
@@ -60,14 +63,30 @@ impl OpenFile {
             writer: SerializedFileWriter::new(Vec::new(), Arc::clone(schema), properties)?,
             leaves: empty_leaves(&descriptor),
             buffered_bytes: 0,
-            row_count: 0,
         })
     }
 
     pub(super) fn append(&mut self, layout: &Layout, row: &[Cell<'_>]) -> Result<(), ParquetError> {
         self.buffered_bytes += layout.append(row, &mut self.leaves);
-        self.row_count += 1;
         self.end_row_group_if_full()
+    }
+
+    /// Appends a row group of a file that has the same schema.
+    pub(crate) fn append_row_group(
+        &mut self,
+        row_group: &dyn RowGroupReader,
+    ) -> Result<(), ParquetError> {
+        let row_count = usize::try_from(row_group.metadata().num_rows())?;
+
+        for (index, leaf) in self.leaves.iter_mut().enumerate() {
+            self.buffered_bytes += leaf.read(row_group.get_column_reader(index)?, row_count)?;
+        }
+        self.end_row_group_if_full()
+    }
+
+    /// The size of the row groups that have ended.
+    pub(crate) fn written_bytes(&self) -> usize {
+        self.writer.bytes_written()
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
@@ -86,7 +105,10 @@ impl OpenFile {
             self.end_row_group()?;
         }
 
+        let row_groups = self.writer.flushed_row_groups();
         Ok(EncodedFile {
+            row_count: row_groups.iter().map(|it| it.num_rows()).sum(),
+            statistics: statistics::of(row_groups),
             bytes: self.writer.into_inner()?.into(),
         })
     }

@@ -56,6 +56,30 @@ impl Columns {
             last_id: last_top_id + 3,
         }
     }
+
+    /// Whether all fixed columns still have their names and types.
+    pub(crate) fn has_fixed(&self) -> bool {
+        let is_present = |fixed: &Column| self.top.iter().any(|it| has_same_shape(it, fixed));
+        Self::fixed().top.iter().all(is_present)
+    }
+
+    pub(crate) fn timestamp_id(&self) -> Option<i32> {
+        let column = self.top.iter().find(|it| it.name == TIMESTAMP);
+        column.map(|it| it.id)
+    }
+}
+
+/// A catalog may choose other ids.
+fn has_same_shape(first: &Column, second: &Column) -> bool {
+    let has_same_type = match (&first.kind, &second.kind) {
+        (ColumnKind::List(first), ColumnKind::List(second)) => has_same_shape(first, second),
+        (ColumnKind::Struct(first), ColumnKind::Struct(second)) => {
+            let mut pairs = first.iter().zip(second);
+            first.len() == second.len() && pairs.all(|(a, b)| has_same_shape(a, b))
+        }
+        (first, second) => first == second,
+    };
+    first.name == second.name && has_same_type
 }
 
 /// The position of each fixed column among a table's columns, which other writers can reorder.

@@ -58,6 +58,7 @@ impl Node {
         }
 
         let children = column.children().into_iter();
+        let children = children.filter(|_| column.is_written());
         let children = children.map(|it| Self::of(it, leaf_count)).collect();
         Self {
             leaves: first..*leaf_count,
@@ -68,6 +69,7 @@ impl Node {
     /// `levels` describe the enclosing value, and `depth` counts the enclosing lists and maps.
     fn append(&self, cell: &Cell<'_>, levels: Levels, depth: i16, leaves: &mut [Leaf]) -> usize {
         match cell {
+            _ if self.leaves.is_empty() => 0,
             Cell::Null => self.append_absent(levels, leaves),
             Cell::Struct(cells) => {
                 append_fields(&self.children, cells, levels.inside(), depth, leaves)
@@ -112,8 +114,8 @@ fn append_fields(
 }
 
 fn fields(columns: &[Column]) -> Result<Vec<TypePtr>, ParquetError> {
-    let fields = columns.iter().map(|it| field(it, Repetition::OPTIONAL));
-    fields.collect()
+    let written = columns.iter().filter(|it| it.is_written());
+    written.map(|it| field(it, Repetition::OPTIONAL)).collect()
 }
 
 fn field(column: &Column, repetition: Repetition) -> Result<TypePtr, ParquetError> {
@@ -124,6 +126,7 @@ fn field(column: &Column, repetition: Repetition) -> Result<TypePtr, ParquetErro
     let group = match &column.kind {
         ColumnKind::Scalar(scalar) => return primitive(column, *scalar, repetition),
         ColumnKind::Struct(columns) => group.with_fields(fields(columns)?),
+        ColumnKind::Foreign(_) => group,
         ColumnKind::List(element) => {
             let entry = vec![field(element, Repetition::OPTIONAL)?];
             group

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use parquet::basic::Type as PhysicalType;
+use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
 use parquet::column::writer::ColumnWriter;
-use parquet::data_type::{ByteArray, FixedLenByteArray};
+use parquet::data_type::{ByteArray, DataType, FixedLenByteArray};
 use parquet::errors::ParquetError;
 use parquet::schema::types::ColumnDescriptor;
 
@@ -131,6 +132,53 @@ impl Leaf {
             })
     }
 
+    /// Appends a column of a row group that has `row_count` rows, and returns its memory.
+    pub(super) fn read(
+        &mut self,
+        reader: ColumnReader,
+        row_count: usize,
+    ) -> Result<usize, ParquetError> {
+        let mut column = StoredColumn {
+            row_count,
+            definitions: Vec::new(),
+            repetitions: Vec::new(),
+        };
+
+        let values_bytes = match (reader, &mut self.values) {
+            (ColumnReader::BoolColumnReader(reader), Values::Boolean(values)) => {
+                column.read_numbers(reader, values)?
+            }
+            (ColumnReader::Int32ColumnReader(reader), Values::Int(values)) => {
+                column.read_numbers(reader, values)?
+            }
+            (ColumnReader::Int64ColumnReader(reader), Values::Long(values)) => {
+                column.read_numbers(reader, values)?
+            }
+            (ColumnReader::FloatColumnReader(reader), Values::Float(values)) => {
+                column.read_numbers(reader, values)?
+            }
+            (ColumnReader::DoubleColumnReader(reader), Values::Double(values)) => {
+                column.read_numbers(reader, values)?
+            }
+            (ColumnReader::ByteArrayColumnReader(reader), Values::Bytes(values)) => {
+                let read = column.read(reader)?;
+                read.iter().map(|it| values.push(it.data())).sum()
+            }
+            (ColumnReader::FixedLenByteArrayColumnReader(reader), Values::Bytes(values)) => {
+                let read = column.read(reader)?;
+                read.iter().map(|it| values.push(it.data())).sum()
+            }
+            _ => return Err(unsupported_type()),
+        };
+
+        // A column outside all lists stores no repetition levels.
+        let entry_count = column.definitions.len();
+        column.repetitions.resize(entry_count, 0);
+        self.definitions.append(&mut column.definitions);
+        self.repetitions.append(&mut column.repetitions);
+        Ok(values_bytes + entry_count * LEVELS_BYTES)
+    }
+
     /// Encodes the values.
     pub(super) fn write(self, writer: &mut ColumnWriter<'_>) -> Result<usize, ParquetError> {
         let definitions = Some(self.definitions.as_slice());
@@ -162,6 +210,44 @@ impl Leaf {
             }
             _ => Err(unsupported_type()),
         }
+    }
+}
+
+/// The levels of a column that is read from a file.
+struct StoredColumn {
+    row_count: usize,
+    definitions: Vec<i16>,
+    repetitions: Vec<i16>,
+}
+
+impl StoredColumn {
+    fn read<T: DataType>(
+        &mut self,
+        mut reader: ColumnReaderImpl<T>,
+    ) -> Result<Vec<T::T>, ParquetError> {
+        let mut values = Vec::new();
+        let definitions = Some(&mut self.definitions);
+        let repetitions = Some(&mut self.repetitions);
+
+        let (row_count, _, _) =
+            reader.read_records(self.row_count, definitions, repetitions, &mut values)?;
+        if row_count != self.row_count {
+            return Err(ParquetError::General("a column lacks rows".to_owned()));
+        }
+        Ok(values)
+    }
+
+    /// Appends the values to `values`, and returns their memory.
+    fn read_numbers<T: DataType>(
+        &mut self,
+        reader: ColumnReaderImpl<T>,
+        values: &mut Vec<T::T>,
+    ) -> Result<usize, ParquetError> {
+        let read = self.read(reader)?;
+        let size_bytes = read.len() * NUMBER_BYTES;
+
+        values.extend(read);
+        Ok(size_bytes)
     }
 }
 

@@ -13,6 +13,7 @@ pub(crate) mod json;
 mod layout;
 mod leaf;
 mod scalar;
+pub(crate) mod statistics;
 
 use std::borrow::Cow;
 

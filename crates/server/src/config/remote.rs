@@ -50,17 +50,7 @@ pub fn bucket(settings: &Settings, env: &Env) -> Result<Option<Arc<dyn Bucket>>,
         ));
     }
     if url.starts_with("s3://") {
-        let wanted = S3Settings {
-            url: url.to_owned(),
-            endpoint: settings.optional(&keys::REMOTE_ENDPOINT),
-            is_virtual_hosted: settings.flag(&keys::REMOTE_VIRTUAL_HOSTED),
-            kms_key: settings.optional(&keys::REMOTE_KMS_KEY),
-            region: settings.text(&keys::REMOTE_REGION).to_owned(),
-            ca: settings.optional(&keys::REMOTE_CA).map(Into::into),
-            credentials: credentials(settings, |name| std::env::var(name).ok())?,
-        };
-        let bucket = S3Bucket::new(&wanted, env).map_err(|error| refused(error.to_string()))?;
-        return Ok(Some(Arc::new(bucket)));
+        return Ok(Some(s3_bucket(settings, env)?));
     }
     if let Some(key) = OF_S3.iter().find(|key| !settings.text(key).is_empty()) {
         return Err(refused(format!(
@@ -81,6 +71,22 @@ pub fn bucket(settings: &Settings, env: &Env) -> Result<Option<Arc<dyn Bucket>>,
             "remote.url must be s3://BUCKET/PREFIX, or the absolute path of a folder that all nodes share",
         )),
     }
+}
+
+/// Creates the client of the S3 bucket that `remote.url` names, without contacting it.
+pub fn s3_bucket(settings: &Settings, env: &Env) -> Result<Arc<S3Bucket>, CommandError> {
+    let wanted = S3Settings {
+        url: settings.text(&keys::REMOTE_URL).to_owned(),
+        endpoint: settings.optional(&keys::REMOTE_ENDPOINT),
+        is_virtual_hosted: settings.flag(&keys::REMOTE_VIRTUAL_HOSTED),
+        kms_key: settings.optional(&keys::REMOTE_KMS_KEY),
+        region: settings.text(&keys::REMOTE_REGION).to_owned(),
+        ca: settings.optional(&keys::REMOTE_CA).map(Into::into),
+        credentials: credentials(settings, |name| std::env::var(name).ok())?,
+    };
+
+    let bucket = S3Bucket::new(&wanted, env).map_err(|error| refused(error.to_string()))?;
+    Ok(Arc::new(bucket))
 }
 
 /// Reads only the variables of the configured source, which AWS sets for a pod or a task.

@@ -198,6 +198,10 @@ async fn select(
     Ok(Selection {
         topic: topic.clone(),
         ranges: ranges.collect(),
+        from_ms: match start {
+            LogPosition::Time(from_ms) => from_ms,
+            _ => i64::MIN,
+        },
         state,
         plain_subject: args.rows.subject_of(topic.as_str()),
     })
