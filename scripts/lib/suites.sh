@@ -96,6 +96,8 @@ suite mutants full '~90' 'Linux git' 'The simulator finds each planted bug' \
   'planted_bugs '{1..12}/12
 suite apps-mutants full '~20' 'git' "The app server's tests find each planted bug" \
   scripts/test-apps-mutants
+suite lake-mutants full '~10' 'git' "The exporter's tests find each planted bug, and make 10,000 commits" \
+  scripts/test-lake-mutants
 
 suite older-clients extra '~45' 'Python (apt)' 'The Kafka clients in their current and older versions' \
   'with_programs scripts/test-clients --install --all'

@@ -55,6 +55,9 @@ class Case(unittest.TestCase):
         self.floe("schema", "config", subject, "--compatibility", "NONE")
         self.floe("schema", "add", subject, "-", "--type", kind, stdin=schema if isinstance(schema, str) else json.dumps(schema))
 
+    def schema_id(self, subject: str) -> int:
+        return int(self.cluster.ask("schema", "show", subject)["id"])
+
     def produce(self, topic: str, values: list[Any], *options: object) -> None:
         """Writes each value as JSON."""
         self.floe("produce", topic, *options, stdin="".join(json.dumps(value) + "\n" for value in values))

@@ -125,6 +125,13 @@ class Exactness(Case):
         self.assertEqual(self.query("select min(n) n, (select count(*) from none) m from many", "--offset", 150), [{"n": 150, "m": 0}])
         self.assertIn("200", self.floe("query", "--topics", "ma*", stdin="select count(*) from many;").stdout)
 
+    def test_a_time_selects_only_later_records_although_a_clock_was_ahead(self) -> None:
+        self.create("clocks", "--config", "retention.ms=-1")
+        for timestamp_ms in (1000, 4_000_000_000_000, 2000, 3000):
+            self.produce_bytes("clocks", [b"x"], timestamp=timestamp_ms)
+
+        self.assertEqual(self.query("select list(floe_offset order by floe_offset) o from clocks", "--offset", "@3000"), [{"o": [1, 3]}])
+
     def test_a_failure_prints_no_answer_and_leaves_no_files(self) -> None:
         self.create("large")
         self.create("a.b")

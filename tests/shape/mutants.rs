@@ -53,11 +53,15 @@ fn every_planted_bug_applies_to_the_sources_and_is_listed() {
 }
 
 #[test]
-fn the_planted_bugs_of_the_app_server_apply() {
+fn the_planted_bugs_of_single_crates_apply() {
     if Command::new("git").arg("--version").output().is_err() {
         return floe_testkit::skip("git is not installed");
     }
 
-    let patch = fs::read(root().join("crates/apps/planted.patch")).unwrap();
-    assert_eq!(misfit(&patch), None);
+    for path in [
+        root().join("crates/apps/planted.patch"),
+        root().join("crates/lake/planted.patch"),
+    ] {
+        assert_eq!(misfit(&fs::read(path).unwrap()), None);
+    }
 }

@@ -66,6 +66,7 @@ LONG_SUITES = {
     "simulations": Suite(package="floe-sim"),
     "mutants": Suite(package="floe-sim"),
     "apps-mutants": Suite(("scripts/test-apps-mutants",), package="floe-apps"),
+    "lake-mutants": Suite(("scripts/test-lake-mutants",), package="floe-lake"),
 }
 
 

@@ -41,7 +41,7 @@ impl World {
 #[tokio::test(start_paused = true)]
 async fn many_commits_leave_small_metadata_and_few_files() {
     let mut world = World::new(1);
-    let commit_count = match std::env::var_os("FLOE_TEST_LAKE_LONG") {
+    let commit_count = match std::env::var_os("FLOE_TEST_LONG") {
         Some(_) => 10_000,
         None => {
             world.settings.interval = 40 * MINUTE;
