@@ -115,10 +115,10 @@ class Table:
         """Runs a statement in which the table is `{t}`."""
         return [row.asDict(recursive=True) for row in spark().sql(sql.replace("{t}", self.spark_name())).collect()]
 
-    def maintain(self, procedure: str, arguments: str = "") -> None:
+    def maintain(self, procedure: str, arguments: str = "") -> list[dict[str, Any]]:
         """Calls one of Spark's procedures."""
         catalog, table = self.spark_name().split(".", 1)
-        self.spark(f"call {catalog}.system.{procedure}(table => '{table}'{arguments})")
+        return self.spark(f"call {catalog}.system.{procedure}(table => '{table}'{arguments})")
 
     def registered(self, catalog_url: str) -> Table:
         """Adds the current version to a catalog, through which Spark reads a bucket without Hadoop's client."""

@@ -105,7 +105,8 @@ class Catalog(ExportCase):
         oauth = {"token_url": f"{relay.url}/token", "client_id": "exporter", "client_secret_file": secret, "scope": "catalog"}
         relay.token = "first"
 
-        for count, (credentials, content) in enumerate([({"token_file": secret}, "{token}\n"), (oauth, servers.CLIENT_SECRET)]):
+        kinds: list[tuple[dict[str, object], str]] = [({"token_file": secret}, "{token}\n"), (oauth, servers.CLIENT_SECRET)]
+        for count, (credentials, content) in enumerate(kinds):
             self.use_bucket(servers.store_url(), url=relay.url, namespace=self.namespace, **credentials)
             secret.write_text("wrong-credential")
             refusal = self.export("guarded", code=1).stderr

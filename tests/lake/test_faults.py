@@ -2,6 +2,7 @@
 
 # mypy: disable-error-code="import-not-found"
 
+import functools
 import itertools
 import json
 import random
@@ -24,6 +25,7 @@ from .exporting import ExportCase
 from .readers import Table
 
 FAULTS = 200
+COMMITS_MIN = 30
 PARTITIONS = 4
 COLUMNS = ["floe_partition", "floe_offset", "floe_key", "n", "place", "floe_value"]
 
@@ -99,10 +101,19 @@ class Faults(ExportCase):
             rows.append([message.partition(), message.offset(), str(number), *value])
         return rows
 
-    def disturb_exporters(self) -> None:
-        exporters = [self.follow(self.topic), self.follow(self.topic)]
+    def commit_count(self) -> int:
+        return self.log.read_text().count("committed")
 
-        for fault in range(FAULTS):
+    def disturb_exporters(self, has_seen_enough: Callable[[], bool]) -> None:
+        """On a busy machine, the faults continue until enough has happened between them."""
+        start = functools.partial(self.follow, self.topic, "--log", "info,floe_lake=debug")
+        exporters = [start(), start()]
+
+        for fault in itertools.count():
+            if fault >= FAULTS and self.commit_count() >= COMMITS_MIN and has_seen_enough():
+                break
+            self.assertLess(fault, 10 * FAULTS, self.log.read_text()[-3000:])
+
             # The random times make the faults hit every step of a commit.
             time.sleep(random.uniform(0, 0.8))
             index = random.randrange(2)
@@ -112,7 +123,7 @@ class Faults(ExportCase):
                 exporters[index].send_signal(signal.SIGSTOP)
             else:
                 exporters[index].kill()
-                exporters[index] = self.follow(self.topic)
+                exporters[index] = start()
             if fault == FAULTS // 2:
                 self.cluster.kill(1)
                 self.cluster.start(1)
@@ -120,12 +131,12 @@ class Faults(ExportCase):
         for exporter in exporters:
             exporter.kill()
 
-    def run_faults(self, *others: Callable[[], None]) -> list[list[object]]:
+    def run_faults(self, has_seen_enough: Callable[[], bool], *others: Callable[[], None]) -> list[list[object]]:
         """Returns the rows that the table must have."""
         with ThreadPoolExecutor() as pool:
             running = [pool.submit(work) for work in (self.produce_transactions, *others)]
             try:
-                self.disturb_exporters()
+                self.disturb_exporters(lambda: self.store.lost_count > 0 and has_seen_enough())
             finally:
                 self.is_over.set()
             for work in running:
@@ -133,19 +144,15 @@ class Faults(ExportCase):
 
         self.store.loss_chance = 0
         expected = self.consumed_rows()
-        commit_count = self.log.read_text().count("committed")
-        print(f"{len(expected)} records, {commit_count} commits, {self.store.lost_count} lost responses of the store", end=" ", flush=True)
-        self.assertGreater(commit_count, 20, self.log.read_text()[-3000:])
-        self.assertGreater(self.store.lost_count, 0)
+        print(f"{len(expected)} records, {self.commit_count()} commits, {self.store.lost_count} lost responses of the store", end=" ", flush=True)
         return expected
 
     def test_without_a_catalog(self) -> None:
         self.use_bucket(self.store.url)
-        expected = self.run_faults()
+        expected = self.run_faults(lambda: "merged" in self.log.read_text())
         self.export(self.topic)
 
         table = Table(self.destination, self.topic)
-        self.assertIn("replace", [it.summary.operation.value for it in table.pyiceberg().snapshots()])
         self.assert_rows(table, COLUMNS, expected, for_spark=table.registered(self.catalog_url))
 
     def test_with_a_catalog_and_its_maintenance(self) -> None:
@@ -156,18 +163,19 @@ class Faults(ExportCase):
         table.spark("alter table {t} set tblproperties ('commit.retry.num-retries' = '100', 'commit.retry.max-wait-ms' = '200')")
         catalog.loss_chance = 0.1
 
+        rewritten_counts = []
+
         def maintain() -> None:
             while not self.is_over.wait(5):
-                table.maintain("rewrite_data_files")
+                [result] = table.maintain("rewrite_data_files", ", options => map('min-input-files', '2')")
                 table.maintain("rewrite_manifests")
                 table.maintain("expire_snapshots", ", older_than => timestamp '2200-01-01', retain_last => 3")
+                rewritten_counts.append(result["rewritten_data_files_count"])
 
-        expected = self.run_faults(maintain)
-        self.assertGreater(catalog.lost_count, 0)
+        expected = self.run_faults(lambda: catalog.lost_count > 0 and any(rewritten_counts), maintain)
         catalog.loss_chance = 0
         self.export(self.topic)
 
-        self.assertTrue(any("/floe-" not in path for path in table.pyiceberg().inspect.files()["file_path"].to_pylist()))
         self.assert_rows(table, COLUMNS, expected)
 
 

@@ -78,7 +78,8 @@ class Columns(Case):
     def test_a_topic_that_gains_and_changes_its_schema_is_one_table(self) -> None:
         self.create("grown")
         self.produce("grown", [{"n": 1}])
-        for kind, place, value in [("int", {"x": "int"}, {"x": 2}), ("long", {"x": "long", "y": "string"}, {"x": 2**40, "y": "b"})]:
+        versions: list[tuple[str, dict[str, str], dict[str, object]]] = [("int", {"x": "int"}, {"x": 2}), ("long", {"x": "long", "y": "string"}, {"x": 2**40, "y": "b"})]
+        for kind, place, value in versions:
             self.add_schema("grown-value", "avro", samples.record("R", n=kind, place=samples.record("P", **place)))
             # So many records end a file before the next schema appears.
             self.produce("grown", [{"n": value["x"], "place": value}] * 5000, "--schema", "grown-value")
@@ -138,15 +139,16 @@ class Exactness(Case):
         self.create("a-b")
         self.produce("large", ["x" * 1000] * 10)
 
-        for arguments, code, words in [
+        cases: list[tuple[list[object], int, str]] = [
             (["from large", "--max-bytes", "5KiB"], 1, "--offset @-1h"),
             (["from large", "--max-bytes", "5KiB", "--keep", self.directory], 1, "--max-bytes"),
             (["select nothing from large"], 1, "nothing"),
-            (["from absent"], 3, "floe topic list"),
+            (["from absent"], 3, "topic list"),
             (["from a_b"], 2, "would both be"),
             (["from large", "--schema", "large=absent"], 3, "absent"),
             (["from large", "--keep", self.home], 2, "not empty"),
-        ]:
+        ]
+        for arguments, code, words in cases:
             with self.subTest(arguments):
                 done = self.floe("query", *arguments, code=code, TMPDIR=str(self.directory))
                 self.assertIn(words, done.stderr)

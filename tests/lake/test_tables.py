@@ -60,17 +60,18 @@ class Rows(ExportCase):
 
     def test_columns_follow_the_schemas(self) -> None:
         self.create("grown")
-        for fields, value in [
+        versions: list[tuple[dict[str, object], object]] = [
             ({"n": "int", "speed": "float", "place": samples.record("P", x="int")}, {"n": 1, "speed": 0.5, "place": {"x": 1}}),
             ({"n": "long", "speed": "double", "place": samples.record("P", x="long", y="string")}, {"n": 2**40, "speed": 0.1, "place": {"x": 2**40, "y": "b"}}),
             ({"speed": "string"}, {"speed": "high"}),
-        ]:
+        ]
+        for fields, value in versions:
             self.add_schema("grown-value", "avro", samples.record("R", **fields))
             self.produce("grown", [value], "--schema", "grown-value")
             self.export("grown")
 
         table = Table(self.destination, "grown")
-        rows = [[1, 0.5, None, {"x": 1, "y": None}], [2**40, 0.1, None, {"x": 2**40, "y": "b"}], [None, None, "high", None]]
+        rows: list[list[object]] = [[1, 0.5, None, {"x": 1, "y": None}], [2**40, 0.1, None, {"x": 2**40, "y": "b"}], [None, None, "high", None]]
         self.assert_rows(table, ["n", "speed", "speed_2", "place"], rows)
         for where, expected in [("n = 1", [[0]]), ("n > 1", [[1]]), ("n is null", [[2]]), ("speed_2 >= 'high'", [[2]])]:
             self.assert_rows(table, ["floe_offset"], expected, where)
