@@ -1,0 +1,80 @@
+"""Starts the delivery example beside `floe dev`, and runs it until Ctrl-C."""
+
+import shutil
+import signal
+import subprocess
+import sys
+import time
+
+from settings import APPS_PORT, DATA, SHOP_PORT, SOURCES
+
+CONSUMERS = ["eta", "notify", "history"]
+APPS_CONFIG = str(DATA / "apps.toml")
+APP_SERVER = [
+    *("floe", "apps", "serve", "--config", APPS_CONFIG),
+    f"--set=listen=127.0.0.1:{APPS_PORT}",
+    f"--set=private_listen=127.0.0.1:{APPS_PORT + 1}",
+    f"--set=origins=['http://localhost:{SHOP_PORT}', 'http://127.0.0.1:{SHOP_PORT}']",
+]
+
+
+def floe(*arguments: str) -> None:
+    if subprocess.call(["floe", *arguments], stdout=subprocess.DEVNULL) != 0:
+        sys.exit(f"floe {arguments[0]} has failed")
+
+
+def prepare() -> None:
+    """Creates the topics, the app server's settings and the key for tokens."""
+    if not shutil.which("floe"):
+        sys.exit("floe is not on the PATH")
+    floe("apply", str(SOURCES / "topics.toml"))
+
+    DATA.mkdir(exist_ok=True)
+    if not (DATA / "signing.pem").exists():
+        topics = ["--topic=positions", "--topic=deliveries", "--topic=notifications"]
+        floe("apps", "init", "--config", APPS_CONFIG, "--assume-default-partitioner", *topics)
+
+
+def start(name: str) -> subprocess.Popen[bytes]:
+    command = APP_SERVER if name == "app server" else [sys.executable, "-u", str(SOURCES / f"{name}.py")]
+
+    # In its own session, a process does not get the terminal's Ctrl-C, so it is stopped only once.
+    process = subprocess.Popen(command, start_new_session=True)
+    print(f"Started {name} as process {process.pid}", flush=True)
+    return process
+
+
+def supervise(processes: dict[str, subprocess.Popen[bytes]]) -> None:
+    """Restarts a consumer that has exited, as systemd or Kubernetes would."""
+    while True:
+        time.sleep(2)
+        for name, process in processes.items():
+            if process.poll() is None:
+                continue
+            if name not in CONSUMERS:
+                sys.exit(f"The {name} has exited")
+            processes[name] = start(name)
+
+
+def main() -> None:
+    for stop in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(stop, lambda *_: sys.exit())
+    prepare()
+
+    processes: dict[str, subprocess.Popen[bytes]] = {}
+    try:
+        for name in ["app server", "backend", *CONSUMERS]:
+            processes[name] = start(name)
+        supervise(processes)
+    finally:
+        for process in processes.values():
+            process.terminate()
+        for process in processes.values():
+            try:
+                process.wait(5)
+            except subprocess.TimeoutExpired:
+                process.kill()
+
+
+if __name__ == "__main__":
+    main()
