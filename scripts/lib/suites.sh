@@ -76,7 +76,7 @@ suite schemas full '~10' 'Linux Python (apt)' 'The schema registry with real ser
   'with_programs schemas'
 suite lake full '~20' 'Linux Python mvn (apt) (micromamba)' 'Queries and Iceberg tables, read by DuckDB, PyIceberg and Spark' \
   'with_programs scripts/test-lake'
-suite apps full '~21' 'Linux Python (apt)' 'The app server with Chromium, curl and nginx' \
+suite apps full '~21' 'Linux Python (apt)' 'The app server and the delivery example, with Chromium, nginx and PostgreSQL' \
   'with_programs scripts/test-apps --install'
 suite browser full '~10' 'Python (apt)' "The console and the demo's map in Chromium" \
   'with_programs scripts/test-browser --install'

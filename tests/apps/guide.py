@@ -1,4 +1,4 @@
-"""The files and commands of docs/live-tracking.md."""
+"""The code blocks of docs/live-tracking.md."""
 
 import re
 from dataclasses import dataclass
@@ -9,8 +9,6 @@ from launcher import ROOT
 @dataclass(frozen=True)
 class Block:
     language: str
-    # The name of the file that the reader saves, or "".
-    file: str
     text: str
 
 
@@ -20,4 +18,4 @@ def blocks(replacements: dict[str, str]) -> list[Block]:
         assert example in text, f"the guide does not contain {example}"
 
     text = re.sub("|".join(map(re.escape, replacements)), lambda found: replacements[found[0]], text)
-    return [Block(*found) for found in re.findall(r"```(\w+) ?(\S*)\n(.*?)```", text, re.DOTALL)]
+    return [Block(*found) for found in re.findall(r"```(\w+)\n(.*?)```", text, re.DOTALL)]

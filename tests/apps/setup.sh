@@ -18,6 +18,13 @@ need() {
   if [ "$2" = nginx ]; then
     # The package is only unpacked, because installing it would start a service.
     (cd "$cache" && "${apt[@]}" download nginx && dpkg-deb --extract nginx_*.deb debian && rm nginx_*.deb)
+  elif [ "$2" = postgresql ]; then
+    # With this setting, the package creates no cluster, and therefore starts no server.
+    "${apt[@]}" install -y --no-install-recommends postgresql-common
+    mkdir -p /etc/postgresql-common/createcluster.d
+    echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.d/floe-tests.conf
+    "${apt[@]}" install -y --no-install-recommends postgresql
+    rm /etc/postgresql-common/createcluster.d/floe-tests.conf
   else
     "${apt[@]}" install -y --no-install-recommends "$2"
   fi

@@ -1,45 +1,41 @@
-"""Follows docs/live-tracking.md with its files and commands as they are printed. Only ports, node settings and the downloads differ."""
+"""Follows docs/live-tracking.md with its commands as they are printed. Only addresses, node settings and the downloads differ."""
 
 # mypy: disable-error-code="import-not-found"
 
 import atexit
-import contextlib
+import json
 import os
 import re
-import signal
-import subprocess
+import sqlite3
 import tempfile
 import unittest
 from pathlib import Path
 
+import psycopg
 from browser.browser import Visitor, chromium
-from confluent_kafka import Producer
 from deploy.tools import run
-from launcher import address, default_settings, floe_binary
+from launcher import ROOT, address, default_settings, floe_binary
 from launcher.cluster import until
+from playwright.sync_api import Browser
 
+from .delivery import APPS_PORT, NOTIFICATIONS, PORTS, POSTGRES_URL, SOURCES, Example, Phones, Terminal, postgres, postgres_rows, sqlite_rows
 from .guide import blocks
-from .servers import BASE_PORT, CACHE, LIMIT_S, ORIGIN, PAGE_PORT, is_served, keep_logs
+from .servers import BASE_PORT, CACHE, ORIGIN, PAGE_PORT, is_served, keep_logs
 
-APPS_PORT = BASE_PORT + 50
 DEV_SETTINGS = " ".join(f"--set {setting}" for setting in default_settings(floe_binary()))
 REPLACEMENTS = {
-    "\nfloe dev\n": f"\nfloe dev --base-port {BASE_PORT} {DEV_SETTINGS}\n",
-    "\nfloe apps serve\n": f"\nfloe apps serve --set listen=127.0.0.1:{APPS_PORT} --set private_listen=127.0.0.1:{APPS_PORT + 1}\n",
-    "localhost:9092": address(BASE_PORT, 1, "kafka"),
+    "\nfloe dev ": f"\nfloe dev --base-port {BASE_PORT} {DEV_SETTINGS} ",
+    "python3 -m venv target/venv": f"mkdir target; ln -s {CACHE / 'python'} target/venv",
+    "postgresql://localhost/delivery": POSTGRES_URL,
     "9792": str(APPS_PORT),
     "8000": str(PAGE_PORT),
 }
-IVY_SETTINGS = f"""<ivysettings>
-  <settings defaultResolver="maven"/>
-  <resolvers><ibiblio name="maven" m2compatible="true" root="{(CACHE.parent / "m2").as_uri()}"/></resolvers>
-</ivysettings>"""
+ROUTE = json.loads((SOURCES / "public/route.json").read_text())
+ALL_POSITIONS = "SELECT delivery, sender, sequence, courier, lat, lon, speed_kmh FROM positions"
 
 
-def kill_group(process: subprocess.Popen[bytes]) -> None:
-    with contextlib.suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)
-    process.wait()
+def location(point: dict[str, float]) -> dict[str, float]:
+    return {"latitude": point["lat"], "longitude": point["lon"]}
 
 
 class Guide(unittest.TestCase):
@@ -50,115 +46,106 @@ class Guide(unittest.TestCase):
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="floe-guide-")))
         self.addCleanup(keep_logs, self.directory, "Guide")
         (self.directory / "floe").symlink_to(floe_binary())
+        (self.directory / "docs").symlink_to(ROOT / "docs")
+        self.commands = [block.text for block in blocks(REPLACEMENTS) if block.language == "sh"]
 
-        page = blocks(REPLACEMENTS)
-        self.commands = [block.text for block in page if block.language == "sh"]
-        for block in page:
-            if block.file:
-                (self.directory / block.file).parent.mkdir(exist_ok=True)
-                (self.directory / block.file).write_text(block.text)
-
-        environment = dict.fromkeys(["HOME", "TMPDIR", "SPARK_CONF_DIR"], str(self.directory))
-        environment |= {"PATH": f"{self.directory}:{os.environ['PATH']}", "FLOE_SERVER": address(BASE_PORT, 1, "client")}
-        environment |= {"PIP_NO_INDEX": "1", "SPARK_LOCAL_IP": "127.0.0.1", "JAVA_HOME": os.environ["FLOE_APPS_SPARK_JAVA"]}
-        self.shell = ["env", "-C", str(self.directory), *(f"{name}={value}" for name, value in environment.items()), "bash", "-euo", "pipefail", "-c"]
+        environment = dict.fromkeys(["HOME", "TMPDIR"], str(self.directory)) | PORTS
+        environment |= {"PATH": f"{self.directory}:{os.environ['PATH']}", "PIP_NO_INDEX": "1"}
+        environment |= {"FLOE_SERVER": address(BASE_PORT, 1, "client"), "BOOTSTRAP_SERVERS": address(BASE_PORT, 1, "kafka")}
+        self.shell = ["env", "-C", str(self.directory), "-u", "DATABASE_URL", *(f"{name}={value}" for name, value in environment.items()), "bash", "-eo", "pipefail", "-c"]
 
     def next_command(self, part: str) -> list[str]:
         self.assertIn(part, self.commands[0])
         return [*self.shell, self.commands.pop(0)]
 
-    def start(self, part: str) -> Path:
-        """Runs the next command as if in its own terminal. Returns the file with its output."""
-        output = self.directory / f"{part.split()[-1]}.log"
-        with output.open("wb") as log:
-            process = subprocess.Popen(self.next_command(part), stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
-
-        self.addCleanup(kill_group, process)
-        return output
+    def start_example(self, part: str, log: str) -> Example:
+        example = Example(self.next_command(part), self.directory / log)
+        self.addCleanup(example.interrupt)
+        example.wait_until_ready()
+        return example
 
     def test_the_whole_story(self) -> None:
-        self.start_servers()
-        self.deliver_in_browsers()
-
-        post = self.next_command("/records")
-        self.assertIn('"written"', run(*post))
-        stream = self.start("curl")
-        until(lambda: "60.1699" in stream.read_text(), "curl prints the position")
-
-        notifications = self.start("floe queue work")
-        until(lambda: "delivery-17: your courier has arrived (courier-42/arrival-17)" in notifications.read_text(), "the notification is sent")
-
-        self.check_history(post)
-        self.assertEqual(self.commands, [])
-
-    def start_servers(self) -> None:
-        run(*self.next_command("pip install"))
-        self.start("floe dev")
+        cluster = Terminal(self.next_command("floe dev"), self.directory / "dev.log")
+        self.addCleanup(cluster.interrupt)
         until(lambda: is_served(f"http://{address(BASE_PORT, 1, 'http')}/readyz"), "the cluster is ready")
+        self.enterContext(postgres(self.directory / "postgres.log"))
 
-        run(*self.next_command("floe apps init"))
-        self.start("floe apps serve")
-        self.start("backend.py")
-        until(lambda: is_served(f"http://127.0.0.1:{APPS_PORT + 1}/readyz") and is_served(ORIGIN), "the servers are ready")
+        example = self.start_example("pip install", "sqlite.log")
         self.assertFalse(is_served(f"{ORIGIN}/signing.pem"))
 
-    def deliver_in_browsers(self) -> None:
-        with chromium() as browser:
-            customer = Visitor(browser).page
-            customer.goto(f"{ORIGIN}/customer.html")
-            courier = Visitor(browser, permissions=["geolocation"], geolocation={"latitude": 60.171, "longitude": 24.94}).page
-            courier.goto(f"{ORIGIN}/courier.html")
-            customer.get_by_text("60.171, 24.94").wait_for()
+        browser = self.enterContext(chromium())
+        taken = self.deliver_with_real_locations(browser, example)
+        self.post_with_curl()
 
-            courier.context.set_geolocation({"latitude": 60.172, "longitude": 24.95})
-            customer.get_by_text("60.172, 24.95").wait_for()
+        until(lambda: len(sqlite_rows(self.directory, ALL_POSITIONS)) == taken + 1, "SQLite has every position", ignoring=[sqlite3.OperationalError])
+        self.check_groups()
+        self.move_to_postgres(example)
+        self.analyze()
+        self.erase(browser)
+        self.assertEqual(self.commands, [])
 
-            # The default partitioner of librdkafka puts the key into another partition than the app server does.
-            producer = Producer({"bootstrap.servers": address(BASE_PORT, 1, "kafka")})
-            producer.produce("positions", b'{"lat": 60.173, "lon": 24.96}', b"delivery-17")
-            self.assertEqual(producer.flush(LIMIT_S), 0)
-            customer.get_by_text("60.173, 24.96").wait_for()
+    def deliver_with_real_locations(self, browser: Browser, example: Example) -> int:
+        """Returns the number of positions."""
+        visitor = Visitor(browser, width=360, permissions=["geolocation"], geolocation=location(ROUTE[0]))
+        phones = Phones(visitor)
+        phones.courier.get_by_role("button", name="Use my real location").click()
+        phones.customer.get_by_text("Arrives in 77 s").wait_for()
+        phones.customer.get_by_text(NOTIFICATIONS[0]).wait_for()
+        self.assertEqual(visitor.complaints, [])
 
-            courier.context.set_offline(True)
-            with courier.expect_console_message(lambda message: "will repeat" in message.text):
-                courier.context.set_geolocation({"latitude": 60.174, "longitude": 24.97})
-            with courier.expect_console_message(lambda message: "will repeat" in message.text):
-                courier.get_by_role("button", name="I have arrived").click()
+        # The courier leaves the tunnel at the door, so both remaining notifications are due at once.
+        phones.tunnel.check()
+        visitor.page.context.set_geolocation(location(ROUTE[-1]))
+        phones.customer.locator("#courier.outdated").wait_for()
+        self.assertRegex(phones.customer.locator("body").inner_text(), r"(?s)Arrives in 77 s.*Position from \d+ s ago · live")
 
-            courier.context.set_offline(False)
-            courier.get_by_text("Your arrival is reported").wait_for()
-            customer.get_by_text("60.174, 24.97").wait_for()
-            customer.get_by_text("live").wait_for()
+        phones.tunnel.uncheck()
+        phones.customer.get_by_text("At your door").wait_for()
+        phones.customer.get_by_text(NOTIFICATIONS[-1]).wait_for()
+        self.assertEqual(phones.notifications(), NOTIFICATIONS)
+        until(lambda: example.notifications(phones.delivery) == NOTIFICATIONS, "the notifications are printed in order")
+        self.assertEqual(visitor.overflow(), 0)
 
-            courier.close()
-            customer.get_by_text(re.compile(r"60.174, 24.97, [3-9] s ago")).wait_for()
+        _, taken = phones.progress()
+        visitor.page.close()
+        return taken
 
-    def check_history(self, post: list[str]) -> None:
-        self.use_downloaded_packages()
-        run(*self.next_command("pip install"))
-        store = self.next_command("spark-submit")
-        query = self.next_command("duckdb")
-
-        # The second run adds only the new position.
+    def post_with_curl(self) -> None:
+        """The second post is a retry, which becomes a record but no row."""
+        post = self.next_command("/samples")
         for _ in range(2):
-            run(*post)
-            positions = len(run(*self.shell, "floe consume positions --offset start --until-end").splitlines())
-            self.assertGreaterEqual(positions, 4)
+            self.assertIn('"written"', run(*post))
 
-            run(*store)
-            table = run(*query)
-            self.assertRegex(table, rf"delivery-17\W+courier-42\W+{positions - 1}\W+60.1699\W+24.9384")
-            # The position from the Kafka producer names no courier.
-            self.assertRegex(table, r"delivery-17\W+NULL\W+1\W+60.173\W+24.96")
+    def check_groups(self) -> None:
+        listing = self.next_command("floe group list")
+        until(lambda: re.findall(r"(?m)^(\w+) +stable +1 +0$", run(*listing)) == ["eta", "history", "notify"], "three groups have no lag")
 
-    def use_downloaded_packages(self) -> None:
-        """Gives Spark and DuckDB what scripts/test-apps has downloaded, so that they need no network."""
-        (self.directory / "ivy.xml").write_text(IVY_SETTINGS)
-        settings = [f"spark.jars.ivySettings {self.directory}/ivy.xml", f"spark.jars.ivy {self.directory}/ivy", "spark.ui.enabled false"]
-        # The job is too short for the optimizing compiler to pay off.
-        settings.append("spark.driver.extraJavaOptions -XX:TieredStopAtLevel=1 -XX:+UseSerialGC")
-        (self.directory / "spark-defaults.conf").write_text("\n".join(settings))
+    def move_to_postgres(self, example: Example) -> None:
+        self.assertEqual(example.interrupt(), 0)
+        self.assertEqual([process for process in example.process_ids() if Path(f"/proc/{process}").exists()], [])
 
+        expected = sorted(sqlite_rows(self.directory, ALL_POSITIONS))
+        self.assertIn(("delivery-17", "phone", 1, "courier-3", 60.168, 24.9456, 18), expected)
+
+        self.start_example("DATABASE_URL", "postgres-example.log")
+        until(lambda: sorted(postgres_rows(ALL_POSITIONS)) == expected, "PostgreSQL has the same rows", ignoring=[psycopg.errors.UndefinedTable])
+
+    def analyze(self) -> None:
+        # Chromium's locations have no speed, and the retry counts once.
+        answer = r"courier-3\W+[\d :-]+\W+18\.0\W+1\b"
+        self.assertRegex(run(*self.next_command("floe query")), answer)
+
+        # DuckDB gets the extensions that scripts/test-apps has downloaded, so that it needs no network.
         for name in ("avro", "iceberg"):
             [extension] = CACHE.glob(f"python/lib/*/site-packages/duckdb_extension_{name}/**/*.duckdb_extension")
             run(*self.shell, f"duckdb -c \"INSTALL '{extension}'\"")
+        self.assertRegex(run(*self.next_command("floe lake run")), answer)
+
+    def erase(self, browser: Browser) -> None:
+        customer = Visitor(browser).page
+        customer.goto(f"{ORIGIN}/customer.html?delivery=delivery-17")
+        customer.locator("#courier").wait_for(state="visible")
+
+        run(*self.next_command("--tombstone"))
+        customer.locator("#courier").wait_for(state="hidden")
+        customer.get_by_text("No position").wait_for()

@@ -57,7 +57,7 @@ LONG_SUITES = {
     "mirror": Suite(("scripts/test-mirror", "tests/mirror"), runs_floe=True),
     "schemas": Suite(("scripts/test-schemas", "tests/schemas"), runs_floe=True, package="floe-registry"),
     "lake": Suite(("scripts/test-lake", "tests/lake"), runs_floe=True, package="floe-lake"),
-    "apps": Suite(("scripts/test-apps", "tests/apps"), runs_floe=True),
+    "apps": Suite(("scripts/test-apps", "tests/apps", "docs/delivery"), runs_floe=True),
     "browser": Suite(("scripts/test-browser", "tests/browser"), runs_floe=True),
     "faults": Suite(runs_floe=True, package="floe-jepsen-real"),
     "soak": SOAK,

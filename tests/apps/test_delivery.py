@@ -1,0 +1,178 @@
+"""The delivery example with three nodes, PostgreSQL and Chromium, while its parts are killed and phones send nonsense."""
+
+# mypy: disable-error-code="import-not-found"
+
+import atexit
+import json
+import os
+import signal
+import sys
+import tempfile
+import unittest
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import httpx
+import psycopg
+from browser.browser import Visitor, chromium
+from deploy.tools import run
+from launcher import floe_binary
+from launcher.cluster import Cluster, until
+
+from .delivery import APPS_PORT, NOTIFICATIONS, PORTS, POSTGRES_URL, SOURCES, Example, Phones, postgres, postgres_rows
+from .servers import BASE_PORT, LIMIT_S, ORIGIN, bearer, keep_logs
+
+# The route never leads south, so the courier's marker must never move down.
+RECORD_MOVES = """marker => {
+  window.moves = [];
+  new MutationObserver(() => moves.push(marker.getAttribute("transform"))).observe(marker, { attributeFilter: ["transform"] });
+}"""
+CONSUMERS = ("eta", "notify", "history")
+
+
+class Delivery(unittest.TestCase):
+    def setUp(self) -> None:
+        # After Ctrl-C, unittest skips the cleanups, and the example's own session does not get the signal.
+        atexit.register(self.doCleanups)
+
+        directory = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="floe-delivery-")))
+        self.addCleanup(keep_logs, directory, self.id().rpartition(".")[2])
+        (directory / "floe").symlink_to(floe_binary())
+        self.enterContext(postgres(directory / "postgres.log"))
+
+        self.cluster = Cluster(floe_binary(), directory, BASE_PORT)
+        self.addCleanup(self.cluster.end)
+        self.cluster.tests_failover = True
+        self.cluster.settings += ["storage.journal_size=64 MiB", "storage.journal_segment_size=16 MiB"]
+        self.cluster.start(1, 2, 3)
+
+        environment = PORTS | {"PATH": f"{directory}:{os.environ['PATH']}", "DATABASE_URL": POSTGRES_URL}
+        environment["FLOE_SERVER"] = ",".join(self.cluster.address(node) for node in self.cluster.nodes)
+        environment["BOOTSTRAP_SERVERS"] = ",".join(self.cluster.address(node, "kafka") for node in self.cluster.nodes)
+        command = ["env", "-C", str(directory), *(f"{name}={value}" for name, value in environment.items()), sys.executable, str(SOURCES / "run.py")]
+
+        self.example = Example(command, directory / "example.log")
+        self.addCleanup(self.example.interrupt)
+        self.example.wait_until_ready()
+        until(lambda: self.stored_sequences() == [], "the table exists", ignoring=[psycopg.errors.UndefinedTable])
+
+    def stored_sequences(self) -> list[int]:
+        return [sequence for [sequence] in postgres_rows("SELECT sequence FROM positions ORDER BY sequence")]
+
+    def records(self) -> list[Any]:
+        return [json.loads(line) for line in self.cluster.run("consume", "positions", "--until-end", "-o", "json").splitlines()]
+
+    def wait_until_consumed(self) -> None:
+        def is_consumed(group: str) -> bool:
+            description = self.cluster.try_ask("group", "describe", group)
+            committed = sum(row["committed"] or 0 for row in description["partitions"]) if description else None
+            return committed == len(self.records())
+
+        until(lambda: all(map(is_consumed, CONSUMERS)), "every group has committed every record", pause_s=0.5)
+
+    def kill_consumer(self, name: str) -> None:
+        os.kill(self.example.process_ids(name)[-1], signal.SIGKILL)
+
+    def speeds(self) -> list[Any]:
+        return list(self.cluster.ask("query", (SOURCES / "speed.sql").read_text()))
+
+    def test_a_ride_survives_a_killed_node_a_tunnel_and_killed_consumers(self) -> None:
+        visitor = Visitor(self.enterContext(chromium()))
+        requested: list[str] = []
+        visitor.page.on("request", lambda request: requested.append(request.url))
+
+        phones = Phones(visitor)
+        marker = phones.customer.locator("#courier")
+        marker.evaluate(RECORD_MOVES)
+        self.ride_with_faults(phones)
+
+        self.assertEqual(phones.notifications(), NOTIFICATIONS)
+        self.assertEqual(self.example.notifications(phones.delivery), NOTIFICATIONS)
+        self.check_moves(marker.evaluate("() => moves"))
+        self.assertEqual({httpx.URL(url).host for url in requested}, {"localhost"})
+
+        _, taken = phones.progress()
+        self.wait_until_consumed()
+        self.assertEqual(self.stored_sequences(), list(range(1, taken + 1)))
+        self.check_replay(phones.delivery)
+        self.check_speeds()
+
+    def ride_with_faults(self, phones: Phones) -> None:
+        def wait(holds: Callable[[], object], what: str) -> None:
+            until(holds, what, 2 * LIMIT_S, pause_s=0.25)
+
+        def wait_for_moves(what: str) -> None:
+            count = "() => new Set(moves).size"
+            before = phones.customer.locator("#courier").evaluate(count)
+            wait(lambda: phones.customer.locator("#courier").evaluate(count) >= before + 3, what)
+
+        phones.courier.get_by_role("button", name="Simulate the ride").click()
+        wait(lambda: self.example.notifications(phones.delivery) and len(self.stored_sequences()) >= 3, "the consumers work")
+
+        partition = self.records()[0]["partition"]
+        self.cluster.kill(self.cluster.ask("topic", "describe", "positions")["partitions"][partition]["leader"])
+        wait_for_moves("the courier moves without the leader")
+
+        phones.tunnel.check()
+        phones.customer.locator("#courier.outdated").wait_for()
+        phones.tunnel.uncheck()
+        wait_for_moves("the courier moves after the tunnel")
+
+        # The map does not depend on the other groups.
+        self.kill_consumer("history")
+        self.kill_consumer("notify")
+        wait_for_moves("the courier moves without two consumers")
+
+        self.kill_consumer("eta")
+        wait(lambda: phones.customer.get_by_text("At your door").count() and len(phones.notifications()) == len(NOTIFICATIONS), "the courier arrives")
+        wait(lambda: len(set(phones.progress())) == 1, "the phone has stored every position")
+        self.assertEqual([len(self.example.process_ids(name)) for name in CONSUMERS], [2, 2, 2])
+
+    def check_moves(self, moves: list[str]) -> None:
+        heights = [float(move.removesuffix(")").split()[1]) for move in moves]
+        self.assertGreater(len(set(heights)), 20)
+        self.assertEqual(heights, sorted(heights, reverse=True))
+
+    def check_replay(self, delivery: str) -> None:
+        """Every group reads everything again, as it would if no commit had succeeded."""
+        everything = "SELECT * FROM positions ORDER BY sequence"
+        rows = postgres_rows(everything)
+
+        for group in CONSUMERS:
+            self.cluster.run("group", "reset", group, "--topic", "positions", "--to", "earliest", "--remove-members")
+        self.wait_until_consumed()
+
+        estimates = self.cluster.run("consume", "deliveries", "--until-end").splitlines()
+        self.assertGreaterEqual(len(estimates), 2 * len(rows))
+        self.assertEqual(postgres_rows(everything), rows)
+        self.assertEqual(self.example.notifications(delivery), NOTIFICATIONS)
+
+    def check_speeds(self) -> None:
+        expected = postgres_rows("SELECT courier, avg(speed_kmh), count(*) FROM positions GROUP BY courier, date_trunc('hour', taken, 'UTC') ORDER BY min(taken)")
+
+        for row, (courier, average, count) in zip(self.speeds(), expected, strict=True):
+            self.assertEqual((row["courier"], row["samples"]), (courier, count))
+            self.assertAlmostEqual(row["average_kmh"], average, delta=0.051)
+
+    def test_invalid_records_are_skipped_and_text_stays_text(self) -> None:
+        good = {"lat": 60.168, "lon": 24.9456, "speed_kmh": 20}
+        values = ["{", "null", "[]", "[" * 20_000, {}, good | {"lat": "60"}, good | {"lon": 1e308}, '{"lat": NaN, "lon": 0}', good | {"speed_kmh": -1}]
+        samples = [{"sender": "phone", "value": value} for value in values]
+        samples.append({"sender": "a\0b", "value": good | {"speed_kmh": None}})
+
+        awkward = "'); -- %s ?"
+        samples.append({"sender": awkward, "value": good})
+
+        token = httpx.get(f"{ORIGIN}/token/courier/delivery-17").text
+        run(*self.cluster.command("produce", "positions", "--key", "delivery-17"), text=json.dumps(good))
+        for sequence, sample in enumerate(samples):
+            body = sample | {"key": "delivery-17", "sequence": sequence, "taken_ms": 0}
+            response = httpx.post(f"http://127.0.0.1:{APPS_PORT}/v1/topics/positions/samples", json=body, headers=bearer(token), timeout=LIMIT_S)
+            self.assertEqual(response.json()["records"][0]["status"], "written")
+
+        self.wait_until_consumed()
+        self.assertEqual(postgres_rows("SELECT sender FROM positions"), [(awkward,)])
+        self.assertEqual(self.example.log.read_text().count("Skipped offset"), len(CONSUMERS) * len(samples))
+        self.assertEqual([len(self.example.process_ids(name)) for name in CONSUMERS], [1, 1, 1])
+        self.assertEqual([row["average_kmh"] for row in self.speeds()], [20])
