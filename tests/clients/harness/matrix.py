@@ -1,4 +1,4 @@
-"""Generates tests/clients/matrix.md, and its summary in docs/kafka-compatibility.md, from the results of whole runs."""
+"""Generates tests/clients/matrix.md from the results of whole runs."""
 
 import os
 
@@ -37,27 +37,16 @@ def table(results):
     return "\n".join(lines)
 
 
-def summary(results):
-    """Markdown: a row for each client, with its version."""
-    lines = ["| Client | Version |", "|---|---|"]
-    for entry in results.clients.values():
-        name = entry["title"].removesuffix(" " + entry["version"].split()[0])
-        lines.append(f"| {name} | {entry['version']} |")
-    return "\n".join(lines)
-
-
 def _is_not_offered(cell, found):
     """A driver reports a request that it does not implement as "has no <request>"."""
     return f"has no {cell}".startswith(found["detail"])
 
 
 def publish(layout, results, section, write):
-    """Writes the matrix and its summary, or compares them with their pages. Returns the number of pages that differ."""
-    pages = {"tests/clients/matrix.md": table(results), "docs/kafka-compatibility.md": summary(results)}
-    return sum(_publish(os.path.join(layout.root, page), section, text, write) for page, text in pages.items())
+    """Writes the matrix, or compares it with its page. Returns 1 if they differ, and otherwise 0."""
+    path = os.path.join(layout.root, "tests/clients/matrix.md")
+    text = table(results)
 
-
-def _publish(path, section, text, write):
     with open(path) as file:
         page = file.read()
     before, begin, rest = page.partition(section)

@@ -135,7 +135,7 @@ def parse(arguments):
     parser.add_argument("--all", action="store_true", help="older versions of the clients too, after the current ones")
     parser.add_argument("--install", action="store_true", help="first install what is missing, system packages too")
     parser.add_argument("--only", metavar="TEXT", help="only checks whose name contains TEXT, or one of several after commas; pairwise, snippets and leader kill are checks")
-    parser.add_argument("--write-matrix", action="store_true", help="write the table into docs/kafka-compatibility.md instead of comparing it")
+    parser.add_argument("--write-matrix", action="store_true", help="write the tables into tests/clients/matrix.md instead of comparing it")
     parser.add_argument("--tls", action="store_true", help=f"over TLS, the clients whose drivers know it: {', '.join(OVER_TLS)}")
     parser.add_argument("--closed", action="store_true", help="the same with a login, at a cluster that is closed and keeps to rules; Kafka's tools manage them")
     parser.add_argument("--undo", action="store_true", help=f"instead of the other checks, undo mistakes while these clients run: {', '.join(undo.CLIENTS)}")
