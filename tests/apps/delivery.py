@@ -16,10 +16,11 @@ from typing import Any
 
 import psycopg
 from browser.browser import Visitor
+from deploy.tools import run
 from launcher import ROOT
 from launcher.cluster import check, until
 
-from .servers import BASE_PORT, LIMIT_S, ORIGIN, PAGE_PORT, is_served
+from .servers import BASE_PORT, CACHE, LIMIT_S, ORIGIN, PAGE_PORT, is_served
 
 SOURCES = ROOT / "docs/delivery"
 APPS_PORT = BASE_PORT + 50
@@ -86,6 +87,13 @@ class Phones:
 
     def notifications(self) -> list[str]:
         return list(self.customer.get_by_role("listitem").all_inner_texts())
+
+
+def install_duckdb_extensions(home: Path) -> None:
+    """Gives DuckDB what scripts/test-apps has downloaded, so that it needs no network."""
+    for name in ("avro", "iceberg"):
+        [extension] = CACHE.glob(f"python/lib/*/site-packages/duckdb_extension_{name}/**/*.duckdb_extension")
+        run("env", f"HOME={home}", "duckdb", "-c", f"INSTALL '{extension}'")
 
 
 def sqlite_rows(directory: Path, sql: str) -> list[Any]:

@@ -20,7 +20,7 @@ from deploy.tools import run
 from launcher import floe_binary
 from launcher.cluster import Cluster, until
 
-from .delivery import APPS_PORT, NOTIFICATIONS, PORTS, POSTGRES_URL, SOURCES, Example, Phones, postgres, postgres_rows
+from .delivery import APPS_PORT, NOTIFICATIONS, PORTS, POSTGRES_URL, SOURCES, Example, Phones, install_duckdb_extensions, postgres, postgres_rows
 from .servers import BASE_PORT, LIMIT_S, ORIGIN, bearer, keep_logs
 
 # The route never leads south, so the courier's marker must never move down.
@@ -66,13 +66,16 @@ class Delivery(unittest.TestCase):
     def wait_until_consumed(self) -> None:
         def is_consumed(group: str) -> bool:
             description = self.cluster.try_ask("group", "describe", group)
-            committed = sum(row["committed"] or 0 for row in description["partitions"]) if description else None
+            committed = sum(row["committed_offset"] or 0 for row in description["partitions"]) if description else None
             return committed == len(self.records())
 
         until(lambda: all(map(is_consumed, CONSUMERS)), "every group has committed every record", pause_s=0.5)
 
     def kill_consumer(self, name: str) -> None:
         os.kill(self.example.process_ids(name)[-1], signal.SIGKILL)
+
+    def starts(self) -> list[int]:
+        return [len(self.example.process_ids(name)) for name in CONSUMERS]
 
     def speeds(self) -> list[Any]:
         return list(self.cluster.ask("query", (SOURCES / "speed.sql").read_text()))
@@ -110,6 +113,10 @@ class Delivery(unittest.TestCase):
         phones.courier.get_by_role("button", name="Simulate the ride").click()
         wait(lambda: self.example.notifications(phones.delivery) and len(self.stored_sequences()) >= 3, "the consumers work")
 
+        # Two consumers fail in the middle of their next batch, which they must not have committed.
+        postgres_rows("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()")
+        wait(lambda: self.starts() == [1, 2, 2], "the consumers that use the database have restarted")
+
         partition = self.records()[0]["partition"]
         self.cluster.kill(self.cluster.ask("topic", "describe", "positions")["partitions"][partition]["leader"])
         wait_for_moves("the courier moves without the leader")
@@ -127,7 +134,7 @@ class Delivery(unittest.TestCase):
         self.kill_consumer("eta")
         wait(lambda: phones.customer.get_by_text("At your door").count() and len(phones.notifications()) == len(NOTIFICATIONS), "the courier arrives")
         wait(lambda: len(set(phones.progress())) == 1, "the phone has stored every position")
-        self.assertEqual([len(self.example.process_ids(name)) for name in CONSUMERS], [2, 2, 2])
+        self.assertEqual(self.starts(), [2, 3, 3])
 
     def check_moves(self, moves: list[str]) -> None:
         heights = [float(move.removesuffix(")").split()[1]) for move in moves]
@@ -151,9 +158,16 @@ class Delivery(unittest.TestCase):
     def check_speeds(self) -> None:
         expected = postgres_rows("SELECT courier, avg(speed_kmh), count(*) FROM positions GROUP BY courier, date_trunc('hour', taken, 'UTC') ORDER BY min(taken)")
 
-        for row, (courier, average, count) in zip(self.speeds(), expected, strict=True):
+        speeds = self.speeds()
+        for row, (courier, average, count) in zip(speeds, expected, strict=True):
             self.assertEqual((row["courier"], row["samples"]), (courier, count))
             self.assertAlmostEqual(row["average_kmh"], average, delta=0.051)
+
+        home = self.cluster.directory
+        install_duckdb_extensions(home)
+        self.cluster.run("lake", "run", "--topics", "positions", "--to", home / "lake", "--once")
+        view = f"CREATE VIEW positions AS FROM iceberg_scan('{home}/lake/positions')"
+        self.assertEqual(json.loads(run("env", f"HOME={home}", "duckdb", "-json", "-c", view, "-f", SOURCES / "speed.sql")), speeds)
 
     def test_invalid_records_are_skipped_and_text_stays_text(self) -> None:
         good = {"lat": 60.168, "lon": 24.9456, "speed_kmh": 20}
@@ -174,5 +188,5 @@ class Delivery(unittest.TestCase):
         self.wait_until_consumed()
         self.assertEqual(postgres_rows("SELECT sender FROM positions"), [(awkward,)])
         self.assertEqual(self.example.log.read_text().count("Skipped offset"), len(CONSUMERS) * len(samples))
-        self.assertEqual([len(self.example.process_ids(name)) for name in CONSUMERS], [1, 1, 1])
+        self.assertEqual(self.starts(), [1, 1, 1])
         self.assertEqual([row["average_kmh"] for row in self.speeds()], [20])

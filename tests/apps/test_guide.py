@@ -18,7 +18,7 @@ from launcher import ROOT, address, default_settings, floe_binary
 from launcher.cluster import until
 from playwright.sync_api import Browser
 
-from .delivery import APPS_PORT, NOTIFICATIONS, PORTS, POSTGRES_URL, SOURCES, Example, Phones, Terminal, postgres, postgres_rows, sqlite_rows
+from .delivery import APPS_PORT, NOTIFICATIONS, PORTS, POSTGRES_URL, SOURCES, Example, Phones, Terminal, install_duckdb_extensions, postgres, postgres_rows, sqlite_rows
 from .guide import blocks
 from .servers import BASE_PORT, CACHE, ORIGIN, PAGE_PORT, is_served, keep_logs
 
@@ -135,10 +135,7 @@ class Guide(unittest.TestCase):
         answer = r"courier-3\W+[\d :-]+\W+18\.0\W+1\b"
         self.assertRegex(run(*self.next_command("floe query")), answer)
 
-        # DuckDB gets the extensions that scripts/test-apps has downloaded, so that it needs no network.
-        for name in ("avro", "iceberg"):
-            [extension] = CACHE.glob(f"python/lib/*/site-packages/duckdb_extension_{name}/**/*.duckdb_extension")
-            run(*self.shell, f"duckdb -c \"INSTALL '{extension}'\"")
+        install_duckdb_extensions(self.directory)
         self.assertRegex(run(*self.next_command("floe lake run")), answer)
 
     def erase(self, browser: Browser) -> None:
