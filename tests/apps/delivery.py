@@ -2,6 +2,7 @@
 
 # mypy: disable-error-code="import-not-found"
 
+import json
 import os
 import re
 import shutil
@@ -23,6 +24,7 @@ from launcher.cluster import check, until
 from .servers import BASE_PORT, CACHE, LIMIT_S, ORIGIN, PAGE_PORT, is_served
 
 SOURCES = ROOT / "docs/delivery"
+ROUTE = json.loads((SOURCES / "public/route.json").read_text())
 APPS_PORT = BASE_PORT + 50
 POSTGRES_PORT = BASE_PORT + 82
 POSTGRES_URL = f"postgresql://postgres@127.0.0.1:{POSTGRES_PORT}/postgres"

@@ -20,7 +20,7 @@ from deploy.tools import run
 from launcher import floe_binary
 from launcher.cluster import Cluster, until
 
-from .delivery import APPS_PORT, NOTIFICATIONS, PORTS, POSTGRES_URL, SOURCES, Example, Phones, install_duckdb_extensions, postgres, postgres_rows
+from .delivery import APPS_PORT, NOTIFICATIONS, PORTS, POSTGRES_URL, ROUTE, SOURCES, Example, Phones, install_duckdb_extensions, postgres, postgres_rows
 from .servers import BASE_PORT, LIMIT_S, ORIGIN, bearer, keep_logs
 
 # The route never leads south, so the courier's marker must never move down.
@@ -133,6 +133,9 @@ class Delivery(unittest.TestCase):
 
         self.kill_consumer("eta")
         wait(lambda: phones.customer.get_by_text("At your door").count() and len(phones.notifications()) == len(NOTIFICATIONS), "the courier arrives")
+
+        # The page also says so up to 2.5 m before the door, when one more position follows.
+        wait(lambda: (ROUTE[-1]["lat"],) in postgres_rows("SELECT lat FROM positions"), "the ride's last position is stored")
         wait(lambda: len(set(phones.progress())) == 1, "the phone has stored every position")
         self.assertEqual(self.starts(), [2, 3, 3])
 

@@ -3,7 +3,6 @@
 # mypy: disable-error-code="import-not-found"
 
 import atexit
-import json
 import os
 import re
 import sqlite3
@@ -18,7 +17,7 @@ from launcher import ROOT, address, default_settings, floe_binary
 from launcher.cluster import until
 from playwright.sync_api import Browser
 
-from .delivery import APPS_PORT, NOTIFICATIONS, PORTS, POSTGRES_URL, SOURCES, Example, Phones, Terminal, install_duckdb_extensions, postgres, postgres_rows, sqlite_rows
+from .delivery import APPS_PORT, NOTIFICATIONS, PORTS, POSTGRES_URL, ROUTE, Example, Phones, Terminal, install_duckdb_extensions, postgres, postgres_rows, sqlite_rows
 from .guide import blocks
 from .servers import BASE_PORT, CACHE, ORIGIN, PAGE_PORT, is_served, keep_logs
 
@@ -30,7 +29,6 @@ REPLACEMENTS = {
     "9792": str(APPS_PORT),
     "8000": str(PAGE_PORT),
 }
-ROUTE = json.loads((SOURCES / "public/route.json").read_text())
 ALL_POSITIONS = "SELECT delivery, sender, sequence, courier, lat, lon, speed_kmh FROM positions"
 
 
