@@ -122,7 +122,7 @@ class Exactness(Case):
         self.create("none")
         self.produce("many", [{"n": number} for number in range(200)])
 
-        self.assertEqual(self.floe("query", "select 'row' from many").stdout.count(" row "), 200)
+        self.assertEqual(self.floe("query", "-- A comment\nselect 'row' from many").stdout.count(" row "), 200)
         self.assertEqual(self.query("select min(n) n, (select count(*) from none) m from many", "--offset", 150), [{"n": 150, "m": 0}])
         self.assertIn("200", self.floe("query", "--topics", "ma*", stdin="select count(*) from many;").stdout)
 
@@ -143,6 +143,7 @@ class Exactness(Case):
             (["from large", "--max-bytes", "5KiB"], 1, "--offset @-1h"),
             (["from large", "--max-bytes", "5KiB", "--keep", self.directory], 1, "--max-bytes"),
             (["select nothing from large"], 1, "nothing"),
+            (["--ofset", "end", "from large"], 2, "--ofset"),
             (["from absent"], 3, "topic list"),
             (["from a_b"], 2, "would both be"),
             (["from large", "--schema", "large=absent"], 3, "absent"),

@@ -35,7 +35,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Args, Debug)]
 pub(crate) struct QueryArgs {
     /// The query, in DuckDB's SQL. Without it, the command opens DuckDB's shell, or with --keep only writes the files
-    #[arg(required_unless_present = "topics", value_name = "SQL")]
+    #[arg(required_unless_present = "topics", value_name = "SQL", allow_hyphen_values = true, value_parser = parse_sql)]
     query: Option<String>,
     /// Also read these topics, in whose names * stands for any characters
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
@@ -56,6 +56,14 @@ pub(crate) struct QueryArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+}
+
+/// A query may begin with a comment, which a mistyped option resembles, but then it has another line.
+fn parse_sql(text: &str) -> Result<String, &'static str> {
+    if text.starts_with('-') && !text.contains('\n') {
+        return Err("this is neither a query nor an option of the command");
+    }
+    Ok(text.to_owned())
 }
 
 pub(crate) async fn run(args: QueryArgs) -> Result<(), CommandError> {
