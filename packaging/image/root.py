@@ -80,8 +80,12 @@ def add_libraries(program: Path, root: Path) -> None:
         system = Path(os.environ["QEMU_LD_PREFIX"])
 
     listing = subprocess.check_output(command, text=True)
+    libc = re.search(r"=> /(\S*libc\.so\S*)", listing)
     for library in map(Path, re.findall(r"/(\S+)", listing)):
-        write(root / library, (system / library).read_bytes(), 0o755)
+        # The image has no ld.so.cache, so the loader would not find a library in a folder such as /usr/local/lib.
+        is_searched = f"=> /{library} " in listing
+        place = Path(libc[1]).with_name(library.name) if libc and is_searched else library
+        write(root / place, (system / library).read_bytes(), 0o755)
         add_notice(system / library, root)
 
         for resolver in map(library.with_name, RESOLVERS):

@@ -50,8 +50,10 @@ def add_mount_points(root: Path) -> None:
 
 def build_image(binary: Path, root: Path) -> Path:
     """Creates the root directory that containers of this binary share."""
-    libraries = re.findall(r"/\S+", run("ldd", binary))
-    for source, target in [(str(binary), ENTRYPOINT), *zip(libraries, libraries)]:
+    listing = run("ldd", binary)
+    # Without ld.so.cache, the loader searches only its default folders.
+    libraries = [(path, f"/usr/lib/{Path(path).name}" if arrow else path) for arrow, path in re.findall(r"(=> )?(/\S+)", listing)]
+    for source, target in [(str(binary), ENTRYPOINT), *libraries]:
         (root / target[1:]).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(source, root / target[1:])
     add_mount_points(root)
