@@ -29,6 +29,13 @@ services:
       file: packaging/compose/single.yaml
       service: floe-apps
 
+  # `docker compose --profile lake up` adds the exporter, which keeps topics as Iceberg tables. It uses the same image.
+  floe-lake:
+    image: floe:${FLOE_BUILD_PROFILE:-dev}
+    extends:
+      file: packaging/compose/single.yaml
+      service: floe-lake
+
   demo:
     <<: *from-source
     # Compose builds services in parallel, and two exports of one tag can fail. The layers are shared.
@@ -46,3 +53,4 @@ services:
 volumes:
   data:
   floe-apps:
+  floe-lake:

@@ -131,8 +131,46 @@ services:
       retries: 3
       start_period: 2m
 
+  # `docker compose --profile lake up` adds the exporter, which keeps topics as Iceberg tables in its volume.
+  floe-lake:
+    profiles: [lake]
+    image: ${FLOE_IMAGE:-floe}
+    pull_policy: never
+    command:
+      - lake
+      - run
+      - --topics=${FLOE_LAKE_TOPICS:-*}
+      - &lake-to --to=${FLOE_LAKE_TO:-/var/lib/floe/lake}
+      # For a bucket or a catalog, add the file as a secret, and name its path in the container.
+      - &lake-config --config=${FLOE_LAKE_CONFIG:-/dev/null}
+      # Records appear sooner than with the default of 5 minutes, in smaller files.
+      - --interval=${FLOE_LAKE_INTERVAL:-10s}
+      - --memory=${FLOE_LAKE_MEMORY:-512MiB}
+      - --listen=0.0.0.0:9892
+    mem_limit: ${FLOE_LAKE_MEMORY:-512MiB}
+    environment:
+      FLOE_SERVER: floe-1:9192,floe-2:9192,floe-3:9192
+    ports:
+      - 127.0.0.1:9892:9892
+    volumes:
+      - floe-lake:/var/lib/floe
+    read_only: true
+    restart: unless-stopped
+    # The exporter exits if it cannot reach the cluster at its start.
+    depends_on:
+      floe-1: {condition: service_healthy}
+      floe-2: {condition: service_healthy}
+      floe-3: {condition: service_healthy}
+    healthcheck:
+      test: [CMD, floe, lake, status, *lake-to, *lake-config]
+      interval: 10s
+      timeout: 30s
+      retries: 3
+      start_period: 2m
+
 volumes:
   data-1:
   data-2:
   data-3:
   floe-apps:
+  floe-lake:

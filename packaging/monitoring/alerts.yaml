@@ -239,3 +239,32 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Topics, settings, queues, schemas or ACLs do not follow the source of the mirror {{ $labels.mirror }}. Run floe mirror status.
+
+  # Without an exporter, these metrics have no series. After a restart, they are 0 until the table's first success.
+  - name: floe-lake
+    rules:
+      - alert: FloeLakeTableStopped
+        expr: max by (job, topic) (floe_lake_stopped) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The table of topic {{ $labels.topic }} has stopped. Run floe lake status.
+      - alert: FloeLakeTableStale
+        # The second line ends the alert for a deleted topic, but not between the restarts of an exporter that keeps failing.
+        expr: |
+          time() - max by (job, topic) (max_over_time(floe_lake_last_success_timestamp_seconds[1d])) > 30 * 60
+          and on (job, topic) last_over_time(floe_lake_last_success_timestamp_seconds[10m])
+          unless on (job, topic) floe_lake_stopped > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The exporter has not updated the table of topic {{ $labels.topic }} for too long. Read its log.
+      - alert: FloeLakeRecordsSkipped
+        # The table stores this count, so `increase` would report it again after each restart. The alert lasts an hour.
+        # A count without a history also fires, because records are usually skipped after a long outage of the exporter.
+        expr: |
+          max by (job, topic) (floe_lake_skipped_offsets) > 0
+          unless max by (job, topic) (floe_lake_skipped_offsets) <= max by (job, topic) (max_over_time(floe_lake_skipped_offsets[1d] offset 1h))
+        labels: {severity: critical}
+        annotations:
+          summary: Retention or a trim has deleted records of topic {{ $labels.topic }} before they were copied. Run floe lake status.

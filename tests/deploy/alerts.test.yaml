@@ -300,6 +300,39 @@ tests:
           - {labels: '{alertname="FloeMirrorOffsetsOld", job="floe"}', value: 1}
           - {labels: '{alertname="FloeMirrorIncomplete", job="floe"}', value: 1}
 
+  - name: tables
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 0x180}
+      - {series: 'floe_lake_stopped{job="floe-lake", instance="a", topic="restored"}', values: 0x60 1x119}
+      - {series: 'floe_lake_last_success_timestamp_seconds{job="floe-lake", instance="a", topic="restored"}', values: 0+60x60 3600x119}
+      - {series: 'floe_lake_stopped{job="floe-lake", instance="a", topic="failing"}', values: 0x180}
+      - {series: 'floe_lake_last_success_timestamp_seconds{job="floe-lake", instance="a", topic="failing"}', values: 0+60x130 7800x49}
+      - {series: 'floe_lake_last_success_timestamp_seconds{job="floe-lake", instance="a", topic="never-copied"}', values: _x165 0x15}
+      # The exporter runs for one minute in six.
+      - {series: 'floe_lake_last_success_timestamp_seconds{job="floe-lake", instance="b", topic="crashing"}', values: _x160 0 stale _x4 0 stale _x4 0 stale _x4 0 stale}
+      - {series: 'floe_lake_skipped_offsets{job="floe-lake", instance="a", topic="overtaken"}', values: 5x150 9x29}
+      - {series: 'floe_lake_skipped_offsets{job="floe-lake", instance="a", topic="after-an-outage"}', values: _x170 0 7x9}
+      # This table skipped records long ago. A new exporter takes over, and its first attempts fail.
+      - {series: 'floe_lake_skipped_offsets{job="floe-lake", instance="c", topic="healthy"}', values: 5x159 stale}
+      - {series: 'floe_lake_skipped_offsets{job="floe-lake", instance="d", topic="healthy"}', values: _x160 0x14 5x5}
+      - {series: 'floe_lake_last_success_timestamp_seconds{job="floe-lake", instance="c", topic="healthy"}', values: 0+60x159 stale}
+      - {series: 'floe_lake_last_success_timestamp_seconds{job="floe-lake", instance="d", topic="healthy"}', values: _x160 0x14 10500x5}
+      - {series: 'floe_lake_last_success_timestamp_seconds{job="floe-lake", instance="a", topic="deleted"}', values: 0+60x100 stale}
+    promql_expr_test:
+      - expr: count by (alertname, topic) (ALERTS{alertstate="firing"})
+        eval_time: 180m
+        exp_samples:
+          - {labels: '{alertname="FloeLakeTableStopped", topic="restored"}', value: 1}
+          - {labels: '{alertname="FloeLakeTableStale", topic="failing"}', value: 1}
+          - {labels: '{alertname="FloeLakeTableStale", topic="never-copied"}', value: 1}
+          - {labels: '{alertname="FloeLakeTableStale", topic="crashing"}', value: 1}
+          - {labels: '{alertname="FloeLakeRecordsSkipped", topic="overtaken"}', value: 1}
+          - {labels: '{alertname="FloeLakeRecordsSkipped", topic="after-an-outage"}', value: 1}
+      - expr: max_over_time(ALERTS{topic=~"healthy|deleted"}[100m])
+        eval_time: 180m
+        exp_samples: []
+
   - name: no bucket
     interval: 1m
     input_series:

@@ -25,7 +25,7 @@ APPS: Values = {
     "topics": {"positions": {"assume_default_partitioner": True}, "courier.chat": {}},
     "settings": {"limits.watched_keys": 1000000},
 }
-# Together with BUCKETS, APP_SERVERS and a restore, these values reach every branch of the templates.
+# Together with BUCKETS, APP_SERVERS, EXPORTERS and a restore, these values reach every branch of the templates.
 VARIANTS: dict[str, Values] = {
     "default": {},
     "single": {"replicas": 1, "seedNodes": 1, "spread": {"hosts": "preferred", "zones": "required"}},
@@ -85,6 +85,36 @@ BUCKETS: dict[str, Values] = {
         "remote": {"url": "/mnt/bucket/floe"},
         "extraVolumes": [{"name": "bucket", "persistentVolumeClaim": {"claimName": "bucket"}}],
         "extraVolumeMounts": [{"name": "bucket", "mountPath": "/mnt/bucket"}],
+    },
+}
+LAKE: Values = {"enabled": True, "topics": ["positions", "orders.*"], "to": "/mnt/lake", "claimName": "lake"}
+S3_LAKE: Values = {**LAKE, "to": "s3://lake/floe", "claimName": "", "remote": {"keySecretName": "lake-s3"}}
+CATALOG: Values = {"url": "https://catalog.example.com/iceberg"}
+OAUTH: Values = {"tokenUrl": "https://login.example.com/token", "clientId": "floe", "clientSecretName": "lake-client", "scope": "catalog"}
+# No test may start an exporter with a bucket or a catalog from these values either.
+EXPORTERS: dict[str, Values] = {
+    "lake-volume": {"lake": {**LAKE, "interval": "1m", "retention": "90d", "schemas": {"positions": "positions-value"}}},
+    "lake-secured": {
+        **VARIANTS["load-balancer"],
+        "lake": {
+            **S3_LAKE,
+            "userSecretName": "floe-lake",
+            "remote": {"endpoint": "https://s3.example.com", "virtualHosted": True, "kmsKey": "alias/lake", "region": "eu-west-1", "keySecretName": "lake-s3", "caSecretName": "ca"},
+            "catalog": {**CATALOG, **OAUTH, "namespace": "raw", "warehouse": "main", "caSecretName": "ca"},
+        },
+    },
+    "lake-token": {
+        "lake": {
+            **LAKE,
+            "catalog": {**CATALOG, "tokenSecretName": "lake-token"},
+            "extraArgs": ["--schema-registry=https://registry.example.com", "--schema-registry-login-file=/etc/floe/registry/login"],
+            "extraVolumes": [{"name": "registry", "secret": {"secretName": "registry"}}],
+            "extraVolumeMounts": [{"name": "registry", "mountPath": "/etc/floe/registry", "readOnly": True}],
+        }
+    },
+    "lake-role": {
+        **BUCKETS["web-identity"],
+        "lake": {**S3_LAKE, "remote": {"credentials": "web-identity", "caSecretName": "ca"}, "serviceAccountName": "lake", "catalog": {**CATALOG, "awsService": "glue"}},
     },
 }
 

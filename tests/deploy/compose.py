@@ -1,6 +1,7 @@
 """Runs the services of a Compose file, and uses them as docs/deploy/compose.md describes."""
 
 import json
+import shutil
 import socket
 from collections.abc import Sequence
 from pathlib import Path
@@ -8,7 +9,7 @@ from typing import Any
 
 from launcher.cluster import until
 
-from .container import Container
+from .container import Container, Mount
 from .engine import EngineTest, get, is_served
 from .registry import Registry
 from .tools import ROOT, floe_binary, run
@@ -25,12 +26,16 @@ class ComposeTest(EngineTest):
         # The user's own schema registry must not keep a file from starting.
         self.enterContext(socket.create_server(("127.0.0.1", 8081)))
         self.services: dict[str, Any] = {}
+        self.secrets: dict[str, Any] = {}
         self.containers: dict[str, Container] = {}
 
     def parse(self, file: Path, *names: str, options: Sequence[str] = ()) -> Any:
         # Compose only parses the file. It is kept away from any container engine that this machine has.
         compose = ["env", f"DOCKER_HOST=unix://{self.directory}/no-engine", "docker-compose", "--file", file, *options]
-        return json.loads(run(*compose, "config", "--format", "json", *names))["services"]
+        project = json.loads(run(*compose, "config", "--format", "json", *names))
+
+        self.secrets = project.get("secrets", {})
+        return project["services"]
 
     def up(self, services: dict[str, Any]) -> None:
         """Does what `docker compose up --detach` does."""
@@ -38,14 +43,29 @@ class ComposeTest(EngineTest):
 
         for name, service in services.items():
             self.assertEqual({port["host_ip"] for port in service["ports"]}, {"127.0.0.1"}, "the nodes accept any client")
+            volumes = [self.volume(volume["source"], volume["target"]) for volume in service.get("volumes", [])]
             self.containers[name] = self.create(
-                volumes=[self.volume(volume["source"], volume["target"]) for volume in service.get("volumes", [])],
+                volumes=volumes + self.secret_mounts(name),
                 ports={int(port["published"]): port["target"] for port in service["ports"]},
                 environment=service.get("environment"),
                 is_read_only=service.get("read_only", False),
             )
             self.network.name(name, self.containers[name].address)
+
+            awaited = [other for other, on in service.get("depends_on", {}).items() if on["condition"] == "service_healthy"]
+            until(lambda: all(map(self.is_healthy, awaited)), f"{awaited} are healthy", pause_s=0.5)
             self.start(name)
+
+    def secret_mounts(self, name: str) -> list[Mount]:
+        """As in Compose, a secret keeps the mode of its file."""
+        if "secrets" not in self.services[name]:
+            return []
+
+        folder = self.directory / f"{name}-secrets"
+        folder.mkdir()
+        for secret in self.services[name]["secrets"]:
+            shutil.copy(self.secrets[secret["source"]]["file"], folder / secret["source"])
+        return [Mount(folder, "/run/secrets", is_read_only=True)]
 
     def start(self, name: str) -> None:
         self.launch(self.containers[name], *self.services[name]["command"])

@@ -5,7 +5,7 @@ from typing import Any
 
 from launcher.cluster import until
 
-from .chart import APP_SERVERS, BUCKETS, NAMESPACE, VARIANTS, of_kind, render
+from .chart import APP_SERVERS, BUCKETS, EXPORTERS, NAMESPACE, VARIANTS, of_kind, render
 from .control_plane import PODS, ControlPlaneTest
 
 DRY_RUN = "?dryRun=All&fieldValidation=Strict"
@@ -78,7 +78,7 @@ class ApiServer(ControlPlaneTest):
     def test_the_objects_are_valid_and_the_pods_meet_the_restricted_standard(self) -> None:
         metadata = {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}
         self.assertEqual(self.request("/api/v1/namespaces", {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})[0], 201)
-        for name, values in (VARIANTS | BUCKETS | APP_SERVERS).items():
+        for name, values in (VARIANTS | BUCKETS | APP_SERVERS | EXPORTERS).items():
             objects = render(values)
             [stateful_set] = of_kind(objects, "StatefulSet")
             spec = stateful_set["spec"]["template"]["spec"]

@@ -6,7 +6,7 @@ import tomllib
 import unittest
 from typing import Any
 
-from .chart import APP_SERVERS, APPS, BUCKETS, CHART, IMAGE, REGISTRY, ROLE, S3, SECURED, VARIANTS, Values, of_kind, render
+from .chart import APP_SERVERS, APPS, BUCKETS, CATALOG, CHART, EXPORTERS, IMAGE, LAKE, OAUTH, REGISTRY, ROLE, S3, S3_LAKE, SECURED, VARIANTS, Values, of_kind, render
 from .tools import ROOT, run
 
 NODE_PORT = {"enabled": True, "authentication": ["scram"]}
@@ -51,6 +51,26 @@ WRONG: list[tuple[Values, str]] = [
     ({**SECURED, "apps": APPS}, "apps.userSecretName is required"),
     ({"apps": {**APPS, "service": {"type": "LoadBalancer"}}}, "would expose tokens without TLS"),
     ({"apps": {**APPS, "settings": {"listen": "0.0.0.0:1"}}}, "the chart sets it"),
+    ({"lake": {"enabled": True}}, "lake.topics must name"),
+    ({"lake": {**LAKE, "to": ""}}, "lake.to must be"),
+    ({"lake": {**LAKE, "to": "tables"}}, "/lake/to"),
+    ({"lake": {**LAKE, "interval": "5"}}, "/lake/interval"),
+    ({"lake": {**LAKE, "claimName": ""}}, "requires a volume in lake.claimName"),
+    ({"lake": {**LAKE, "remote": {"region": "eu-west-1"}}}, "lake.remote.region applies only if"),
+    ({"lake": {**LAKE, "resources": {"limits": {"memory": "255Mi"}}}}, "at least 256Mi"),
+    ({"lake": {**LAKE, "resources": {"limits": None}}}, "at least 256Mi"),
+    ({**SECURED, "lake": LAKE}, "lake.userSecretName is required"),
+    ({**BUCKETS["keys"], "lake": {**S3_LAKE, "to": "s3://orders/floe/tables"}}, "must lie outside remote.url"),
+    ({"lake": {**S3_LAKE, "claimName": "lake"}}, "applies only if lake.to is a folder"),
+    ({"lake": {**S3_LAKE, "remote": {}}}, "requires lake.remote.keySecretName"),
+    ({"lake": {**S3_LAKE, "remote": {"credentials": "instance", "keySecretName": "keys"}}}, "cannot be combined"),
+    ({"lake": {**S3_LAKE, "remote": {"credentials": "container"}}}, "require lake.serviceAccountName"),
+    ({"lake": {**LAKE, "catalog": {"namespace": "raw"}}}, "requires lake.catalog.url"),
+    ({"lake": {**LAKE, "catalog": {"url": "https://id:secret@catalog.example.com"}}}, "/lake/catalog/url"),
+    ({"lake": {**LAKE, "catalog": CATALOG, "retention": "90d"}}, "lake.retention does not apply"),
+    ({"lake": {**LAKE, "catalog": {**CATALOG, "clientId": "floe"}}}, "OAuth requires"),
+    ({"lake": {**LAKE, "catalog": {**CATALOG, **OAUTH, "tokenSecretName": "token"}}}, "takes only one of"),
+    ({"lake": {**LAKE, "catalog": {**CATALOG, "awsService": "glue"}}}, "awsService applies only if"),
     ({"remote": {"url": "orders"}}, "url"),
     ({"remote": {**S3, "keySecretName": "keys", "endpoint": "https://id:secret@s3.example.com"}}, "endpoint"),
     ({"remote": {**S3, "credentials": "environment"}}, "credentials"),
@@ -91,13 +111,13 @@ def remote_settings(pod: Any) -> dict[str, str]:
 
 def mounted_secrets(pod: Any) -> dict[str, str]:
     """Returns the name of the Secret at each mount path."""
-    secrets = {volume["name"]: volume["secret"]["secretName"] for volume in pod["volumes"]}
+    secrets = {volume["name"]: volume["secret"]["secretName"] for volume in pod["volumes"] if "secret" in volume}
     return {mount["mountPath"]: secrets[mount["name"]] for mount in pod["containers"][0]["volumeMounts"] if mount["name"] in secrets}
 
 
 class Chart(unittest.TestCase):
     def test_every_variant_passes_helm_lint(self) -> None:
-        for name, values in (VARIANTS | BUCKETS | APP_SERVERS).items():
+        for name, values in (VARIANTS | BUCKETS | APP_SERVERS | EXPORTERS).items():
             with self.subTest(name):
                 self.assertIn("0 chart(s) failed", run("helm", "lint", "--strict", CHART, "--values", "-", text=json.dumps(IMAGE | values)))
 
@@ -291,6 +311,53 @@ class AppServers(unittest.TestCase):
         missing = dict.fromkeys(["replicas", "userSecretName", "tlsSecretName", "behindProxy", "service", "resources"])
         self.assertEqual(render({"apps": missing | APPS}), render({"apps": APPS}))
         self.assertEqual(render({"apps": None}), render({}))
+
+
+class Exporter(unittest.TestCase):
+    def test_it_changes_no_other_object_and_no_selector_mixes_it_with_nodes(self) -> None:
+        objects = render(EXPORTERS["lake-secured"])
+        self.assertEqual([one for one in objects if one["metadata"]["name"] != "floe-lake"], render(VARIANTS["load-balancer"]))
+
+        [deployment] = of_kind(objects, "Deployment")
+        labels = deployment["spec"]["template"]["metadata"]["labels"]
+        for one in objects:
+            if selector := one.get("spec", {}).get("selector"):
+                self.assertEqual(selector.get("matchLabels", selector).items() <= labels.items(), one["metadata"]["name"] == "floe-lake")
+
+        [monitor] = [one for one in of_kind(objects, "PodMonitor") if one["metadata"]["name"] == "floe-lake"]
+        [port] = pod_of(objects, "Deployment")["containers"][0]["ports"]
+        self.assertEqual([endpoint["port"] for endpoint in monitor["spec"]["podMetricsEndpoints"]], [port["name"]])
+
+    def test_its_memory_is_the_limit_of_its_container(self) -> None:
+        for limit, expected in (("512Mi", 512), ("1.5Gi", 1536), ("1G", 953), (1 << 30, 1024), ("2Ti", 2 << 20)):
+            [container] = pod_of(render({"lake": {**LAKE, "resources": {"limits": {"memory": limit}}}}), "Deployment")["containers"]
+            self.assertIn(f"--memory={expected}MiB", container["command"])
+
+    def test_its_file_names_the_mounted_secrets(self) -> None:
+        objects = render(EXPORTERS["lake-secured"])
+        [config] = of_kind(objects, "ConfigMap")
+        remote = {"endpoint": "https://s3.example.com", "virtual_hosted": True, "kms_key": "alias/lake", "region": "eu-west-1"}
+        remote |= {"key_file": "/etc/floe/remote-keys/keys", "ca": "/etc/floe/remote-ca/ca.crt"}
+        catalog = {**CATALOG, "namespace": "raw", "warehouse": "main", "token_url": OAUTH["tokenUrl"], "client_id": "floe", "scope": "catalog"}
+        catalog |= {"client_secret_file": "/etc/floe/catalog-client/client-secret", "ca": "/etc/floe/catalog-ca/ca.crt"}
+        self.assertEqual(tomllib.loads(config["data"]["lake.toml"]), {"remote": remote, "catalog": catalog})
+
+        secrets = {"ca": "floe-tls", "remote-keys": "lake-s3", "remote-ca": "ca", "catalog-client": "lake-client", "catalog-ca": "ca"}
+        self.assertEqual(mounted_secrets(pod_of(objects, "Deployment")), {f"/etc/floe/{folder}": secret for folder, secret in secrets.items()})
+
+    def test_it_never_gets_the_iam_role_of_the_nodes(self) -> None:
+        self.assertEqual(pod_of(render(EXPORTERS["lake-role"]), "Deployment")["serviceAccountName"], "lake")
+        self.assertNotIn("serviceAccountName", pod_of(render({**BUCKETS["web-identity"], "lake": S3_LAKE}), "Deployment"))
+
+    def test_it_does_not_run_without_nodes(self) -> None:
+        [deployment] = of_kind(render({"replicas": 0, "lake": LAKE}), "Deployment")
+        self.assertEqual(deployment["spec"]["replicas"], 0)
+        self.assertEqual(of_kind(render({**BUCKETS["keys"], "restore": {"enabled": True}, "lake": LAKE}), "Deployment"), [])
+
+    def test_the_reused_values_of_an_older_release_get_the_same_defaults(self) -> None:
+        missing = dict.fromkeys(["interval", "retention", "schemas", "userSecretName", "remote", "serviceAccountName", "catalog", "resources", "extraArgs"])
+        self.assertEqual(render({"lake": missing | LAKE}), render({"lake": LAKE}))
+        self.assertEqual(render({"lake": None}), render({}))
 
 
 class Restore(unittest.TestCase):

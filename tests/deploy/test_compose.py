@@ -3,16 +3,21 @@
 import json
 import re
 import subprocess
+from pathlib import Path
 
 from launcher.cluster import until
 
 from .app_client import CREATE_TOPIC, SIGN_TOKEN, check_round_trip
 from .compose import ComposeTest
+from .engine import get, is_served
+from .tables import BUCKET, KEY_FILE, STORE, await_speeds, positions, start_store
 from .tools import LIMIT_S, PACKAGING, ROOT, floe_binary, run
 
 SINGLE = PACKAGING / "compose/single.yaml"
 CLUSTER = PACKAGING / "compose/cluster.yaml"
 RECORDS = "".join(f"{number}\n" for number in range(100))
+# Without a schema, a value stays JSON text.
+SPEED = "(floe_value->>'speed')::int"
 FOUNDING = '"message":"creating a new cluster"'
 
 
@@ -151,7 +156,7 @@ class Compose(ComposeTest):
         [options] = re.findall(r"`docker compose (.*) down` removes all", (ROOT / "docs/deploy/compose.md").read_text())
         everything = self.parse(ROOT / "compose.yaml", options=["--profile", "*"])
 
-        self.assertIn("floe-apps", everything)
+        self.assertLessEqual({"floe-apps", "floe-lake"}, everything.keys())
         self.assertCountEqual(self.parse(ROOT / "compose.yaml", options=options.split()), everything)
 
     def test_a_clone_starts_a_node(self) -> None:
@@ -159,3 +164,95 @@ class Compose(ComposeTest):
 
     def test_a_clone_shows_the_demo(self) -> None:
         self.check_demo_of_clone()
+
+
+class Exporter(ComposeTest):
+    def write_variables(self, **variables: str) -> list[str]:
+        """Returns the options with which Compose reads the variables."""
+        file = self.directory / "variables"
+        file.write_text("".join(f"FLOE_LAKE_{name.upper()}={value}\n" for name, value in variables.items()))
+        return ["--env-file", str(file)]
+
+    def await_table(self, table: Path | str, speeds: range) -> None:
+        await_speeds(table, speeds, self.containers["floe-lake"].is_running, SPEED)
+
+    def check_table_in_volume(self) -> None:
+        self.await_healthy()
+        table = self.directory / "floe-lake/lake/positions"
+        run(floe_binary(), "topic", "create", "positions", "--partitions", 3)
+        run(floe_binary(), "produce", "positions", text=positions(range(100)))
+        self.await_table(table, range(100))
+
+        self.assertEqual(self.containers["floe-lake"].stop(grace_s=10), 0)
+        run(floe_binary(), "produce", "positions", text=positions(range(100, 150)))
+        self.start("floe-lake")
+        self.await_table(table, range(150))
+
+        self.await_healthy()
+        until(lambda: 'floe_lake_rows_total{topic="positions"} 50\n' in get("http://127.0.0.1:9892/metrics"), "the metrics count the new rows")
+        self.assertTrue(is_served("http://127.0.0.1:9892/readyz"))
+
+    def test_a_clone_keeps_a_table_in_a_volume_and_is_unhealthy_once_it_stops(self) -> None:
+        self.up(self.parse(ROOT / "compose.yaml", "floe-lake"))
+        self.assertEqual(self.services["floe-lake"]["image"], self.services["floe"]["image"])
+        self.check_table_in_volume()
+
+        run(floe_binary(), "topic", "delete", "positions", "--yes")
+        self.assertTrue(self.is_healthy("floe-lake"), "a table outlives its topic")
+
+        run(floe_binary(), "topic", "create", "positions", "--partitions", 3)
+        until(lambda: not is_served("http://127.0.0.1:9892/readyz"), "the table has stopped")
+        self.assertFalse(self.is_healthy("floe-lake"))
+
+    def test_three_nodes_keep_a_table_in_a_volume(self) -> None:
+        self.up(self.parse(CLUSTER, "floe-lake", options=self.write_variables(interval="1s")))
+        self.check_table_in_volume()
+
+    def test_it_is_off_by_default_and_its_memory_is_the_limit_of_its_container(self) -> None:
+        for file in (ROOT / "compose.yaml", SINGLE, CLUSTER):
+            self.assertNotIn("floe-lake", self.parse(file))
+
+            for options, mebibytes in (([], 512), (self.write_variables(memory="300MiB"), 300)):
+                service = self.parse(file, "floe-lake", options=options)["floe-lake"]
+                self.assertEqual(int(service["mem_limit"]), mebibytes << 20)
+                self.assertIn(f"--memory={mebibytes}MiB", service["command"])
+
+    def write_secrets(self) -> Path:
+        """Returns a further Compose file, which secures the node and gives the exporter its credentials."""
+        folder = self.directory / "secrets"
+        run(floe_binary(), "cert", "ca", "--dir", folder)
+        run(floe_binary(), "cert", "node", "--dir", folder, "--cluster", "floe", "--id", 1, "--host", "floe,127.0.0.1")
+        config = f'[remote]\nendpoint = "http://{STORE}"\nkey_file = "/run/secrets/keys"\n'
+        for name, text in {"first-user": "admin:compose-password", "password": "compose-password", "keys": KEY_FILE, "lake.toml": config}.items():
+            (folder / name).write_text(text)
+        run("chmod", "-R", "a+r", folder)
+
+        node = {"TLS__CERT": "node-1.pem", "TLS__KEY": "node-1.key", "TLS__CA": "ca.pem", "ACCESS__FIRST_USER_FILE": "first-user"}
+        exporter = {"CA": "ca.pem", "PASSWORD_FILE": "password"}
+        services = {
+            "floe": {"secrets": [*node.values()], "environment": {"FLOE_ACCESS__CLOSED": "true", **secret_paths(node)}},
+            "floe-lake": {"secrets": [*exporter.values(), "keys", "lake.toml"], "environment": {"FLOE_USER": "admin", **secret_paths(exporter)}},
+        }
+
+        file = self.directory / "secured.yaml"
+        file.write_text(json.dumps({"services": services, "secrets": {secret.name: {"file": str(secret)} for secret in folder.iterdir()}}))
+        return file
+
+    def test_secrets_connect_it_to_a_closed_node_and_a_bucket(self) -> None:
+        start_store(self)
+        variables = self.write_variables(topics="posi*", to=BUCKET, config="/run/secrets/lake.toml", interval="1s")
+        self.up(self.parse(SINGLE, "floe-lake", options=["--file", str(self.write_secrets()), *variables]))
+        self.await_healthy()
+
+        exporter = self.containers["floe-lake"]
+        for topic in ("orders", "positions"):
+            exporter.execute("floe", "topic", "create", topic)
+            exporter.execute("floe", "produce", topic, text=positions(range(100)))
+        self.await_table(f"{BUCKET}/positions", range(100))
+
+        self.assertTrue(self.is_healthy("floe-lake"))
+        self.assertNotIn("orders", get("http://127.0.0.1:9892/metrics"))
+
+
+def secret_paths(files: dict[str, str]) -> dict[str, str]:
+    return {f"FLOE_{variable}": f"/run/secrets/{file}" for variable, file in files.items()}

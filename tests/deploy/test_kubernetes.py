@@ -14,11 +14,13 @@ from typing import Any
 from launcher.cluster import until
 
 from .app_client import CREATE_TOPIC, SIGN_TOKEN, check_round_trip
-from .chart import APPS, BUCKETS, REGISTRY, SECURED, SMALL, VARIANTS, Values
+from .chart import APPS, BUCKETS, LAKE, REGISTRY, S3_LAKE, SECURED, SMALL, VARIANTS, Values
 from .container import build_image
-from .kubernetes import DOMAIN, Kubernetes
+from .engine import get
+from .kubernetes import DOMAIN, Kubernetes, Pod
 from .network import HOST_ADDRESS
 from .registry import Registry
+from .tables import BUCKET, KEY_FILE, SCHEMA, STORE, await_speeds, positions, start_store
 from .tools import DeployTest, floe_binary, run
 from .traffic import writing, writing_natively
 
@@ -99,6 +101,54 @@ class Pods(DeployTest):
 
         check_round_trip("http://{}:{}".format(*pod.port("public")), run(floe_binary(), *SIGN_TOKEN, "--config", config), "here")
         self.assertEqual({file.name for mount in pod.container.spec.mounts for file in mount.source.glob("*.*")}, {"apps.toml", "keys.json", "ca.crt"})
+
+    def start_exporter(self, values: Values) -> Pod:
+        """Fills a topic with 100 positions, and starts the exporter once its user and the topic's schema exist."""
+        lake = {"topics": ["positions"], "interval": "1s", "schemas": {"positions": "position"}, "userSecretName": "floe-lake"}
+        cluster = {**SECURED, **VARIANTS["single"], "settings": SMALL}
+        self.cluster.apply(cluster)
+
+        self.floe("topic", "create", "positions", "--partitions", "3")
+        node = self.cluster.pods[0].container
+        node.execute("floe", "schema", "add", "position", "-", "--type", "json", "--local", "/var/lib/floe", text=SCHEMA)
+        login = ["--server", f"floe.{DOMAIN}:9192", "--ca", str(self.certificates / "ca.pem"), "--user", "admin"]
+        run("env", f"FLOE_PASSWORD={PASSWORD}", *self.cluster.network.inside(), floe_binary(), "produce", "positions", *login, text=positions(range(100)))
+
+        [password] = re.findall(r"(?m)^password +(\S+)$", self.floe("user", "create", "lake"))
+        self.floe("acl", "add", "--allow", "lake", "--operation", "read", "--topic", "positions", "--group", "floe-lake")
+        self.cluster.secrets["floe-lake"] = {"username": "lake", "password": password}
+
+        pod = self.cluster.create_deployed_pod(self.cluster.define({**cluster, "lake": values | lake}))
+        self.addCleanup(pod.container.remove)
+        self.addCleanup(pod.ignore_probes)
+        pod.start(self.logs)
+        until(lambda: pod.is_ready or bool(self.cluster.faults), "the exporter is ready")
+        return pod
+
+    def test_the_exporter_of_a_closed_cluster_writes_a_table_to_a_volume(self) -> None:
+        pod = self.start_exporter({**LAKE, "retention": "90d"})
+        await_speeds(self.directory / LAKE["claimName"] / "positions", range(100), pod.container.is_running)
+
+        metrics = "http://{}:{}/metrics".format(*pod.port("http"))
+        until(lambda: 'floe_lake_rows_total{topic="positions"} 100\n' in get(metrics), "the metrics count the rows")
+        self.assertEqual({file.name for mount in pod.container.spec.mounts for file in mount.source.glob("*.*")}, {"lake.toml", "ca.crt"})
+
+        pod.ignore_probes()
+        self.assertEqual(pod.container.stop(grace_s=30), 0)
+
+    def test_the_status_of_the_tables_ignores_the_lost_and_found_folder_of_their_volume(self) -> None:
+        pod = self.start_exporter(LAKE)
+        await_speeds(self.directory / LAKE["claimName"] / "positions", range(100), pod.container.is_running)
+
+        tables = json.loads(pod.container.execute("floe", "lake", "status", "--to", LAKE["to"], "-o", "json"))
+        self.assertEqual([(table["table"], table["state"], table["rows"]) for table in tables], [("positions", "current", 100)])
+
+    def test_the_exporter_of_a_closed_cluster_writes_a_table_to_a_bucket(self) -> None:
+        start_store(self)
+        self.cluster.secrets["lake-s3"] = {"keys": KEY_FILE}
+
+        pod = self.start_exporter({**S3_LAKE, "to": BUCKET, "remote": {"endpoint": f"http://{STORE}", "keySecretName": "lake-s3"}})
+        await_speeds(f"{BUCKET}/positions", range(100), pod.container.is_running)
 
     def test_the_settings_of_every_variant_pass_the_check(self) -> None:
         for name, values in VARIANTS.items():

@@ -182,8 +182,8 @@ class Healthy(Monitored):
         # A rule with a misspelled metric or label is valid, but never fires.
         for rule in rules:
             for selector in re.findall(r"[\w:]*floe_[\w:]+(?:\{[^}]*\})?|\bup\{[^}]*\}", rule["query"]):
-                # A healthy cluster has no findings, so the tests with faults check that metric.
-                if not selector.startswith("floe_finding_active"):
+                # A healthy cluster has no findings, and this one no exporter, so the tests with faults check those metrics.
+                if not selector.startswith(("floe_finding_active", "floe_lake_")):
                     self.assertTrue(self.values(selector), f"{rule['name']} reads {selector}, which has no series")
         for role in ("server", "ca"):
             self.await_value(f'count(count by (instance) (floe_tls_certificate_expiry_timestamp_seconds{{role="{role}"}} > time()))', len(NODES))
@@ -220,6 +220,39 @@ class AppServers(Monitored):
         self.assertTrue(queries)
         for query in queries:
             until(lambda: shows_traffic(query), f"{query} shows activity", limit_s=20, pause_s=0.5)
+
+
+class Exporter(Monitored):
+    def test_alerts_fire_for_real_faults(self) -> None:
+        job = '  - {job_name: floe-lake, scrape_interval: 1s, static_configs: [{targets: ["127.0.0.1:9892"]}]}'
+        self.monitor(secured_cluster(self.directory, NODES[:3], "limits.memory=256 MiB"), NODES[:3], shortened_rules(), job)
+        topics = ("healthy", "replaced", "trimmed", "damaged")
+        for topic in topics:
+            self.cluster.run("topic", "create", topic, "--partitions", 1)
+            run(*self.cluster.command("produce", topic), text="espresso\n")
+
+        lake = self.directory / "lake"
+        options = ["--topics", ",".join(topics), "--to", lake]
+        self.cluster.run("lake", "run", *options, "--once")
+
+        self.cluster.run("topic", "delete", "replaced", "--yes")
+        self.cluster.run("topic", "create", "replaced", "--partitions", 1)
+        for topic in ("trimmed", "damaged"):
+            run(*self.cluster.command("produce", topic), text="ristretto\n")
+        self.cluster.run("topic", "trim", "trimmed", "--before", "end", "--yes")
+        # A file in place of the folder makes every write fail, even for root.
+        (lake / "damaged/data").rename(self.directory / "moved")
+        (lake / "damaged/data").touch()
+
+        self.spawn("lake", *self.cluster.command("lake", "run", *options, "--interval", "1s", "--listen", "127.0.0.1:9892"))
+        self.await_alerts("FloeLakeTableStopped", "FloeLakeRecordsSkipped", "FloeLakeTableStale")
+        alerts = {(alert["labels"]["alertname"], alert["labels"]["topic"]) for alert in self.get("alerts")["alerts"] if "Lake" in alert["labels"]["alertname"]}
+        self.assertEqual(alerts, {("FloeLakeTableStopped", "replaced"), ("FloeLakeRecordsSkipped", "trimmed"), ("FloeLakeTableStale", "damaged")})
+
+        (lake / "damaged/data").unlink()
+        (self.directory / "moved").rename(lake / "damaged/data")
+        self.cluster.run("lake", "resume", "replaced", "--to", lake, "--from", "start", "--yes")
+        self.await_value('absent(ALERTS{alertname=~"FloeLakeTable.*"})', 1)
 
 
 class Recovering(Monitored):

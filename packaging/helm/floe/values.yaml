@@ -122,6 +122,62 @@ apps:
   # Further settings by their whole keys, such as `limits.user_requests: 50`.
   settings: {}
 
+# The exporter, which keeps topics as Iceberg tables, in the Deployment NAME-lake. See docs/analytics.md.
+lake:
+  enabled: false
+  # The names of the topics, in which * stands for any characters. A name without * must exist, or the pod keeps restarting.
+  topics: []
+  # s3://BUCKET/PREFIX outside remote.url, or the path at which claimName is mounted. Its readers bypass the cluster's ACLs.
+  to: ""
+  # An existing PersistentVolumeClaim. Tables contain absolute paths, so readers mount it at the same path.
+  claimName: ""
+  # The time between the commits of a table. Empty selects 5m.
+  interval: ""
+  # Drops the days that are older than this, such as 90d. Empty keeps everything. It does not apply with a catalog.
+  retention: ""
+  # The subjects that describe plain JSON values, by topic, such as `positions: positions-value`.
+  schemas: {}
+  # A Secret with the keys username and password, of a user that can read the topics and the group floe-lake. access.closed requires it.
+  userSecretName: ""
+  # How to reach the bucket. These values have the meanings of those under `remote`, and inherit nothing from them.
+  remote:
+    endpoint: ""
+    virtualHosted: false
+    kmsKey: ""
+    region: ""
+    credentials: ""
+    keySecretName: ""
+    caSecretName: ""
+  # An existing service account with an IAM role. The exporter does not use that of the nodes, which can read the backups.
+  serviceAccountName: ""
+  # An Iceberg REST catalog. Without a URL, the destination alone holds the tables, and the exporter maintains them.
+  catalog:
+    url: ""
+    # Empty selects floe.
+    namespace: ""
+    warehouse: ""
+    # A Secret whose key `ca.crt` has the CAs of the catalog.
+    caSecretName: ""
+    # Choose at most one of tokenSecretName, tokenUrl and awsService. The first is a Secret whose key `token` has a bearer token.
+    tokenSecretName: ""
+    # OAuth client credentials. clientSecretName is a Secret with the key `client-secret`.
+    tokenUrl: ""
+    clientId: ""
+    clientSecretName: ""
+    scope: ""
+    # Signs requests for this AWS service, such as glue, with the credentials of the bucket.
+    awsService: ""
+  # The memory limit becomes --memory. It is required, and must be at least 256Mi.
+  resources:
+    requests:
+      cpu: 250m
+    limits:
+      memory: 512Mi
+  # Further options of `floe lake run`, such as --group=NAME or --schema-registry=URL, and their files.
+  extraArgs: []
+  extraVolumes: []
+  extraVolumeMounts: []
+
 # A listener and a Service per node for clients outside Kubernetes.
 external:
   enabled: false
