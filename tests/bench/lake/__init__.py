@@ -1,0 +1,1 @@
+"""The benchmark of the exporter, which keeps topics as Iceberg tables."""
