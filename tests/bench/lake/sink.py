@@ -34,8 +34,6 @@ def worker_settings(cluster: Cluster, url: str) -> dict[str, object]:
         "value.converter": "org.apache.kafka.connect.json.JsonConverter",
         "value.converter.schemas.enable": "false",
         "consumer.isolation.level": "read_committed",
-        # The sink polls its control topic once per batch, so the default of 500 costs it CPU time.
-        "consumer.max.poll.records": 10_000,
     }
 
 
