@@ -76,7 +76,7 @@ suite schemas full '~10' 'Linux Python (apt)' 'The schema registry with real ser
   'with_programs schemas'
 suite lake full '~20' 'Linux Python mvn (apt) (micromamba)' 'Queries and Iceberg tables, read by DuckDB, PyIceberg and Spark' \
   'with_programs scripts/test-lake'
-suite apps full '~21' 'Linux Python (apt)' 'The app server with Chromium, curl and nginx' \
+suite apps full '~21' 'Linux Python (apt)' 'The app server and the delivery example, with Chromium, nginx and PostgreSQL' \
   'with_programs scripts/test-apps --install'
 suite browser full '~10' 'Python (apt)' "The console and the demo's map in Chromium" \
   'with_programs scripts/test-browser --install'
@@ -96,6 +96,8 @@ suite mutants full '~90' 'Linux git' 'The simulator finds each planted bug' \
   'planted_bugs '{1..12}/12
 suite apps-mutants full '~20' 'git' "The app server's tests find each planted bug" \
   scripts/test-apps-mutants
+suite lake-mutants full '~10' 'git' "The exporter's tests find each planted bug, and make 10,000 commits" \
+  scripts/test-lake-mutants
 
 suite older-clients extra '~45' 'Python (apt)' 'The Kafka clients in their current and older versions' \
   'with_programs scripts/test-clients --install --all'

@@ -78,7 +78,8 @@ class Columns(Case):
     def test_a_topic_that_gains_and_changes_its_schema_is_one_table(self) -> None:
         self.create("grown")
         self.produce("grown", [{"n": 1}])
-        for kind, place, value in [("int", {"x": "int"}, {"x": 2}), ("long", {"x": "long", "y": "string"}, {"x": 2**40, "y": "b"})]:
+        versions: list[tuple[str, dict[str, str], dict[str, object]]] = [("int", {"x": "int"}, {"x": 2}), ("long", {"x": "long", "y": "string"}, {"x": 2**40, "y": "b"})]
+        for kind, place, value in versions:
             self.add_schema("grown-value", "avro", samples.record("R", n=kind, place=samples.record("P", **place)))
             # So many records end a file before the next schema appears.
             self.produce("grown", [{"n": value["x"], "place": value}] * 5000, "--schema", "grown-value")
@@ -125,21 +126,29 @@ class Exactness(Case):
         self.assertEqual(self.query("select min(n) n, (select count(*) from none) m from many", "--offset", 150), [{"n": 150, "m": 0}])
         self.assertIn("200", self.floe("query", "--topics", "ma*", stdin="select count(*) from many;").stdout)
 
+    def test_a_time_selects_only_later_records_although_a_clock_was_ahead(self) -> None:
+        self.create("clocks", "--config", "retention.ms=-1")
+        for timestamp_ms in (1000, 4_000_000_000_000, 2000, 3000):
+            self.produce_bytes("clocks", [b"x"], timestamp=timestamp_ms)
+
+        self.assertEqual(self.query("select list(floe_offset order by floe_offset) o from clocks", "--offset", "@3000"), [{"o": [1, 3]}])
+
     def test_a_failure_prints_no_answer_and_leaves_no_files(self) -> None:
         self.create("large")
         self.create("a.b")
         self.create("a-b")
         self.produce("large", ["x" * 1000] * 10)
 
-        for arguments, code, words in [
+        cases: list[tuple[list[object], int, str]] = [
             (["from large", "--max-bytes", "5KiB"], 1, "--offset @-1h"),
             (["from large", "--max-bytes", "5KiB", "--keep", self.directory], 1, "--max-bytes"),
             (["select nothing from large"], 1, "nothing"),
-            (["from absent"], 3, "floe topic list"),
+            (["from absent"], 3, "topic list"),
             (["from a_b"], 2, "would both be"),
             (["from large", "--schema", "large=absent"], 3, "absent"),
             (["from large", "--keep", self.home], 2, "not empty"),
-        ]:
+        ]
+        for arguments, code, words in cases:
             with self.subTest(arguments):
                 done = self.floe("query", *arguments, code=code, TMPDIR=str(self.directory))
                 self.assertIn(words, done.stderr)
